@@ -37,16 +37,16 @@ pub fn main() -> ExitCode {
     std::panic::catch_unwind(run).unwrap_or(exit::code(FailureKind::Other)).into()
 }
 
-/// Like [`main`], with a version that names the git commit.
+/// Runs `dfs-cli`, which reports `version`: the release and the git commit.
 #[must_use]
 pub fn main_with_version(version: &'static str) -> ExitCode {
     command::build::STAMP.get_or_init(|| version);
     main()
 }
 
-/// Like [`main`], but poses as the next release, for the upgrade tests.
+/// Runs `dfs-cli` as if it were the next release, for the upgrade tests.
 ///
-/// See [`FormatLevel::TRIAL`](dfs_core::format::FormatLevel::TRIAL).
+/// The program then also supports an extra format level that exists only for testing.
 #[must_use]
 pub fn main_of_next_release() -> ExitCode {
     command::build::LEVELS.get_or_init(|| dfs_core::format::LevelRange::WITH_TRIAL);
@@ -86,6 +86,7 @@ fn run_command() -> Result<(), Failure> {
             } else {
                 write!(std::io::stderr(), "{redacted_text}")
             };
+            // The error is already printed, so the failure only sets the exit code.
             Err(Failure::new(FailureKind::Usage, ""))
         }
         // Clap also returns the output of --help and --version as an error.

@@ -1,7 +1,7 @@
 //! The library for files: connections, names, uploads, downloads, sessions, snapshots and objects.
 //!
-//! This is the lowest layer of the crate, and imports neither of the others. Its errors are types
-//! that say what went wrong.
+//! This is the crate's lowest layer, and imports no other layer. Its errors are types that say what
+//! went wrong.
 //!
 //! Deliberately absent: administration, and advice that names a command.
 

@@ -16,7 +16,7 @@ use dfs_core::time::{ClusterTime, FileTime, WallTime};
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::*;
 
-/// Returns a file with the revision `7@230`, stored in blob 12.
+/// Returns a sample file: inode 7 at commit 230, stored in blob 12.
 pub fn file_info(name: &str, size: u64) -> FileInfo {
     FileInfo {
         inode: InodeId(7),

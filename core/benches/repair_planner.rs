@@ -30,6 +30,7 @@ const CHUNKS_PER_GROUP: u32 = 16;
 const RUNS: u32 = 50;
 const NOW: Duration = Duration::from_secs(3600);
 
+/// Returns the cluster's storage nodes. All except `DEAD` are alive.
 fn nodes() -> KnownNodes {
     let facts = |node| NodeFacts {
         is_awaited: Default::default(),

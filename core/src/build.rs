@@ -35,6 +35,7 @@ impl GitCommit {
     pub fn parse(id: &str) -> Option<GitCommit> {
         let digits =
             id.get(..10).filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))?;
+        // Ten digits are five bytes, so skip the three leading zero bytes of the `u64`.
         let [_, _, _, bytes @ ..] = u64::from_str_radix(digits, 16).ok()?.to_be_bytes();
         Some(GitCommit(bytes))
     }

@@ -49,6 +49,7 @@ impl UsableSpace {
             used_as_replicas + totals.coded_bytes - coded_as_replicas.min(totals.coded_bytes);
 
         let free_bytes = if is_on {
+            // Scale the free space by `used / used_as_replicas`, the gain from coding so far.
             let divisor = u128::from(used_as_replicas.max(coded_as_replicas));
             let estimate = (u128::from(self.free_bytes) * u128::from(used)).checked_div(divisor);
             estimate.and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(self.free_bytes)
@@ -95,7 +96,7 @@ pub fn usable(nodes: &[NodeSpace], replication: u8) -> UsableSpace {
     let replicas = usize::from(replication).min(nodes.len()).max(1);
     let domain_counts = Domains::count(&nodes.iter().map(|node| node.domains).collect::<Vec<_>>());
     // A failure domain must leave one replica for each other domain of its kind.
-    let layout = Layout {
+    let layout = ReplicaSpread {
         replicas_max: domain_counts.map(|count| (replicas + 1 - count.clamp(1, replicas)) as u64),
     };
     let replicas = replicas as u64;
@@ -146,12 +147,12 @@ fn free_space(node: &NodeSpace) -> u64 {
 }
 
 /// How the replicas of a chunk are spread.
-struct Layout {
+struct ReplicaSpread {
     /// The maximum number of replicas in one failure domain, indexed by [`DomainKind`].
     replicas_max: [u64; 3],
 }
 
-impl Layout {
+impl ReplicaSpread {
     /// Returns how many bytes of replicas `nodes` can store for `size` bytes of files.
     ///
     /// `nodes` must be sorted by failure domain. The function recurses through `kinds`, largest
@@ -213,6 +214,8 @@ pub fn lacking_space(
     let free_bytes: u64 = nodes.iter().map(|node| node.load.available_bytes).sum();
     let usable_bytes = usable(&nodes, replication).total_bytes.saturating_mul(replication.into());
 
+    // Two limits apply: the moving chunks must fit into the raw free space, and all chunks must fit
+    // into the space that is usable when replicas are spread over failure domains.
     let free_shortfall = moving_bytes.saturating_sub(free_bytes);
     let usable_shortfall = stored_bytes.saturating_sub(usable_bytes);
     let shortfall = free_shortfall.max(usable_shortfall).min(moving_bytes);
@@ -223,7 +226,7 @@ pub fn lacking_space(
 mod tests {
     use super::*;
 
-    /// Returns nodes with these zones, hosts and free bytes.
+    /// Returns one node for each `(zone, host, free bytes)`. Ids start at 1; each stores 100 bytes.
     fn nodes(disks: &[(u64, u64, u64)]) -> Vec<NodeSpace> {
         let node = |(node, &(zone, host, available_bytes))| NodeSpace {
             node: NodeId(node),
@@ -235,6 +238,7 @@ mod tests {
 
     #[test]
     fn a_disk_can_leave_if_its_chunks_fit_into_other_failure_domains() {
+        // A disk is (zone, host, free bytes) and stores 100 bytes. The first disk leaves.
         let lacking = |disks: &[(u64, u64, u64)]| {
             lacking_space(nodes(disks), &[NodeId(1)], 3).map(|bytes| bytes.0)
         };
@@ -254,6 +258,8 @@ mod tests {
 
     #[test]
     fn small_disks_limit_the_usable_space() {
+        // A disk is (zone, host, free bytes). `free` takes the replication factor, and returns the
+        // usable bytes and the limiting nodes, numbered from 1.
         let unequal = [(0, 1, 700), (0, 2, 700), (0, 3, 4096)];
         assert_eq!(free(&unequal, 3), (700, vec![1, 2]));
         assert_eq!(free(&unequal, 2), (1400, vec![1, 2]));
@@ -265,6 +271,8 @@ mod tests {
 
     #[test]
     fn small_hosts_and_zones_limit_the_usable_space() {
+        // A disk is (zone, host, free bytes). `free` takes the replication factor, and returns the
+        // usable bytes and the limiting nodes, numbered from 1.
         assert_eq!(
             free(&[(0, 1, 900), (0, 1, 900), (0, 2, 900), (0, 2, 900), (0, 3, 900)], 3),
             (900, vec![5])
@@ -277,6 +285,7 @@ mod tests {
 
     #[test]
     fn a_shared_file_system_counts_once() {
+        // Three nodes on one host all report the same 900 free bytes.
         let mut nodes = nodes(&[(0, 1, 900); 3]);
         for node in &mut nodes {
             node.load.file_system = Some(7);

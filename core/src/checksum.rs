@@ -138,6 +138,7 @@ impl ChunkSums {
         let expected_digests =
             self.digests.get((offset / BLOCK_BYTES) as usize..block_count(end)).unwrap_or(&[]);
 
+        // Hash two blocks at a time where possible, which is faster.
         let (pairs, rest) = bytes.as_chunks();
         let digests = pairs
             .iter()

@@ -29,7 +29,7 @@ pub enum Ancestor {
 pub enum Fate {
     /// The cluster revokes it together with its ancestor.
     EndsWithAncestor,
-    /// It falls under [`Descent::made_since`], and a separate request must revoke it.
+    /// It was created at or after [`Descent::made_since`], so a separate request must revoke it.
     EndsByTime,
     /// It stays, unless the operator revokes it.
     Stays,
@@ -133,7 +133,11 @@ impl Descent {
         }
     }
 
-    /// Decides what happens to a descendant. `roots` are the ancestor's own keys.
+    /// Decides whether a credential is revoked along with the key, user or host that it descends
+    /// from.
+    ///
+    /// `roots` are that ancestor's own keys. The operator's key, the keys of running nodes and the
+    /// current certificate issuer are protected from revocation.
     fn fate(&self, info: &CredentialInfo, roots: &BTreeSet<KeyId>) -> Fate {
         let may_run = |node: NodeName| node.role == Role::Gateway || self.running.contains(&node);
         let protection = match &info.credential {

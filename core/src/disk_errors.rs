@@ -41,8 +41,9 @@ impl DiskErrors {
 
     /// Returns a node to drain now, and its number of recent errors.
     ///
-    /// Returns `None` while another node is draining, or if the other nodes lack free space for
-    /// twice the node's chunks.
+    /// The candidate is the node with the most errors. Returns `None` while another node is
+    /// draining, or if the other nodes are too few for the write quorum and the replication factor,
+    /// or lack free space for twice the candidate's chunks.
     pub fn node_to_drain(
         &mut self,
         nodes: &KnownNodes,

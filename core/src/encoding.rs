@@ -18,10 +18,10 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, postcard::Error> {
     if rest.is_empty() { Ok(value) } else { Err(postcard::Error::DeserializeBadEncoding) }
 }
 
-/// Like [`decode`], for bytes that have the fields of `level`.
+/// Decodes a value, including the fields that were added up to format level `level`.
 ///
 /// # Errors
-/// Like [`decode`].
+/// The bytes are not exactly one `T`.
 pub fn decode_at<T: DeserializeOwned>(
     level: FormatLevel,
     bytes: &[u8],
@@ -34,7 +34,7 @@ pub fn decode_at<T: DeserializeOwned>(
 /// Returns the bytes, and the lowest level at which they can be decoded.
 ///
 /// # Panics
-/// Like [`encode`].
+/// If postcard cannot represent `T`.
 #[must_use]
 pub fn encode_at<T: Serialize>(level: FormatLevel, value: &T) -> (Vec<u8>, FormatLevel) {
     at_level(level, || encode(value))
@@ -49,10 +49,10 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     encode_after(&[], value)
 }
 
-/// Like [`encode`], but the bytes begin with `prefix`.
+/// Returns `prefix` followed by the encoded value.
 ///
 /// # Panics
-/// Like [`encode`].
+/// If postcard cannot represent `T`.
 #[must_use]
 pub fn encode_after<T: Serialize>(prefix: &[u8], value: &T) -> Vec<u8> {
     // Reserve enough for most values: growing the vector costs more than the encoding.
@@ -64,7 +64,7 @@ pub fn encode_after<T: Serialize>(prefix: &[u8], value: &T) -> Vec<u8> {
 /// Returns the number of bytes that [`encode`] returns, without allocating them.
 ///
 /// # Panics
-/// Like [`encode`].
+/// If postcard cannot represent `T`.
 #[must_use]
 pub fn size<T: Serialize>(value: &T) -> usize {
     postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).expect(HAS_FORM)
@@ -108,6 +108,7 @@ mod tests {
     #[derive(Debug, PartialEq, Serialize, serde::Deserialize)]
     struct Copied(#[serde(with = "bytes")] Vec<u8>);
 
+    /// `#[serde(with = "bytes")]` gives the same encoding as a plain `Vec<u8>`.
     #[test]
     fn bytes_that_are_copied_at_once_have_the_form_of_a_vector() {
         for length in [0, 1, 128, 1000] {

@@ -41,7 +41,7 @@ pub const UNCODED_BYTES_MAX: u64 = 1 << 20;
 ///
 /// A storage node must hold a whole stripe in memory.
 const CODED_CHUNK_BYTES_MAX: u32 = 16 << 20;
-/// A stream of up to this many bytes needs smaller chunks to fill its stripes.
+/// An upload stream of up to this many bytes needs smaller than default chunks to fill its stripes.
 pub const SHORT_STREAM_BYTES: u64 = 32 << 20;
 /// The initial chunk size for a stream of unknown length, in bytes.
 const STREAM_CHUNK_BYTES: u64 = 1 << 20;
@@ -67,7 +67,7 @@ pub struct Coding {
     pub stage: CodingStage,
     /// The sizes of the shards.
     pub shape: GroupShape,
-    /// The epoch of the parity chunks; see [`parity_epoch`].
+    /// The epoch of the parity chunks: the cluster time, in seconds, at which they were recorded.
     pub epoch: Epoch,
     /// The storage node that computed the parity chunks' checksums.
     pub encoder: NodeId,
@@ -103,11 +103,11 @@ pub enum Unsuitable {
     Copies,
     /// Its chunks are larger than 16 MiB.
     LargeChunks,
-    /// Coding would save less than a fifth.
+    /// Erasure coding would save less than 20% of the disk space.
     LittleSaving,
 }
 
-/// Why no data is converted, although the settings ask for it.
+/// Why no data is being erasure coded, although the settings enable it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CodingObstacle {
     /// The cluster has too few disks or failure domains for a stripe; see [`SpreadShortage`].
@@ -148,7 +148,7 @@ impl GroupIndex {
         GroupIndex(self.0 % FIRST_PARITY_GROUP)
     }
 
-    /// Returns the group with the parity of [`GroupIndex::data`].
+    /// Returns the parity group that protects this data group. A parity group returns itself.
     #[must_use]
     pub fn parity(self) -> GroupIndex {
         GroupIndex(self.data().0 + FIRST_PARITY_GROUP)
@@ -218,7 +218,7 @@ impl Coding {
         }
     }
 
-    /// Returns true if two hosts agree on all parity chunks.
+    /// Returns true if a second host has confirmed the checksum of every parity chunk.
     #[must_use]
     pub fn is_agreed(&self) -> bool {
         self.agreed.count() == self.shape.parity_chunks()
@@ -269,6 +269,8 @@ impl GroupShape {
     /// Returns the length of the parity chunks in bytes.
     #[must_use]
     pub fn parity_bytes(self) -> u64 {
+        // Lengths do not depend on the group's index. Shard `DATA_SHARDS` is the first parity
+        // shard.
         self.stripes(GroupIndex(0))
             .map(|stripe| PARITY_SHARDS as u64 * u64::from(stripe.length(DATA_SHARDS)))
             .sum()
@@ -318,7 +320,7 @@ impl Stripe {
         self.shards().count().saturating_sub(PARITY_SHARDS)
     }
 
-    /// Returns the position of a shard in its blob.
+    /// Returns the chunk index of a shard. Parity shards are in the blob's matching parity group.
     #[must_use]
     pub fn chunk(self, shard: usize) -> ChunkIndex {
         let group = self.first.group();
@@ -336,16 +338,22 @@ impl Stripe {
     /// For a parity shard, this includes the data chunks' block digests at its end.
     #[must_use]
     pub fn length(self, shard: usize) -> u32 {
+        // `lengths` covers only data shards. A parity shard ends after the last data shard's
+        // digests.
         self.lengths.get(shard).copied().unwrap_or_else(|| self.digests_of(DATA_SHARDS).start)
     }
 
     /// Returns a shard's length in bytes, without a parity shard's trailing digests.
     #[must_use]
     pub fn coded_length(self, shard: usize) -> u32 {
+        // `lengths` covers only data shards. Parity is as long as the first, which is the longest.
         self.lengths.get(shard).copied().unwrap_or(self.lengths[0])
     }
 
     /// Returns where each parity chunk stores the block digests of the data chunk `shard`.
+    ///
+    /// A parity chunk holds `lengths[0]` parity bytes, followed by each data chunk's digests in
+    /// order.
     #[must_use]
     pub fn digests_of(self, shard: usize) -> Range<u32> {
         let digest_bytes = |length: &u32| block_count(*length) as u32 * DIGEST_BYTES;

@@ -263,7 +263,8 @@ impl Problem {
     /// Translates the problem into one that a 0.1.0 client can decode.
     ///
     /// The health verdict stays the same, except for problems that such a client detects itself. A
-    /// problem with no close equivalent becomes `CopiesUnchecked`.
+    /// problem with no close equivalent becomes `CopiesUnchecked`. Returns `None` for newer
+    /// notices, and for problems that the client detects itself.
     fn for_first_level(self) -> Option<Problem> {
         match self {
             Problem::UploadsRefused(Refusal::DisksFullWithSnapshots { full, nodes, .. }) => {
@@ -374,6 +375,8 @@ impl ClusterSummary {
             return self;
         }
 
+        // Replace each problem that a 0.1.0 client cannot decode, unless its substitute is already
+        // listed.
         let is_decodable =
             |problem: &Problem| problem.clone().for_first_level().as_ref() == Some(problem);
         let (old_problems, new_problems): (Vec<_>, Vec<_>) =
@@ -385,6 +388,7 @@ impl ClusterSummary {
             }
         }
 
+        // Also translate the reasons for which repairs wait, and merge their chunk counts.
         for (reason, chunks) in std::mem::take(&mut self.repair.held_back) {
             *self.repair.held_back.entry(reason.limited_to(level)).or_default() += chunks;
         }

@@ -151,9 +151,11 @@ impl History {
         self.0 >> History::RANDOM_BITS
     }
 
-    /// Returns the history that follows this one after a recovery at `now`.
+    /// Returns the id of the new metadata history that a recovery at `now` starts.
     ///
-    /// `others` are the histories that other nodes report, and `random` is a random number.
+    /// Its number is at least the Unix time in seconds, and exceeds this history's and those of
+    /// `others`, which other nodes report. Implausibly high reports are ignored. `random` fills the
+    /// low bits.
     #[must_use]
     pub fn next(
         self,
@@ -280,13 +282,13 @@ impl InodeId {
         InodeId(self.0 | InodeId::SNAPSHOT_BIT)
     }
 
-    /// Returns true for a result of [`InodeId::in_snapshots`].
+    /// Returns true if this id refers to an inode in a snapshot rather than to the live inode.
     #[must_use]
     pub fn is_in_snapshots(self) -> bool {
         self.0 / InodeId::SNAPSHOT_BIT == 1
     }
 
-    /// Undoes [`InodeId::in_snapshots`].
+    /// Returns the live inode's id, by clearing the snapshot bit if it is set.
     #[must_use]
     pub fn original(self) -> InodeId {
         if self.is_in_snapshots() { InodeId(self.0 - InodeId::SNAPSHOT_BIT) } else { self }
@@ -546,6 +548,7 @@ mod tests {
 
     #[test]
     fn a_chunk_knows_its_group_and_its_slot() {
+        // A group has 16 chunks, and 35 = 2 * 16 + 3.
         let index = ChunkIndex(35);
         assert_eq!((index.group(), index.slot()), (GroupIndex(2), 3));
         assert_eq!(GroupIndex(2).chunk(3), index);

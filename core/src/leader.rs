@@ -104,7 +104,7 @@ impl LeaderSearch {
     /// Handles a reply in which the node at `from` names the leader, if it knows one.
     ///
     /// Returns true if the caller can try a leader immediately.
-    pub fn handle_named(
+    pub fn handle_leader_hint(
         &mut self,
         from: SocketAddr,
         leader: Option<NodeAddress>,
@@ -150,7 +150,7 @@ impl LeaderSearch {
     /// Returns true if the caller can try another leader immediately.
     pub fn handle_refusal(&mut self, from: SocketAddr, refusal: &Refusal, now: Duration) -> bool {
         match refusal {
-            Refusal::NotLeader { leader } => return self.handle_named(from, *leader, now),
+            Refusal::NotLeader { leader } => return self.handle_leader_hint(from, *leader, now),
             Refusal::Unavailable | Refusal::Stopping | Refusal::Internal => {
                 self.handle_failure(from, now)
             }
@@ -214,7 +214,7 @@ mod tests {
     fn a_follower_as_only_seed_leads_to_the_leader() {
         let mut search = with_seeds([1]);
         assert_eq!((search.leader(), search.next_node()), (None, Some((address(1), None))));
-        assert!(search.handle_named(address(1), Some(member(3)), NOW));
+        assert!(search.handle_leader_hint(address(1), Some(member(3)), NOW));
         assert_eq!(search.leader(), Some(member(3)));
     }
 
@@ -234,33 +234,38 @@ mod tests {
 
     #[test]
     fn a_failed_leader_is_avoided_until_the_others_can_have_elected_another() {
+        // Node 1 leads and then fails, so node 2's redirect to it is not followed.
         let mut search = search();
-        assert!(search.handle_named(address(1), Some(member(1)), NOW));
+        assert!(search.handle_leader_hint(address(1), Some(member(1)), NOW));
         search.handle_failure(address(1), NOW);
         assert_eq!(search.next_node(), Some((address(2), Some(NodeId(2)))));
-        assert!(!search.handle_named(address(2), Some(member(1)), NOW));
+        assert!(!search.handle_leader_hint(address(2), Some(member(1)), NOW));
         assert_eq!(search.next_node(), Some((address(3), Some(NodeId(3)))));
 
+        // A redirect to a new leader is followed at once, and one to node 1 after the avoidance
+        // period.
         let mut later = search.clone();
-        assert!(search.handle_named(address(3), Some(member(3)), NOW));
+        assert!(search.handle_leader_hint(address(3), Some(member(3)), NOW));
         assert!(
-            later.handle_named(address(3), Some(member(1)), NOW + AVOIDANCE_PERIOD),
+            later.handle_leader_hint(address(3), Some(member(1)), NOW + AVOIDANCE_PERIOD),
             "it may have recovered"
         );
     }
 
     #[test]
     fn a_leader_that_only_others_can_reach_gets_requests_through_them() {
+        // Node 2 names node 1 as the leader, but a direct request to node 1 fails.
         let mut search = search();
-        search.handle_named(address(2), Some(member(1)), NOW);
+        search.handle_leader_hint(address(2), Some(member(1)), NOW);
         search.handle_failure(address(1), NOW);
         assert!(
-            !search.handle_named(address(2), Some(member(1)), NOW),
+            !search.handle_leader_hint(address(2), Some(member(1)), NOW),
             "the others may not have noticed its failure"
         );
 
+        // Node 2 still names node 1 after the avoidance period, so it becomes the proxy.
         let later = NOW + AVOIDANCE_PERIOD;
-        assert!(search.handle_named(address(2), Some(member(1)), later));
+        assert!(search.handle_leader_hint(address(2), Some(member(1)), later));
         assert_eq!(
             (search.leader(), search.proxy()),
             (Some(member(1)), Some((address(2), Some(NodeId(2)))))
@@ -270,7 +275,7 @@ mod tests {
         search.handle_failure(address(1), later);
         assert_eq!((search.leader(), search.proxy()), (None, None));
         assert!(
-            search.handle_named(address(2), Some(member(1)), later),
+            search.handle_leader_hint(address(2), Some(member(1)), later),
             "the leader is not avoided again"
         );
         search.handle_reply(address(2));
@@ -280,36 +285,41 @@ mod tests {
             (search.leader(), search.next_node()),
             (None, Some((address(3), Some(NodeId(3)))))
         );
-        assert!(search.handle_named(address(3), Some(member(1)), later));
+        assert!(search.handle_leader_hint(address(3), Some(member(1)), later));
 
         // The leader can be reached again.
         search.handle_reply(address(1));
         assert_eq!((search.leader(), search.proxy()), (Some(member(1)), None));
         search.handle_failure(address(1), later);
-        assert!(!search.handle_named(address(2), Some(member(1)), later), "this is a new failure");
+        assert!(
+            !search.handle_leader_hint(address(2), Some(member(1)), later),
+            "this is a new failure"
+        );
     }
 
     #[test]
     fn a_leader_that_names_itself_needs_no_proxy() {
+        // Node 1 leads and fails. Later it answers directly, and says that it still leads.
         let mut search = search();
-        search.handle_named(address(2), Some(member(1)), NOW);
+        search.handle_leader_hint(address(2), Some(member(1)), NOW);
         search.handle_failure(address(1), NOW);
-        assert!(search.handle_named(address(1), Some(member(1)), NOW + AVOIDANCE_PERIOD));
+        assert!(search.handle_leader_hint(address(1), Some(member(1)), NOW + AVOIDANCE_PERIOD));
         assert_eq!(search.proxy(), None);
     }
 
     #[test]
     fn a_single_node_is_never_avoided() {
         let mut search = with_seeds([1]);
-        search.handle_named(address(1), Some(member(1)), NOW);
+        search.handle_leader_hint(address(1), Some(member(1)), NOW);
         search.handle_failure(address(1), NOW);
-        assert!(search.handle_named(address(1), Some(member(1)), NOW));
+        assert!(search.handle_leader_hint(address(1), Some(member(1)), NOW));
     }
 
+    /// A `NotLeader` refusal redirects to the leader that it names, or else to the next node.
     #[test]
     fn a_redirect_is_followed_and_one_without_a_name_asks_the_next() {
         let mut search = search();
-        assert!(search.handle_named(address(3), Some(member(1)), NOW));
+        assert!(search.handle_leader_hint(address(3), Some(member(1)), NOW));
         assert!(search.handle_refusal(
             address(1),
             &Refusal::NotLeader { leader: Some(member(2)) },
@@ -317,6 +327,7 @@ mod tests {
         ));
         assert_eq!(search.leader(), Some(member(2)));
 
+        // A late refusal from node 1 is ignored. One from the current leader restarts the search.
         assert!(
             search.handle_refusal(address(1), &Refusal::NotLeader { leader: None }, NOW),
             "that is older"
@@ -328,6 +339,7 @@ mod tests {
         );
     }
 
+    /// A redirect loop between nodes 1 and 2 is broken off, so the caller also asks node 3.
     #[test]
     fn nodes_that_name_each_other_do_not_keep_a_caller() {
         let mut search = with_seeds([1, 2, 3]);
@@ -340,7 +352,7 @@ mod tests {
                 .map_or(search.next_node().unwrap(), |leader| (leader.address, None));
             asked.push(next);
             let other = if next == address(1) { 2 } else { 1 };
-            waits += usize::from(!search.handle_named(next, Some(member(other)), NOW));
+            waits += usize::from(!search.handle_leader_hint(next, Some(member(other)), NOW));
         }
 
         assert!(asked.contains(&address(3)) && waits == 2, "{waits} waits: {asked:?}");
@@ -349,7 +361,7 @@ mod tests {
     #[test]
     fn a_leader_that_is_busy_stays_the_leader_and_one_without_a_quorum_does_not() {
         let mut search = search();
-        search.handle_named(address(2), Some(member(2)), NOW);
+        search.handle_leader_hint(address(2), Some(member(2)), NOW);
         for refusal in [
             Refusal::Overloaded,
             Refusal::TooFewNodes { needed: 2, available: 1 },
@@ -363,10 +375,13 @@ mod tests {
         assert_eq!(search.leader(), None);
     }
 
+    /// A new member list replaces the old one but not the configured seeds. Empty lists are
+    /// ignored.
     #[test]
     fn members_replace_each_other_and_seeds_stay() {
+        // The search starts with seed 1 and members 1 to 3. A node's port equals its id.
         let mut search = search();
-        search.handle_named(address(1), Some(member(2)), NOW);
+        search.handle_leader_hint(address(1), Some(member(2)), NOW);
         search.set_members(vec![member(3), member(4)]);
         assert_eq!(search.leader(), Some(member(2)), "it is asked until it fails");
 

@@ -62,13 +62,13 @@ pub const LIST_PAGE_BYTES_MAX: usize = 256 * 1024;
 
 /// Size of a range of a file, in bytes. Extents are counted, limited and merged by range.
 pub const RANGE_BYTES: u64 = 64 * 1024 * 1024;
-/// Number of extents at which a range counts as crowded and should be merged.
+/// Number of extents at which a file range is so fragmented that it should be merged.
 pub const RANGE_EXTENTS_CROWDED: u64 = 8 * 1024;
-/// A crowded range is reported again each time it gains this many extents.
+/// A fragmented file range is reported for merging again each time it gains this many extents.
 pub const CROWDED_REPORT_EXTENTS: u64 = 1024;
 /// Maximum number of extents in a range. A writer must merge a full range first.
 pub const RANGE_EXTENTS_MAX: u64 = 24 * 1024;
-/// Maximum number of extents that one commit overwrites, or reads from its base.
+/// Maximum number of extents that one commit overwrites, or reads from the revision that it edits.
 pub const COMMIT_EXTENTS_MAX: usize = 128 * 1024;
 /// Maximum number of ranges that a client puts into one commit.
 pub const COMMIT_RANGES_MAX: usize = 8 * 1024;
@@ -76,13 +76,13 @@ pub const COMMIT_RANGES_MAX: usize = 8 * 1024;
 pub const EXTENTS_PAGE_MAX: usize = 1024;
 /// Number of cached extents of one revision at which a client clears that cache.
 pub const REVISION_EXTENTS_MAX: usize = 16 * 1024;
-/// A merge joins extents of fewer bytes than this.
+/// Defragmenting a file (a merge) combines extents that are smaller than this many bytes.
 pub const JOINED_EXTENT_BYTES_MAX: u64 = 256 * 1024;
-/// A merge keeps all holes of at least this many bytes.
+/// Defragmenting a file (a merge) preserves all holes of at least this many bytes.
 pub const KEPT_HOLE_BYTES_MIN: u64 = 4096;
 /// Bytes that a file's blobs may occupy beyond twice the size of its data.
 ///
-/// Above this limit, a merge rewrites the file's sparse blobs.
+/// Above this limit, a merge rewrites the blobs of which the file uses only a small part.
 pub const WASTED_BYTES_MAX: u64 = 1024 * 1024;
 /// Maximum number of blobs for which one merge counts the used bytes.
 pub const SWEPT_BLOBS_MAX: usize = 256 * 1024;
@@ -220,7 +220,9 @@ pub const CHANGED_MEMBERS_MAX: usize = 256;
 pub const DIRECTORY_GRANTS_MAX: usize = 64;
 /// Maximum number of a file's other hard links that an access check by id considers.
 pub const JUDGED_LINKS_MAX: usize = 64;
-/// Maximum number of reads per grant author when finding the paths to a caller's grants.
+/// Read budget for finding the parent directories that lead to a caller's access grants.
+///
+/// The budget applies separately to each author: the user who created the grants.
 ///
 /// Each grant and each directory counts as one read. All administrators count as one author.
 pub const WAY_READS_PER_AUTHOR_MAX: usize = 4096;
@@ -228,7 +230,7 @@ pub const WAY_READS_PER_AUTHOR_MAX: usize = 4096;
 ///
 /// This applies to the first [`WAY_READS_PER_AUTHOR_MAX`] grants from administrators.
 pub const SHORT_WAY_LEVELS_MAX: usize = 16;
-/// Like [`WAY_READS_PER_AUTHOR_MAX`], but for all authors together.
+/// Total read budget for finding the parent directories that lead to a caller's access grants.
 ///
 /// Grants from administrators are exempt.
 pub const WAY_READS_MAX: usize = 8 * WAY_READS_PER_AUTHOR_MAX;
@@ -251,8 +253,8 @@ pub const SESSION_SLOTS: usize = 32;
 pub const CLAIMED_FILES_MAX: u32 = 16 * 1024;
 /// Maximum number of locked ranges in one file, across all sessions.
 ///
-/// A session that only holds the file counts as one range. A user must leave as many free as it
-/// takes.
+/// A session that only keeps the file open counts as one range. A user must leave at least as many
+/// ranges free as they hold.
 pub const FILE_LOCKS_MAX: usize = 2048;
 /// Limit for the unused bytes in the blobs of edited files, as a multiple of the quota.
 ///
@@ -309,7 +311,7 @@ pub const FORGOTTEN_SESSIONS_MAX: usize = 16;
 pub const USER_LOCKS_MAX: u64 = 256 * 1024;
 /// Number of claims (locks and held files) whose rights the leader rechecks at once.
 pub const CLAIMS_CHECKED_AT_ONCE: usize = 1024;
-/// Maximum number of claims in one pass of the leader's recheck of rights.
+/// Maximum number of locks and held files whose access rights the leader rechecks in one pass.
 pub const CLAIMS_PER_PASS_MAX: usize = 2 * USER_LOCKS_MAX as usize;
 /// Maximum time that a request waits at the leader for a lock, in milliseconds.
 pub const LOCK_WAIT_MS: u64 = 2000;
@@ -368,7 +370,9 @@ pub const REQUESTS_KEPT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 ///
 /// A few large results can evict many small ones.
 pub const SMALL_RESULT_BYTES_MAX: u64 = 512;
-/// Bytes of large results above which a user must wait rather than evict a young result.
+/// Bytes of large results that one user may keep in the retry cache without being throttled.
+///
+/// Above this, the user's requests must wait rather than evict a recent result.
 pub const LARGE_RESULT_BYTES_ALLOWED: u64 = REQUESTS_KEPT_BYTES_MAX / 16;
 /// Age up to which a result that is kept for retries counts as young, in cluster time.
 pub const YOUNG_RESULT_MS: u64 = 30 * 1000;
@@ -521,11 +525,11 @@ pub const MEMBERS_KNOWN_MAX: usize = 16;
 pub const CONTROL_KEEP_ALIVE_MS: u64 = 800;
 /// Idle time-out of a control connection, which carries small messages.
 pub const CONTROL_IDLE_MS: u64 = 2_000;
-/// Like [`CONTROL_KEEP_ALIVE_MS`] for the connections of storage nodes.
+/// Keep-alive interval of a storage node's idle control connection.
 ///
 /// Heartbeats are more frequent by default, so the leader normally receives no keep-alives.
 pub const STORAGE_KEEP_ALIVE_MS: u64 = 3_500;
-/// Like [`CONTROL_IDLE_MS`] for the connections of storage nodes.
+/// Idle time-out of a storage node's control connection.
 pub const STORAGE_IDLE_MS: u64 = 7_500;
 /// Idle time-out of a bulk connection, which carries chunk data.
 pub const BULK_IDLE_MS: u64 = 10_000;

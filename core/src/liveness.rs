@@ -313,7 +313,9 @@ impl HealthTracker {
         changes
     }
 
-    /// Decides which of the `registered` nodes are expected back. Call this about once per second.
+    /// Decides which silent nodes repair should wait for, because their host seems to be rebooting.
+    ///
+    /// Call this about once per second.
     pub fn update_absences(
         &mut self,
         registered: impl Iterator<Item = (NodeId, Domains)>,

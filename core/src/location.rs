@@ -144,7 +144,7 @@ pub fn others(replicas: &[Domains], index: usize) -> Vec<Domains> {
     [&replicas[..index], &replicas[index + 1..]].concat()
 }
 
-/// Returns true if a replica on `node` would share a host only for lack of a usable one.
+/// Returns true if a replica on `node` would share a host only because others are dead or full.
 ///
 /// The chunk has `replicas` and should have `replication`. `hosts` is the number of hosts that stay
 /// in the cluster, including dead ones.

@@ -38,7 +38,9 @@ pub enum MaintenanceRisk {
     MetadataSpace(Majority),
 }
 
-/// Returns the metadata nodes on `host`, and on hosts whose storage nodes are all chosen.
+/// Returns the metadata nodes on the machines that a maintenance affects.
+///
+/// These machines are `host`, if given, and any machine whose storage nodes all pass `is_chosen`.
 pub fn members_on_hosts(
     members: &[MetadataNodeInfo],
     storage: &[StorageNodeInfo],
@@ -105,8 +107,8 @@ pub fn find_member_risk(
 
 /// Returns the risk of taking the storage node `node` offline, or `None` if it is safe.
 ///
-/// `nodes` are all storage nodes. `on_node` has the totals for the node's chunks, not counting its
-/// own replicas.
+/// `nodes` are all storage nodes. `on_node` counts this node's chunks by their replicas on other
+/// nodes.
 #[must_use]
 pub fn find_risk(
     node: NodeId,
@@ -182,9 +184,9 @@ impl fmt::Display for MaintenanceRisk {
     }
 }
 
-/// Checks that the storage nodes in `others` suffice if the rest are drained or removed.
+/// Checks that enough storage nodes remain when some are drained or removed.
 ///
-/// `mode` is the new mode of the rest.
+/// `others` are the remaining nodes' failure domains. `mode` is the new mode of the leaving nodes.
 ///
 /// # Errors
 /// [`Refusal::NodeNeeded`], [`Refusal::DomainNeeded`].

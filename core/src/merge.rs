@@ -146,6 +146,7 @@ mod tests {
 
     #[test]
     fn a_join_leaves_large_extents_and_single_small_ones() {
+        // An extent is (file range, blob). Only the last two are both small and adjacent.
         let extents =
             [(0..1, 1), (1..LARGE + 1, 1), (LARGE + 1..LARGE + 2, 1), (LARGE + 2..LARGE + 9, 1)];
         assert_eq!(plan_join(&page(&extents)), step(&[(LARGE + 1, LARGE + 9)], END));
@@ -153,12 +154,15 @@ mod tests {
 
     #[test]
     fn a_join_keeps_holes_of_a_block_and_more() {
+        // Two one-byte extents are joined only if the hole between them is under 4096 bytes.
         let joined = |hole: u64| plan_join(&page(&[(0..1, 1), (hole + 1..hole + 2, 1)]));
         assert_eq!([joined(4095), joined(4096)], [step(&[(0, 4097)], END), step(&[], END)]);
     }
 
     #[test]
     fn a_blob_is_rewritten_if_less_than_two_thirds_of_it_are_used() {
+        // An extent is (file range, blob size). The file uses 599 or 600 bytes of the 900-byte
+        // blob.
         let with_rest = |end| rewritten(&[(0..300, 900), (300..310, 10), (400..end, 900)]);
         assert_eq!(
             [with_rest(699), with_rest(700)],
@@ -168,6 +172,8 @@ mod tests {
 
     #[test]
     fn a_step_uploads_at_most_one_range() {
+        // An extent is (file range, blob size). Both need rewriting, but the step stops after
+        // `RANGE_BYTES` of data. It skips the 10-byte hole.
         let extents = [(0..10, 1 << 40), (20..1 << 30, 1 << 40)];
         assert_eq!(rewritten(&extents), step(&[(0, 10), (20, RANGE_BYTES + 10)], RANGE_BYTES + 10));
     }

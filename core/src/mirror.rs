@@ -149,11 +149,14 @@ mod tests {
     use crate::unit::ChunkSize;
     use proptest::prelude::*;
 
+    /// A removed name is reported under its directory's new path if that directory was renamed.
     #[test]
     fn a_removed_name_is_looked_for_where_its_directory_is_now() {
         let difference =
             |name: &str, kind| Difference { name: name.into(), kind, inode: InodeId(2) };
         let renamed = |from: &str, to| difference(to, DifferenceKind::Renamed(from.into()));
+
+        // `a` and `b` swap names, and `a/in` moves to `c/out`. Removals have their old paths.
         let names = ChangedNames::new(&[
             renamed("a/", "b/"),
             renamed("b/", "a/"),
@@ -163,6 +166,7 @@ mod tests {
             difference("", DifferenceKind::Modified),
         ]);
 
+        // Lists the changed names in a directory of the later snapshot.
         let within = |path: &str| {
             Vec::from_iter(names.within(&path.into()).map(ToString::to_string)).join(" ")
         };
@@ -197,6 +201,8 @@ mod tests {
         extents
     }
 
+    /// Generates a model file of up to eight short runs. Each is a hole, or one of two blobs at one
+    /// of two shifts.
     fn bytes() -> impl Strategy<Value = Bytes> {
         let runs =
             prop::collection::vec((prop::option::of((0..2_u64, 0..2_u64)), 1..5_usize), 0..9);
@@ -204,6 +210,7 @@ mod tests {
     }
 
     proptest! {
+        /// Batches of at most `bytes_max` uploaded bytes together cover exactly the changed bytes.
         #[test]
         fn the_pieces_have_exactly_the_changed_bytes(earlier in bytes(), later in bytes(), bytes_max in 1..9_u64) {
             let size = later.len() as u64;

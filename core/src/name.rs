@@ -164,6 +164,7 @@ mod tests {
         let long_name = format!("{}/", "x".repeat(127)).repeat(256) + "c";
         let deep_name = "a/".repeat(DEPTH_MAX) + "c";
 
+        // Both names become valid when they are shortened by one byte or one component.
         assert!(FileName::new(&long_name[1..]).is_ok() && FileName::new(&deep_name[2..]).is_ok());
         assert!(FileName::new(&b"caf\xe9/a\nb"[..]).is_ok());
 

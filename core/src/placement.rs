@@ -13,7 +13,7 @@ use crate::time::ClusterTime;
 
 /// A node that others report as slow is this many times less likely to be chosen for new chunks.
 const SLOW_ODDS: u64 = 8;
-/// Milliseconds for which small chunks prefer the same primary.
+/// How long small chunks are routed to the same primary before it rotates, in milliseconds.
 pub const PRIMARY_TURN_MS: u64 = 50;
 
 /// A storage node that can be chosen for a group of chunks.
@@ -55,7 +55,7 @@ pub struct PlacementGoal {
     pub replication: u8,
     /// The replicas that a write needs before it is acknowledged.
     pub quorum: WriteQuorum,
-    /// The number of hosts that stay in the cluster, dead ones included.
+    /// The number of hosts that are not leaving the cluster, dead ones included.
     pub hosts: usize,
 }
 
@@ -81,13 +81,12 @@ pub fn check(candidates: &[PlacementCandidate], quorum: WriteQuorum) -> Result<(
 /// free space and fewer writes are more likely to be drawn. The same arguments, including `seed`,
 /// always give the same result. Each node may be a candidate only once.
 ///
-/// `excluded` lists the nodes that failed for the requesting client. They are chosen only if the
-/// write quorum needs them, because fewer replicas are better than another failed write. The same
-/// holds for a second node on one host while another host is offline: repair decides about such
-/// temporary replicas.
+/// Two kinds of nodes are chosen only if the write quorum needs them. One is the `excluded` nodes,
+/// which already failed for this client. The other is a second node on the same host while another
+/// host is offline, because repair decides whether to make such temporary replicas.
 ///
 /// # Errors
-/// Fails as [`check`] does.
+/// Fails if the candidates are too few for the quorum, or span too few failure domains.
 pub fn choose(
     candidates: &[PlacementCandidate],
     goal: PlacementGoal,
@@ -103,9 +102,8 @@ pub fn choose(
         let shortage = quorum.shortage(&used_domains);
         let has_quorum = quorum.is_met(&used_domains);
 
-        // Until the quorum is met, accept only nodes that add a missing failure domain, if any is
-        // missing. A node in a new zone is also in a new rack and on a new host, so this needs no
-        // extra nodes.
+        // While the quorum lacks a failure domain, accept only nodes that add one. Zones are filled
+        // first, because a node in a new zone also adds a rack and a host.
         let is_eligible = |candidate: &&PlacementCandidate| match shortage {
             Some(shortage) => shortage.kind.is_new(candidate.domains, &used_domains),
             None if has_quorum => {

@@ -16,7 +16,7 @@ pub struct LeadershipId(pub u64);
 /// A committed position in the history of the metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPosition {
-    /// The leadership that wrote the last log entry.
+    /// The leader's term of office in which the last log entry was written.
     pub leadership: LeadershipId,
     /// Number of log entries that have changed the metadata.
     ///

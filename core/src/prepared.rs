@@ -19,7 +19,7 @@ pub struct PreparedBlobs {
 }
 
 impl PreparedBlobs {
-    /// Records that the leader prepared a blob for a user.
+    /// Records that the leader allocated a blob for a small file that the user has yet to commit.
     ///
     /// # Errors
     /// [`Refusal::TooManyUploads`] if the user has [`PREPARED_BLOBS_MAX`] already.
@@ -30,6 +30,8 @@ impl PreparedBlobs {
         blob: BlobNumber,
     ) -> Result<(), Refusal> {
         let deadline = now.plus(Duration::from_millis(SMALL_FILE_MS));
+
+        // From time to time, forget the users that have no unexpired blobs.
         if now >= self.next_sweep {
             self.users.retain(|_, blobs| blobs.values().any(|deadline| *deadline >= now));
             self.next_sweep = deadline;
@@ -48,9 +50,9 @@ impl PreparedBlobs {
         Ok(())
     }
 
-    /// Returns how many more blobs a user may prepare in advance.
+    /// Returns how many blobs a user may allocate now for future small files.
     ///
-    /// The limit is low, so that unused blobs cannot block the user's small files.
+    /// They can fill only a quarter of the user's limit, so that unused ones cannot block uploads.
     #[must_use]
     pub fn space_ahead(&self, user: &str) -> usize {
         let blob_count = self.users.get(user).map_or(0, BTreeMap::len);
@@ -86,9 +88,11 @@ mod tests {
             [PREPARED_BLOBS_MAX; 2]
         );
 
+        // Storing one blob frees one slot.
         prepared.handle_stored("eve", BlobNumber(7));
         assert_eq!(fitting(&mut prepared, SMALL_FILE_MS, "eve"), 1);
 
+        // Later, all blobs except that newest one have expired, and bob is forgotten.
         assert_eq!(fitting(&mut prepared, 2 * SMALL_FILE_MS, "eve"), PREPARED_BLOBS_MAX - 1);
         assert_eq!(prepared.users.len(), 1);
         assert_eq!(

@@ -73,7 +73,7 @@ impl Topology {
     }
 }
 
-/// The number of zones (or racks) from which a write must span more than one of them.
+/// With at least this many zones (or racks), a write must span more than one of them.
 const SPANNED_FROM: usize = 3;
 
 /// The durable replicas that a chunk needs before its write is acknowledged.
@@ -100,6 +100,7 @@ impl WriteQuorum {
     /// Returns the quorum for a replication factor in this topology.
     #[must_use]
     pub fn new(replication: u8, topology: Topology, settings: &ClusterSettings) -> WriteQuorum {
+        // A cluster with a single disk needs only one replica.
         let Topology::Domains([zones, racks, hosts]) = topology else {
             return WriteQuorum::anywhere(1);
         };
@@ -133,8 +134,9 @@ impl WriteQuorum {
 
     /// Returns the quorum for writes to a placement with this many nodes.
     ///
-    /// Only a placement made under [`Topology::OneDisk`] has fewer than W nodes. Its chunks are
-    /// written to that disk, and their commit waits until repair has made W replicas.
+    /// A placement is smaller than the quorum only if it was made while the cluster had one disk.
+    /// One replica then acknowledges the write, and the commit waits until repair has made the
+    /// rest.
     #[must_use]
     pub fn for_placement(self, nodes: usize) -> WriteQuorum {
         if nodes < usize::from(self.copies) { WriteQuorum::anywhere(1) } else { self }
@@ -190,13 +192,17 @@ impl fmt::Display for DomainShortage {
 mod tests {
     use super::*;
 
+    /// Returns the failure domains of nodes on these hosts, all in one zone and rack.
     fn on_hosts(hosts: &[u64]) -> Vec<Domains> {
         hosts.iter().map(|host| Domains([0, 0, *host])).collect()
     }
 
+    /// A write needs a host per quorum replica, and two zones (or racks) once there are three.
     #[test]
     fn an_acknowledgement_spans_w_hosts_and_two_of_three_zones() {
         let defaults = ClusterSettings::default();
+        // Each row has the replication factor, the cluster's [zones, racks, hosts], and the
+        // [zones, racks, hosts] that a write must span.
         for (replication, registered, domains) in [
             (3, [0, 0, 0], [1, 1, 1]),
             (3, [1, 1, 1], [1, 1, 1]),
@@ -228,6 +234,7 @@ mod tests {
 
     #[test]
     fn copies_on_one_host_are_not_enough() {
+        // Three replicas, in a cluster with one zone, one rack and three hosts.
         let quorum = WriteQuorum::new(3, Topology::Domains([1, 1, 3]), &ClusterSettings::default());
         assert!(quorum.is_met(&on_hosts(&[1, 2])) && !quorum.is_met(&on_hosts(&[1, 1, 1])));
 
@@ -236,8 +243,10 @@ mod tests {
         assert!(!WriteQuorum::anywhere(2).is_met(&on_hosts(&[1])));
     }
 
+    /// Deleting a replica must not reduce a replicated chunk from two hosts to one.
     #[test]
     fn the_last_copy_on_a_second_host_keeps_the_spread() {
+        // `before` and `after` list the host of each replica.
         let keeps = |replication, before: &[u64], after: &[u64]| {
             keeps_spread(replication, &on_hosts(before), &on_hosts(after))
         };

@@ -242,30 +242,32 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn chunk_spans_divide_a_file_span_and_blocks_cover_them(
-            offset in 0_u64..1_000_000, length in 0_u64..1_000_000, blocks in 1_u32..4, behind in 0_u64..200_000,
-        ) {
-            let chunk_size = ChunkSize::try_from(blocks * BLOCK_BYTES).unwrap();
-            let size = offset + length + behind;
+            #[test]
+            fn chunk_spans_divide_a_file_span_and_blocks_cover_them(
+                offset in 0_u64..1_000_000, length in 0_u64..1_000_000, blocks in 1_u32..4, behind in 0_u64..200_000,
+            ) {
+                let chunk_size = ChunkSize::try_from(blocks * BLOCK_BYTES).unwrap();
+                let size = offset + length + behind;
+    // The parts must cover the span without gaps. Each part, rounded to whole blocks, must grow by
+    // less than a block at either end.
 
-            let mut next = offset;
-            for part in (FileSpan { offset, length }).parts(chunk_size) {
-                prop_assert_eq!(part.index * u64::from(chunk_size.bytes()) + u64::from(part.offset), next);
-                prop_assert!(part.length > 0);
-                next += u64::from(part.length);
+                let mut next = offset;
+                for part in (FileSpan { offset, length }).parts(chunk_size) {
+                    prop_assert_eq!(part.index * u64::from(chunk_size.bytes()) + u64::from(part.offset), next);
+                    prop_assert!(part.length > 0);
+                    next += u64::from(part.length);
 
-                let chunk_length = chunk_size.chunk_length(size, part.index);
-                prop_assert!(part.offset + part.length <= chunk_length);
+                    let chunk_length = chunk_size.chunk_length(size, part.index);
+                    prop_assert!(part.offset + part.length <= chunk_length);
 
-                let whole = part.blocks(chunk_length);
-                prop_assert_eq!(whole.offset, part.offset - part.offset % BLOCK_BYTES);
-                let end = whole.offset + whole.length;
-                prop_assert!(end >= part.offset + part.length && end - (part.offset + part.length) < BLOCK_BYTES);
-                prop_assert!(end.is_multiple_of(BLOCK_BYTES) || end == chunk_length);
+                    let whole = part.blocks(chunk_length);
+                    prop_assert_eq!(whole.offset, part.offset - part.offset % BLOCK_BYTES);
+                    let end = whole.offset + whole.length;
+                    prop_assert!(end >= part.offset + part.length && end - (part.offset + part.length) < BLOCK_BYTES);
+                    prop_assert!(end.is_multiple_of(BLOCK_BYTES) || end == chunk_length);
+                }
+
+                prop_assert_eq!(next, offset + length);
             }
-
-            prop_assert_eq!(next, offset + length);
         }
-    }
 }

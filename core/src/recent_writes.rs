@@ -20,12 +20,12 @@ pub struct RecentWrites {
     has_overflowed: bool,
 }
 
-/// The work of one round.
+/// The recent writes that a storage node must check with the leader in one round.
 #[derive(Debug, PartialEq, Eq)]
 pub struct WriteRound {
     /// The chunks to ask the leader about, sorted.
     pub due: Vec<InventoryRecord>,
-    /// True if writes went untracked since the last round. Only an inventory finds them.
+    /// True if writes went untracked since the last round. Only a full disk inventory finds them.
     pub has_overflowed: bool,
 }
 
@@ -54,9 +54,9 @@ impl RecentWrites {
         WriteRound { due, has_overflowed: std::mem::take(&mut self.has_overflowed) }
     }
 
-    /// Stops tracking a chunk that a file uses, or that was deleted.
+    /// Stops tracking a chunk, once it is known to belong to a file or has been deleted.
     ///
-    /// The chunk stays tracked if it was written again since the round began.
+    /// A chunk of age zero stays tracked: it was written again after the leader was asked about it.
     pub fn handle_decided(&mut self, record: &InventoryRecord) {
         if self.ages.get(record) != Some(&0) {
             self.ages.remove(record);

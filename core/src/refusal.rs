@@ -95,7 +95,7 @@ pub enum Refusal {
     DisksFull {
         /// Number of storage nodes whose disks are full.
         full: u32,
-        /// Number of storage nodes that stay in the cluster.
+        /// Number of storage nodes that are neither draining nor removed.
         nodes: u32,
     },
     /// The upload does not exist, was deleted, has expired, or was taken over by another client.
@@ -286,7 +286,7 @@ pub enum Refusal {
     NodeNeeded {
         /// The default replication factor.
         replication: u8,
-        /// Number of other storage nodes that stay in the cluster.
+        /// Number of other storage nodes that are neither draining nor removed.
         left: u32,
     },
     /// Without this storage node, too few failure domains would remain for a durable write.
@@ -336,17 +336,17 @@ pub enum Refusal {
     /// The request would raise the usage of a directory above its quota.
     #[error("{0}")]
     QuotaExceeded(Box<QuotaExcess>),
-    /// Files were deleted or overwritten below a quota faster than their space is freed.
+    /// In a directory with a quota, files are deleted or overwritten faster than they are freed.
     ///
     /// Uploads can continue after [`PURGE_DELAY_MS`](crate::limit::PURGE_DELAY_MS).
     #[error(
         "deleted and overwritten files take too much space for the quota, and it is not freed yet"
     )]
     TrashFull,
-    /// The user has placements for too many bytes that are not yet reported or committed.
+    /// The user's unfinished uploads have too many bytes allocated but not reported or committed.
     #[error("this user has too many unfinished uploads")]
     TooManyUploads,
-    /// The request would share a file or its blobs between different marked directories.
+    /// The request would share a file's data across a bucket, grant, quota or snapshot boundary.
     ///
     /// Copy the bytes instead.
     #[error("source and target have different grants or quotas, so they cannot share a file")]
@@ -412,7 +412,12 @@ pub enum Refusal {
     #[error(transparent)]
     Bucket(#[from] BucketRefusal),
     /// A node's build does not support the cluster's current or requested format level.
-    #[error("the build of {node} supports format {}, but not {}; {}", unsupported.supported, unsupported.level, unsupported.fix())]
+    #[error(
+        "the build of {node} supports format {}, but not {}; {}",
+        unsupported.supported,
+        unsupported.level,
+        unsupported.fix()
+    )]
     LevelUnsupported {
         /// The node.
         node: NodeName,
@@ -436,12 +441,12 @@ pub enum Refusal {
     /// A newer build sent a refusal that this build does not know.
     #[error("{text}")]
     Unknown {
-        /// See [`Refusal::is_retryable`].
+        /// True if the sender says that a retry may succeed.
         is_retryable: bool,
         /// The sender's error message.
         text: Box<str>,
     },
-    /// The change was not executed, because the gateway has not seen its client recently.
+    /// The change was not executed, because the gateway's S3 client may have timed out by now.
     ///
     /// If the client is still waiting, the gateway sends the change again.
     #[error("the client of the gateway may have given up")]
@@ -463,7 +468,8 @@ pub enum Refusal {
     },
     /// The metadata was recovered, and may lack revocations that only these storage nodes have.
     #[error(
-        "after a recovery, clients wait until all storage nodes have returned their revocation lists; missing: {}{}",
+        "after a recovery, clients wait until all storage nodes have returned their revocation \
+         lists; missing: {}{}",
         NodeName::storage(*first),
         if *nodes > 1 { format!(" and {} more", nodes - 1) } else { String::new() }
     )]
@@ -493,7 +499,8 @@ pub enum Refusal {
     },
     /// The trash items were removed less than `purge_after_ms` ago.
     #[error(
-        "only an administrator can purge what was deleted within the last {}; see the setting purge_after_ms",
+        "only an administrator can purge what was deleted within the last {}; see the setting \
+         purge_after_ms",
         crate::unit::Milliseconds(*after_ms)
     )]
     TooYoungToPurge {
@@ -503,12 +510,15 @@ pub enum Refusal {
     /// A rule of snapshots forbids the request.
     #[error(transparent)]
     Snapshot(#[from] crate::model::SnapshotRefusal),
-    /// Like [`Refusal::DisksFull`], but deleting snapshots would free some space.
-    #[error("the disks are full: {full} of {nodes} storage nodes have no room, and snapshots keep {}", crate::unit::ByteCount(*bytes))]
+    /// Too many disks are full for a durable write, and deleting snapshots would free space.
+    #[error(
+        "the disks are full: {full} of {nodes} storage nodes have no room, and snapshots keep {}",
+        crate::unit::ByteCount(*bytes)
+    )]
     DisksFullWithSnapshots {
         /// Number of storage nodes whose disks are full.
         full: u32,
-        /// Number of storage nodes that stay in the cluster.
+        /// Number of storage nodes that are neither draining nor removed.
         nodes: u32,
         /// Total size of the data that only snapshots reference, before replication.
         bytes: u64,

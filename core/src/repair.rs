@@ -57,7 +57,7 @@ pub use outbox::OrderOutbox;
 pub use plan::{ClusterView, RepairPlan, WaitReason, WaitingChunk, plan};
 pub use scan_schedule::{GroupScan, RecordedNeed, ScanCursor, ScanRange, ScanSchedule};
 pub use spread::{HostLayout, SpreadSummary};
-pub use stripe::{ChunkWorth, CodingFacts, ParityFacts, StripeFacts, needs_six_hosts};
+pub use stripe::{ChunkRedundancy, CodingFacts, ParityFacts, StripeFacts, needs_six_hosts};
 
 use crate::checksum::Digest;
 use crate::erasure::CodingStage;
@@ -147,6 +147,8 @@ impl GroupFacts {
     }
 
     /// Returns true if a chunk has more replicas on in-service nodes than it needs.
+    ///
+    /// Always false for an erasure-coded group, unless it is returning to replication (`Leaving`).
     fn has_surplus(&self, chunk: &ChunkFacts, nodes: &KnownNodes) -> bool {
         let relies_on_replicas =
             self.coding().is_none_or(|facts| facts.coding.stage == CodingStage::Leaving);
@@ -173,11 +175,10 @@ pub enum FileStatus {
         /// When the upload last made progress, in cluster time.
         progress: ClusterTime,
     },
-    /// A reference such as a named file or an older version needs the content.
-    ///
-    /// Its loss raises the alarm.
+    /// Users can still read the content, as a file or an older version. Its loss raises an alarm.
     Visible,
-    /// Only the trash, displaced extents or abandoned references need the content.
+    /// The content is kept only for the trash, as overwritten bytes, or for items written off as
+    /// lost.
     ///
     /// It is repaired after visible content with equally few replicas, and is not reported as
     /// unavailable.
@@ -208,7 +209,7 @@ pub struct ChunkFacts {
 pub struct CopyFacts {
     /// The storage node that has the replica.
     pub node: NodeId,
-    /// True if the replica is in the node's current data directory, and is not `bad`.
+    /// True if the replica is valid: in the node's current data directory, and not reported bad.
     pub counts: bool,
     /// True if the node's current incarnation has read the replica back and checked it.
     pub verified: bool,
@@ -234,7 +235,7 @@ impl CopyFacts {
         self.is_live(nodes) && nodes.get(&self.node).is_some_and(|node| node.mode.stays())
     }
 
-    /// Returns true if the replica's node is dead, but expected back after maintenance.
+    /// Returns true if the replica is valid, and its node is down for maintenance.
     #[must_use]
     pub fn returns(&self, nodes: &KnownNodes) -> bool {
         let Some(node) = nodes.get(&self.node) else { return false };
@@ -243,7 +244,7 @@ impl CopyFacts {
             && matches!(node.mode, NodeMode::Maintenance { .. })
     }
 
-    /// Returns true if the replica's node is dead, but expected back after its host reboots.
+    /// Returns true if the replica is valid, and its node is down because its host seems to reboot.
     #[must_use]
     pub fn is_awaited(&self, nodes: &KnownNodes) -> bool {
         let Some(node) = nodes.get(&self.node) else { return false };
@@ -261,7 +262,7 @@ impl CopyFacts {
 }
 
 impl ChunkFacts {
-    /// Returns the number of live replicas, as defined by [`CopyFacts::is_live`].
+    /// Returns the number of valid replicas on nodes that are not dead.
     #[must_use]
     pub fn live(&self, nodes: &KnownNodes) -> u32 {
         self.count(|copy| copy.is_live(nodes))
@@ -323,7 +324,8 @@ pub struct RepairSummary {
     ///
     /// The scan reads only the groups that are indexed as possibly missing replicas. Absent if no
     /// scan has finished yet, or if a node has died since and its chunks are not all checked. While
-    /// `listened` is false, it is present only if all nodes are alive and no replica is missing.
+    /// the leader is too new to know which nodes are dead, it is present only if all nodes are
+    /// alive and no replica is missing.
     pub swept: Option<Duration>,
     /// True if the leader's list of groups to repair is full.
     ///
@@ -333,7 +335,7 @@ pub struct RepairSummary {
     pub chunks_below: u64,
     /// Number of chunks without a live replica. These chunks cannot be read now.
     pub chunks_unavailable: u64,
-    /// The chunks of `chunks_below`, by their number of live replicas.
+    /// A histogram of the under-replicated chunks, by their number of live replicas.
     pub lacking: LackingChunks,
     /// Number of files with an under-replicated chunk, including uploads and deleted files.
     pub files_below: u64,
@@ -353,7 +355,7 @@ pub struct RepairSummary {
     pub bytes_made: u64,
     /// Number of repair orders that failed or timed out since this leader was elected.
     pub orders_failed: u64,
-    /// Number of groups found missing from an index since this leader was elected.
+    /// Number of chunk groups that this leader's audit found missing from the repair indexes.
     ///
     /// More than zero indicates a bug: the missing replicas of such groups are found late.
     pub unindexed_groups: u64,

@@ -105,8 +105,10 @@ mod tests {
         ChunkSize::try_from(CHUNK).unwrap()
     }
 
-    /// Returns a group on three nodes and two hosts. `recorded` has the index and length of each
-    /// reported chunk.
+    /// Returns a group placed on nodes 1 and 2 (one host) and node 3 (another), with a quorum of
+    /// two.
+    ///
+    /// `recorded` has the index and length of each reported chunk.
     fn group(group: u32, recorded: &[(u32, u32)]) -> UploadGroup {
         let address =
             |node| NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], 7000).into() };
@@ -131,12 +133,14 @@ mod tests {
         UploadGroup { placement, chunks: recorded.iter().map(chunk).collect() }
     }
 
+    /// Returns a chunk on a storage node. Chunks with equal `content` have equal checksums.
     fn held(index: u32, length: u32, content: u8) -> HeldChunk {
         HeldChunk { index: ChunkIndex(index), length, checksum: Digest([content; 32]) }
     }
 
     #[test]
     fn a_group_has_as_many_chunks_as_the_file_reaches() {
+        // The file has 19 chunks, and a group holds 16.
         let size = 18 * u64::from(CHUNK) + 1;
         let count = |index| chunks_of(&group(index, &[]), chunk_size(), size).count();
         assert_eq!([count(0), count(1), count(2)], [16, 3, 0]);
@@ -144,6 +148,8 @@ mod tests {
 
     #[test]
     fn reported_chunks_count_if_their_length_matches_the_source() {
+        // The source has two full chunks and one of 7 bytes. The recorded chunks are (index,
+        // length), so chunk 1 is too short and chunk 3 is past the end.
         let size = 2 * u64::from(CHUNK) + 7;
         let group = group(0, &[(0, CHUNK), (1, 7), (2, 7), (3, CHUNK)]);
 
@@ -155,7 +161,11 @@ mod tests {
     #[test]
     fn chunks_that_only_one_host_holds_are_sent_again() {
         let mut group = group(0, &[]);
+        // The quorum needs one zone, one rack and two hosts.
         group.placement.write_quorum.domains = [1, 1, 2];
+
+        // Each pair is a node and its chunks. Nodes 1 and 2 share a host, so only chunk 1 is on
+        // two.
         let node_chunks = [(1, vec![0, 1]), (2, vec![0]), (3, vec![1])].map(|(node, chunks)| {
             let chunks: Vec<_> = chunks.into_iter().map(|index| held(index, CHUNK, 1)).collect();
             (
@@ -170,9 +180,12 @@ mod tests {
         );
     }
 
+    /// An unreported chunk need not be sent again if a write quorum has it with one checksum.
     #[test]
     fn chunks_that_a_quorum_holds_with_one_checksum_count_and_are_reported() {
         let size = 40 * u64::from(CHUNK);
+        // Group 1 starts at chunk 16, which is already recorded. `held` takes a chunk's index,
+        // length and content.
         let group = group(1, &[(16, CHUNK)]);
         let node_chunks = [
             (
@@ -198,8 +211,8 @@ mod tests {
 
         let progress = group_progress(&group, &node_chunks, chunk_size(), size);
 
-        // Chunks 18 and 20 have one replica, chunk 19 has replicas with different data, chunk 21 is
-        // too short.
+        // Only chunks 16 and 17 (slots 0 and 1) count. Chunks 18 and 20 have one replica, chunk 19
+        // has replicas with different data, and chunk 21 is too short.
         assert_eq!(progress.there.slots().collect::<Vec<_>>(), [0, 1]);
         assert_eq!(progress.reports.len(), 1);
         assert_eq!(

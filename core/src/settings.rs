@@ -94,7 +94,11 @@ pub enum InvalidSettings {
         value: u64,
     },
     /// The value of a cluster setting is too small in relation to another setting.
-    #[error("{key} = {} is too short for {other} = {}", key.setting().shown(*value), other.setting().shown(*other_value))]
+    #[error(
+        "{key} = {} is too short for {other} = {}",
+        key.setting().shown(*value),
+        other.setting().shown(*other_value)
+    )]
     TooShort {
         /// The setting that is too small.
         key: SettingKey,

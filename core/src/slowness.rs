@@ -47,6 +47,7 @@ struct Latency {
 impl PeerLatencies {
     /// Adds a latency to the moving average of a node.
     pub fn record(&mut self, peer: NodeId, latency: Duration, now: Duration) {
+        // Forget the nodes without recent samples.
         self.0.retain(|_, entry| now < entry.last + REMEMBERED);
 
         let entry =
@@ -241,6 +242,7 @@ mod tests {
 
     #[test]
     fn a_peer_is_slow_if_others_are_much_quicker() {
+        // Each tuple is (node, time to store a chunk in ms, round-trip time in ms).
         assert_eq!(slow(&[(1, 10, 1), (2, 300, 1)]), [2]);
         assert_eq!(slow(&[(1, 10, 1), (2, 12, 90), (3, 9, 2)]), [2], "by its round trip");
         assert!(slow(&[(1, 10, 1), (2, 55, 1)]).is_empty(), "a small difference does not count");
@@ -255,8 +257,10 @@ mod tests {
         assert_eq!(reports[0].usual, PeerTimes { copy_ms: 10, round_trip_ms: 1 });
     }
 
+    /// A peer counts as slow only after enough samples, and samples expire.
     #[test]
     fn a_few_copies_prove_nothing_and_old_ones_are_forgotten() {
+        // Node 1 stores a chunk in 10 ms, and node 2 will take 300 ms. Round trips take 1 ms.
         let mut latencies = latencies(&[(1, 10, 1)]);
         for samples in 1..=SAMPLES_MIN {
             assert!(latencies.slow(START).is_empty(), "{samples}");
@@ -275,6 +279,7 @@ mod tests {
         assert_eq!(latencies.copies.0.len(), 1, "old latencies are dropped");
     }
 
+    /// A node is slow if at least two nodes, and a third of all reporters, say so.
     #[test]
     fn the_leader_believes_several_reporters_that_are_a_third_of_all_nodes() {
         let times = PeerTimes { copy_ms: 300, round_trip_ms: 1 };

@@ -148,7 +148,7 @@ task_names! {
     RecentWrites = "recent-writes",
     /// Sends heartbeats to the leader.
     Heartbeats = "heartbeats",
-    /// Saves the newest position of the metadata that a leader has reported.
+    /// Saves the newest Raft log position that a metadata leader has reported.
     LogPosition = "log-position",
     /// Checks whether another storage node responds.
     PeerProbe = "peer-probe",
@@ -188,7 +188,7 @@ task_names! {
     StreamUpload = "stream-upload",
     /// Releases the handle and the locks of a closed file.
     FileRelease = "file-release",
-    /// Stores all files before the mount exits.
+    /// Writes back all modified files before the mount exits.
     FinalStore = "final-store",
 
     // In the service of a machine, in mirrors, and in the driver for Kubernetes.

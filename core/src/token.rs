@@ -60,8 +60,7 @@ pub struct CopyProof {
     mac: [u8; MAC_BYTES],
 }
 
-/// The first signed byte of a [`CopyProof`]. No token starts with it, so neither can pass for the
-/// other.
+/// A domain separator in the MAC of a [`CopyProof`], so that a proof cannot pass for a token.
 const COPY_PROOF: u8 = u8::MAX;
 
 /// A committed log position, signed by a leader.
@@ -74,7 +73,7 @@ pub struct SignedPosition {
     mac: [u8; MAC_BYTES],
 }
 
-/// The first signed byte of a [`SignedPosition`]. It differs from that of any token or proof.
+/// A domain separator in the MAC of a [`SignedPosition`], distinct from tokens and proofs.
 const POSITION: u8 = COPY_PROOF - 1;
 
 /// What a token permits.
@@ -263,6 +262,7 @@ mod tests {
 
     #[test]
     fn each_node_and_each_data_directory_has_its_own_key() {
+        // `key` takes a node id and a data directory id. The last key is from another secret.
         let keys =
             [key(1, 1), key(2, 1), key(1, 2), TokenSecret([8; 32]).key(NodeId(1), StoreId(1))];
         for (index, key) in keys.iter().enumerate() {
@@ -275,9 +275,11 @@ mod tests {
     fn a_proof_is_valid_for_one_copy() {
         let chunk = ChunkId { blob: BLOB, index: ChunkIndex(3) };
         let checksum = Digest::of(b"a");
+        // `key` takes a node id and a data directory id. The replica is 9 bytes long.
         let proof = key(1, 1).prove(chunk, Epoch(1), checksum, 9);
         assert_eq!(key(1, 1).proved_length(chunk, Epoch(1), checksum, &proof), Some(9));
 
+        // The proof fails with another node, epoch, checksum or length, and so does an empty one.
         assert_eq!(key(2, 1).proved_length(chunk, Epoch(1), checksum, &proof), None);
         assert_eq!(key(1, 1).proved_length(chunk, Epoch(2), checksum, &proof), None);
         assert_eq!(key(1, 1).proved_length(chunk, Epoch(1), Digest::of(b"b"), &proof), None);
@@ -295,6 +297,7 @@ mod tests {
         let signed = leader.sign_position(position);
         assert_eq!(leader.verify_position(&signed), Some(position));
 
+        // Reject an altered position, a storage node's signature, and a leader with another secret.
         let forgery = SignedPosition { position: LogPosition { changes: 1, ..position }, ..signed };
         for other in [
             forgery,

@@ -202,6 +202,7 @@ mod tests {
 
     #[test]
     fn each_transfer_under_this_leader_counts_once() {
+        // Each report is (node, incarnation, reads so far). A node's first report is its baseline.
         assert_eq!(
             counted(&[(1, 1, 500), (2, 1, 70), (1, 1, 503), (2, 1, 74)]),
             7,
@@ -221,6 +222,7 @@ mod tests {
 
     #[test]
     fn rates_need_two_samples_of_the_same_leader() {
+        // Eight reads, of 1,000 bytes and 2 ms each, happen between two samples four seconds apart.
         let mut tracker = TrafficTracker::new(1, ClusterTime(5), SECOND);
         tracker.record(NodeId(1), Incarnation(1), reads(7));
         let earlier = tracker.sample(2 * SECOND);
@@ -234,6 +236,7 @@ mod tests {
             Some(TrafficRates { reads, ..TrafficRates::default() })
         );
 
+        // There is no rate across terms, across a restart of the counters, or without elapsed time.
         for other in [
             TrafficSample { term: 2, ..later },
             TrafficSample { began: ClusterTime(6), ..later },

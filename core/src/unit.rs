@@ -113,7 +113,10 @@ impl TryFrom<BlockCount> for ChunkSize {
 
 /// Error: the number of bytes is not a valid chunk size. Contains the number.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{} is not a chunk size; choose a multiple of 64 KiB from 64 KiB to 64 MiB", ByteCount(*.0))]
+#[error(
+    "{} is not a chunk size; choose a multiple of 64 KiB from 64 KiB to 64 MiB",
+    ByteCount(*.0)
+)]
 pub struct InvalidChunkSize(u64);
 
 impl ChunkSize {
@@ -211,14 +214,14 @@ mod tests {
     #[test]
     fn a_file_has_no_empty_last_chunk() {
         let size = ChunkSize::try_from(65536_u64).unwrap();
-        for (bytes, count, last) in
+        for (file_size, count, last_chunk_length) in
             [(0, 0, 0), (1, 1, 1), (65535, 1, 65535), (65536, 1, 65536), (65537, 2, 1)]
         {
-            assert_eq!(size.chunk_count(bytes), count);
+            assert_eq!(size.chunk_count(file_size), count);
             if count > 0 {
-                assert_eq!(size.chunk_length(bytes, count - 1), last);
+                assert_eq!(size.chunk_length(file_size, count - 1), last_chunk_length);
             }
-            assert_eq!(size.chunk_length(bytes, count), 0);
+            assert_eq!(size.chunk_length(file_size, count), 0);
         }
     }
 }

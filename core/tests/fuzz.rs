@@ -62,6 +62,7 @@ fn every_request_and_every_reply_is_fuzzed() {
         }
     }
 
+    // Each fuzz target must decode at least one generated input, or fuzzing it tests little.
     let unreached_calls =
         CALLS.iter().filter(|call| !call.targets.into_iter().all(dfs_fuzz::accepts_any));
     assert_eq!(

@@ -94,7 +94,7 @@ pub(crate) struct CoveredMount {
     device: String,
 }
 
-/// The dead mounts of a volume that have already been covered.
+/// The dead mounts of a volume that already have a live mount bound on top.
 pub(crate) type CoveredMounts = BTreeSet<CoveredMount>;
 
 /// A volume with its staging directory.
@@ -141,15 +141,15 @@ impl Staging {
             table.iter().filter(|mount| mount.source() == self.source && !is_scratch(mount.path()))
         };
 
-        // Skip mounts that are nested in another one; they appear when a `subPath` is covered. Pods
-        // control those paths, so the driver must never use them.
+        // Skip nested mounts, which appear when a new mount is bound on top of a dead `subPath`
+        // mount. Pods control those paths, so the driver must never use them.
         let is_nested = |path: &Path| {
             volume_mounts().any(|outer| path != outer.path() && path.starts_with(outer.path()))
         };
         volume_mounts().filter(|mount| !is_nested(mount.path())).cloned().collect()
     }
 
-    /// Binds the live mount on top of each of the volume's dead mounts.
+    /// Binds the live mount on top of each mount of the volume whose FUSE process has exited.
     ///
     /// Containers with `HostToContainer` propagation then see the live mount. If the dead mount
     /// were removed first, they would keep using it.
@@ -169,9 +169,10 @@ impl Staging {
         outcome
     }
 
-    /// Covers one dead mount, unless it was covered before.
+    /// Binds the live volume on top of ("covers") a mount whose FUSE process has exited.
     ///
-    /// If a covered mount is visible again, the kubelet is unmounting its path.
+    /// Each mount is covered only once. If it becomes visible again, the kubelet is unmounting its
+    /// path.
     fn cover(&self, mount: &MountPoint, covered_mounts: &mut CoveredMounts) -> Result<(), Status> {
         let key = CoveredMount { path: mount.path().to_owned(), device: mount.device().to_owned() };
         let is_sub_path = mount.root().parent().is_some();
@@ -267,12 +268,14 @@ pub(crate) fn shows_volume(mount: &MountPoint, volume_id: &str) -> bool {
     mount.source().starts_with(&source_prefix(volume_id))
 }
 
+/// Returns the prefix of the source name under which the mount table lists a volume's mounts.
 fn source_prefix(volume_id: &str) -> String {
     format!("csi-{}-", digest(volume_id))
 }
 
 /// Returns true if the mount's FUSE process has exited.
 pub(crate) fn is_dead(mount: &MountPoint) -> bool {
+    // `Ok(None)` means that no process serves the mount.
     matches!(mount.status(), Ok(None))
 }
 

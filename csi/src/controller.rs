@@ -94,7 +94,7 @@ impl Controller {
         }
     }
 
-    /// Moves a volume to the trash. Does nothing for a static volume.
+    /// Moves a volume to the trash. Ignores static volumes, which the driver did not create.
     async fn delete_volume(&self, request: DeleteVolume) -> Result<(), Status> {
         let Some(volume) = unless_unknown(VolumeId::parse(&request.volume_id))? else {
             return Ok(());
@@ -103,7 +103,7 @@ impl Controller {
             return Ok(());
         }
 
-        let _turn = self.running.begin(&volume.directory)?;
+        let _guard = self.running.try_lock(&volume.directory)?;
         let client = self.secret.client()?;
         if volume.find(&client).await?.is_none() {
             return Ok(());
@@ -129,6 +129,7 @@ impl Controller {
         }
         wait_until_freed(&client, &volume.directory).await?;
 
+        // If the directory survives the deletion, a client created files in it meanwhile.
         delete_tree(&client, &volume.directory).await?;
         if volume.find(&client).await?.is_some() {
             return Err(Code::ABORTED
@@ -171,7 +172,7 @@ impl Controller {
                 .because("the size of a static volume is set with `dfs-cli quota`"));
         }
 
-        let _turn = self.running.begin(&volume.directory)?;
+        let _guard = self.running.try_lock(&volume.directory)?;
         let client = self.secret.client()?;
         let target = FileTarget::Inode(volume.open(&client).await?.inode);
 
@@ -185,17 +186,19 @@ impl Controller {
         Ok(ExpandedVolume { capacity_bytes: signed(bytes) })
     }
 
+    /// Takes a snapshot of a volume, or returns the existing one if an earlier call took it.
     async fn create_snapshot(&self, request: CreateSnapshot) -> Result<CreatedSnapshot, Status> {
         let id = SnapshotId {
             name: plain_name(&request.name)?,
             volume: VolumeId::parse(&request.source_volume_id)?,
         };
-        let _turns = (self.running.begin(&id.name)?, self.running.begin(&id.volume.directory)?);
+        let _guards =
+            (self.running.try_lock(&id.name)?, self.running.try_lock(&id.volume.directory)?);
         let client = self.secret.client()?;
         let volume_inode = id.volume.open(&client).await?.inode;
 
-        // Refuse a name that a snapshot of another volume has: in CSI, the names of snapshots are
-        // unique across volumes.
+        // In CSI, snapshot names are unique across volumes, so refuse a name that another volume
+        // uses.
         for root in client
             .tree()
             .snapshot_roots()
@@ -235,11 +238,12 @@ impl Controller {
         })
     }
 
+    /// Deletes a snapshot. Succeeds if the id is unknown, as CSI requires.
     async fn delete_snapshot(&self, request: DeleteSnapshot) -> Result<(), Status> {
         let Some(id) = unless_unknown(SnapshotId::parse(&request.snapshot_id))? else {
             return Ok(());
         };
-        let _turn = self.running.begin(&id.name)?;
+        let _guard = self.running.try_lock(&id.name)?;
         delete_snapshot(&self.secret.client()?, &id).await
     }
 }
@@ -274,7 +278,8 @@ async fn delete_snapshot(client: &Client, id: &SnapshotId) -> Result<(), Status>
 
 /// Waits until the cluster has freed the deleted snapshots of a directory.
 ///
-/// The directory and its files can then be deleted in one operation, which `undelete` undoes.
+/// The directory and its files can then be deleted in one operation, so one `undelete` restores
+/// them all.
 async fn wait_until_freed(client: &Client, directory: &FileName) -> Result<(), Status> {
     let start = Instant::now();
     let name = directory.as_bytes();
@@ -322,8 +327,9 @@ async fn delete_tree(client: &Client, directory: &FileName) -> Result<(), Status
     Ok(())
 }
 
-/// Turns the error for a malformed id into `None`. In CSI, deleting something that does not exist
-/// succeeds.
+/// Turns `NOT_FOUND`, the error for a malformed id, into `None`.
+///
+/// In CSI, deleting something that does not exist succeeds.
 fn unless_unknown<T>(outcome: Result<T, Status>) -> Result<Option<T>, Status> {
     match outcome {
         Err(status) if status.code == Code::NOT_FOUND => Ok(None),

@@ -105,7 +105,7 @@ impl From<ClientError> for Status {
     }
 }
 
-/// Returns the value of a field that a request must have.
+/// Returns `value`, or fails if this required field of a request is empty.
 pub(crate) fn required<'t>(field: &str, value: &'t str) -> Result<&'t str, Status> {
     if value.is_empty() {
         Err(Code::INVALID_ARGUMENT.because(format_args!("the {field} is missing")))
@@ -163,7 +163,7 @@ impl Server {
         })
     }
 
-    /// Accepts connections. They stay open if this future is dropped.
+    /// Accepts connections forever. Accepted connections stay open if this future is dropped.
     pub(crate) async fn accept(self, scope: Scope) -> Infallible {
         loop {
             match self.listener.accept().await {
@@ -259,7 +259,7 @@ async fn serve_call(
         }
     }
 
-    // Ignore errors: sending fails only if the caller has gone.
+    // Ignore errors: sending fails only if the caller has disconnected.
     let _ = sender.send_response(head, false).and_then(|mut stream| {
         if let Ok(message) = outcome {
             stream.send_data(message, false)?;
@@ -362,6 +362,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("socket");
         let scope = World::production("driver").scope;
+        // The handler panics on every call except `Probe`.
         let handle = |call: Call| async move {
             assert_eq!(call.path, Probe::PATH, "on purpose");
             crate::identity::handle(call).await

@@ -13,7 +13,7 @@ pub const DRIVER_NAME: &str = "dfs.csi";
 const CONTROLLER_SERVICE: EnumValue = EnumValue { value: 1 };
 const ONLINE_EXPANSION: EnumValue = EnumValue { value: 1 };
 
-/// Serves a call of this service, and refuses all others.
+/// Serves a call of the CSI Identity service. Any other call fails with `UNIMPLEMENTED`.
 pub(crate) async fn handle(call: Call) -> Result<Bytes, Status> {
     match call.path.as_str() {
         GetPluginInfo::PATH => {

@@ -8,12 +8,12 @@
 //! - The [`Mounter`] starts one mount process for each volume that its node uses, and starts it
 //!   again if it dies.
 //! - The [`NodePlugin`] serves the kubelet. It calls the mounter, and binds mounts into pods. It
-//!   has no key.
+//!   has no credentials for the cluster.
 //!
 //! The controller and the node plugin keep no state, so they can be killed at any time. A retried
 //! call completes the work of an interrupted one.
 //!
-//! Deliberately absent: a client of Kubernetes, and the rights of an administrator.
+//! The driver never calls the Kubernetes API, and needs no administrator rights in the cluster.
 
 mod binding;
 mod controller;

@@ -33,9 +33,9 @@ use tokio::time::{Instant, sleep};
 
 /// The time between two checks of a mount.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long one call to unstage waits for files that are not stored yet.
-const STORE_TIMEOUT: Duration = Duration::from_secs(10);
-const STORE_PAUSE: Duration = Duration::from_millis(100);
+/// How long one unstage call waits for the mount to write back its changed files.
+const WRITE_BACK_TIMEOUT: Duration = Duration::from_secs(10);
+const WRITE_BACK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The extension of the record files, each of which holds one staging request.
 const RECORD_EXTENSION: &str = "volume";
 
@@ -53,7 +53,7 @@ pub struct Mounter {
     /// The latest copy of the kernel's mount table, which all volume actors share.
     mount_table: watch::Sender<Vec<MountPoint>>,
     running: RunningCalls,
-    /// True during shutdown, while the process waits for its mounts to store their files.
+    /// True during shutdown, while the process waits for its mounts to write back their changes.
     is_stopping: AtomicBool,
     probes: MountProbes,
 }
@@ -72,7 +72,7 @@ enum VolumeFault {
     Exited,
     /// The mount process cannot start.
     CannotStart(Status),
-    /// A restart would not help: the mount hangs, or a pod's dead mount cannot be covered.
+    /// A restart would not help: the mount hangs, or it cannot be bound over a pod's dead mount.
     Degraded(Status),
 }
 
@@ -171,16 +171,16 @@ impl Mounter {
         self.volumes.lock().values().cloned().collect()
     }
 
-    /// Waits until all mounts have stored their files.
+    /// Begins the shutdown, and waits until all mounts have written their changes to the cluster.
     ///
     /// Call this before exiting, because the mounts die with this process's container.
-    pub async fn wait_until_stored(&self) {
+    pub async fn wait_until_written_back(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
 
         let stagings: Vec<_> =
             self.volumes.lock().values().map(|volume| volume.staging.clone()).collect();
         for staging in stagings {
-            while let Err(status) = self.check_stored(&staging).await {
+            while let Err(status) = self.wait_for_write_back(&staging).await {
                 tracing::warn!(path = %staging.path.display(), "{status}");
             }
         }
@@ -198,13 +198,14 @@ impl Mounter {
         };
 
         // A call can finish after the shutdown began. Fail it, because the shutdown would not wait
-        // for a new mount to store its files.
+        // for a new mount to write back its changes.
         if self.is_stopping.load(Ordering::Relaxed) {
             return Err(Code::UNAVAILABLE.because("the mounter is shutting down"));
         }
         reply
     }
 
+    /// Returns the path of the file that saves a volume's staging request across restarts.
     fn record_of(&self, staging: &Staging) -> PathBuf {
         self.records.join(&staging.source).with_extension(RECORD_EXTENSION)
     }
@@ -214,7 +215,7 @@ impl Mounter {
         let volume = StagedVolume::new(request)?;
         let options = volume.options()?;
         let record = self.record_of(&volume.staging);
-        let _turn = self.running.begin(&volume.request.staging_target_path)?;
+        let _guard = self.running.try_lock(&volume.request.staging_target_path)?;
 
         let existing_options = self
             .volumes
@@ -227,10 +228,11 @@ impl Mounter {
                 .because("the volume is mounted on this node with other options"));
         }
 
-        // Write the record before mounting, so that no mount is without a record.
+        // Save the request before mounting, so that a restarted mounter knows about every mount.
         local_file::replace(&record, &volume.request.encode_to_vec(), 0o600)?;
         let outcome = self.start_unless_live(&volume).await;
         if existing_options.is_some() {
+            // The volume was staged before, so it already has an actor.
             return outcome;
         }
 
@@ -248,12 +250,12 @@ impl Mounter {
         self.volume_actors.add(tree::volume_actor(self.clone(), volume));
     }
 
-    /// Waits until a volume's files are stored, and then unmounts it.
+    /// Waits until a volume's changes are written back to the cluster, and then unmounts it.
     async fn unstage(&self, request: NodeUnstageVolume) -> Result<(), Status> {
         let staging = Staging::new(&request.volume_id, &request.staging_target_path)?;
-        let _turn = self.running.begin(&request.staging_target_path)?;
+        let _guard = self.running.try_lock(&request.staging_target_path)?;
         let record = self.record_of(&staging);
-        self.check_stored(&staging).await?;
+        self.wait_for_write_back(&staging).await?;
 
         ignore_absence(std::fs::remove_file(&record))
             .map_err(|cause| Failure::local_file("delete", &record, &cause))?;
@@ -266,17 +268,17 @@ impl Mounter {
         Ok(())
     }
 
-    /// Waits until a mount has stored all its changes. Fails after [`STORE_TIMEOUT`].
-    async fn check_stored(&self, staging: &Staging) -> Result<(), Status> {
+    /// Waits until a mount has written back all its changes. Fails after [`WRITE_BACK_TIMEOUT`].
+    async fn wait_for_write_back(&self, staging: &Staging) -> Result<(), Status> {
         let start = Instant::now();
         let status = |staging: &Staging| {
             Ok(staging.mount_on(&staging.path)?.as_ref().map(MountPoint::status))
         };
 
         loop {
-            let files = match self.probes.run(&self.secret.world, staging, status).await? {
-                // Nothing is left to store if there is no mount, its process is dead, or it has no
-                // changes.
+            let message_start = match self.probes.run(&self.secret.world, staging, status).await? {
+                // Nothing is left to write back if there is no mount, its process is dead, or it
+                // has no changes.
                 None | Some(Ok(None | Some(MountStatus { unstored_files: 0, .. }))) => {
                     return Ok(());
                 }
@@ -295,11 +297,11 @@ impl Mounter {
                 }
             };
 
-            if start.elapsed() > STORE_TIMEOUT {
+            if start.elapsed() > WRITE_BACK_TIMEOUT {
                 return Err(Code::UNAVAILABLE
-                    .because(format_args!("{files} not stored in the cluster yet")));
+                    .because(format_args!("{message_start} not stored in the cluster yet")));
             }
-            sleep(STORE_PAUSE).await;
+            sleep(WRITE_BACK_POLL_INTERVAL).await;
         }
     }
 
@@ -369,7 +371,7 @@ impl Mounter {
         }
 
         // Do nothing if a call is working on the volume, or has unstaged it meanwhile.
-        let Ok(_turn) = self.running.begin(&volume.request.staging_target_path) else {
+        let Ok(_guard) = self.running.try_lock(&volume.request.staging_target_path) else {
             return Ok(());
         };
         if !self.volumes.lock().get(&staging.source).is_some_and(|entry| Arc::ptr_eq(entry, volume))
@@ -389,6 +391,7 @@ impl Mounter {
             return Err(VolumeFault::Exited);
         }
 
+        // Pods may still have mounts of an earlier process. Bind the live mount on top of them.
         let volume = volume.clone();
         let cover = move |staging: &Staging| staging.cover_dead_mounts(&mut volume.covered.lock());
         self.probes.run(world, staging, cover).await.map_err(VolumeFault::Degraded)

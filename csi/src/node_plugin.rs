@@ -34,7 +34,7 @@ const VOLUME_MOUNT_GROUP: i32 = 6;
 const UNIT_BYTES: i32 = 1;
 const UNIT_INODES: i32 = 2;
 
-/// Serves the kubelet of one node. It has no state and no key, and no mount depends on it.
+/// Serves the kubelet of one node. It has no state or credentials, and no mount depends on it.
 pub struct NodePlugin {
     world: World,
     name: String,
@@ -134,9 +134,9 @@ impl NodePlugin {
             return grpc::call(&self.mounter, &request).await;
         };
 
-        // The mounter is down. Detach a dead mount here: it has nothing to store, so no pod has to
-        // wait for the mounter.
-        let _turn = self.running.begin(&request.staging_target_path)?;
+        // The mounter is down. If the mount's process has exited too, no changes are left to write
+        // back, so detach the mount without waiting for the mounter.
+        let _guard = self.running.try_lock(&request.staging_target_path)?;
         let detach_if_dead = |staging: &Staging| {
             if staging.is_live()? { Err(mounter_error) } else { binding::detach(&staging.path) }
         };
@@ -156,7 +156,7 @@ impl NodePlugin {
         let options = MountOptions::of(volume_capability.as_ref())?;
         let staging = Staging::new(&volume_id, &staging_target_path)?;
         let volume = VolumeId::parse(&volume_id)?;
-        let _turn = self.running.begin(&target_path)?;
+        let _guard = self.running.try_lock(&target_path)?;
 
         if !self.probes.run(&self.world, &staging, Staging::is_live).await? {
             self.stage(NodeStageVolume { volume_id, staging_target_path, volume_capability })
@@ -169,8 +169,8 @@ impl NodePlugin {
         let options = MountOptions { is_read_only, group, ..options };
 
         // Lock an exclusive volume as a whole, so that two pods cannot both find it unused.
-        let _volume_turn =
-            if options.is_exclusive { Some(self.running.begin(&staging.source)?) } else { None };
+        let _volume_guard =
+            if options.is_exclusive { Some(self.running.try_lock(&staging.source)?) } else { None };
         blocking(&self.world, move || publish(&staging, &target, &options)).await?
     }
 
@@ -198,20 +198,22 @@ impl NodePlugin {
     async fn unpublish(&self, request: NodeUnpublishVolume) -> Result<(), Status> {
         required("id of the volume", &request.volume_id)?;
         let target = absolute("target path", &request.target_path)?;
-        let _turn = self.running.begin(&request.target_path)?;
+        let _guard = self.running.try_lock(&request.target_path)?;
         blocking(&self.world, move || binding::remove_target(&target)).await?
     }
 
+    /// Returns the usage and the health of the volume that is mounted on `volume_path`.
     async fn stats(
         &self,
         NodeGetVolumeStats { volume_id, volume_path }: NodeGetVolumeStats,
     ) -> Result<VolumeStats, Status> {
         required("id of the volume", &volume_id)?;
 
-        // Do not lock the path itself: `statvfs` can wait for the cluster, and must not delay
-        // unpublishing.
-        let _turn =
-            self.running.begin(format_args!("the usage of {}", required("path", &volume_path)?))?;
+        // Allow one such call per path, under a separate lock name. `statvfs` can wait for the
+        // cluster, and holding the path's own lock would delay unpublishing.
+        let _guard = self
+            .running
+            .try_lock(format_args!("the usage of {}", required("path", &volume_path)?))?;
 
         blocking(&self.world, move || match MountPoint::find(Path::new(&volume_path)) {
             Some(mount) if shows_volume(&mount, &volume_id) => Ok(stats(&mount)),

@@ -21,7 +21,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct MountProbes(Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>);
 
 impl MountProbes {
-    /// Runs `probe`, which may block, on another thread.
+    /// Runs `probe` on another thread with a timeout, after earlier probes of the same volume.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         world: &World,
@@ -34,12 +34,12 @@ impl MountProbes {
 
         let staging_copy = staging.clone();
         let run = async {
-            let turn = lock.lock_owned().await;
+            let guard = lock.lock_owned().await;
 
             // Move the guard to the thread, so that a hung probe keeps the lock after the timeout.
             blocking(world, move || {
                 let outcome = probe(&staging_copy);
-                drop(turn);
+                drop(guard);
                 outcome
             })
             .await?

@@ -10,7 +10,7 @@ pub(crate) struct RunningCalls(Mutex<BTreeSet<String>>);
 
 /// A guard that keeps one subject locked until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Turn<'r> {
+pub(crate) struct CallGuard<'r> {
     calls: &'r RunningCalls,
     subject: String,
 }
@@ -19,10 +19,10 @@ impl RunningCalls {
     /// Locks `subject`, or fails at once if another call has locked it.
     ///
     /// Kubernetes retries later, so no calls pile up here.
-    pub(crate) fn begin(&self, subject: impl ToString) -> Result<Turn<'_>, Status> {
+    pub(crate) fn try_lock(&self, subject: impl ToString) -> Result<CallGuard<'_>, Status> {
         let subject = subject.to_string();
         if self.0.lock().insert(subject.clone()) {
-            Ok(Turn { calls: self, subject })
+            Ok(CallGuard { calls: self, subject })
         } else {
             Err(Code::ABORTED
                 .because(format_args!("an earlier call for {subject} is still running")))
@@ -30,7 +30,7 @@ impl RunningCalls {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
         self.calls.0.lock().remove(&self.subject);
     }

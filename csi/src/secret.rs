@@ -65,7 +65,7 @@ impl Secret {
         Ok(client)
     }
 
-    /// Returns the path of the private copy, and a client that uses it.
+    /// Returns the path of the driver's writable copy of the Secret, and a client that uses it.
     pub(crate) fn open(&self) -> Result<(PathBuf, Client), Status> {
         self.try_open().map_err(|failure| {
             Code::FAILED_PRECONDITION.because(format_args!(
@@ -75,6 +75,7 @@ impl Secret {
         })
     }
 
+    /// Copies the read-only Secret to a private file, and returns its path and a cached client.
     fn try_open(&self) -> Result<(PathBuf, Client), Failure> {
         let text = std::fs::read(&self.path)
             .map_err(|cause| Failure::local_file("read", &self.path, &cause))?;
@@ -108,8 +109,8 @@ impl Secret {
 
     /// Warns regularly if the Secret is invalid or its certificate expires soon.
     ///
-    /// Renewing the private copy does not help, because a new pod starts with the Secret's
-    /// certificate.
+    /// Clients renew the certificate only in their private copy of the Secret, so a new pod would
+    /// still start with the expired one.
     pub(crate) async fn watch(self: Arc<Self>) -> Infallible {
         loop {
             match self.open().map(|_| expiry(&self.path)) {

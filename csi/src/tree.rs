@@ -35,7 +35,7 @@ pub(crate) fn controller(secret: &Arc<Secret>, server: Server) -> Tree {
     tree("csi-controller", &secret.world, [listener(server), secret_check(secret.clone())])
 }
 
-/// Returns the mounter's tree, with the volumes that are staged already.
+/// Returns the mounter's supervision tree, with an actor for each volume already staged.
 pub(crate) fn mounter(mounter: &Arc<Mounter>, server: Server) -> Tree {
     let children =
         [listener(server), secret_check(mounter.secret.clone()), mount_table(mounter.clone())];
@@ -47,7 +47,7 @@ pub(crate) fn mounter(mounter: &Arc<Mounter>, server: Server) -> Tree {
     tree
 }
 
-/// Returns the actor of a staged volume. Its name is the source of the volume's mounts.
+/// Returns the actor that keeps a volume mounted, named after its source in the mount table.
 pub(crate) fn volume_actor(mounter: Arc<Mounter>, volume: Arc<StagedVolume>) -> Child {
     let name = volume.staging.source.clone();
     let entropy = mounter.secret.world.entropy.clone();
@@ -56,7 +56,7 @@ pub(crate) fn volume_actor(mounter: Arc<Mounter>, volume: Arc<StagedVolume>) -> 
         .with_backoff(RESTART_BACKOFF, &entropy)
 }
 
-/// Runs a tree until the future is dropped. Returns only if the supervisor itself fails.
+/// Runs a supervision tree. Returns only if the supervisor itself fails.
 pub(crate) async fn run(
     world: &World,
     tree: Tree,

@@ -80,7 +80,7 @@ impl VolumeId {
         })
     }
 
-    /// Like [`VolumeId::find`], and fails if the volume is gone.
+    /// Returns the volume's directory. Fails with `NOT_FOUND` if it no longer exists.
     pub(crate) async fn open(&self, client: &Client) -> Result<DirectoryInfo, Status> {
         let volume_missing = || {
             Code::NOT_FOUND.because(format_args!(
@@ -97,7 +97,7 @@ impl VolumeId {
 }
 
 impl SnapshotId {
-    /// Like [`VolumeId::parse`].
+    /// Parses `VOLUME@NAME`. A malformed id names no snapshot, so the error is `NOT_FOUND`.
     pub(crate) fn parse(text: &str) -> Result<SnapshotId, Status> {
         let parts = required("id of the snapshot", text)?.rsplit_once('@');
         let id = parts.and_then(|(volume, name)| {
@@ -172,6 +172,7 @@ mod tests {
         }
     }
 
+    /// Unsafe names are replaced by their hash, so a volume cannot escape its parent directory.
     #[test]
     fn no_name_leaves_its_directory() {
         assert_eq!(plain_name("pvc-1").unwrap(), "pvc-1");

@@ -29,7 +29,7 @@ pub struct Gate {
     session: String,
 }
 
-/// The response to which an admitted request is entitled.
+/// What to serve for a request that passed the access checks.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Admission<'a> {
     /// The asset with this name. Assets are public, because the error pages need them too.
@@ -47,8 +47,8 @@ pub enum Denial {
     ForeignHost,
     /// The method is not GET.
     Method,
-    /// The request has neither the token, nor the path and the cookie.
-    Stranger,
+    /// The request has neither the one-time token nor the secret path with the session cookie.
+    Unauthenticated,
 }
 
 impl Gate {
@@ -66,7 +66,10 @@ impl Gate {
         self.token.subscribe()
     }
 
-    /// Checks a request. Replaces the token if the request uses it.
+    /// Authenticates a request, and returns what to serve.
+    ///
+    /// Assets are public. Pages need the secret path and the session cookie, which a browser gets
+    /// in exchange for the one-time token.
     pub fn admit<'a>(
         &self,
         method: &Method,
@@ -99,14 +102,14 @@ impl Gate {
             None if uri.path() == "/" && !headers.contains_key("sec-purpose") => {
                 self.enter(uri.query())
             }
-            _ => Err(Denial::Stranger),
+            _ => Err(Denial::Unauthenticated),
         }
     }
 
     /// Exchanges the one-time token in `query` for the session cookie.
     fn enter(&self, query: Option<&str>) -> Result<Admission<'static>, Denial> {
         let candidate =
-            query.and_then(|query| query.strip_prefix("token=")).ok_or(Denial::Stranger)?;
+            query.and_then(|query| query.strip_prefix("token=")).ok_or(Denial::Unauthenticated)?;
 
         // Check and replace the token in one step, so that only one request can use it.
         let is_valid = self.token.send_if_modified(|token| {
@@ -117,7 +120,7 @@ impl Gate {
             is_valid
         });
         if !is_valid {
-            return Err(Denial::Stranger);
+            return Err(Denial::Unauthenticated);
         }
 
         let home = format!("/{}/", self.path);

@@ -9,9 +9,9 @@ use dfs_core::repair::ChunkExplanation;
 use dfs_core::wire::metadata::{Extent, GroupLocations};
 use std::ops::Range;
 
-/// Maximum number of chunks in a map.
+/// Maximum number of chunks that a file's page shows at a time.
 const CHUNKS_MAX: u64 = 256;
-/// Maximum number of extents in a map. Each costs two requests.
+/// Maximum number of extents that a file's page shows at a time. Each costs two requests.
 const EXTENTS_MAX: usize = 16;
 
 const _: () = assert!(
@@ -44,7 +44,7 @@ pub struct MappedChunk {
 }
 
 impl ChunkMap {
-    /// Maps a file's chunks, starting at the byte offset `from`.
+    /// Finds the nodes that hold a file's chunks, for a bounded range that starts at byte `from`.
     pub async fn fetch(
         client: &Client,
         file: FileInfo,
@@ -70,7 +70,8 @@ impl ChunkMap {
     }
 }
 
-/// Returns the leading extents that fit in a map, and shortens the last one if necessary.
+/// Returns the leading extents, up to [`EXTENTS_MAX`] and [`CHUNKS_MAX`]. The last may be
+/// shortened.
 ///
 /// Also returns the file offset of the first byte that does not fit, if there is one.
 fn first_extents(extents: Vec<Extent>) -> (Vec<Extent>, Option<u64>) {
@@ -96,7 +97,9 @@ fn first_extents(extents: Vec<Extent>) -> (Vec<Extent>, Option<u64>) {
     (selection, None)
 }
 
-/// Returns the chunks of these groups that the extent uses.
+/// Returns the chunks that `extent` uses, with their file offsets and storage nodes.
+///
+/// Each group describes up to 16 consecutive chunks, and a slot is a position in a group.
 fn chunks_of(extent: &Extent, groups: &[GroupLocations]) -> Vec<MappedChunk> {
     let range = chunk_range(extent);
     let chunk_size = u64::from(extent.chunk_size.bytes());
@@ -139,6 +142,7 @@ mod tests {
 
     const CHUNK: u64 = 4 << 20;
 
+    /// Returns an extent at the file offset `offset`, whose bytes start at `from` in their blob.
     fn extent(offset: u64, from: u64, length: u64) -> Extent {
         Extent {
             offset,
@@ -152,15 +156,21 @@ mod tests {
 
     #[test]
     fn a_map_ends_after_a_bounded_number_of_chunks_and_extents() {
+        // `extent` takes the file offset, the blob offset and the length. Exactly `CHUNKS_MAX`
+        // chunks fit.
         let end = CHUNKS_MAX * CHUNK;
         assert_eq!(first_extents(vec![extent(0, 0, end)]), (vec![extent(0, 0, end)], None));
+
+        // A longer extent is cut at a chunk boundary, and an extent beyond the limit is left out.
         assert_eq!(
             first_extents(vec![extent(0, 5, 1 << 39)]),
             (vec![extent(0, 5, end - 5)], Some(end - 5))
         );
         assert_eq!(first_extents(vec![extent(0, 0, end - 1), extent(end, 0, 1)]).1, Some(end));
 
-        let (taken, cut) = first_extents((0..100).map(|offset| extent(offset, 0, 1)).collect());
-        assert_eq!((taken.len(), cut), (EXTENTS_MAX, Some(EXTENTS_MAX as u64)));
+        // Of 100 extents of one byte, only `EXTENTS_MAX` fit.
+        let (extents, cutoff) =
+            first_extents((0..100).map(|offset| extent(offset, 0, 1)).collect());
+        assert_eq!((extents.len(), cutoff), (EXTENTS_MAX, Some(EXTENTS_MAX as u64)));
     }
 }

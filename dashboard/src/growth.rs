@@ -83,12 +83,14 @@ mod tests {
         growth.record(WallTime(0), 0);
         assert_eq!(growth.forecast(100), None);
 
+        // At 10 bytes per hour, 100 free bytes last 10 hours.
         growth.record(WallTime(3_600_000), 10);
         assert_eq!(
             growth.forecast(100),
             Some(Forecast { full_in: Some(10 * hour), observed: hour })
         );
 
+        // After two weeks without growth, sampled every 10 minutes, the early growth is forgotten.
         for step in 7..2000 {
             growth.record(WallTime(step * 600_000), 10);
         }

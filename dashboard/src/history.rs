@@ -63,6 +63,8 @@ mod tests {
     #[test]
     fn the_history_is_bounded_and_has_gaps_around_an_election() {
         let mut history = TrafficHistory::default();
+        // Poll each second while clients read 50 B/s. Second 1997 has no leader, and a new term
+        // follows.
         for second in 0..=2000 {
             let term = if second < 1997 { 1 } else { 2 };
             let mut sample = TrafficSample {
@@ -77,6 +79,8 @@ mod tests {
         let series =
             history.series(WallTime(2_000_000), |rates| Some(rates.reads.bytes_per_second as u64));
         assert_eq!(series[0], (HISTORY_SPAN, Some(50)));
+
+        // The rate is unknown without a leader, and also at the new leader's first sample.
         let last: Vec<_> = series[series.len() - 5..].iter().map(|(_, value)| *value).collect();
         assert_eq!(last, [Some(50), None, None, Some(50), Some(50)]);
     }

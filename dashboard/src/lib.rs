@@ -1,8 +1,9 @@
 //! The dashboard: web pages that show a cluster to the person who runs it. See docs/DASHBOARD.md.
 //!
-//! The `poller` keeps one `observation` of the cluster for all browsers. Data that only one page
-//! needs, such as a directory listing, comes from a `lookup`, which browsers also share. A `page`
-//! is a pure function of these two. The `server` responds to the requests that `access` admits.
+//! The `poller` fetches the cluster's state (an `observation`) once for all browsers. Data that
+//! only one page needs, such as a directory listing, is fetched on demand and cached (a `lookup`).
+//! Each `page` is rendered from these two. The `server` handles HTTP, and `access` authenticates
+//! requests.
 //!
 //! The dashboard never changes the cluster, reads file contents, scans the metadata, or loads
 //! assets from another host. It stores nothing, so the charts begin when it starts.

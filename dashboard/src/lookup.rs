@@ -29,7 +29,7 @@ const CACHED_PAGES_MAX: usize = 64;
 const ROWS_MAX: u32 = 200;
 
 /// The data of one page.
-pub enum Subject {
+pub enum PageData {
     Node(Box<NodeReport>),
     Directory(EntryPage),
     File(Box<ChunkMap>),
@@ -37,19 +37,19 @@ pub enum Subject {
     FileDetails(Box<FileInfo>),
     Trash(DeletedPage),
     /// The directories that have snapshots.
-    Roots(Vec<RootInfo>),
+    SnapshotRoots(Vec<RootInfo>),
     /// A directory's snapshots, oldest first.
     Snapshots(Vec<SnapshotInfo>),
     Usage(UsageMap),
 }
 
-/// The result of a lookup, and the time at which it arrived.
+/// The data that was fetched for one page, or the error, and the time at which it arrived.
 pub struct Lookup {
     pub at: WallTime,
-    pub subject: Result<Subject, ClientError>,
+    pub subject: Result<PageData, ClientError>,
 }
 
-/// A page's last lookup.
+/// The most recently fetched data of one page.
 struct CachedLookup {
     /// When the last attempt to fetch it finished, even if that attempt failed.
     checked_at: Instant,
@@ -59,7 +59,7 @@ struct CachedLookup {
 /// A page's cache entry. It stays locked during a fetch, so other browsers wait for that result.
 type Slot = Arc<tokio::sync::Mutex<Option<CachedLookup>>>;
 
-/// An LRU cache of the pages' lookups.
+/// An LRU cache of the data that single pages fetch, such as directory listings.
 pub struct Lookups {
     world: World,
     client: Client,
@@ -72,10 +72,10 @@ impl Lookups {
         Lookups { world, client, slots: Mutex::default() }
     }
 
-    /// Returns a page's lookup, and fetches it if the cached one is stale.
+    /// Returns a page's data from the cache, and fetches it again if it is stale.
     ///
-    /// Returns `None` if the page needs no lookup, or if there is neither a leader nor a cached
-    /// lookup.
+    /// Returns `None` if the page needs no data of its own, or if nothing is cached and there is no
+    /// leader.
     pub async fn get(&self, route: &Route, observation: &Observation) -> Option<Arc<Lookup>> {
         let slot = self.slot(route);
         let mut entry = slot.lock().await;
@@ -135,26 +135,26 @@ impl Lookups {
         &self,
         route: &Route,
         observation: &Observation,
-    ) -> Option<Result<Subject, ClientError>> {
+    ) -> Option<Result<PageData, ClientError>> {
         let client = &self.client;
         let tree = self.client.tree();
 
         Some(match route.clone() {
             Route::Overview | Route::Nodes | Route::AtRisk | Route::Events { .. } => return None,
             Route::Node(name) => {
-                Ok(Subject::Node(Box::new(self.describe(name, observation).await?)))
+                Ok(PageData::Node(Box::new(self.describe(name, observation).await?)))
             }
             _ if !observation.has_leader => return None,
             Route::Directory { name, after } => {
                 let prefix = name.as_ref().map(FileName::prefix).unwrap_or_default();
                 let request = ListLevel { start: InodeId::ROOT, prefix, after, limit: ROWS_MAX };
-                tree.list_level_page(&request).await.map(Subject::Directory)
+                tree.list_level_page(&request).await.map(PageData::Directory)
             }
             Route::File { name, from } => fetch_file(client, name, from).await,
-            Route::Usage { name } => UsageMap::fetch(tree, name).await.map(Subject::Usage),
-            Route::Roots => tree.snapshot_roots().await.map(Subject::Roots),
+            Route::Usage { name } => UsageMap::fetch(tree, name).await.map(PageData::Usage),
+            Route::SnapshotRoots => tree.snapshot_roots().await.map(PageData::SnapshotRoots),
             Route::Snapshots { name } => {
-                client.snapshots(name).list().await.map(Subject::Snapshots)
+                client.snapshots(name).list().await.map(PageData::Snapshots)
             }
             Route::Trash { after } => {
                 let after = after.map(|position| position.to_vec());
@@ -164,17 +164,19 @@ impl Lookups {
                     after,
                     limit: ROWS_MAX,
                 };
-                tree.list_deleted_page(&request).await.map(Subject::Trash)
+                tree.list_deleted_page(&request).await.map(PageData::Trash)
             }
         })
     }
 }
 
-/// Fetches a file's details, and its chunk map if the user is an observer who may read it.
-async fn fetch_file(client: &Client, name: FileName, from: u64) -> Result<Subject, ClientError> {
+/// Fetches a file's attributes and, if the user may see them, the locations of its chunks.
+async fn fetch_file(client: &Client, name: FileName, from: u64) -> Result<PageData, ClientError> {
     let file = client.tree().stat(name).await?;
     match ChunkMap::fetch(client, file.clone(), from).await {
-        Err(error) if error.kind() == ErrorKind::Denied => Ok(Subject::FileDetails(Box::new(file))),
-        map => Ok(Subject::File(Box::new(map?))),
+        Err(error) if error.kind() == ErrorKind::Denied => {
+            Ok(PageData::FileDetails(Box::new(file)))
+        }
+        map => Ok(PageData::File(Box::new(map?))),
     }
 }

@@ -1,4 +1,4 @@
-//! The pages, as pure functions of an observation, a lookup and the time.
+//! Renders the pages from the polled cluster state, each page's own data, and the current time.
 //!
 //! `maud` escapes all text. Nothing here uses `PreEscaped`, so no name can become markup.
 
@@ -23,7 +23,7 @@ mod usage;
 mod tests;
 
 use super::history::age;
-use super::lookup::{Lookup, Subject};
+use super::lookup::{Lookup, PageData};
 use super::observation::Observation;
 use super::route::Route;
 use command::capitalised;
@@ -33,7 +33,7 @@ use maud::{DOCTYPE, Markup, html};
 use std::time::Duration;
 use tone::Tone;
 
-/// A lookup older than this is greyed out, and shown with its age.
+/// Page data older than this is greyed out, and shown with its age.
 const LOOKUP_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// The data that is available to every page.
@@ -45,7 +45,7 @@ pub struct Context<'a> {
 
 impl Context<'_> {
     /// Greys out `content` if there is no leader, because its data is then stale.
-    fn aged(self, content: Markup) -> Markup {
+    fn grey_if_stale(self, content: Markup) -> Markup {
         html! { div.stack.old[!self.observation.has_leader] { (content) } }
     }
 
@@ -62,14 +62,16 @@ impl Context<'_> {
         banner(Tone::Warning, text)
     }
 
-    /// Renders the [`Context::age_notice`] for the last report, or nothing if there is a leader.
+    /// If there is no leader, renders a banner with the age of the last leader's data.
     fn outage_notice(self) -> Markup {
         let received_at = self.observation.report.as_ref().map(|report| report.at);
         html! { @if !self.observation.has_leader { (self.age_notice(received_at)) } }
     }
 }
 
-/// Renders the whole document of a page.
+/// Renders the HTML document for `route`. `lookup` is the data that was fetched for this page.
+///
+/// Only observers (users who may monitor the cluster) see the pages about the cluster's state.
 pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Markup {
     let (title, tab, content) = match route {
         Route::Overview | Route::Nodes | Route::Node(_) | Route::Events { .. } | Route::AtRisk
@@ -81,7 +83,7 @@ pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> M
         Route::Nodes => ("Nodes".to_owned(), Route::Nodes, nodes::page(context)),
         Route::Node(name) => {
             let report = match lookup {
-                Some(Lookup { subject: Ok(Subject::Node(report)), .. }) => Some(&**report),
+                Some(Lookup { subject: Ok(PageData::Node(report)), .. }) => Some(&**report),
                 _ => None,
             };
             (name.to_string(), Route::Nodes, node::page(context, *name, report))
@@ -95,16 +97,16 @@ pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> M
         }
         Route::Usage { name } => {
             let content =
-                html! { (usage::heading(name.as_ref())) (looked_up(context, route, lookup)) };
+                html! { (usage::heading(name.as_ref())) (page_data(context, route, lookup)) };
             (usage::title(name.as_ref()), Route::USAGE, content)
         }
         Route::Directory { .. }
         | Route::File { .. }
         | Route::Trash { .. }
-        | Route::Roots
+        | Route::SnapshotRoots
         | Route::Snapshots { .. } => {
             let content =
-                html! { (files::heading(context, route)) (looked_up(context, route, lookup)) };
+                html! { (files::heading(context, route)) (page_data(context, route, lookup)) };
             (files::title(route), Route::ROOT, content)
         }
     };
@@ -112,7 +114,7 @@ pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> M
     frame(context, &title, &tab, content)
 }
 
-/// Renders the notice that users who are not observers get instead of the cluster's state.
+/// Renders the notice for users who may not see the cluster's state.
 fn not_observer() -> Markup {
     let text = html! {
         "Only members of the group " code { "observers" } " see nodes and events. "
@@ -121,19 +123,20 @@ fn not_observer() -> Markup {
     html! { div.card { (empty("You can see your files here", text)) } }
 }
 
-/// Renders a lookup's result: a directory, a file, the trash, snapshots or usage.
-fn looked_up(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Markup {
+/// Renders the data that was fetched for a page, such as a directory listing. Greys it out if
+/// stale.
+fn page_data(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Markup {
     let Some(Lookup { at, subject }) = lookup else { return context.age_notice(None) };
 
     let content = match subject {
-        Ok(Subject::Directory(page)) => files::directory(route, page),
-        Ok(Subject::Trash(page)) => files::trash(context, route, page),
-        Ok(Subject::Roots(roots)) => snapshots::roots(context, roots),
-        Ok(Subject::Snapshots(list)) => snapshots::list(files::subject(route), list),
-        Ok(Subject::File(map)) => file::page(context, map),
-        Ok(Subject::FileDetails(info)) => file::details_only(info),
-        Ok(Subject::Usage(map)) => usage::page(map),
-        Ok(Subject::Node(_)) => html! {},
+        Ok(PageData::Directory(page)) => files::directory(route, page),
+        Ok(PageData::Trash(page)) => files::trash(context, route, page),
+        Ok(PageData::SnapshotRoots(roots)) => snapshots::roots(context, roots),
+        Ok(PageData::Snapshots(list)) => snapshots::list(files::subject(route), list),
+        Ok(PageData::File(map)) => file::page(context, map),
+        Ok(PageData::FileDetails(info)) => file::details_only(info),
+        Ok(PageData::Usage(map)) => usage::page(map),
+        Ok(PageData::Node(_)) => html! {},
         Err(error) => {
             html! { div.card { (empty("Nothing to show", capitalised(&error.to_string()))) } }
         }

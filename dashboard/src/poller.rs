@@ -22,7 +22,8 @@ use tokio::time::sleep;
 
 /// The shortest pause between two polls.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
-/// The pause per storage node, which applies once the total exceeds [`PAUSE_MIN`].
+/// The pause between two polls is this times the number of storage nodes, but at least
+/// [`PAUSE_MIN`].
 ///
 /// A poll costs the leader more in a larger cluster. Polling less often keeps that load constant.
 const PAUSE_PER_NODE: Duration = Duration::from_millis(5);
@@ -59,7 +60,7 @@ impl Poller {
     }
 }
 
-/// Polls the cluster once. The events and the histories continue from the `last` observation.
+/// Polls the cluster once, and extends the event list and the chart data from the `last` poll.
 async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Observation {
     let admin = client.admin();
     let mut events = last.map(|last| last.events.clone()).unwrap_or_default();
@@ -111,7 +112,8 @@ async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Obs
         .saturating_add(*summary.snapshot_bytes);
     growth.record(at, data_bytes);
 
-    // Clear the cached events after a recovery, which reuses their numbers.
+    // `history` changes when the metadata is recovered. Event numbers are then reused, so clear the
+    // cached events.
     if last_report.is_some_and(|last| last.summary.history != summary.history) {
         events = Arc::default();
     }
@@ -156,7 +158,8 @@ async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Obs
 /// Returns the files that lack replicas, or `None` if they are not known.
 async fn degraded_files(client: &Client, summary: &ClusterSummary) -> Option<DegradedFiles> {
     if summary.repair.chunks_below == 0 {
-        // Skip the request. The list is known to be empty only if the leader has finished a search.
+        // Skip the request. The list is only known to be empty once the leader has scanned all
+        // chunks.
         return summary.repair.swept.map(|_| DegradedFiles::default());
     }
 

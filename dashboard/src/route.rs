@@ -1,7 +1,7 @@
 //! The addresses of all pages.
 //!
 //! All pages share one URL directory, and take their arguments from the query string. Links can
-//! therefore be relative, and no page needs the secret path.
+//! therefore be relative, and need not contain the random path prefix that protects the dashboard.
 
 use axum::extract::Query;
 use axum::http::Uri;
@@ -37,7 +37,7 @@ pub enum Route {
         after: Option<NameBytes>,
     },
     /// The directories with snapshots.
-    Roots,
+    SnapshotRoots,
     /// The snapshots of a directory, or of the root.
     Snapshots {
         name: Option<FileName>,
@@ -84,7 +84,7 @@ impl Route {
             "file" => Route::File { name: FileName::new(name?).ok()?, from: from.unwrap_or(0) },
             "at-risk" => Route::AtRisk,
             "usage" => Route::Usage { name: name.map(FileName::new).transpose().ok()? },
-            "snapshots" => Route::Roots,
+            "snapshots" => Route::SnapshotRoots,
             "snapshots-of" => Route::Snapshots { name: name.map(FileName::new).transpose().ok()? },
             "trash" => Route::Trash { after },
             "events" => Route::Events { before },
@@ -112,7 +112,7 @@ impl fmt::Display for Route {
             ),
             Route::AtRisk => ("at-risk", vec![]),
             Route::Usage { name } => ("usage", vec![("name", text(name.as_ref()))]),
-            Route::Roots => ("snapshots", vec![]),
+            Route::SnapshotRoots => ("snapshots", vec![]),
             Route::Snapshots { name } => ("snapshots-of", vec![("name", text(name.as_ref()))]),
             Route::Trash { after } => ("trash", vec![("after", text(after.as_ref()))]),
             Route::Events { before } => ("events", vec![("before", text(*before))]),
@@ -151,17 +151,17 @@ mod tests {
 
     #[test]
     fn every_link_leads_to_its_page() {
-        let odd = NameBytes::from(&b"a b+c/&after=%41#?\"<\\x41\xff\n\xc3\xa9"[..]);
-        let name = FileName::new(&odd).unwrap();
+        let special_characters = NameBytes::from(&b"a b+c/&after=%41#?\"<\\x41\xff\n\xc3\xa9"[..]);
+        let name = FileName::new(&special_characters).unwrap();
 
         for route in [
             Route::Overview,
             Route::Nodes,
             Route::Node("storage-2".parse().unwrap()),
             Route::ROOT,
-            Route::Directory { name: Some(name.clone()), after: Some(odd) },
+            Route::Directory { name: Some(name.clone()), after: Some(special_characters) },
             Route::Usage { name: Some(name.clone()) },
-            Route::Roots,
+            Route::SnapshotRoots,
             Route::Snapshots { name: Some(name.clone()) },
             Route::File { name, from: 7 },
             Route::AtRisk,

@@ -65,11 +65,12 @@ pub struct Site {
 }
 
 impl Site {
-    /// Returns a router with a single handler, so that no request can bypass the gate.
+    /// Returns a router with a single handler, so that no request can bypass authentication.
     pub fn router(self) -> Router {
         Router::new().fallback(respond).with_state(Arc::new(self))
     }
 
+    /// Renders a page from the latest poll of the cluster and the page's own cached data.
     async fn page(&self, route: &Route) -> Response {
         let observation = self.observations.borrow().clone();
         let lookup = self.lookups.get(route, &observation).await;
@@ -78,7 +79,7 @@ impl Site {
     }
 }
 
-/// Checks a request at the gate, and serves or refuses it.
+/// Authenticates a request, and serves or refuses it.
 async fn respond(
     State(site): State<Arc<Site>>,
     method: Method,
@@ -106,7 +107,7 @@ async fn respond(
             (StatusCode::FORBIDDEN, "Open the dashboard as 127.0.0.1 or localhost.\n")
                 .into_response()
         }
-        Err(Denial::Stranger) => html(StatusCode::FORBIDDEN, notice::stranger()),
+        Err(Denial::Unauthenticated) => html(StatusCode::FORBIDDEN, notice::unauthenticated()),
     };
 
     (HEADERS, response).into_response()

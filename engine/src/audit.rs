@@ -62,6 +62,10 @@ struct AuditedSender<'a> {
 }
 
 impl<'a> AuditedSender<'a> {
+    /// Extracts the user, the S3 access key and the gateway from a request's caller.
+    ///
+    /// A `Signed` caller is a gateway that acts for an S3 client. `key_user` owns that client's
+    /// key.
     fn of(caller: &'a Caller, key_user: Option<&'a str>) -> AuditedSender<'a> {
         let (user, access_key) = match caller {
             Caller::Signed { signer: Signer::Key(id, _), .. } => {
@@ -86,17 +90,32 @@ pub fn is_enabled() -> bool {
 /// `key_user` owns the caller's access key.
 pub fn record_done(caller: &Caller, key_user: Option<&str>, request: &str) {
     let AuditedSender { user, access_key, gateway } = AuditedSender::of(caller, key_user);
-    tracing::info!(name: "change", target: AUDIT_TARGET, user, access_key, gateway, outcome = "done", request);
+    tracing::info!(
+        name: "change",
+        target: AUDIT_TARGET,
+        user,
+        access_key,
+        gateway,
+        outcome = "done",
+        request
+    );
 }
 
 /// Logs a refused request, unless the refusal is retryable.
 ///
-/// `request` is the name from the table of requests.
+/// `request` names the type of request. `key_user` owns the caller's S3 access key, if any.
 pub fn record_refusal(caller: &Caller, key_user: Option<&str>, request: &str, refusal: &Refusal) {
     if !refusal.is_retryable() {
         let AuditedSender { user, access_key, gateway } = AuditedSender::of(caller, key_user);
         tracing::info!(
-            name: "refusal", target: AUDIT_TARGET, user, access_key, gateway, outcome = "refused", request, reason = %refusal
+            name: "refusal",
+            target: AUDIT_TARGET,
+            user,
+            access_key,
+            gateway,
+            outcome = "refused",
+            request,
+            reason = %refusal
         );
     }
 }

@@ -69,8 +69,11 @@ impl<T: Send + Sync + 'static> Batcher<T> {
         let turn = self.turn.clone();
         let waits = self.waits;
         self.scope.spawn_request(async move {
-            // After a timeout, this batch runs without the lock and overlaps the previous one.
+            // Wait for the previous batch to release the `turn` lock. If that times out, run
+            // without the lock, concurrently with it.
             let mut turn = timeout(waits.turn, turn.lock()).await;
+
+            // Wait briefly for this batch to grow as large as the previous one.
             if let Ok(previous_size) = &mut turn
                 && !waits.items.is_zero()
             {
@@ -93,11 +96,13 @@ impl<T: Send + Sync + 'static> Batcher<T> {
     ///
     /// Ignores batches that started without the lock because [`BatchWaits::turn`] expired.
     pub async fn idle(&self) {
+        // A batch holds the `turn` lock while it runs. First let any waiting batch start.
         while self.next.lock().strong_count() > 0 {
             drop(self.turn.lock().await);
             tokio::task::yield_now().await;
         }
 
+        // Then wait for the running batch to finish.
         drop(self.turn.lock().await);
     }
 }
@@ -134,6 +139,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_arrives_during_a_batch_becomes_the_next_one() {
+        // Each item is its arrival time in ms. A batch is (start time, items), and takes 100 ms.
         assert_eq!(
             batches(BatchWaits::BACK_TO_BACK, &[0, 5, 90, 300]).await,
             [(0, vec![0]), (100, vec![5, 90]), (300, vec![300])]
@@ -142,6 +148,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_batch_can_be_overlapped() {
+        // Each item is its arrival time in ms. A batch is (start time, items). It takes 100 ms, but
+        // the next one waits only 10 ms for it.
         let waits = BatchWaits { turn: 10 * MS, items: Duration::ZERO };
         assert_eq!(
             batches(waits, &[0, 5, 9, 50]).await,
@@ -162,11 +170,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_batch_waits_a_while_for_as_many_items_as_the_last_one_had() {
+        // Each item is its arrival time in ms. A batch is (start time, items), and takes 100 ms.
         let waits = BatchWaits { turn: Duration::MAX, items: 10 * MS };
         let expected = [
             (0, vec![0]),
             (100, vec![1, 2]),
+            // The previous batch had two items, so this one waits for a second item.
             (304, vec![300, 304]),
+            // No second item arrives within 10 ms.
             (510, vec![500]),
             (700, vec![700]),
         ];

@@ -168,7 +168,11 @@ pub enum StoreError {
     )]
     IdentityUnreadable,
     /// The disk cannot read a segment file, and the damage goes beyond a few bad sectors.
-    #[error("the disk returns errors for the file {} at byte {}; check the disk", segment::path(.0.segment), .0.offset)]
+    #[error(
+        "the disk returns errors for the file {} at byte {}; check the disk",
+        segment::path(.0.segment),
+        .0.offset
+    )]
     SegmentUnreadable(Position),
     /// The data directory has a format that this version cannot read.
     #[error(
@@ -343,7 +347,8 @@ impl ChunkStore {
 
     /// Starts to write a chunk of `length` bytes, unless the chunk is already stored.
     ///
-    /// `epoch` is the current epoch of the chunk's group. Each new placement starts an epoch.
+    /// `epoch` is the version of the chunk's placement. It increases when the chunk is assigned to
+    /// other storage nodes.
     ///
     /// # Errors
     /// [`StoreError::WriteInProgress`], [`StoreError::Full`], [`StoreError::Hangs`],
@@ -390,12 +395,12 @@ impl ChunkStore {
         }
     }
 
-    /// Like [`ChunkStore::read`], for a chunk that is probably not in memory.
+    /// Opens a chunk for reading on a blocking thread, without first trying the in-memory path.
     ///
-    /// Always uses a worker thread.
+    /// Use this for a chunk that is probably not cached.
     ///
     /// # Errors
-    /// The same as for [`ChunkStore::read`].
+    /// [`StoreError::Missing`], [`StoreError::Damaged`], [`StoreError::Unreadable`].
     pub async fn read_cold(&self, chunk: ChunkId, epoch: Epoch) -> Result<ChunkReader, StoreError> {
         if self.stored.health.closed.load(Ordering::Acquire) {
             return Err(StoreError::Stopping);
@@ -454,8 +459,9 @@ impl ChunkStore {
 
     /// Records on disk which cluster this chunk store belongs to.
     ///
-    /// Later calls can change only the metadata history and the key, as a metadata recovery does.
-    /// Such a change takes effect in memory even if the disk is full.
+    /// After a disaster recovery of the cluster's metadata, a later call stores the recovered
+    /// cluster's identity and new token key. Such an update takes effect in memory even if the disk
+    /// is full.
     ///
     /// # Errors
     /// [`StoreError::WrongCluster`] if the store already belongs to another cluster. Other errors
@@ -497,7 +503,7 @@ impl ChunkStore {
 
     /// Frees disk space for the next `bytes` of a metadata backup.
     ///
-    /// Leaves enough space for a deletion. Blocks the thread.
+    /// Keeps enough space for the index writes that deleting chunks needs. Blocks the thread.
     ///
     /// # Errors
     /// [`io::ErrorKind::StorageFull`], or another error of the disk.
@@ -534,7 +540,7 @@ impl ChunkStore {
         let _ = failed.wait_for(|failed| *failed).await;
     }
 
-    /// Finishes the sealed writes, saves the index and unlocks the data directory.
+    /// Flushes the fully written (sealed) chunks, saves the index and unlocks the data directory.
     ///
     /// Writes that have not called [`ChunkWriter::seal`] are abandoned. Does nothing if the store
     /// is already closed.
@@ -563,6 +569,7 @@ async fn run_housekeeping(workers: Weak<WriteWorkers>) -> Infallible {
 
     loop {
         tokio::time::sleep(HOUSEKEEPING_INTERVAL).await;
+        // If the store was dropped, wait to be aborted: this task must never return.
         let Some(workers) = workers.upgrade() else { return pending().await };
         let stored = &workers.stored;
         let now = Instant::now();

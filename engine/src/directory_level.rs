@@ -42,7 +42,7 @@ impl DirectoryLevel {
         })
     }
 
-    /// Returns the level that is stored. Does not block.
+    /// Returns the data directory's current format level. Does not block.
     pub fn get(&self) -> FormatLevel {
         FormatLevel(self.stored.load(Ordering::Acquire))
     }
@@ -57,7 +57,7 @@ impl DirectoryLevel {
     /// Blocks the thread only if it has to write.
     ///
     /// # Errors
-    /// The same as for [`DirectoryLevel::open`].
+    /// A disk error, or [`io::ErrorKind::Unsupported`] if this build does not support `level`.
     pub fn raise(&self, level: FormatLevel) -> io::Result<()> {
         if level <= self.get() {
             return Ok(());
@@ -91,10 +91,12 @@ pub fn unsupported_level(error: &io::Error) -> Option<UnsupportedLevel> {
     error.get_ref()?.downcast_ref().copied()
 }
 
+/// Returns the content of the `FORMAT` file: one line with the level and its CRC.
 fn encode(level: FormatLevel) -> String {
     format!("level {level} {:08x}\n", crc32c(&level.0.to_le_bytes()))
 }
 
+/// Parses the content of the `FORMAT` file. Returns `None` if it is damaged.
 fn decode(bytes: &[u8]) -> Option<FormatLevel> {
     let text = str::from_utf8(bytes).ok()?;
     let level = FormatLevel(text.split(' ').nth(1)?.parse().ok()?);
@@ -134,6 +136,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
         let open = |levels| DirectoryLevel::open(disk.clone(), levels);
+        // The default range stands for an older build, which does not support the level `TRIAL`.
         let too_old = LevelRange::default().check(FormatLevel::TRIAL).err();
 
         let error = open(LevelRange::default()).unwrap().raise(FormatLevel::TRIAL).unwrap_err();
@@ -147,6 +150,7 @@ mod tests {
         assert_eq!(unsupported_level(&open(LevelRange::default()).err().unwrap()), too_old);
     }
 
+    /// A `FORMAT` file with any bit flipped, or cut short anywhere, fails to decode.
     #[test]
     fn damage_never_gives_another_level() {
         let bytes = encode(FormatLevel(2)).into_bytes();

@@ -69,9 +69,9 @@ pub trait DiskFile: Send + Sync + 'static {
     /// reads with [`read_full`].
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
 
-    /// Like [`DiskFile::read_at`], but may bypass the page cache.
+    /// Fills `buffer` with the bytes at `offset`, and returns how many were read.
     ///
-    /// Use it for bytes that are not needed again soon.
+    /// May bypass the page cache, so use it for bytes that are not needed again soon.
     fn read_once(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         self.read_at(offset, buffer)
     }
@@ -136,9 +136,9 @@ pub fn read_full(
     Ok(bytes_read)
 }
 
-/// Like [`DiskFile::read_at`], but retries a few times after a disk error (`EIO`).
+/// Reads into `buffer` at `offset`, retrying a few times after a disk error (`EIO`).
 ///
-/// Returns `None` if the range stays unreadable.
+/// Returns the number of bytes read, or `None` if the range stays unreadable.
 ///
 /// # Errors
 /// Any error other than `EIO`.
@@ -190,6 +190,7 @@ mod tests {
     #[test]
     fn short_and_interrupted_reads_are_retried_until_the_end() {
         let content: Vec<u8> = (0..100).collect();
+        // This reader returns at most 7 bytes per call, and every third call is interrupted.
         let mut calls = 0;
         let mut read = |offset: u64, buffer: &mut [u8]| {
             calls += 1;

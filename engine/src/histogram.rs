@@ -78,6 +78,7 @@ mod tests {
     #[test]
     fn a_duration_is_counted_in_the_bucket_that_bounds_it() {
         let histogram = Histogram::default();
+        // The first bucket ends at 100 µs and the last bounded one at 10 s, both inclusive.
         for duration_us in [0, 100, 101, 10_000_000, 10_000_001] {
             histogram.record(Duration::from_micros(duration_us));
         }

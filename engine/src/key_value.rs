@@ -27,7 +27,9 @@ pub trait KeyValueView: Send + Sync + 'static {
     /// Returns the value of a key, or `None` if the key does not exist.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError>;
 
-    /// Like [`get`](Self::get), but never blocks. Returns `None` if the answer is not cached.
+    /// Looks up a key in memory only, without blocking.
+    ///
+    /// Returns `None` on a cache miss, and `Some(None)` if the key is known not to exist.
     fn get_cached(&self, _key: &[u8]) -> Option<Option<Vec<u8>>> {
         None
     }

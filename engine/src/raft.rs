@@ -115,14 +115,14 @@ pub struct OpenRaft<'w> {
     pub stores: Arc<dyn KeyValueStores>,
     /// Minimum number of log entries between two snapshots.
     ///
-    /// With a large state, the next snapshot also waits until the log has as many bytes as the
-    /// state.
+    /// If the state is large, the next snapshot is delayed until the log has grown to the state's
+    /// size.
     pub snapshot_entries: u64,
     /// The format levels of this build.
     pub levels: LevelRange,
 }
 
-/// The entry point of the Raft engine. See [`RaftEngine::open`].
+/// The entry point for starting Raft on a metadata node.
 #[derive(Debug)]
 pub struct RaftEngine;
 
@@ -210,6 +210,7 @@ impl RaftEngine {
         let (last_applied, membership) =
             machine.clone().applied_state().await.map_err(RaftOpenError::Storage)?;
 
+        // If a new log has to be created, this random number distinguishes it from earlier ones.
         let log_number = world.entropy.number();
         let usable_log = match LogStore::open(&scope, node, disk.clone(), log_number, last_applied)
             .await

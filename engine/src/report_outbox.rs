@@ -39,8 +39,8 @@ impl ReportOutbox {
             return false;
         }
 
-        // Send two kinds of reports at once. The leader may wait for a receipt before it orders
-        // more replicas, and a report of damage would be lost if this node crashed.
+        // Two kinds of reports are urgent. The leader may wait for the receipt of a finished repair
+        // before it orders more, and a damage report would be lost if this node crashed.
         let is_urgent = matches!(report, Report::Receipt { .. } | Report::Damaged { .. });
         reports.push_back(Some(report));
         drop(reports);
@@ -121,6 +121,7 @@ mod tests {
     use super::*;
     use dfs_core::id::{BlobId, BlobNumber, ChunkIndex};
 
+    /// Returns a damage report for the chunk with this index.
     fn report(index: usize) -> Report {
         let index = ChunkIndex(u32::try_from(index).unwrap());
         Report::Damaged {
@@ -149,9 +150,13 @@ mod tests {
         );
     }
 
+    /// Withdrawing a report during a heartbeat does not change which reports its response removes.
     #[test]
     fn a_withdrawn_report_is_not_sent_and_shifts_no_acknowledgement() {
         let Report::Damaged { chunk, epoch } = report(1) else { unreachable!() };
+
+        // A heartbeat carries the "missing" report and report 2. The leader acknowledges neither or
+        // both.
         for (acknowledged_count, remaining_reports) in
             [(0, vec![report(2), report(3)]), (2, vec![report(3)])]
         {

@@ -12,7 +12,7 @@ use std::io::{self, IoSlice};
 const PATH: &str = "revocations";
 const UNFINISHED: &str = "revocations.tmp";
 const VERSION: u8 = 1;
-/// Maximum size of an intact file. A full list of the longest names needs a tenth of this.
+/// Maximum size of a valid file, about ten times that of the largest possible revocation list.
 const BYTES_MAX: u64 = 64 << 20;
 
 /// Reads the pages of the revocation list. Returns no pages if the file does not exist.
@@ -75,6 +75,7 @@ mod tests {
         save(&disk, &pages).unwrap();
         assert_eq!(load(&disk).unwrap(), pages);
 
+        // Flipping a bit in any byte, or cutting the file short anywhere, makes decoding fail.
         let bytes = std::fs::read(directory.path().join(PATH)).unwrap();
         for offset in 0..bytes.len() {
             let mut damaged = bytes.clone();

@@ -81,7 +81,7 @@ impl Catalog {
         self.text(name, hexadecimal(bytes.as_ref()));
     }
 
-    /// Adds a line with the shape of a sample and its bytes.
+    /// Adds a line with a sample's type description (its shape) and its encoded bytes.
     pub fn encoded<T>(&mut self, name: impl Display, sample: &Sample<T>, bytes: &[u8]) {
         self.text(
             format!("{name} {}", sample.variant),
@@ -204,7 +204,8 @@ impl Catalog {
         release::check(&format!("{part}.txt"), &self.lines, release::NewLines::Stored);
     }
 
-    /// Like [`Catalog::check`], but accepts new lines that are not recorded yet.
+    /// Asserts that the lines recorded in each release's `{part}.txt` are unchanged. Ignores new
+    /// lines.
     pub fn check_released(&self, part: &str) {
         release::check(&format!("{part}.txt"), &self.lines, release::NewLines::Ignored);
     }

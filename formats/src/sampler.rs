@@ -86,25 +86,27 @@ impl<'r> Sampler<'r> {
         (Sample { value, shape: sampler.pop(), variant: "" }, sampler.trace)
     }
 
-    /// Pushes the shape of a primitive value, and returns the next counter value for it.
+    /// Pushes a primitive type's name onto the stack, and returns a number to derive its value
+    /// from.
     fn next(&mut self, shape: &str) -> u8 {
         self.shapes.push(shape.to_owned());
         self.counter = self.counter.wrapping_add(1);
         self.counter
     }
 
+    /// Pops the type description (shape) of the value that was generated last.
     fn pop(&mut self) -> String {
         self.shapes.pop().expect("each value has a shape")
     }
 
-    /// Replaces the top `count` shapes with one: a comma-separated list between `prefix` and
+    /// Joins the top `count` type descriptions on the stack with commas, between `prefix` and
     /// `suffix`.
     fn wrap(&mut self, prefix: &str, count: usize, suffix: &str) {
         let parts = self.shapes.split_off(self.shapes.len() - count);
         self.shapes.push(format!("{prefix}{}{suffix}", parts.join(", ")));
     }
 
-    /// Replaces the top `length` shapes with `(A, B)`, or with `[A; length]` if all are equal.
+    /// Joins the top `length` type descriptions into `(A, B)`, or `[A; length]` if all are equal.
     fn join_tuple(&mut self, length: usize) {
         let start = self.shapes.len() - length;
         let is_array = length > 1 && self.shapes[start..].windows(2).all(|pair| pair[0] == pair[1]);
@@ -117,7 +119,10 @@ impl<'r> Sampler<'r> {
         }
     }
 
-    /// Replaces the shapes of a struct's fields with `{field: shape, …}`, omitting absent fields.
+    /// Joins the type descriptions of a struct's fields, on top of the stack, into
+    /// `{field: type, …}`.
+    ///
+    /// Omits fields that do not exist yet at the sampled format level.
     fn join_fields(&mut self, fields: Names) {
         let shapes = self.shapes.split_off(self.shapes.len() - fields.len());
         let present_fields = fields.iter().zip(shapes).filter(|(_, shape)| shape != ABSENT_FIELD);
@@ -126,7 +131,8 @@ impl<'r> Sampler<'r> {
         self.shapes.push(format!("{{{}}}", parts.join(", ")));
     }
 
-    /// Records the top shape as the definition of the type `name`, and replaces it with that name.
+    /// Pops a type description, records it as the definition of `name`, and pushes that name
+    /// instead.
     fn define(&mut self, name: &str, rust_name: &str) {
         // Leave ranges inline. Serde does not reveal their type parameter, so different ranges
         // would get the same name.
@@ -146,12 +152,13 @@ impl<'r> Sampler<'r> {
         variants
             .retain(|(_, variant)| !self.rules.left_out.contains(&format!("{name}::{variant}")));
 
+        // Use the requested choice for the sample's n-th enum, or else the first variant.
         let chosen = self.choices.get(self.trace.enums.len()).copied().unwrap_or(variants[0].0);
         self.trace.enums.push(FoundEnum { name: name.to_owned(), variants, chosen });
         chosen
     }
 
-    /// Records the top shape as a variant's definition, and replaces it with the enum's name.
+    /// Pops a type description, records it as the chosen variant's, and pushes the enum's name.
     fn define_variant(&mut self, name: String, variants: Names, chosen: u32) {
         let shape = self.pop();
         self.trace
@@ -220,17 +227,20 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
         panic!("the sampler has no value for {}", type_name::<V::Value>())
     }
 
+    /// Generates `()`, and describes its type as an empty tuple.
     fn deserialize_unit<V: Visitor<'r>>(self, visitor: V) -> Result<V::Value, Error> {
         self.join_tuple(0);
         visitor.visit_unit()
     }
 
+    /// Always generates `Some`, and describes its type as `Option<T>`.
     fn deserialize_option<V: Visitor<'r>>(self, visitor: V) -> Result<V::Value, Error> {
         let value = visitor.visit_some(&mut *self)?;
         self.wrap("Option<", 1, ">");
         Ok(value)
     }
 
+    /// Generates a list of one item, unless the rules provide a fixed sample for this list type.
     fn deserialize_seq<V: Visitor<'r>>(self, visitor: V) -> Result<V::Value, Error> {
         if let Some(ListSample { shape, bytes }) = self.rules.lists.get(type_name::<V::Value>()) {
             self.shapes.push(shape.clone());
@@ -242,12 +252,14 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
         Ok(value)
     }
 
+    /// Generates a map of one entry, and describes its type as `Map<K, V>`.
     fn deserialize_map<V: Visitor<'r>>(self, visitor: V) -> Result<V::Value, Error> {
         let value = visitor.visit_map(Items { sampler: self, remaining_count: 1 })?;
         self.wrap("Map<", 2, ">");
         Ok(value)
     }
 
+    /// Generates a value for each element, and combines the descriptions of their types.
     fn deserialize_tuple<V: Visitor<'r>>(
         self,
         length: usize,
@@ -263,6 +275,8 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
         name: &str,
         visitor: V,
     ) -> Result<V::Value, Error> {
+        // This placeholder stands for a field that does not exist at this format level, so record
+        // no type for it.
         if name == ABSENT_FIELD {
             self.shapes.push(name.to_owned());
             return visitor.visit_unit();
@@ -273,6 +287,7 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
         Ok(value)
     }
 
+    /// Generates the inner value, and records its type as the definition of `name`.
     fn deserialize_newtype_struct<V: Visitor<'r>>(
         self,
         name: &str,
@@ -283,6 +298,7 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
         Ok(value)
     }
 
+    /// Generates the fields, and records their types as the definition of `name`.
     fn deserialize_tuple_struct<V: Visitor<'r>>(
         self,
         name: &str,
@@ -294,6 +310,7 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
         Ok(value)
     }
 
+    /// Generates the fields, and records their names and types as the definition of `name`.
     fn deserialize_struct<V: Visitor<'r>>(
         self,
         name: &str,
@@ -305,6 +322,7 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
         Ok(value)
     }
 
+    /// Chooses a variant, generates its value, and records the variant's number and field types.
     fn deserialize_enum<V: Visitor<'r>>(
         self,
         name: &str,
@@ -323,6 +341,7 @@ impl<'r> EnumAccess<'r> for &mut Sampler<'r> {
     type Error = Error;
     type Variant = Self;
 
+    /// Passes serde the number of the variant that `deserialize_enum` has just chosen.
     fn variant_seed<S: DeserializeSeed<'r>>(self, seed: S) -> Result<(S::Value, Self), Error> {
         let chosen = self.trace.enums.last().expect("a variant was chosen").chosen;
         Ok((seed.deserialize(U32Deserializer::<Error>::new(chosen))?, self))
@@ -332,6 +351,7 @@ impl<'r> EnumAccess<'r> for &mut Sampler<'r> {
 impl<'r> VariantAccess<'r> for &mut Sampler<'r> {
     type Error = Error;
 
+    /// Describes a variant without fields as the empty tuple `()`.
     fn unit_variant(self) -> Result<(), Error> {
         self.join_tuple(0);
         Ok(())
@@ -345,6 +365,7 @@ impl<'r> VariantAccess<'r> for &mut Sampler<'r> {
         self.deserialize_tuple(length, visitor)
     }
 
+    /// Generates a value for each field, and describes them as `{field: type, …}`.
     fn struct_variant<V: Visitor<'r>>(self, fields: Names, visitor: V) -> Result<V::Value, Error> {
         let value = visitor.visit_seq(Items { sampler: self, remaining_count: fields.len() })?;
         self.join_fields(fields);

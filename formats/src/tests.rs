@@ -33,6 +33,7 @@ fn a_field_that_is_swapped_widened_added_or_removed_is_a_change() {
     }
 }
 
+/// Appending a variant to the released enum `A, B` is compatible. Inserting or removing one is not.
 #[test]
 fn only_a_variant_at_the_end_leaves_the_stored_lines_unchanged() {
     assert_eq!(differences(&lines!(A, B { x: u32, y: u32 }, C)), ["new: type Inner::C"]);

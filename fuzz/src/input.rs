@@ -31,6 +31,7 @@ impl<'b> Input<'b> {
 
     /// Chooses a number below `bound`, which must be from 1 to 65,536.
     pub fn below(&mut self, bound: usize) -> usize {
+        // Consume a second input byte only if one byte cannot cover the range.
         let high = if bound > 256 { self.byte() } else { 0 };
         usize::from(u16::from_be_bytes([high, self.byte()])) % bound
     }
@@ -58,7 +59,8 @@ impl<'b> Input<'b> {
         self.has_changed_bytes |= *bytes != original;
     }
 
-    /// Like [`Input::mutate`], for bytes of a fixed length.
+    /// Makes a few changes to `bytes`, then truncates or zero-pads the result to the original
+    /// length.
     pub fn mutate_in_place(&mut self, bytes: &mut [u8]) {
         let mut copy = bytes.to_vec();
         let had_changed_bytes = self.has_changed_bytes;

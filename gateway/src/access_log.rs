@@ -76,6 +76,7 @@ impl AccessRecord {
 }
 
 impl Drop for AccessRecord {
+    /// Adds the finished request to the metrics, and writes its line to the access log.
     fn drop(&mut self) {
         let operation = self.admission.operation.as_deref();
         let key = self.admission.key.as_ref().map(|key| &key.info);
@@ -95,7 +96,7 @@ impl Drop for AccessRecord {
             request_id = %self.id,
             peer = %self.running.peer(),
             access_key = key.map(|key| key.id.as_str()),
-            // Log the user only if the signature was verified, which is when the operation is set.
+            // Log the user only if the signature was verified. Until then, `operation` is `None`.
             user = operation.and(key).map(|key| key.user.as_str()),
             method = %self.method,
             bucket = self.bucket.as_str(),
@@ -133,6 +134,7 @@ impl Body for LoggedBody {
     type Data = Bytes;
     type Error = StdError;
 
+    /// Forwards the body's next frame, and notes its size or its failure in the access record.
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

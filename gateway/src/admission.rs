@@ -39,14 +39,15 @@ pub(crate) struct AdmissionRecord {
     pub(crate) is_cached: bool,
     /// The operation's name. Set once the signature is verified, or if the request is unsigned.
     pub(crate) operation: Option<String>,
-    /// True if the first pass through s3s verified the signature. See [`Admission::trust_key`].
+    /// True if the signature was already verified, and was then stripped from the request so that
+    /// the s3s library can parse it a second time.
     is_trusted: bool,
-    /// Counts the request against its user's share.
+    /// Counts the request against its user's limit on concurrent requests.
     pub(crate) permit: Option<PoolPermit>,
 }
 
 impl Admission {
-    /// Creates the hooks for a request with this body.
+    /// Creates the authentication and access hooks for one request, whose body is `input`.
     pub(crate) fn new(
         server: &Arc<Server>,
         connection: Arc<Activity>,
@@ -59,12 +60,15 @@ impl Admission {
         Admission { server, connection, input, form, addressing, record: Arc::default() }
     }
 
-    /// Marks the signature as verified, before s3s gets the request again without it.
+    /// Records that the request's signature is valid.
+    ///
+    /// A request with headers that the s3s library cannot parse is then rewritten and submitted
+    /// again without its signature. It still runs as the user who signed it.
     pub(crate) fn trust_key(&self) {
         self.record.lock().is_trusted = true;
     }
 
-    /// Ends the attempt, and returns its admission record.
+    /// Consumes the hooks, and returns the access key, operation and permit that they recorded.
     pub(crate) fn finish(self) -> AdmissionRecord {
         std::mem::take(&mut *self.record.lock())
     }
@@ -72,6 +76,9 @@ impl Admission {
 
 #[async_trait::async_trait]
 impl S3Auth for Admission {
+    /// Returns the secret of an access key, from the cache or else from the metadata leader.
+    ///
+    /// Also records the key, which later tells the access check who signed the request.
     async fn get_secret_key(&self, id: &str) -> S3Result<SecretKey> {
         let id: AccessKeyId =
             id.parse().map_err(|cause| s3_error!(InvalidAccessKeyId, "{cause}"))?;
@@ -91,6 +98,9 @@ impl S3Auth for Admission {
 
 #[async_trait::async_trait]
 impl S3Access for Admission {
+    /// Decides whether a request may run. The s3s library calls this after the signature check.
+    ///
+    /// The user's permissions are not checked here: the metadata leader does that.
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let is_signed = request.credentials().is_some() || self.record.lock().is_trusted;
         let key = if is_signed { self.record.lock().key.clone() } else { None };
@@ -105,11 +115,12 @@ impl S3Access for Admission {
         self.record.lock().permit = Some(permit);
         self.connection.admit(key.is_some());
 
+        // Refuse a host name that leaves it unclear which bucket is meant.
         self.addressing.check(&context).await?;
 
         // Refuse unsupported parameters and headers, then allow the body to be read.
         let digests = || match operation {
-            // Its checksum headers describe the whole object, not the XML body.
+            // This operation's checksum headers describe the whole object, not the XML body.
             "CompleteMultipartUpload" => ExpectedDigests::without_checksum(headers),
             _ => ExpectedDigests::of(headers),
         };
@@ -131,6 +142,7 @@ impl S3Access for Admission {
         Ok(())
     }
 
+    /// Checks an upload from an HTML form, and prepares it to run as a PutObject request.
     async fn post_object(&self, request: &mut S3Request<PostObjectInput>) -> S3Result<()> {
         let context = Context::of(request)?;
         let input = &mut request.input;
@@ -181,6 +193,7 @@ async fn check_owners(context: &Context, bucket: &str, headers: &HeaderMap) -> S
     Ok(())
 }
 
+/// Fails with `AccessDenied` unless the bucket's owner is the `expected` user.
 async fn check_owner(context: &Context, bucket: &str, expected: &HeaderValue) -> S3Result<()> {
     if *expected == context.find_bucket(bucket).await?.info.owner {
         return Ok(());

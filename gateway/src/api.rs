@@ -111,11 +111,14 @@ impl Operation {
         Operation::named("PutObject")?.check_header(name, value.as_bytes())
     }
 
+    /// Returns true if a request for this operation may have this query parameter.
+    ///
+    /// A read tolerates an unknown parameter, unless it looks like a subresource such as `?acl`.
     fn allows_parameter(&self, name: &str, value: &str, query: &Query) -> bool {
         let is_listed = self.parameters.contains(&name) || HARMLESS_PARAMETERS.contains(&name);
 
-        // Allow signature parameters, and the parameters of a presigned URL that stand for headers.
-        // The guard has copied the latter into the headers, where they are checked.
+        // Allow signature parameters, and headers that a presigned URL carries in its query. Those
+        // were already copied into the real headers, and are checked there.
         let header = name.to_ascii_lowercase();
         let is_presigned_parameter = header.starts_with("x-amz-")
             || PRESIGNED_HEADERS.contains(&header.as_str())
@@ -129,6 +132,10 @@ impl Operation {
         }
     }
 
+    /// Returns true if a request for this operation may have this header.
+    ///
+    /// A modifying request may have any ordinary HTTP header, but `x-amz-*` and conditional headers
+    /// must be on an allowlist. An entry that ends with `-` matches as a prefix.
     fn allows_header(&self, name: &str) -> bool {
         match self.effect {
             // Refuse encryption headers: a client that sends a key believes that the object is

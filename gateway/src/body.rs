@@ -55,11 +55,13 @@ impl RequestBody {
 
         let mut expected = ExpectedDigests::of(&request.headers)?.with_algorithm(algorithm)?;
         if request.region.is_some() {
-            // With Signature Version 4, s3s checks the SHA-256 of the body itself.
+            // Only a request with Signature Version 4 has a region. For those, the s3s library
+            // checks the body's SHA-256 itself.
             expected.sha256 = None;
         }
 
-        // If s3s got the request twice, the trailers belong to the first pass.
+        // If the request was rewritten after its signature check, use the original request's
+        // trailers, which were saved in an extension.
         let trailers = request
             .trailing_headers
             .clone()
@@ -210,7 +212,9 @@ impl Hashing {
 }
 
 impl BodyReceiver {
-    /// Returns the next piece, with at most `max` bytes.
+    /// Returns up to `max` more bytes of the body, and adds them to its digests.
+    ///
+    /// Returns an empty buffer after the end of the body.
     async fn read(&mut self, max: usize) -> S3Result<Bytes> {
         let Some(hashing) = self.hashing.take() else {
             // The body has either ended, which set its digests, or failed.
@@ -288,7 +292,8 @@ impl BodyReceiver {
         Ok(piece.into())
     }
 
-    /// Waits until `rest` has bytes. Returns false at the end of the body.
+    /// Waits until received bytes are buffered in `self.rest`. Returns false at the end of the
+    /// body.
     async fn has_more(&mut self) -> S3Result<bool> {
         while self.rest.is_empty() {
             let Some(next) = self.stream.next().await else { return Ok(false) };

@@ -7,7 +7,7 @@ use dfs_core::wire::metadata::{ChecksumAlgorithm, ChecksumKind, Etag, ObjectChec
 use md5::Md5;
 use sha2::{Digest, Sha256};
 
-/// All algorithms.
+/// All checksum algorithms that the gateway supports.
 pub(crate) const ALGORITHMS: [ChecksumAlgorithm; 5] = [
     ChecksumAlgorithm::Crc32,
     ChecksumAlgorithm::Crc32c,
@@ -129,16 +129,20 @@ pub(crate) fn of_parts<'a>(
     kind: ChecksumKind,
     parts: impl IntoIterator<Item = (&'a [u8], u64)>,
 ) -> Option<ObjectChecksum> {
+    // A composite checksum is the checksum of the concatenated part checksums.
     if kind.is_composite {
         let concatenation: Vec<u8> =
             parts.into_iter().flat_map(|(value, _)| value).copied().collect();
         return Some(ObjectChecksum { kind, value: of(kind.algorithm, &concatenation) });
     }
 
+    // A full-object CRC is built part by part: shift the CRC so far by the part's length, and XOR
+    // it with the part's CRC.
     let field = CrcField::of(kind.algorithm)?;
     let mut crc = 0;
 
-    // Cache the shift factor, because most parts have the same size.
+    // Recompute the multiplier that shifts the CRC only when the part size changes. Most parts have
+    // the same size.
     let mut factor_size = 0;
     let mut factor = field.one;
     for (value, size) in parts {
@@ -178,6 +182,7 @@ struct CrcField {
 }
 
 impl CrcField {
+    /// Returns the polynomial arithmetic for a CRC algorithm, or `None` for a SHA.
     fn of(algorithm: ChecksumAlgorithm) -> Option<CrcField> {
         let polynomial = match algorithm {
             ChecksumAlgorithm::Crc32 => 0xedb8_8320,
@@ -232,6 +237,8 @@ mod tests {
 
     #[test]
     fn each_algorithm_gives_its_published_check_value() {
+        // The standard checksums of "123456789", in the order of `ALGORITHMS`. The two SHAs are cut
+        // to 8 bytes.
         let check_values =
             ["cbf43926", "e3069283", "ae8b14860a799888", "f7c3bc1d808e0473", "15e2b0d3c33891eb"];
         for (algorithm, start) in ALGORITHMS.into_iter().zip(check_values) {
@@ -239,6 +246,7 @@ mod tests {
             let text: String = value.iter().map(|byte| format!("{byte:02x}")).collect();
             assert!(text.starts_with(start), "{algorithm:?}: {text}");
 
+            // Decoding refuses a value of the wrong length.
             assert_eq!(decode(algorithm, &encode(&value[1..])), None);
             assert_eq!(decode(algorithm, &encode(&value)), Some(value));
         }
@@ -255,6 +263,7 @@ mod tests {
             let joined =
                 of_parts(kind, values.iter().map(|(value, size)| (value.as_slice(), *size)));
 
+            // Only CRCs can be combined. For a SHA, the result is `None`.
             let expected = name(algorithm).starts_with("CRC").then(|| of(algorithm, &bytes));
             assert_eq!(joined.map(|checksum| checksum.value), expected, "{algorithm:?}");
         }

@@ -1,4 +1,4 @@
-//! The context of a request: its signer, and a cluster client that acts for the signer.
+//! The context of a request: the user who signed it, and a cluster client that acts as that user.
 
 use crate::error;
 use crate::gateway::Gateway;
@@ -24,7 +24,7 @@ struct SignedClient {
     client: Client,
     user: Option<String>,
     /// Reports whether the S3 client is still connected.
-    waiter: Arc<dyn Waiter>,
+    connection: Arc<dyn Waiter>,
 }
 
 /// The cached directory of a bucket.
@@ -44,24 +44,26 @@ pub(crate) struct CachedOwner {
 impl Context {
     /// Creates the context of a request signed with `key`, or of an anonymous request.
     ///
-    /// `client` must have the gateway role. The request makes no more changes once `waiter` reports
-    /// that the S3 client has disconnected.
+    /// `client` must have the gateway role. The request makes no more changes once `connection`
+    /// reports that the S3 client has disconnected.
     pub(crate) fn new(
         gateway: &Arc<Gateway>,
         world: &World,
         client: &Client,
         key: Option<&AccessKeyInfo>,
-        waiter: Arc<dyn Waiter>,
+        connection: Arc<dyn Waiter>,
     ) -> Context {
-        let client = client
-            .signed_for(key.map_or(Signer::Anonymous, AccessKeyInfo::signer), Arc::clone(&waiter));
+        let client = client.signed_for(
+            key.map_or(Signer::Anonymous, AccessKeyInfo::signer),
+            Arc::clone(&connection),
+        );
         let user = key.map(|key| key.user.clone());
         Context(Arc::new(SignedClient {
             gateway: Arc::clone(gateway),
             world: world.clone(),
             client,
             user,
-            waiter,
+            connection,
         }))
     }
 
@@ -109,11 +111,14 @@ impl Context {
     }
 
     /// Reserves memory for a buffer that holds all `size` bytes at once.
-    pub(crate) async fn reserve_whole(&self, size: u64) -> S3Result<TransferPermit> {
+    pub(crate) async fn reserve_buffer(&self, size: u64) -> S3Result<TransferPermit> {
         self.0.gateway.memory.reserve(self.user(), size, size).await
     }
 
     /// Runs long `work`, but cancels it if the client disconnects or its key is revoked.
+    ///
+    /// Revocation is detected by periodically looking up `bucket` with the request's access
+    /// key.
     pub(crate) async fn run_cancellable<T>(
         &self,
         bucket: &str,
@@ -122,7 +127,7 @@ impl Context {
         let disconnection = async {
             loop {
                 sleep(CLIENT_CHECK_PERIOD).await;
-                if !self.0.waiter.is_waiting() {
+                if !self.0.connection.is_waiting() {
                     break;
                 }
             }

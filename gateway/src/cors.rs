@@ -69,6 +69,7 @@ pub(crate) fn response_headers(
     response
 }
 
+/// Returns true if a CORS rule allows this origin and this HTTP method.
 fn applies(rule: &CorsRule, origin: &str, method: &str) -> bool {
     rule.methods.iter().any(|allowed| allowed == method)
         && rule.origins.iter().any(|pattern| matches(pattern, origin))
@@ -107,6 +108,7 @@ fn allow_headers(rule: &CorsRule, origin: &str) -> HeaderMap {
     response
 }
 
+/// Returns a header's value, or `None` if it is missing, empty or not printable ASCII.
 fn text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
     headers.get(name)?.to_str().ok().filter(|text| !text.is_empty())
 }

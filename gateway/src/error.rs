@@ -67,7 +67,7 @@ pub(crate) fn of_client(error: ClientError) -> S3Error {
     }
 }
 
-/// Converts a refusal of the cluster.
+/// Converts the cluster's reason for refusing a request into an S3 error.
 pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
     match refusal {
         Refusal::Bucket(refusal) => of_bucket(refusal),
@@ -76,6 +76,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         Refusal::AccessDenied { right, .. } => {
             s3_error!(AccessDenied, "access denied: this needs the right `{right}`")
         }
+        // A bucket that has snapshots counts as not empty.
         Refusal::Snapshot(SnapshotRefusal::IsRoot) => s3_error!(BucketNotEmpty, "{refusal}"),
         Refusal::UserDisabled { .. } | Refusal::Snapshot(_) | Refusal::Mirror(_) => {
             s3_error!(AccessDenied, "{refusal}")
@@ -89,6 +90,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         }
         Refusal::Replaced => s3_error!(ConditionalRequestConflict, "{refusal}"),
         Refusal::NameTooLong | Refusal::TooDeep => s3_error!(KeyTooLongError, "{refusal}"),
+        // The request would fit if other uploads released their reservations, so ask for a retry.
         Refusal::QuotaExceeded(excess)
             if excess.used.saturating_add(excess.needed) <= excess.limit =>
         {
@@ -198,11 +200,13 @@ fn quota_exceeded(message: impl Display) -> S3Error {
     custom("QuotaExceeded", StatusCode::FORBIDDEN, message)
 }
 
+/// Logs a transient failure, and returns a 503 error that does not reveal the cause.
 fn unavailable(cause: &dyn Display) -> S3Error {
     tracing::warn!(%cause, "the cluster cannot serve a request now");
     s3_error!(ServiceUnavailable, "the cluster cannot serve the request now; try again")
 }
 
+/// Logs an unexpected failure, and returns a 500 error that does not reveal the cause.
 fn internal(cause: &dyn Display) -> S3Error {
     tracing::error!(%cause, "a request has failed");
     s3_error!(InternalError, "internal error; see the log of the gateway")
@@ -214,10 +218,12 @@ mod tests {
     use dfs_client::InodeId;
     use dfs_core::wire::metadata::{QuotaExcess, QuotaKind, Right};
 
+    /// Returns the HTTP status that an S3 client sees when the cluster refuses its request.
     fn status(refusal: impl Into<Refusal>) -> Option<u16> {
         of_client(ClientError::Refused(refusal.into())).status_code().map(|status| status.as_u16())
     }
 
+    /// Transient failures get status 500 or 503, which S3 clients retry. Permanent ones do not.
     #[test]
     fn only_failures_that_can_pass_are_retried() {
         let transient_refusals =
@@ -241,6 +247,7 @@ mod tests {
         assert_eq!([BucketRefusal::Locked, BucketRefusal::NoSpace].map(status), [Some(403); 2]);
     }
 
+    /// A quota error is retryable if only the reservations of other uploads cause it.
     #[test]
     fn a_quota_that_only_other_uploads_fill_is_worth_a_retry() {
         let excess = |used| {
@@ -252,6 +259,8 @@ mod tests {
             status(Refusal::QuotaExceeded(excess.into()))
         };
 
+        // With 40 of 100 bytes used, the 60 new bytes fit once the reservation ends. With 41, they
+        // never fit.
         assert_eq!([40, 41].map(excess), [Some(503), Some(403)]);
     }
 

@@ -8,7 +8,7 @@ use crate::guard::{self, Form, Framing, Query, RequestInput};
 use crate::host::Addressing;
 use crate::limit::{
     CLOCK_SKEW_SECONDS_MAX, DOCUMENT_BYTES_MAX, FORM_FIELDS_BYTES_MAX, FORM_FILE_BYTES_MAX,
-    PERMIT_WAIT, PRESIGNED_SECONDS_MAX, TURN_TIME,
+    PERMIT_WAIT, PRESIGNED_SECONDS_MAX, UNSIGNED_PERMIT_TIME,
 };
 use crate::operation::Operations;
 use crate::pool::slow_down;
@@ -40,7 +40,7 @@ const CONDITIONS: [&str; 10] = [
 const WRONG_SIGNATURE: &str = "the signature is wrong; check the secret of the key, and that no \
                                proxy changes the host or the path";
 
-/// The settings of s3s.
+/// The settings of s3s, the library that parses S3 requests and verifies their signatures.
 pub(crate) struct LibrarySettings {
     /// The settings for all requests except POST forms.
     usual: Arc<dyn S3ConfigProvider>,
@@ -51,7 +51,10 @@ pub(crate) struct LibrarySettings {
 }
 
 impl LibrarySettings {
-    /// Returns the settings that fit the limits of the gateway.
+    /// Configures the s3s library with the gateway's limits.
+    ///
+    /// POST forms get a much larger clock skew limit, because s3s would otherwise refuse a form
+    /// that was signed days ago but has not expired.
     pub(crate) fn new() -> LibrarySettings {
         let with_skew = |seconds| {
             let mut config = S3Config::default();
@@ -89,7 +92,8 @@ pub(crate) async fn serve(
 
 /// Returns the response to a request, and throttles requests without a valid signature.
 ///
-/// Such a request needs a turn: one of a few permits, which it holds for at most [`TURN_TIME`].
+/// Such a request needs one of a few shared permits, which it holds for at most
+/// [`UNSIGNED_PERMIT_TIME`].
 async fn respond(
     server: Arc<Server>,
     request: Request<Incoming>,
@@ -103,7 +107,7 @@ async fn respond(
     let record = AccessRecord::begin(&server, &head, running);
     let gateway = Arc::clone(&server.gateway);
     let started_at = Instant::now();
-    let take_turn = || timeout(PERMIT_WAIT, gateway.turns.acquire());
+    let acquire_permit = || timeout(PERMIT_WAIT, gateway.unsigned_permits.acquire());
 
     let may_be_signed = may_be_signed(&head);
     let original_headers = lenient::transcode(&mut head.headers);
@@ -114,16 +118,16 @@ async fn respond(
         let response = exchange.execute().await;
         let AdmissionRecord { key, operation, .. } = &exchange.record.admission;
         if key.is_none() || operation.is_none() {
-            // The request had no valid signature after all, so it should have taken a turn. Take it
-            // now, which delays the next request on this connection.
+            // The request had no valid signature after all, so throttle it after the fact: hold a
+            // permit for as long as the request ran. This delays the connection's next request.
             let elapsed = started_at.elapsed();
-            let _turn = take_turn().await;
-            sleep(elapsed.min(TURN_TIME)).await;
+            let _permit = acquire_permit().await;
+            sleep(elapsed.min(UNSIGNED_PERMIT_TIME)).await;
         }
         return exchange.complete(response).await;
     }
 
-    let Ok(turn) = take_turn().await else {
+    let Ok(permit) = acquire_permit().await else {
         // Remove `Origin`, so that the response needs no CORS rules from the leader.
         exchange.head.headers.remove(header::ORIGIN);
         return exchange.complete(Err(slow_down())).await;
@@ -136,12 +140,12 @@ async fn respond(
         };
         exchange.complete(response).await
     });
-    if let Ok(response) = timeout(TURN_TIME, &mut serving).await {
+    if let Ok(response) = timeout(UNSIGNED_PERMIT_TIME, &mut serving).await {
         return response;
     }
 
-    // The request is slow. Release its turn, so that it does not hold up others.
-    drop(turn);
+    // The request is slow. Release its throttling permit, so that it does not hold up others.
+    drop(permit);
     serving.await
 }
 
@@ -181,8 +185,10 @@ impl Exchange {
         Ok(context.find_bucket(&bucket).await?.cors)
     }
 
+    /// Answers a browser's CORS preflight (`OPTIONS`) request from the bucket's CORS rules.
     async fn preflight(&mut self) -> S3Result<HttpResponse> {
         self.record.admission.operation = Some("Preflight".to_owned());
+        // Refuse an unknown host name.
         self.addressing()?;
 
         let mut response = HttpResponse::default();
@@ -227,7 +233,8 @@ impl Exchange {
 
     /// Passes the request to s3s, which verifies the signature and calls the operation.
     ///
-    /// A request that s3s cannot parse as it is takes two passes. See [`lenient`].
+    /// A request with headers that s3s cannot parse takes two passes. The first only verifies the
+    /// signature. The second runs the operation, with corrected headers and without the signature.
     async fn attempt(&mut self, framing: Framing, form: Option<&Form>) -> S3Result<HttpResponse> {
         let connection = self.record.running.activity();
         let addressing = self.addressing()?;
@@ -285,7 +292,8 @@ impl Exchange {
 
         self.record.admission = admission.finish();
         let response = response?;
-        if let Some(fault) = self.input.take_fault() {
+        // If reading the body failed, report the original error, which s3s replaced with its own.
+        if let Some(fault) = self.input.take_read_error() {
             return Err(fault);
         }
 
@@ -347,7 +355,10 @@ impl Exchange {
         response.map(|body| LoggedBody::new(body, self.record))
     }
 
-    /// Adds the request id to an error's XML, and details for two codes that lack them.
+    /// Adds the request id to the XML body of an error response.
+    ///
+    /// Also adds the conditional header's name to `PreconditionFailed`, and advice to
+    /// `SignatureDoesNotMatch`.
     fn add_error_details(&self, response: &mut HttpResponse, code: Option<&str>) {
         let Some(text) = error_text(response) else { return };
 

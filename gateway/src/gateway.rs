@@ -4,7 +4,9 @@ use crate::context::{CachedBucket, CachedOwner};
 use crate::health::HealthCheck;
 use crate::host::Domains;
 use crate::keys::KeyCache;
-use crate::limit::{CACHED_BUCKETS_MAX, PERMIT_WAIT, SIGNED_CHUNKS_BYTES_MAX, TURNS_MAX};
+use crate::limit::{
+    CACHED_BUCKETS_MAX, PERMIT_WAIT, SIGNED_CHUNKS_BYTES_MAX, UNSIGNED_PERMITS_MAX,
+};
 use crate::memory::GatewayMemory;
 use crate::metrics::Metrics;
 use crate::pool::Pool;
@@ -40,7 +42,7 @@ impl Default for GatewayOptions {
 
 /// Returns the settings for a gateway's cluster clients.
 ///
-/// Their waits are shorter than a minute, after which S3 clients time out.
+/// Their timeouts are under a minute, so the gateway responds before its S3 clients time out.
 #[must_use]
 pub fn client_settings() -> ClientSettings {
     // Each thread of a gateway has its own client.
@@ -63,11 +65,11 @@ pub struct Gateway {
     /// It is separate from `memory` because an upload needs both, so a shared pool could deadlock.
     pub(crate) signed_chunks: Pool,
     /// Throttles requests without a valid key, to keep the CPU and the leader free for others.
-    pub(crate) turns: Semaphore,
+    pub(crate) unsigned_permits: Semaphore,
     /// The connection slots: each open connection holds one permit.
     pub(crate) connections: Arc<Semaphore>,
     /// Notifies idle connections that a new connection is waiting for a slot.
-    pub(crate) crowded: Notify,
+    pub(crate) slot_needed: Notify,
     pub(crate) health: HealthCheck,
     pub(crate) metrics: Metrics,
 }
@@ -85,9 +87,9 @@ impl Gateway {
             memory: GatewayMemory::new(options.memory_bytes),
             requests: Pool::new(options.connections_max),
             signed_chunks: Pool::new(SIGNED_CHUNKS_BYTES_MAX as u32),
-            turns: Semaphore::new(TURNS_MAX),
+            unsigned_permits: Semaphore::new(UNSIGNED_PERMITS_MAX),
             connections: Arc::new(Semaphore::new(options.connections_max as usize)),
-            crowded: Notify::new(),
+            slot_needed: Notify::new(),
             health: HealthCheck::default(),
             metrics: Metrics::new(),
         })

@@ -91,7 +91,9 @@ pub(crate) enum Framing {
     },
 }
 
-/// Checks the head of a request, and returns the framing of its body.
+/// Validates a request's headers and query, and returns how its body is encoded.
+///
+/// Also copies headers that a presigned URL carries in its query into the request's headers.
 pub(crate) fn check(request: &mut Parts, now: WallTime) -> S3Result<Framing> {
     let headers = &request.headers;
     check_single_headers(headers)?;
@@ -101,6 +103,7 @@ pub(crate) fn check(request: &mut Parts, now: WallTime) -> S3Result<Framing> {
     let is_presigned = query.is_presigned();
     let content_type = text(headers, "content-type").unwrap_or_default().to_ascii_lowercase();
     let is_form = request.method == Method::POST && content_type.starts_with("multipart/form-data");
+    // Allow at most one of the three ways to sign a request.
     if u8::from(is_signed_in_header) + u8::from(is_presigned) + u8::from(is_form) > 1 {
         return Err(s3_error!(
             InvalidArgument,
@@ -185,6 +188,7 @@ fn is_utf8(value: &HeaderValue) -> bool {
     str::from_utf8(value.as_bytes()).is_ok()
 }
 
+/// Returns a header's value, or `None` if it is missing or not UTF-8.
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     str::from_utf8(headers.get(name)?.as_bytes()).ok()
 }
@@ -277,7 +281,7 @@ impl Query {
         Query(pairs.map(|(name, value)| (decode(name), decode(value))).collect())
     }
 
-    /// Returns the names and the values.
+    /// Returns the name and the value of each query parameter.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
@@ -289,8 +293,8 @@ impl Query {
 
     /// Checks the parameters and the lifetime of a presigned URL with Signature Version 2.
     ///
-    /// Version 2 signs only some parameters. The URL's holder must not be able to turn it into a
-    /// different request with the others.
+    /// Version 2 signs only some parameters. The holder of the URL must not be able to change its
+    /// meaning by adding unsigned ones.
     fn check_version_2(&self, now: WallTime) -> S3Result<()> {
         for (name, value) in &self.0 {
             // Version 2 signs decoded values. So the signature would stay valid if a signed
@@ -359,8 +363,8 @@ impl Query {
             let is_amz_header =
                 name.starts_with("x-amz-") && !SIGNATURE_PARAMETERS.contains(&name.as_str());
             let is_put_header = method == Method::PUT && PRESIGNED_HEADERS.contains(&name.as_str());
-            // The JavaScript SDK adds the CRC of an empty body, because it does not know the real
-            // one.
+            // Skip the CRC of an empty body. The JavaScript SDK puts it into presigned URLs as a
+            // placeholder, because it does not know the real body yet.
             let is_placeholder = name == "x-amz-checksum-crc32" && value == "AAAAAA==";
 
             if (is_amz_header || is_put_header) && !is_placeholder {

@@ -49,6 +49,7 @@ impl HealthCheck {
         }
     }
 
+    /// Returns true if the cluster reports a metadata leader. Reuses a recent answer.
     async fn has_leader(&self, server: &Server) -> bool {
         // Hold the lock during the probe, so that concurrent checks share its result.
         let mut last_probe = self.0.lock().await;

@@ -61,7 +61,10 @@ impl Domains {
         Domains { names: names.into(), are_configured }
     }
 
-    /// Classifies the value of a `Host` header by the longest matching domain.
+    /// Decides from a `Host` header whether the host name or the path names the bucket.
+    ///
+    /// `BUCKET.DOMAIN` names a bucket. With a bare domain or an IP address, the path does. The
+    /// longest matching domain wins.
     fn addressing(&self, host: &str) -> Addressing {
         let name = name_of(host);
         if name.is_empty() || name.parse::<IpAddr>().is_ok() {
@@ -81,6 +84,7 @@ impl Domains {
         Addressing::Unknown(name)
     }
 
+    /// Decides from a request's `Host` header whether the host name or the path names the bucket.
     fn addressing_of(&self, headers: &HeaderMap) -> Addressing {
         self.addressing(
             headers.get(http::header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default(),
@@ -132,6 +136,7 @@ impl Domains {
 }
 
 impl Addressing {
+    /// Returns the bucket, if the host name specifies it.
     fn bucket(self) -> Option<String> {
         match self {
             Addressing::Host(bucket) => Some(bucket),
@@ -141,8 +146,9 @@ impl Addressing {
 
     /// Refuses an unknown host name that starts with one of the signer's own buckets.
     ///
-    /// Other users' buckets do not count. Otherwise any user could lock out all others by naming a
-    /// bucket after the gateway.
+    /// The client probably means `BUCKET.DOMAIN`, but the gateway would take the bucket from the
+    /// path. Other users' buckets do not count: otherwise any user could lock out all others by
+    /// naming a bucket after the gateway.
     pub(crate) async fn check(&self, context: &Context) -> S3Result<()> {
         let (Addressing::Unknown(name), Some(user)) = (self, context.user()) else { return Ok(()) };
 

@@ -44,7 +44,8 @@ impl KeyCache {
 
     /// Returns a key if it is cached, and refreshes it once per [`KEY_CHECK_PERIOD`].
     ///
-    /// The refresh does not queue behind fetches of unknown keys.
+    /// If the refresh fails, the cached key stays in use, unless the leader reports that it no
+    /// longer exists.
     pub(crate) async fn get(&self, client: &Client, id: &AccessKeyId) -> Option<Arc<AccessKey>> {
         let CachedKey { key, requested_at } = self.keys.get(id)?;
         if requested_at.elapsed() < KEY_CHECK_PERIOD {
@@ -66,7 +67,8 @@ impl KeyCache {
 
     /// Fetches a key from the leader, at a limited rate.
     ///
-    /// If a cached key failed to authenticate the request, `failed_salt` is that key's salt.
+    /// If a cached key failed to authenticate the request, `failed_salt` is that key's salt. A
+    /// different salt means that the key was replaced since.
     pub(crate) async fn fetch(
         &self,
         client: &Client,

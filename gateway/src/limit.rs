@@ -8,13 +8,13 @@ const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
 /// How long a connection may make no progress, or take to send the next request head.
-pub(crate) const STALL: Duration = Duration::from_secs(30);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time for a TLS handshake.
 pub(crate) const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
 /// The idle timeout while new connections wait for a slot, or while the gateway stops.
 ///
-/// It applies only to connections without an admitted request.
-pub(crate) const IDLE_WHEN_CROWDED: Duration = Duration::from_secs(1);
+/// It never interrupts a request that has passed the access check.
+pub(crate) const EVICTION_IDLE_TIME: Duration = Duration::from_secs(1);
 /// How long a closing connection keeps discarding the rest of a refused body.
 ///
 /// Closing at once could reset the connection before the client reads the response (RFC 9112,
@@ -35,7 +35,7 @@ pub(crate) const FORM_FILE_BYTES_MAX: u64 = 5 << 30;
 pub(crate) const FORM_FIELDS_BYTES_MAX: usize = 64 * KIB;
 /// Minimum rate at which form fields or a document must arrive, in bytes per second.
 ///
-/// [`STALL`] is added to the resulting time limit.
+/// [`STALL_TIMEOUT`] is added to the resulting time limit.
 pub(crate) const BUFFERED_RATE_MIN: u64 = 32 * KIB as u64;
 /// Maximum size of a signed chunk of an `aws-chunked` body, in bytes.
 pub(crate) const SIGNED_CHUNK_BYTES_MAX: usize = 16 * MIB;
@@ -46,7 +46,7 @@ pub(crate) const PIECE_BYTES: usize = 256 * KIB;
 /// A transfer of up to this many bytes needs no memory permit.
 ///
 /// The connection limit bounds the total memory of these transfers.
-pub(crate) const FREE_BYTES: u64 = 16 * KIB as u64;
+pub(crate) const UNRESERVED_BYTES_MAX: u64 = 16 * KIB as u64;
 /// Maximum number of chunks that one transfer has in memory.
 pub(crate) const TRANSFER_CHUNKS_MAX: u64 = 8;
 
@@ -69,13 +69,13 @@ pub(crate) const CACHED_BUCKETS_MAX: usize = 10_000;
 /// How long a bucket's directory and owner are cached.
 pub(crate) const BUCKET_CACHE_TIME: Duration = Duration::from_secs(2);
 
-/// Maximum number of requests without a valid key that hold a turn (a permit to run).
-pub(crate) const TURNS_MAX: usize = 16;
-/// Maximum time that a request without a valid key holds its turn.
+/// The number of permits that throttle concurrent requests without a valid access key.
+pub(crate) const UNSIGNED_PERMITS_MAX: usize = 16;
+/// Maximum time that a request without a valid access key holds its throttling permit.
 ///
-/// It then continues without the turn, so that a slow upload does not block other requests.
-pub(crate) const TURN_TIME: Duration = Duration::from_millis(250);
+/// It then continues without the permit, so that a slow upload does not block other requests.
+pub(crate) const UNSIGNED_PERMIT_TIME: Duration = Duration::from_millis(250);
 /// How often a long operation checks that its client is still connected.
 pub(crate) const CLIENT_CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// A download larger than this is aborted if its access key is revoked meanwhile.
-pub(crate) const WATCHED_BYTES_MIN: u64 = 16 * MIB as u64;
+pub(crate) const REVOCABLE_BYTES_MIN: u64 = 16 * MIB as u64;

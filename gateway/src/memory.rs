@@ -1,6 +1,6 @@
 //! The memory of transfers, which all requests to a gateway share.
 
-use crate::limit::{FREE_BYTES, TRANSFER_CHUNKS_MAX};
+use crate::limit::{TRANSFER_CHUNKS_MAX, UNRESERVED_BYTES_MAX};
 use crate::pool::{Pool, PoolPermit};
 use dfs_client::{DownloadRequest, StageRequest, TransferMemory};
 use dfs_core::wire::metadata::UploadTarget;
@@ -20,6 +20,7 @@ pub(crate) struct TransferPermit {
     _reserved: Option<Arc<PoolPermit>>,
 }
 
+/// Converts bytes to pages, the unit of the memory pool, rounding up.
 fn pages(bytes: u64) -> u32 {
     u32::try_from(bytes.div_ceil(PAGE_BYTES)).unwrap_or(u32::MAX)
 }
@@ -37,14 +38,15 @@ impl GatewayMemory {
 
     /// Reserves memory for a transfer of `size` bytes.
     ///
-    /// Waits for one chunk's worth of memory, and adds more chunks only if plenty is free.
+    /// Waits for one chunk's worth of memory, and adds more chunks only if plenty is free. A very
+    /// small transfer needs no reservation.
     pub(crate) async fn reserve(
         &self,
         user: Option<&str>,
         size: u64,
         chunk_bytes: u64,
     ) -> S3Result<TransferPermit> {
-        if size <= FREE_BYTES {
+        if size <= UNRESERVED_BYTES_MAX {
             return Ok(TransferPermit { bytes: size, _reserved: None });
         }
 
@@ -61,6 +63,7 @@ impl GatewayMemory {
 }
 
 impl TransferPermit {
+    /// Returns the reserved amount as a memory limit for the client library.
     fn memory(&self) -> Option<TransferMemory> {
         Some(TransferMemory::new(self.bytes as usize))
     }

@@ -28,6 +28,7 @@ impl Metrics {
         Metrics {
             requests: Family::default(),
             durations: Family::new_with_constructor(|| {
+                // Ten buckets, from 1 ms to about 4 minutes.
                 Histogram::new(exponential_buckets(0.001, 4.0, 10))
             }),
             received: Counter::default(),
@@ -67,7 +68,9 @@ pub(crate) fn encode(gateway: &Gateway, actors: &[ActorInfo], request_panics: u6
     output
 }
 
-/// Adds the metrics that nodes have too, so that the same alarms cover gateways.
+/// Registers the metrics for actor restarts and request panics.
+///
+/// Metadata and storage nodes export the same metrics, so the same alerts cover gateways.
 fn register_supervision(registry: &mut Registry, actors: &[ActorInfo], request_panics: u64) {
     let restarts = Family::<Labels<1>, Counter>::default();
     let running = Family::<Labels<1>, Gauge>::default();

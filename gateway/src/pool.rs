@@ -80,6 +80,7 @@ impl Pool {
         Pool::try_take(self.share(user), Arc::clone(&self.free), 1).ok_or_else(slow_down)
     }
 
+    /// Takes `units` from both the user's share and the whole pool, if both have them free now.
     fn try_take(share: Arc<Semaphore>, pool: Arc<Semaphore>, units: u32) -> Option<PoolPermit> {
         let of_share = share.try_acquire_many_owned(units).ok()?;
         let of_pool = pool.try_acquire_many_owned(units).ok()?;
@@ -116,12 +117,17 @@ mod tests {
         assert_eq!(pool.used(), 50);
         assert_eq!(pool.take(Some("greedy"), 1).await.err().unwrap().code().as_str(), "SlowDown");
 
+        // Anonymous requests get at most a quarter. Another user takes the last 25 units.
         let _anonymous = pool.take(None, 1000).await.unwrap();
         let _other = pool.take(Some("other"), 25).await.unwrap();
         assert!(pool.take_one(Some("late")).is_err());
 
+        // A waiting request succeeds once the greedy user releases its 50 units.
         let (result, ()) = tokio::join!(pool.take(Some("late"), 10), async { drop(greedy) });
         let mut late = result.unwrap();
+
+        // Now 60 units are used. Growing may take a quarter of the other 40, so only 2 of the 8
+        // requested steps of 4 units fit.
         assert_eq!((late.grow(4, 8), pool.used()), (2, 68));
     }
 }

@@ -8,7 +8,7 @@ pub(crate) use connection::{Activity, RunningRequest};
 use crate::context::Context;
 use crate::exchange::{LibrarySettings, plain};
 use crate::gateway::Gateway;
-use crate::limit::{HEAD_BYTES_MAX, IDLE_WHEN_CROWDED, STALL, STOP_TIME};
+use crate::limit::{EVICTION_IDLE_TIME, HEAD_BYTES_MAX, STALL_TIMEOUT, STOP_TIME};
 use crate::metrics;
 use crate::tls::TlsCertificate;
 use dfs_client::{Client, World};
@@ -85,6 +85,7 @@ impl Server {
         }
     }
 
+    /// Accepts connections forever, up to the connection limit, and serves each in its own task.
     async fn accept_all(
         self: &Arc<Self>,
         listener: TcpListener,
@@ -112,13 +113,13 @@ impl Server {
 
     /// Waits for a free connection slot.
     ///
-    /// While it waits, it asks connections without an admitted request to close.
+    /// While it waits, it repeatedly asks idle and not yet authenticated connections to close.
     async fn acquire_slot(&self) -> Option<OwnedSemaphorePermit> {
         let mut acquisition = pin!(Arc::clone(&self.gateway.connections).acquire_owned());
         loop {
-            match timeout(IDLE_WHEN_CROWDED / 4, &mut acquisition).await {
+            match timeout(EVICTION_IDLE_TIME / 4, &mut acquisition).await {
                 Ok(slot) => return slot.ok(),
-                Err(_) => self.gateway.crowded.notify_waiters(),
+                Err(_) => self.gateway.slot_needed.notify_waiters(),
             }
         }
     }
@@ -155,6 +156,7 @@ impl MetricsServer {
         }
     }
 
+    /// Answers a single HTTP request for `/metrics`, and closes the connection.
     async fn serve_scrape(&self, stream: TcpStream) {
         let respond = |request: Request<_>| {
             let mut response = plain(StatusCode::NOT_FOUND, "see /metrics\n".to_owned());
@@ -173,14 +175,17 @@ impl MetricsServer {
 
         let scrape =
             http().keep_alive(false).serve_connection(TokioIo::new(stream), service_fn(respond));
-        let _ = timeout(STALL, scrape).await;
+        let _ = timeout(STALL_TIMEOUT, scrape).await;
     }
 }
 
 /// Returns an HTTP/1 connection builder with the gateway's limits.
 fn http() -> http1::Builder {
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(STALL).max_buf_size(HEAD_BYTES_MAX);
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(STALL_TIMEOUT)
+        .max_buf_size(HEAD_BYTES_MAX);
     // Keep a request running after its client hangs up, so that it can abort its upload and be
     // logged.
     builder.half_close(true);

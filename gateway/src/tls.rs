@@ -62,6 +62,7 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 impl TlsFiles {
+    /// Loads the certificate chain and its private key from their PEM files.
     fn read(&self) -> Result<CertifiedKey, TlsError> {
         let file_error = |path: &Path, expected, cause| match cause {
             Some(pem::Error::Io(cause)) => TlsError::Unreadable { path: path.to_owned(), cause },

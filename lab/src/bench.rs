@@ -82,6 +82,7 @@ impl Benchmark {
         connect: impl FnOnce() -> Result<Client, Failure>,
         notes: Notes,
     ) -> Result<Report, Failure> {
+        // The extra round is the warm-up.
         let plan = Plan::new(self.size, self.total, self.rounds + 1, self.duration, self.parallel)?;
         let kinds = unique(&self.kinds);
         let mut interrupt = Interrupt::listen()?;
@@ -150,6 +151,8 @@ async fn measure(
         }
         bench.begin_round(round);
 
+        // With `--floor`, also measure hashing, fsync and so on in isolation. Round 0 is the
+        // warm-up, so its results are discarded.
         if let Some(parts_bench) = &parts_bench {
             parts_bench.measure(&mut parts).await?;
             if round == 0 {

@@ -6,7 +6,7 @@
 //! directory of its machine. `issued/` archives replaced certificates and the certificates of
 //! client files, so that their keys can be revoked.
 //!
-//! Deliberately absent: how certificates are made (`dfs_transport::authority`).
+//! The certificates themselves are built by `dfs_transport::authority`.
 
 use dfs_client::cluster::ClusterFile;
 use dfs_client::diagnosis::EXPIRY_WARNING;
@@ -375,6 +375,7 @@ mod tests {
         }
     }
 
+    /// When the CA's certificate expires, warnings and errors name the CA as the cause.
     #[tokio::test]
     async fn the_end_of_the_authority_is_not_taken_for_the_end_of_a_certificate() {
         let world = World::production("test");
@@ -383,26 +384,26 @@ mod tests {
         directory.complete(&world, []).unwrap();
 
         let ca = directory.files("ca").certificate;
-        let end = inspect(&ca).unwrap().not_after;
+        let ca_expiry = inspect(&ca).unwrap().not_after;
         let at =
             |now| World { wall_clock: std::sync::Arc::new(StoppedClock(now)), ..world.clone() };
 
-        let soon = WallTime(end.0 - 1000);
-        directory.renew(&at(soon), 365).unwrap();
-        let warning = authority_warning(end, soon).unwrap();
+        let just_before_expiry = WallTime(ca_expiry.0 - 1000);
+        directory.renew(&at(just_before_expiry), 365).unwrap();
+        let warning = authority_warning(ca_expiry, just_before_expiry).unwrap();
         assert!(warning.contains("of the authority is valid only until"), "{warning}");
-        assert_eq!(authority_warning(end, world.wall_clock.now()), None);
+        assert_eq!(authority_warning(ca_expiry, world.wall_clock.now()), None);
 
         assert!(
             directory
-                .renew(&at(end), 365)
+                .renew(&at(ca_expiry), 365)
                 .unwrap_err()
                 .message
                 .contains("of the authority expired")
         );
         assert!(
             directory
-                .issue(&at(end), Role::Client, "me", 365)
+                .issue(&at(ca_expiry), Role::Client, "me", 365)
                 .unwrap_err()
                 .message
                 .contains("authority expired")
@@ -432,6 +433,7 @@ mod tests {
         assert!(load().unwrap_err().to_string().contains("chmod 600"));
     }
 
+    /// An existing CA or certificate is never overwritten, and invalid names are refused.
     #[tokio::test]
     async fn what_exists_is_not_replaced() {
         let world = World::production("test");
@@ -460,12 +462,15 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let directory = CertificateDirectory::new(parent.path(), Notes(|_| ()));
         let nodes = || [(Role::Storage, "1".to_owned()), (Role::Storage, "2".to_owned())];
+
+        // The first call creates four certificates: for the CA, the client and both nodes.
         assert_eq!(directory.complete(&world, nodes()).unwrap().len(), 4);
         assert_eq!(directory.complete(&world, nodes()).unwrap(), Vec::<PathBuf>::new());
 
-        let soon = directory.files("storage-1");
-        std::fs::remove_file(&soon.certificate).unwrap();
-        std::fs::remove_file(&soon.key).unwrap();
+        // Give node 1 a certificate that expires in one day, and delete the key of node 2.
+        let expiring_files = directory.files("storage-1");
+        std::fs::remove_file(&expiring_files.certificate).unwrap();
+        std::fs::remove_file(&expiring_files.key).unwrap();
         directory.issue(&world, Role::Storage, "1", 1).unwrap();
         std::fs::remove_file(directory.files("storage-2").key).unwrap();
         assert_eq!(directory.complete(&world, nodes()).unwrap().len(), 2);

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use verdict::Verdict;
 use workload::Workload;
 
-/// The duration of a tour if the user gives none.
+/// The default duration of a tour, which injects all kinds of faults in turn.
 const TOUR_DURATION: Duration = Duration::from_secs(600);
 
 /// A fault that can be injected into a node.
@@ -94,6 +94,7 @@ impl Chaos {
     /// Fails if the fault cannot be injected into the requested node.
     pub fn check(&self) -> Result<(), Failure> {
         let message = match (self.fault, self.node) {
+            // A tour injects all kinds of faults in turn, into random nodes.
             (Fault::Tour, None) => return Ok(()),
             (Fault::Tour, Some(_)) => "a tour chooses its nodes itself".to_owned(),
             (fault, Some(node)) if fault.applies_to(node.role) => return Ok(()),

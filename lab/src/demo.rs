@@ -32,7 +32,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use tokio::time::Instant;
 
-/// The directory for the upload that follows the failures. It then becomes a bucket.
+/// The directory for the upload that runs after two nodes are killed. It later becomes a bucket.
 const DEGRADED: &str = "degraded";
 
 /// Number of bytes that the demo overwrites before it restores the snapshot.
@@ -227,6 +227,7 @@ async fn get_object(
     Ok(())
 }
 
+/// Uploads a local file, and records the step with its speed in `journal`.
 async fn upload(
     world: &World,
     client: &Client,

@@ -7,7 +7,7 @@
 //! lock the directory before they change it. A launcher can stop nodes that another launcher has
 //! started.
 //!
-//! Deliberately absent: output to the user.
+//! The launcher prints nothing itself.
 
 mod fault;
 mod gateway;
@@ -83,9 +83,9 @@ pub struct Launcher {
     executable: PathBuf,
     /// If true, the operating system kills the nodes when the thread that started them exits.
     end_with_parent: bool,
-    /// The services that this launcher started. It must reap them when they exit.
+    /// The `dfs-cli serve` processes that this launcher started. It must reap them when they exit.
     services: Mutex<Vec<Child>>,
-    /// The nodes that this launcher asked the services to start.
+    /// The nodes that this launcher asked their machine's service to start.
     started: Mutex<BTreeSet<NodeName>>,
     reservations: PortReservations,
     pub(crate) program: Program,
@@ -133,7 +133,7 @@ impl Launcher {
     /// user [`DEV_USER`]. After an error or a cancellation, some nodes may be running: see
     /// [`Launcher::stop_started`].
     pub async fn up(&self, requested: RequestedShape) -> Result<ReadyCluster, Failure> {
-        // Refuse an invalid shape before creating the directory.
+        // Refuse invalid node counts before creating the directory.
         let new_shape = requested.or(Shape::default());
         if !self.layout.record().exists() {
             new_shape.clone()?;
@@ -263,6 +263,7 @@ impl Launcher {
 
     /// Returns the last `count` lines of a node's log.
     pub fn log_tail(&self, name: NodeName, count: usize) -> Result<Vec<String>, Failure> {
+        // Fail if the cluster has no such node.
         self.record_with(name)?;
         let path = self.layout.log(name);
         log_file::tail(&path, count).map_err(|error| Failure::local_file("read", &path, &error))

@@ -1,8 +1,8 @@
 //! Local clusters of real processes, and what runs on them: the demo, injected faults, and
 //! benchmarks.
 //!
-//! Deliberately absent: arguments, output and exit codes. Progress goes to the
-//! [`Notes`](dfs_machine::Notes) of the caller.
+//! The caller handles arguments, output and exit codes. Progress messages go to its
+//! [`Notes`](dfs_machine::Notes).
 
 pub mod bench;
 pub mod certificate;

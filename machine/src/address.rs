@@ -41,6 +41,8 @@ impl AddressChange {
         if self.own.is_some() {
             network::check_address(new_address)?;
             file.listen = network::listen_address(world, new_address);
+            // The listen address differs only if no local interface has the new address. Allow that
+            // only behind NAT.
             if file.listen != new_address && !self.is_translated {
                 return Err(Failure::new(
                     FailureKind::Usage,
@@ -73,7 +75,7 @@ impl AddressChange {
         update_listen_settings(&mut file, old_address);
         file.address = new_address;
 
-        // A changed counter makes the service restart the node.
+        // Increment each node's `replacements` counter, which makes the service restart the node.
         for node in &mut file.nodes {
             node.replacements += 1;
         }

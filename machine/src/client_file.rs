@@ -59,8 +59,8 @@ pub fn write(
 
 /// Ties the client's key to this host, so that removing the host revokes the key.
 ///
-/// Does nothing unless this user can read the directory `machine`, and the machine is a host of
-/// `cluster`.
+/// Does nothing unless this user can read the state directory `machine`, and it shows that this
+/// host belongs to `cluster`. A failure only prints a warning.
 pub async fn record_host(client: &Client, machine: &Path, cluster: ClusterId, notes: Notes) {
     let Some(host) = host_in(machine, cluster) else { return };
     if let Err(error) = client.admin().set_key_host(&host).await {

@@ -16,7 +16,9 @@ pub const EXTENSION: &str = "device";
 const SERIALS: [(&str, usize); 4] =
     [("serial", 0), ("device/serial", 0), ("device/vpd_pg80", 4), ("device/wwid", 0)];
 
-/// Records which devices hold the node's `data` directory.
+/// Saves the names and serial numbers of the devices that hold the node's `data` directory.
+///
+/// An operator can then identify a failed disk even after it has vanished from the system.
 pub fn record(machine: &MachineDirectory, node: NodeName, data: &Path) -> Result<(), Failure> {
     let system = &*machine.system;
     let disks = system.file_system(data).map(|file_system| file_system.disks).unwrap_or_default();
@@ -29,7 +31,7 @@ pub fn record(machine: &MachineDirectory, node: NodeName, data: &Path) -> Result
     system.replace(&machine.path(format!("{node}.{EXTENSION}")), text.as_bytes(), 0o644)
 }
 
-/// Returns the description that [`record`] stored, or an empty string.
+/// Returns the saved description of a node's disk devices, or an empty string if there is none.
 pub fn recorded(machine: &MachineDirectory, node: NodeName) -> String {
     let path = machine.path(format!("{node}.{EXTENSION}"));
     let bytes = machine.system.read(&path).unwrap_or_default();
@@ -72,6 +74,7 @@ mod tests {
         std::fs::create_dir_all(disk.join("device")).unwrap();
         assert_eq!(describe(&Linux, &disk).unwrap(), "/dev/sdb");
 
+        // Add the SCSI serial number page: a 4-byte header, then the padded serial number.
         std::fs::write(disk.join("device/vpd_pg80"), b"\0\x80\0\x30    Z4D0\0").unwrap();
         assert_eq!(describe(&Linux, &disk).unwrap(), "/dev/sdb, serial number Z4D0");
     }

@@ -31,9 +31,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Where the packages put the directory.
+/// The default path of a machine's state directory, as the OS packages install it.
 pub const DEFAULT: &str = "/var/lib/dfs";
-/// The user that the packages create.
+/// The Unix user that runs the service. The OS packages create it.
 const SERVICE_USER: &str = "dfs";
 /// The name of the file that describes the machine.
 pub const FILE: &str = "machine.toml";
@@ -46,7 +46,7 @@ pub const INITIALISING: &str = "initialising";
 /// How long a command waits for the directory's lock before it prints a note.
 const SILENT_WAIT: Duration = Duration::from_secs(2);
 
-/// The directory of a machine, and the program that has opened it.
+/// The directory with a machine's settings, keys and locks, usually `/var/lib/dfs`.
 #[derive(Clone, Debug)]
 pub struct MachineDirectory {
     path: PathBuf,
@@ -72,7 +72,9 @@ impl MachineDirectory {
         }
     }
 
-    /// Like [`MachineDirectory::open`], and creates the directory if it does not exist.
+    /// Opens a machine's state directory, creating it if needed, and switches to its owner.
+    ///
+    /// If root creates the default directory, the service user owns it. Otherwise the caller does.
     pub fn create(path: PathBuf, program: Program) -> Result<MachineDirectory, Failure> {
         let caller = Owner::of_process();
         if !path.exists() {
@@ -138,14 +140,17 @@ impl MachineDirectory {
         node.data.as_ref().map(|data| self.path(data))
     }
 
-    /// Returns a node's home directory. Only the nodes of a local cluster have one.
+    /// Returns the directory with a node's own settings, data and log.
+    ///
+    /// Only the nodes of a local (single-machine test) cluster have one.
     pub fn home_of(&self, node: &MachineNode) -> Option<PathBuf> {
         node.home.as_ref().map(|home| self.path(home))
     }
 
     /// Locks the directory against changes by other commands and by the service.
     ///
-    /// The wait has no limit, because the caller may have changed the cluster already.
+    /// Prints a note if the wait is long. It never times out, because the caller may already have
+    /// changed the cluster, and must still record that here.
     pub async fn lock(&self) -> Result<Lock, Failure> {
         let lock = self.lock_file("lock");
         if let Ok(outcome) = timeout(SILENT_WAIT, lock.acquire()).await {
@@ -186,7 +191,8 @@ impl MachineDirectory {
 
     /// Returns the lock that a node holds while it runs.
     ///
-    /// A gateway takes it after binding its port. Other nodes cannot start without it.
+    /// Metadata and storage nodes cannot start without this lock. A gateway takes it only after it
+    /// has bound its port.
     pub fn node_lock(&self, name: impl Display) -> LockFile {
         self.lock_file(&format!("{name}.lock"))
     }
@@ -233,6 +239,8 @@ impl MachineDirectory {
     }
 
     /// Changes `machine.toml` under the lock. Skips the lock if `change` has no effect.
+    ///
+    /// Fails if the machine has left its cluster since `earlier_file` was read.
     pub async fn update(
         &self,
         earlier_file: &MachineFile,
@@ -341,7 +349,7 @@ impl MachineDirectory {
         self.client_of(HOST, world, file, ClientSettings::default())
     }
 
-    /// Creates a client with the identity of this name.
+    /// Creates a cluster client that authenticates with the files `NAME.key` and `NAME.pem`.
     pub fn client_of(
         &self,
         name: impl Display,
@@ -354,7 +362,7 @@ impl MachineDirectory {
             .map_err(|error: ClientError| error.into())
     }
 
-    /// Reads the settings of a node with `load`.
+    /// Collects a node's settings, usually from `machine.toml`, and parses them with `load`.
     pub fn settings<T>(
         &self,
         file: &MachineFile,

@@ -71,6 +71,7 @@ impl NewDirectory {
         NewDirectory::resolve(path, machine.privileges.of_owner(), machine.system.clone())
     }
 
+    /// Makes `path` absolute and resolves its symbolic links. Fails unless the result is UTF-8.
     fn resolve(
         path: &Path,
         privileges: Privileges,
@@ -112,6 +113,8 @@ impl NewDirectory {
                 return Ok(());
             };
 
+            // The directory is not empty. For the error, name the node whose data it holds, or else
+            // one of its entries.
             let label = DiskLabel::read(system, path).ok().flatten();
             let content = label.map_or_else(
                 || entry.display().to_string(),
@@ -146,7 +149,7 @@ impl NewDirectory {
     ///
     /// They must not overlap. Unless `same_disk` is set, they must also be on different disks,
     /// because replicas on one disk are lost together.
-    pub fn check_apart(
+    pub fn check_separate(
         &self,
         new_directories: &[NewDirectory],
         existing_paths: &[PathBuf],
@@ -184,7 +187,9 @@ impl NewDirectory {
         Ok(())
     }
 
-    /// Creates the checked directory, and writes the `label` that lets its node start empty.
+    /// Creates the data directory, and writes the label file that assigns it to a node.
+    ///
+    /// The label marks the directory as new, which allows the node to start without data.
     pub fn prepare(&self, label: DiskLabel) -> Result<(), Failure> {
         self.create()?;
         label.write_new(&*self.system, &self.path)
@@ -192,9 +197,9 @@ impl NewDirectory {
 
     /// Creates the directory if needed, and makes the service user its owner.
     pub(crate) fn create(&self) -> Result<(), Failure> {
-        let give = || self.system.give(&self.path, self.privileges.owner);
+        let create_for_owner = || self.system.give(&self.path, self.privileges.owner);
         self.privileges.as_caller(|| {
-            give().map_err(|cause| Failure::local_file("prepare", &self.path, &cause))
+            create_for_owner().map_err(|cause| Failure::local_file("prepare", &self.path, &cause))
         })
     }
 }

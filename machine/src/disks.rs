@@ -62,7 +62,9 @@ impl From<OsString> for DiskChoice {
 }
 
 impl DiskChoice {
-    /// Finds the node, if possible without touching a disk that may hang.
+    /// Finds the node that a command-line argument names, by node name or by data directory.
+    ///
+    /// Avoids accessing the disk where possible, because it may hang.
     pub fn find<'f>(
         &self,
         directory: &MachineDirectory,
@@ -96,7 +98,7 @@ impl DiskChoice {
 
 /// Describes the machine's nodes.
 ///
-/// If the request to the cluster fails, returns the locally known facts together with the error.
+/// If the cluster cannot be queried, returns reports with only local information, and the error.
 pub async fn list(
     directory: &MachineDirectory,
     file: &MachineFile,
@@ -119,6 +121,9 @@ pub async fn list(
     (reports.collect(), cluster_nodes.err().map(Failure::from))
 }
 
+/// Builds a node's row for `disks list`, from a local disk test and the cluster's node list.
+///
+/// `cluster_nodes` is `None` if the cluster could not be queried.
 fn describe(
     directory: &MachineDirectory,
     node: &MachineNode,
@@ -198,6 +203,8 @@ pub async fn remove(
         )
         .hint("`dfs-cli leave` removes it with its machine"));
     }
+
+    // Refuse to run on a cloned machine, which would remove the original machine's node.
     original::check(file, node, &client.admin().nodes().await?)?;
 
     let retirement = retire(world, directory, client, &[node]).await?;
@@ -208,8 +215,8 @@ pub async fn remove(
     directory.write(&file)?;
     directory.remove_identity(node.name)?;
 
-    // Wait for the port only if this command has removed the node. Otherwise a new node may already
-    // have that port.
+    // Wait until the node's process has released its port. Skip that if another command removed the
+    // node first, because a new node may already use the port.
     let is_stopped = || removed_nodes.is_empty() || network::bind(world, &file, node.port).is_ok();
     serve::wait_for_stop(directory, &removed_nodes, is_stopped).await?;
     Ok((node.name, retirement.removals[&node.name]))

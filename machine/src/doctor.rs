@@ -66,6 +66,7 @@ impl Finding {
         Finding { result: CheckResult::Problem, ..Finding::warning(check, text, fix) }
     }
 
+    /// Reports an error as a problem. The fix is the error's hint, or else to read the log.
     fn failure(check: &'static str, failure: Failure) -> Finding {
         Finding::problem(check, failure.message, failure.hint.unwrap_or_else(|| SEE_LOG.to_owned()))
     }

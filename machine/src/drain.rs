@@ -25,6 +25,7 @@ pub async fn begin_drains(
     notes: Notes,
 ) -> Result<(), Failure> {
     let ids: Vec<_> = nodes.iter().map(|node| node.id).collect();
+    // Refuse if too few nodes would remain for the erasure-coded stripes.
     client.admin().check_stripes_fit(&ids).await?;
     client.admin().begin_drains(&ids).await?;
 
@@ -55,6 +56,7 @@ pub async fn follow_drain(client: &Client, node: NodeName, notes: Notes) -> Resu
         if progress.is_done() {
             return Ok(());
         }
+        // The drain cannot finish if a file needs more replicas than there are remaining nodes.
         if !progress.oversized.is_empty() {
             return Err(too_many_copies(notes, node, &progress));
         }
@@ -99,10 +101,12 @@ async fn wait_reason(
     if repair.copies_under_way == 0
         && let Some(reason) = repair.held_back.into_keys().next()
     {
+        // No chunk is being copied, so report the first reason for which repair is waiting.
         Ok(Some(reason))
     } else if progress.node.health == Health::Dead && progress.left.unavailable > 0 {
         Ok(Some(WaitReason::NoCopyLeft))
     } else if !repair.listened {
+        // A new leader is still collecting heartbeats to learn which nodes are dead.
         Ok(Some(WaitReason::Listening))
     } else {
         Ok(None)
@@ -126,7 +130,9 @@ fn stuck_files(reason: WaitReason, progress: &DrainProgress) -> String {
     format!(": {}. Among the files:{files}{loss_advice}", repair_advice(reason))
 }
 
-/// Prints the files that need more replicas than nodes would remain, and returns the error.
+/// Returns the error for a drain that would leave too few nodes for some files' replicas.
+///
+/// Also prints those files.
 fn too_many_copies(notes: Notes, node: NodeName, progress: &DrainProgress) -> Failure {
     for file in &progress.oversized {
         notes.tell(format_args!("{file} needs {} copies", file.copies));

@@ -50,7 +50,7 @@ pub struct HostOptions {
 pub struct Waivers {
     /// Allows several data directories on one disk, and on the system disk.
     pub same_disk: bool,
-    /// The metadata leader need not reach the new ports.
+    /// Skips the check that the metadata leader can reach the new nodes' ports.
     pub closed_ports: bool,
 }
 
@@ -82,6 +82,7 @@ impl HostOptions {
 
         Ok(MachineFile {
             cluster,
+            // The cluster assigns the real id when the machine joins.
             id: 0,
             name: self.name.clone().or_else(host_name).unwrap_or_else(|| HOST.to_owned()),
             zone: self.zone.clone().unwrap_or_default(),
@@ -185,7 +186,7 @@ impl<'d> Enrolment<'d> {
         self.nodes.push(NewNode { role, port, disk: None, home: None });
     }
 
-    /// Adds a local cluster's nodes, skipping any that the machine already has.
+    /// Plans the nodes of a local test cluster, skipping any that the machine already has.
     pub fn add_local(&mut self, places: &[LocalPlace]) {
         for place in places {
             let exists = self.file.nodes.iter().any(|node| node.home.as_ref() == Some(&place.home));
@@ -205,7 +206,10 @@ impl<'d> Enrolment<'d> {
         MachineNode::new(name, self.nodes[0].port, None, self.nodes[0].home.clone())
     }
 
-    /// Adds a storage node for each of these directories that has none yet.
+    /// Plans a storage node, with an unused port, for each directory that has no node yet.
+    ///
+    /// Each directory must be empty and large enough. Unless `same_disk` is set, it must also be on
+    /// a mounted disk that no other storage node uses.
     pub fn add_disks(&mut self, paths: &[NamedPath], same_disk: bool) -> Result<(), Failure> {
         let existing_paths: Vec<PathBuf> = self
             .file
@@ -226,7 +230,7 @@ impl<'d> Enrolment<'d> {
 
         for (index, disk) in new_disks.iter().enumerate() {
             disk.check_empty()?;
-            disk.check_apart(&new_disks[..index], &existing_paths, same_disk)?;
+            disk.check_separate(&new_disks[..index], &existing_paths, same_disk)?;
             if !same_disk {
                 self.warnings.extend(mount_point::check(self.directory, disk.path())?);
             }
@@ -296,7 +300,10 @@ impl<'d> Enrolment<'d> {
 
         let ports = network::port_list(closed_ports);
         let address = self.file.address;
-        if let Some(source) = network::other_source(&self.file).await {
+
+        // If this machine sends from a different address than it advertises, suspect the advertised
+        // address before the firewall.
+        if let Some(source) = network::unadvertised_source_address(&self.file).await {
             // A machine that has not joined yet has the id 0.
             let fix = if self.file.id == 0 {
                 format!("give --address {source}")
@@ -359,7 +366,9 @@ impl<'d> Enrolment<'d> {
         names
     }
 
-    /// Sends the keys to the cluster. Returns its reply, and the keys of the new nodes.
+    /// Asks the cluster to certify the keys of the host and its new nodes, generating missing ones.
+    ///
+    /// Returns the cluster's reply, and the keys of the new nodes.
     async fn send_keys(
         &self,
         world: &World,
@@ -401,7 +410,9 @@ impl<'d> Enrolment<'d> {
         }
     }
 
-    /// Gets the certificates through `client`, and writes all files. Returns the new
+    /// Registers the planned nodes with the cluster, and sets them up on this machine.
+    ///
+    /// Writes their keys and certificates, and prepares their data directories. Returns the new
     /// `machine.toml`.
     pub async fn complete(self, world: &World, client: &Client) -> Result<MachineFile, Failure> {
         let (reply, keys) = self.send_keys(world, client).await?;

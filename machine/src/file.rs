@@ -34,10 +34,10 @@ pub struct MachineFile {
     pub id: u64,
     /// The host's name, which is unique in the cluster.
     pub name: String,
-    /// Its zone; may be empty.
+    /// The host's zone, such as a room or a site. May be empty.
     #[serde(default)]
     pub zone: String,
-    /// Its rack; may be empty.
+    /// The host's rack within its zone. May be empty.
     #[serde(default)]
     pub rack: String,
     /// The address at which others reach the nodes.
@@ -51,7 +51,7 @@ pub struct MachineFile {
     /// The nodes that the service runs.
     #[serde(default)]
     pub nodes: Vec<MachineNode>,
-    /// The settings of these nodes.
+    /// The settings of this machine's nodes, by role.
     #[serde(default)]
     pub settings: RoleTables,
 }
@@ -77,7 +77,10 @@ pub struct MachineNode {
 }
 
 impl MachineNode {
-    /// Describes a new node. Its data goes into `home`, `disk` or else the machine's directory.
+    /// Creates a node's entry for `machine.toml`, and chooses its data directory.
+    ///
+    /// A node of a local test cluster keeps its data below `home`. Other nodes use `disk`, or by
+    /// default a directory named after the node. A gateway has no data.
     pub fn new(
         name: NodeName,
         port: u16,
@@ -97,11 +100,11 @@ impl MachineNode {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RoleTables {
-    /// For the metadata node.
+    /// The settings of the metadata node.
     pub metadata: toml::Table,
-    /// For each storage node.
+    /// The settings of each storage node.
     pub storage: toml::Table,
-    /// For the gateway.
+    /// The settings of the S3 gateway.
     pub gateway: toml::Table,
 }
 
@@ -129,6 +132,7 @@ impl MachineFile {
     /// Returns the space that the storage nodes keep free, if it is set and valid.
     pub fn reserve(&self) -> Option<ByteCount> {
         let value = self.settings.storage.get(RESERVE)?;
+        // The TOML value can be a string or an integer.
         value.as_str().map_or_else(|| value.to_string(), str::to_owned).trim().parse().ok()
     }
 
@@ -217,6 +221,9 @@ mod tests {
     };
     use std::path::Path;
 
+    /// The example `machine.toml` in the documentation yields valid settings for all its nodes.
+    ///
+    /// It describes the host `oak` in the zone `east`, with a gateway on port 9000.
     #[test]
     fn the_example_gives_each_node_valid_settings() {
         let file: MachineFile =

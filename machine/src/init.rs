@@ -60,6 +60,7 @@ impl Founding {
             .privileges
             .as_caller(|| self.check_files(world, interrupted_root.as_deref()))?;
 
+        // Plan the nodes. The cluster id 0 is a placeholder until the cluster exists.
         let mut enrolment = Enrolment::new(
             directory,
             self.host.describe(world, ClusterId(0), Vec::new(), None).await?,
@@ -68,9 +69,12 @@ impl Founding {
         enrolment.add_disks(&self.data, self.same_disk)?;
         enrolment.check_free(world)?;
 
+        // Write the marker file that shows `init` as unfinished. It holds the root certificate, by
+        // which a repeated `init` recognises this attempt's files.
         local_file::replace(&directory.path(INITIALISING), &root.root(), 0o644)?;
         if let Err(failure) = directory.privileges.as_caller(|| root.write(&self.recovery_key)) {
-            // Remove the marker again, unless it identifies the files of an earlier attempt.
+            // Remove the `initialising` marker file, unless an earlier interrupted `init` left it.
+            // The next attempt then needs it to recognise that run's files.
             if interrupted_root.is_none() {
                 let _ = directory.remove(INITIALISING);
             }
@@ -79,6 +83,8 @@ impl Founding {
 
         let key = OwnKey::generate(world);
         let admin = root.admin_identity(world, &self.admin, key)?;
+        // Once the cluster runs, register the administrator's key by renewing its certificate, and
+        // tie the key to this host.
         let finish = async |admin: &Client, file: &MachineFile| {
             admin
                 .joining()
@@ -88,8 +94,8 @@ impl Founding {
             Ok(admin.admin().set_key_host(&file.name).await?)
         };
 
-        // Let only administrators purge during the grace period, so that a user's stolen key cannot
-        // delete files for good.
+        // Let only administrators purge deleted files from the trash during the grace period, so
+        // that a user's stolen key cannot destroy data.
         let settings = ClusterSettings {
             purge_after_ms: ClusterSettings::default().delete_grace_ms,
             ..ClusterSettings::default()
@@ -148,7 +154,7 @@ impl Founding {
     }
 }
 
-/// Creates a local cluster.
+/// Creates a local test cluster, whose nodes all run on this machine.
 ///
 /// The first of `nodes` must be a metadata node, and `root` must have signed `admin`'s certificate.
 pub async fn found_local(
@@ -167,6 +173,7 @@ pub async fn found_local(
         Enrolment::new(directory, host.describe(world, ClusterId(0), Vec::new(), None).await?);
     enrolment.add_local(nodes);
 
+    // A marker file keeps the service from starting until the cluster is complete.
     local_file::replace(&directory.path(INITIALISING), &root.root(), 0o644)?;
     create_cluster(world, root, admin, enrolment, settings, async |_, _| Ok(())).await?;
     directory.remove(INITIALISING)
@@ -245,6 +252,7 @@ async fn create_cluster(
                 },
             )?;
 
+            // Join this machine like any other, with a single-use invitation.
             let invitation =
                 admin.joining().invite(InvitedRole::Metadata, 1, INVITATION_TIME).await?;
             let joiner = invitation.client(world, ClientSettings::default())?;

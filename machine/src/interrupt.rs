@@ -69,6 +69,8 @@ mod tests {
         let status = |mask| {
             format!("Name:\tdfs-cli\nSigBlk:\t0000000000000001\nSigIgn:\t{mask}\nSigCgt:\t0\n")
         };
+
+        // SIGHUP is the lowest bit of `SigIgn`, the mask of ignored signals.
         assert!(ignores_hangup(&status("0000000000001001")));
         assert!(!ignores_hangup(&status("0000000000001000")) && !ignores_hangup(""));
     }

@@ -158,13 +158,14 @@ pub async fn join_user(
 ) -> Result<Identity, Failure> {
     crate::client_file::prepare(path)?;
     let pending_key_path = path.with_added_extension("joining");
-    let existing_key = earlier_key(path, invitation)?;
+    let existing_key = existing_client_key(path, invitation)?;
     let (client, _) = connect(world, invitation).await?;
 
     // Try the user's existing key first, which does not use up the invitation. If it was revoked,
     // join with a new key.
     let mut accepted_join = None;
     if let Some(key) = existing_key {
+        // A user joins without a host name and without nodes.
         match client.joining().join(key, "", &[]).await {
             Err(ClientError::Refused(Refusal::Revoked)) => {}
             outcome => accepted_join = Some((key, outcome?)),
@@ -210,6 +211,7 @@ async fn join_with_new_key(
     let key = stored_key.unwrap_or_else(|| OwnKey::generate(world));
     local_file::replace(key_path, key.to_pem().as_bytes(), 0o600)?;
 
+    // A user joins without a host name and without nodes.
     let reply = client.joining().join(key, "", &[]).await;
 
     // Delete the key only if the cluster definitely never accepted it.
@@ -260,7 +262,10 @@ impl GatewayOptions {
 /// Returns the key in the client file at `path`, if that file exists.
 ///
 /// Fails if the file belongs to a different cluster or user than the invitation.
-pub(crate) fn earlier_key(path: &Path, invitation: &Invitation) -> Result<Option<OwnKey>, Failure> {
+pub(crate) fn existing_client_key(
+    path: &Path,
+    invitation: &Invitation,
+) -> Result<Option<OwnKey>, Failure> {
     if path.symlink_metadata().is_err() {
         return Ok(None);
     }
@@ -331,11 +336,13 @@ fn explain_connect_error(error: ClientError, invitation: &Invitation) -> Failure
         invitation.addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
 
     // Suspect a wrong address only if all of the invitation's addresses look wrong from here.
-    let doubts = invitation.addresses.iter().map(|address| match address {
-        HostAddress::Ip(peer) => crate::network::doubt_about(peer.ip()),
+    let address_warnings = invitation.addresses.iter().map(|address| match address {
+        HostAddress::Ip(peer) => crate::network::suspicious_address_reason(peer.ip()),
         HostAddress::Name { .. } => None,
     });
-    let doubt = doubts.collect::<Option<Vec<_>>>().and_then(|mut doubts| doubts.pop());
+    let address_warning = address_warnings
+        .collect::<Option<Vec<_>>>()
+        .and_then(|mut address_warnings| address_warnings.pop());
 
     let (kind, message, hint) = match reason {
         UnreachableReason::OwnCertificate(CertificateFault::Expired) => {
@@ -362,9 +369,9 @@ fn explain_connect_error(error: ClientError, invitation: &Invitation) -> Failure
             "this build is too old or too new for the cluster".to_owned(),
             "install the release that `dfs-cli nodes` shows there",
         ),
-        UnreachableReason::Silent if let Some(doubt) = doubt => (
+        UnreachableReason::Silent if let Some(address_warning) = address_warning => (
             FailureKind::Unavailable,
-            format!("no response from {addresses}; {doubt}"),
+            format!("no response from {addresses}; {address_warning}"),
             "if that machine has announced a wrong address, run `dfs-cli set-address` there, and \
              invite again; otherwise check its service and its firewall",
         ),

@@ -26,16 +26,19 @@ pub const MOUNT_ADVICE: &str = "mount each disk at the directory that `dfs-cli d
 /// Identifies the node that owns a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskLabel {
-    /// The node.
+    /// The node that owns the directory.
     #[serde(with = "text")]
     pub node: NodeName,
-    /// Its cluster.
+    /// The cluster to which the node belongs.
     #[serde(with = "text")]
     pub cluster: ClusterId,
 }
 
 impl DiskLabel {
-    /// Reads the label of a directory. A damaged one counts as absent.
+    /// Reads the label file that says which node owns a data directory.
+    ///
+    /// The file is named `NEW` until the cluster accepts the disk, and `NODE` afterwards. A damaged
+    /// file counts as absent.
     pub fn read(system: &dyn System, directory: &Path) -> io::Result<Option<DiskLabel>> {
         // Read `NEW` first, so that a concurrent rename to `NODE` cannot make both reads miss the
         // label.
@@ -43,17 +46,21 @@ impl DiskLabel {
         Ok(read_file(system, &directory.join(SETTLED))?.or(new))
     }
 
-    /// Returns true if the directory has this label as `NEW`, so the node may start without data.
+    /// Returns true if the directory's `NEW` file holds this label, so the node may start without
+    /// data.
     pub fn is_new_in(self, system: &dyn System, directory: &Path) -> bool {
         read_file(system, &directory.join(NEW)).is_ok_and(|label| label == Some(self))
     }
 
-    /// Writes the label as `NEW`, which allows the node to start without data.
+    /// Writes this label to the directory's `NEW` file, which allows the node to start without
+    /// data.
     pub fn write_new(self, system: &dyn System, directory: &Path) -> Result<(), Failure> {
         self.write(system, &directory.join(NEW))
     }
 
-    /// Writes the label as `NODE`, for a directory that a recovery has filled with data.
+    /// Writes this label to the directory's `NODE` file, which marks the directory as in use.
+    ///
+    /// A metadata recovery calls this after it has filled the directory with data.
     pub fn write_settled(self, system: &dyn System, directory: &Path) -> Result<(), Failure> {
         self.write(system, &directory.join(SETTLED))
     }
@@ -63,7 +70,7 @@ impl DiskLabel {
     }
 
     /// Names the node for a message. Includes its cluster only if `expected` has a different one.
-    pub fn name_beside(self, expected: DiskLabel) -> String {
+    pub fn display_name_relative_to(self, expected: DiskLabel) -> String {
         if self.cluster == expected.cluster { self.node.to_string() } else { self.to_string() }
     }
 }

@@ -17,15 +17,17 @@ use std::path::PathBuf;
 /// The data that a node has left behind.
 #[derive(Clone, Debug)]
 pub struct LeftData {
-    /// The node.
+    /// The node that was removed from the machine.
     pub node: NodeName,
-    /// Where its data is.
+    /// The directory that still holds the node's data.
     pub directory: PathBuf,
     /// How a storage node has left the cluster; absent for a metadata node, and with `force`.
     pub removal: Option<Removal>,
 }
 
-/// Returns this machine's gateways, or none if another host is known to run a gateway.
+/// Returns this machine's S3 gateways if they may be the last ones in the cluster.
+///
+/// The list is empty if another host is known to run a gateway.
 pub async fn last_gateways(
     world: &World,
     directory: &MachineDirectory,
@@ -48,7 +50,8 @@ pub async fn last_gateways(
 
 /// Drains the machine, removes it from the cluster, and deletes its settings and keys.
 ///
-/// With `force`, only deletes the settings and keys.
+/// With `force`, skips the drain and the removal from the cluster. The nodes' data is never
+/// deleted: the result lists where it remains.
 pub async fn leave(
     world: &World,
     directory: &MachineDirectory,
@@ -84,8 +87,8 @@ pub async fn leave(
     };
     let left_data = file.nodes.iter().filter_map(put_aside).collect();
 
-    // Wait until the service itself has exited, not only its nodes: it cannot serve the next
-    // cluster.
+    // Wait until the service itself has exited, not only its nodes. The machine needs a fresh
+    // service if it joins a cluster again.
     serve::wait_for_stop(directory, &file.nodes, || false).await?;
     Ok(left_data)
 }
@@ -140,6 +143,7 @@ async fn check_can_leave(client: &Client, file: &MachineFile) -> Result<Option<N
         error => error.into(),
     })?;
 
+    // Refuse to run on a cloned machine, which would remove the original machine's nodes.
     for node in &file.nodes {
         original::check(file, node, &cluster_nodes)?;
     }

@@ -52,11 +52,11 @@ impl Notes {
     }
 }
 
-/// The program that works on a machine.
+/// The version and the output channel of the program that calls this crate.
 #[derive(Clone, Copy, Debug)]
 pub struct Program {
-    /// Its release, and the format levels that it supports.
+    /// The program's release, and the data format levels that it supports.
     pub build: Build,
-    /// Receives its progress messages and warnings.
+    /// Shows progress messages and warnings to the user.
     pub notes: Notes,
 }

@@ -44,15 +44,16 @@ pub(crate) const VARIABLE: &str = "DFS_MAX_UDP_PAYLOAD_BYTES";
 /// The role, port and home directory of a new node in a local cluster.
 #[derive(Clone, Debug)]
 pub struct LocalPlace {
-    /// Its role.
+    /// The node's role: metadata, storage or gateway.
     pub role: Role,
-    /// Its port.
+    /// The port on which the node listens.
     pub port: u16,
-    /// Its home, relative to the directory of the machine. It must exist.
+    /// An existing directory for the node's settings, data and log, relative to the machine's
+    /// directory.
     pub home: PathBuf,
 }
 
-/// The contents of [`START`].
+/// The contents of the file that asks the service to start a node of a local cluster.
 #[derive(Serialize, Deserialize)]
 struct StartRequest {
     program: OsString,
@@ -68,7 +69,9 @@ pub fn request_start(home: &Path, program: &Path) -> Result<(), Failure> {
     local_file::replace(&home.join(START), &text, 0o600)
 }
 
-/// Starts a node as its [`START`] file requests. Also writes any error to the node's log.
+/// Starts a node with the program and environment given in the [`START`] file in `home`.
+///
+/// Then deletes that file. An error is also written to the node's log.
 pub(crate) fn start(home: &Path, arguments: &[OsString]) -> io::Result<Child> {
     let start = || {
         let StartRequest { program, environment } =

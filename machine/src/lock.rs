@@ -50,6 +50,7 @@ impl LockFile {
         Ok(self.attempt(LockKind::Shared)?.is_none())
     }
 
+    /// Tries once to take the lock. Returns `None` if a conflicting lock is held.
     fn attempt(&self, kind: LockKind) -> Result<Option<Lock>, Failure> {
         self.system
             .try_lock(&self.path, kind)
@@ -62,6 +63,7 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
 
+    /// The shared lock that `is_held` takes briefly does not count as holding the lock.
     #[tokio::test]
     async fn a_process_that_tests_the_lock_is_not_taken_for_its_holder() {
         let directory = tempfile::tempdir().unwrap();
@@ -69,11 +71,11 @@ mod tests {
             path: directory.path().join("lock"),
             system: Arc::new(crate::system::Linux),
         };
-        let test = lock.attempt(LockKind::Shared).unwrap();
+        let shared_lock = lock.attempt(LockKind::Shared).unwrap();
         assert!(!lock.is_held().unwrap());
         assert!(lock.try_acquire().now_or_never().is_none(), "it waits for the test");
 
-        drop(test);
+        drop(shared_lock);
         let _held = lock.try_acquire().await.unwrap().unwrap();
         assert!(lock.is_held().unwrap() && lock.try_acquire().await.unwrap().is_none());
     }

@@ -11,7 +11,7 @@ mod tree;
 pub use tree::{Connector, SupervisedMirror};
 
 use crate::directory::MachineDirectory;
-use crate::join::{earlier_key, join_user};
+use crate::join::{existing_client_key, join_user};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::mirror_name;
 use dfs_client::{
@@ -23,7 +23,7 @@ use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long the invitation for the mirror's user in the target cluster is valid.
+/// The lifetime of the invitation with which a mirror joins the target cluster.
 const OWN_INVITATION_VALIDITY: Duration = Duration::from_secs(600);
 /// The suffix of the client file for the source cluster.
 const SOURCE: &str = ".source.toml";
@@ -83,7 +83,9 @@ impl MachineDirectory {
     }
 }
 
-/// Runs a mirror until its user is removed, and then deletes its client files.
+/// Keeps mirroring another cluster's directory into the directory `root`.
+///
+/// Runs until the mirror's key is revoked, and then deletes its client files (its credentials).
 pub async fn run(world: &World, machine: &MachineDirectory, root: InodeId) -> Result<(), Failure> {
     let connector = |suffix| -> Connector {
         let path = machine.mirror_file(root, suffix);
@@ -110,8 +112,10 @@ pub async fn run(world: &World, machine: &MachineDirectory, root: InodeId) -> Re
 }
 
 impl<'m> MachineMirror<'m> {
-    /// Checks that the machine belongs to the cluster of `admin`. `directory` is `None` for the
-    /// root of the tree.
+    /// Prepares to manage the mirror into `directory`, or into the root directory if that is
+    /// `None`.
+    ///
+    /// Fails if this machine and the `admin` client belong to different clusters.
     pub async fn new(
         world: &'m World,
         machine: &'m MachineDirectory,
@@ -134,6 +138,7 @@ impl<'m> MachineMirror<'m> {
         Ok(MachineMirror { world, machine, host: file.name, admin, directory })
     }
 
+    /// Returns the client API for mirror operations on the target directory.
     fn mirrors(&self) -> Mirrors {
         self.admin.mirrors(self.directory.clone())
     }
@@ -160,15 +165,15 @@ impl<'m> MachineMirror<'m> {
         }
 
         let path = self.machine.path(format!("mirror-{}-{user}.toml", invitation.cluster));
-        // Reuse the key of another mirror with the same source user, if any. With that key, a used
-        // invitation works again.
+        // If another mirror already connects as the same source user, reuse its key. The source
+        // accepts an already used invitation again from the same key.
         let mut source_files = self
             .machine
             .mirrors_with(SOURCE)?
             .into_iter()
             .map(|root| self.machine.mirror_file(root, SOURCE));
         if let Some(existing_file) =
-            source_files.find(|file| matches!(earlier_key(file, invitation), Ok(Some(_))))
+            source_files.find(|file| matches!(existing_client_key(file, invitation), Ok(Some(_))))
         {
             std::fs::copy(&existing_file, &path)
                 .map_err(|cause| Failure::local_file("write", &path, &cause))?;
@@ -181,6 +186,7 @@ impl<'m> MachineMirror<'m> {
             _ => failure,
         })?;
 
+        // List the source directories that this user may mirror.
         let client = Client::from_file(self.world, &path, ClientSettings::default())?;
         let mut candidates = client.tree().mirrors().await.map_err(MirrorError::Source)?;
         candidates.retain(|status| {
@@ -213,13 +219,14 @@ impl<'m> MachineMirror<'m> {
         }
     }
 
+    /// Joins a cluster as the invited user, and writes the credentials to the client file `path`.
     async fn join(&self, invitation: &Invitation, path: &Path) -> Result<(), Failure> {
         join_user(self.world, invitation, path, self.machine.root(), self.machine.program.notes)
             .await
             .map(drop)
     }
 
-    /// Makes the directory the target of `source`, and creates it if necessary.
+    /// Makes the target directory a mirror of `source`, and creates the directory if necessary.
     ///
     /// Stores the mirror's keys on this machine, even if the directory is already a target.
     pub async fn add(
@@ -232,13 +239,16 @@ impl<'m> MachineMirror<'m> {
         self.store_keys(source).await.map_err(|failure| MirrorError::Caller(failure.into()))
     }
 
-    /// Makes the next round compare both trees, with a new source if there is one.
+    /// Makes the mirror's next update compare the full source and target trees.
+    ///
+    /// If `source` is given, the mirror switches to that source.
     pub async fn resync(
         &self,
         source: Option<InvitedSource>,
         accepts_versions: bool,
     ) -> Result<(), Failure> {
         if source.is_none() {
+            // Check that this machine has credentials for the current source.
             self.source_file(&self.mirrors().show().await?)?;
         }
 
@@ -251,8 +261,10 @@ impl<'m> MachineMirror<'m> {
         }
     }
 
-    /// Stores the client files for the source and the target under the names that the service looks
-    /// for.
+    /// Installs the mirror's credentials for both clusters, so that the service starts running it.
+    ///
+    /// The source's client file exists already, and is renamed. The target's is created by joining
+    /// with a single-use invitation.
     async fn store_keys(&self, source: InvitedSource) -> Result<(), Failure> {
         source.client.close().await;
 
@@ -265,7 +277,7 @@ impl<'m> MachineMirror<'m> {
         let _lock = self.machine.lock().await?;
         let target_file = self.machine.mirror_file(root, TARGET);
         // Discard old client files that are damaged or belong to a different cluster or user.
-        if earlier_key(&target_file, &invitation).is_err() {
+        if existing_client_key(&target_file, &invitation).is_err() {
             self.machine.forget_mirror(root)?;
         }
 
@@ -298,7 +310,9 @@ impl<'m> MachineMirror<'m> {
         Ok(path)
     }
 
-    /// Does `work` in place of the service. See [`MirrorRunner::take_over`].
+    /// Stops the mirror's background runner, and runs `work` in this process instead.
+    ///
+    /// `show` receives the progress every few seconds.
     ///
     /// # Errors
     /// Fails if `work` fails, or if this machine has no key for the source.

@@ -42,14 +42,15 @@ pub fn check(machine: &MachineDirectory, path: &Path) -> Result<Option<String>, 
     let system = &*machine.system;
     let root = machine.root();
 
+    // A mount is expected wherever a node has recorded one before, and wherever fstab lists one.
     let files = system.list(root).unwrap_or_default().into_iter().map(|name| machine.path(name));
     let recorded_points =
         files.filter(|file| file.extension().is_some_and(|extension| extension == EXTENSION));
     let recorded_points = recorded_points
         .filter_map(|file| Some(OsString::from_vec(system.read(&file).ok()?).into()));
 
-    // Resolve links in the mount points of fstab, because `path` has none. Skip mounted ones: a
-    // dead file server would block the call.
+    // Resolve symbolic links in fstab's mount points, so that they can be compared with `path`.
+    // Skip those that are mounted: a dead file server would block the call.
     let mounted_points = read_table(system, MOUNTED);
     let fstab_points =
         read_table(system, FSTAB).into_iter().filter(|point| !mounted_points.contains(point));
@@ -100,6 +101,7 @@ fn missing_mount(
 
 /// Returns the deepest of the mount `points` that contain `path`.
 fn deepest(path: &Path, points: impl IntoIterator<Item = PathBuf>) -> Option<PathBuf> {
+    // All candidates are ancestors of `path`, so the greatest in sort order is the deepest.
     points.into_iter().filter(|point| point.is_absolute() && path.starts_with(point)).max()
 }
 
@@ -126,8 +128,10 @@ fn mount_points(table: &[u8]) -> Vec<PathBuf> {
 mod tests {
     use super::*;
 
+    /// A directory's disk counts as missing if fstab lists a mount for it that is not mounted.
     #[test]
     fn a_disk_is_missing_if_it_should_be_mounted_below_the_file_system_that_has_the_directory() {
+        // fstab lists `/`, `/var`, `/mnt/disk 1` and `/var/d`. Only the first two are mounted.
         let fstab = b"# /dev/old /srv ext4\nUUID=1 / ext4\n/dev/a\t/var  xfs\n/dev/b /mnt/disk\\0401/ xfs nofail\n/dev/c none swap\n/dev/d /var/d xfs\n";
         let mounted = mount_points(b"/dev/root / ext4 rw 0 0\n/dev/a /var xfs rw 0 0\n");
         let missing_mount =

@@ -85,13 +85,13 @@ pub fn own_addresses() -> String {
     if addresses.is_empty() { "only loopback".to_owned() } else { addresses.join(" and ") }
 }
 
-/// Returns true if this machine has several addresses, so that it may have chosen the wrong one.
+/// Returns true if this machine has several IPv4 addresses, not counting loopback.
 pub fn has_choice() -> bool {
     interfaces().len() > 1
 }
 
 /// Explains why `peer` looks like a wrong address for another machine, if it does.
-pub fn doubt_about(peer: IpAddr) -> Option<String> {
+pub fn suspicious_address_reason(peer: IpAddr) -> Option<String> {
     let interfaces = interfaces();
     let IpAddr::V4(peer) = peer else { return None };
 
@@ -119,10 +119,11 @@ pub fn check_address(address: IpAddr) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the source address towards the metadata nodes, if it is not the announced address.
+/// Returns the IP from which this machine reaches the cluster, if it advertises a different one.
 ///
-/// Returns `None` behind NAT, where the two always differ.
-pub async fn other_source(file: &MachineFile) -> Option<IpAddr> {
+/// That suggests that the advertised address is wrong. Returns `None` behind NAT, where the two
+/// always differ.
+pub async fn unadvertised_source_address(file: &MachineFile) -> Option<IpAddr> {
     if file.listen != file.address {
         return None;
     }
@@ -145,6 +146,7 @@ pub fn listen_address(world: &World, address: IpAddr) -> IpAddr {
 /// Binds a UDP port, to check that it is free or that packets reach it.
 pub fn bind(world: &World, file: &MachineFile, port: u16) -> Result<TestSocket, Failure> {
     TestSocket::bind(world, (file.listen, port).into()).map_err(|cause| {
+        // A machine that has not joined yet has the id 0, and no `machine.toml` to edit.
         let choice = if file.id == 0 { "--port" } else { "the first `port` in machine.toml" };
         Failure::new(
             FailureKind::Other,
@@ -195,6 +197,7 @@ pub async fn closed_ports(
 
 /// Lists the ports that a firewall has to open, such as `UDP 7001-7003, TCP 9000`.
 pub fn ports_to_open(file: &MachineFile) -> String {
+    // Gateways use TCP, and all other nodes UDP.
     let ports = |is_tcp| {
         file.nodes
             .iter()

@@ -40,7 +40,10 @@ pub fn end_with(parent: i32) -> Result<(), Failure> {
     if getppid() == Pid::from_raw(parent) { Ok(()) } else { Err(Failure::interrupted()) }
 }
 
-/// Runs a node until a signal stops it or the node fails.
+/// Runs a node under a hang watchdog, until a signal stops it or the node fails.
+///
+/// `disk` is set if the machine's service started the node. `repeats` counts suppressed duplicate
+/// log lines.
 pub async fn run(
     settings: NodeSettings,
     disk: Option<&ServiceDisk>,
@@ -49,6 +52,7 @@ pub async fn run(
     repeats: Repeats,
 ) -> Result<(), Failure> {
     let mut interrupt = Interrupt::listen()?;
+    // Only the nodes of a local test cluster have a file through which faults are injected.
     let fault_file = disk.and_then(|disk| Some(disk.home.as_ref()?.join(crate::local::FAULT)));
 
     let mut tasks = Vec::new();
@@ -59,13 +63,15 @@ pub async fn run(
         tasks.push(background::report_repeats(&scope, repeats));
         if let Some(path) = fault_file {
             let switch = FaultSwitch::install(&mut environment);
-            tasks.push(background::follow_faults(&scope, path, move |fault| switch.set(fault))?);
+            tasks.push(background::inject_faults_on_signal(&scope, path, move |fault| {
+                switch.set(fault)
+            })?);
         }
         Ok(environment)
     };
 
-    // Give the watchdog its own scope: it also covers the opening of the disk, when the node has
-    // none yet.
+    // Give the watchdog its own task scope. It must already run while the disk is opened, before
+    // the node's scope exists.
     let watchdog_scope = World::production("watchdog").scope;
     let node = operate(settings, disk, initialisation, open, async || interrupt.received().await);
     watchdog::watch(&watchdog_scope, node)
@@ -84,8 +90,10 @@ impl Drop for RunningNode {
     }
 }
 
-/// Like [`run`], in the environment that `open` returns. `signal` waits for the next request to
-/// stop.
+/// Starts a node, runs it until it fails or is asked to stop, and then shuts it down.
+///
+/// `open` opens the node's identity and data directory. `signal` waits for the next request to
+/// stop. With `initialisation`, the node also creates a new cluster.
 pub async fn operate(
     mut settings: NodeSettings,
     disk: Option<&ServiceDisk>,
@@ -97,6 +105,7 @@ pub async fn operate(
     if let Some(disk) = disk {
         _lock = Some(disk.lock().await?);
         disk.check_label()?;
+        // Allow an empty data directory only on a new disk, or in a local test cluster.
         settings.may_be_empty = disk.is_new() || disk.home.is_some();
     }
 
@@ -105,6 +114,7 @@ pub async fn operate(
     let node = scope.enter(dfs_nodes::start(settings, environment)).await;
     let node = node.map_err(|error| explain_start_error(error, disk))?;
 
+    // The guard kills the node if this future is dropped.
     let mut guard = RunningNode(None);
     let node = &*guard.0.insert(node);
     let outcome = tokio::select! {
@@ -151,7 +161,9 @@ fn explain_start_error(error: StartError, disk: Option<&ServiceDisk>) -> Failure
         .hint(format_args!("check that its disk is mounted; {advice}"))
 }
 
-/// Maintains the disk of a node that the service runs. Never returns.
+/// Keeps the disk's label file and its copy of `machine.toml` up to date. Never returns.
+///
+/// Does nothing for a standalone node, which has no `disk`.
 async fn maintain<T>(node: &Node, scope: &Scope, disk: Option<&ServiceDisk>) -> T {
     if let Some(disk) = disk {
         disk.maintain(node, scope).await;

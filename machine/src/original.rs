@@ -8,6 +8,8 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::Role;
 
 /// Fails if the cluster knows a node of this machine at another address.
+///
+/// This machine may then be a clone, which must not remove the original machine's nodes.
 pub fn check(
     file: &MachineFile,
     node: &MachineNode,

@@ -67,7 +67,9 @@ impl Privileges {
         Privileges { owner: Owner::of_process(), caller: Owner::of_process() }
     }
 
-    /// Returns privileges that never switch to the caller, for a path that the owner controls.
+    /// Returns privileges that always stay with the service user, even if root ran the command.
+    ///
+    /// Use them for paths that the service user can change, which root must not trust.
     pub(super) fn of_owner(self) -> Privileges {
         Privileges { caller: self.owner, ..self }
     }
@@ -77,6 +79,7 @@ impl Privileges {
         self.caller.user == 0
     }
 
+    /// Returns true if root started the command, but it runs as an unprivileged service user.
     fn is_lowered(self) -> bool {
         self.is_root() && self.owner.user != 0
     }
@@ -113,6 +116,7 @@ fn act_as(Owner { user, group }: Owner) -> Result<(), Failure> {
     set_thread_res_uid(Uid::ROOT, Uid::from_raw(user), Uid::ROOT).map_err(failed)
 }
 
+/// Returns the error for a failed switch of the user or group id.
 fn failed(cause: rustix::io::Errno) -> Failure {
     Failure::new(
         FailureKind::Other,

@@ -60,7 +60,10 @@ struct ProbeRequest {
     expected: Option<DiskLabel>,
 }
 
-/// Tests a directory for at most `time`. Writes nothing to one that lacks the `expected` label.
+/// Tests whether a data directory's disk works, and gives up after `time`.
+///
+/// The test runs in a child process, because a hung disk would keep this process from exiting. It
+/// writes nothing to a directory that lacks the `expected` label.
 pub async fn test(directory: &Path, expected: Option<DiskLabel>, time: Duration) -> DiskCondition {
     let run_child = async {
         let request =
@@ -80,7 +83,9 @@ pub async fn test(directory: &Path, expected: Option<DiskLabel>, time: Duration)
     }
 }
 
-/// Runs the test inside the child process. The caller prints the result as JSON.
+/// Runs the disk test that the JSON `request` describes, inside the probe's child process.
+///
+/// A full disk or a permission error is reported separately from a broken disk.
 pub fn respond(request: &str) -> DiskCondition {
     let ProbeRequest { directory, expected } = match serde_json::from_str::<ProbeRequest>(request) {
         Ok(request) => request,
@@ -101,7 +106,7 @@ fn examine(directory: &Path, expected: Option<DiskLabel>) -> io::Result<DiskCond
         match DiskLabel::read(&Linux, directory)? {
             None => return Ok(DiskCondition::Unlabelled),
             Some(label) if label != expected => {
-                return Ok(DiskCondition::OfOtherNode(label.name_beside(expected)));
+                return Ok(DiskCondition::OfOtherNode(label.display_name_relative_to(expected)));
             }
             Some(_) => {}
         }

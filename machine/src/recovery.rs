@@ -59,6 +59,7 @@ pub struct Recovered {
 }
 
 impl Recovery {
+    /// Returns true if this recovery is only a dry run.
     fn is_dry(&self) -> bool {
         matches!(self.source, RecoverySource::DryRun)
     }
@@ -145,6 +146,8 @@ impl Recovery {
 
         // The metadata is recovered now, so the remaining steps report their errors without failing
         // the recovery.
+        // Write the new administrator's client file only if the cluster's format is recent enough
+        // to restrict keys after a recovery.
         let save_result = match &report.admin {
             Some(admin) if report.state.guards_keys => {
                 directory.privileges.as_caller(|| admin.save(&file))
@@ -218,14 +221,15 @@ impl Recovery {
             Failure::new(FailureKind::Other, format!("cannot use the backup: {cause}"))
                 .hint("use another backup")
         })?;
+        // Leave a gap in the ids, for nodes that may have joined after the backup was made.
         let name = NodeName::metadata(NodeId(highest_id + NODE_ID_GAP));
 
         let mut file = match existing_file {
             Some(file) => self.host.check_same(&file).map(|()| file)?,
             None => {
                 let file = self.host.describe(world, ClusterId(0), Vec::new(), None).await?;
-                // Append the node id to the default name: a reinstalled machine has the same name
-                // as a host in the backup.
+                // Append the node id to the default host name, because a reinstalled machine would
+                // otherwise clash with its old entry in the backup.
                 MachineFile {
                     id: name.id.0,
                     name: self

@@ -35,12 +35,15 @@ impl RecoveryKey {
         Authority::create_root(world).map(RecoveryKey).map_err(failed)
     }
 
-    /// Returns `authority`'s key, if it is the root of a cluster that issues its own certificates.
+    /// Returns a certificate authority's key as a recovery key.
+    ///
+    /// Returns `None` unless it is the root authority of a cluster that issues its own
+    /// certificates.
     pub fn of(authority: &Authority) -> Option<RecoveryKey> {
         Authority::from_recovery_pem(&authority.recovery_pem()).ok().map(RecoveryKey)
     }
 
-    /// Reads the file that [`RecoveryKey::write`] has written.
+    /// Reads the cluster's root key and certificate from a recovery key file.
     pub fn read(path: &Path) -> Result<RecoveryKey, Failure> {
         let text = IdentityPart::Key
             .read(path)
@@ -64,12 +67,14 @@ impl RecoveryKey {
         self.0.certificate_der()
     }
 
-    /// Fails unless this is the key of the authority with the certificate `root`.
+    /// Fails unless this recovery key belongs to the root certificate `root`, given in DER.
     pub fn check_root(&self, root: &[u8]) -> Result<(), Failure> {
         if root == self.root() { Ok(()) } else { Err(wrong_cluster()) }
     }
 
-    /// Creates an issuer for the cluster of `admin`.
+    /// Creates an intermediate certificate authority, and returns the request that installs it.
+    ///
+    /// The new issuer names the cluster's history id, which changes with each metadata recovery.
     pub async fn new_issuer(&self, world: &World, admin: &Client) -> Result<SetIssuer, Failure> {
         self.0.new_issuer(world, admin.joining().history().await?).map_err(failed)
     }

@@ -61,6 +61,8 @@ impl Replacement {
         };
         let (disk, warnings) = self.check_disk(directory, &file, old_node)?;
 
+        // Unless forced, check that the cluster no longer needs the old disk. Hold a stopped node's
+        // lock, so that it cannot start meanwhile.
         let mut _node_lock = None;
         if !self.force {
             let (lock, nodes) = wait_for_state(directory, client, name).await?;
@@ -71,9 +73,11 @@ impl Replacement {
             if is_unregistered && !self.keep_data {
                 check_unused(world, directory, old_node).await?;
             }
-            check_lost(client, &nodes, name).await?;
+            check_old_disk_unneeded(client, &nodes, name).await?;
         }
 
+        // Record the new disk. The incremented `replacements` counter makes the service restart the
+        // node.
         disk.prepare(file.label_of(old_node))?;
         let data = if old_path == disk.path() {
             old_node.data.clone()
@@ -98,6 +102,8 @@ impl Replacement {
         node: &MachineNode,
     ) -> Result<(NewDirectory, Vec<String>), Failure> {
         let old_path = directory.data_of(node).unwrap_or_default();
+        // Without a new path, the new disk is at the old one. A path from `machine.toml` is
+        // resolved only with the service user's privileges.
         let disk = match (&self.new, &self.old) {
             (Some(path), _) => NewDirectory::named(path, directory),
             (None, DiskChoice::Directory(path)) => {
@@ -111,7 +117,7 @@ impl Replacement {
         let other_nodes = file.nodes_of(Role::Storage).filter(|other| other.name != node.name);
         let other_paths: Vec<_> =
             other_nodes.filter_map(|other| directory.data_of(other)).collect();
-        disk.check_apart(&[], &other_paths, self.same_disk || !is_storage)?;
+        disk.check_separate(&[], &other_paths, self.same_disk || !is_storage)?;
 
         let mut warnings = Vec::new();
         if is_storage && !self.same_disk && !self.keep_data {
@@ -170,8 +176,8 @@ fn storage_info(nodes: &ClusterNodes, node: NodeName) -> Option<&StorageNodeInfo
 
 /// Waits until a starting storage node has reported to the cluster, or has exited.
 ///
-/// Such a node looks unused, but is about to receive data. Returns the node's lock if it is not
-/// running, and the cluster's nodes.
+/// Until then, the node looks unused, although it is about to receive data. Returns the node's
+/// lock, which is free only if the node is not running, and the cluster's node list.
 async fn wait_for_state(
     directory: &MachineDirectory,
     client: &Client,
@@ -200,7 +206,11 @@ async fn wait_for_state(
 /// Fails if the cluster still needs the node's old disk.
 ///
 /// The replicas on that disk no longer count once the node starts with the new one.
-async fn check_lost(client: &Client, nodes: &ClusterNodes, node: NodeName) -> Result<(), Failure> {
+async fn check_old_disk_unneeded(
+    client: &Client,
+    nodes: &ClusterNodes,
+    node: NodeName,
+) -> Result<(), Failure> {
     if node.role == Role::Metadata {
         let is_working = nodes
             .metadata
@@ -227,6 +237,8 @@ async fn check_lost(client: &Client, nodes: &ClusterNodes, node: NodeName) -> Re
         ));
     }
 
+    // Count this node's chunks that would be unavailable without it. `drop` ignores the reports on
+    // single files.
     match client.admin().count_copies(Some(node.id), drop).await?.unavailable {
         0 => Ok(()),
         chunks => Err(Failure::new(

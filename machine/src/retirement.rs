@@ -44,11 +44,13 @@ pub enum Removal {
     Unregistered,
 }
 
-/// The result of [`retire`].
+/// The result of removing storage nodes from the cluster.
 pub struct Retirement {
     /// How each node has left.
     pub removals: BTreeMap<NodeName, Removal>,
-    /// The locks of unregistered nodes. Keep them until their keys are deleted.
+    /// The locks that keep unregistered nodes from starting.
+    ///
+    /// Hold them until those nodes' keys are deleted.
     pub locks: Vec<Lock>,
 }
 
@@ -62,13 +64,15 @@ pub async fn retire(
     nodes: &[&MachineNode],
 ) -> Result<Retirement, Failure> {
     let ids: Vec<_> = nodes.iter().map(|node| node.name.id).collect();
-    // `begin_drains` checks this too, but `drain_or_lock` may begin a drain earlier.
+    // Check first that the cluster can spare all these nodes, because the loop below may already
+    // start draining some of them.
     client.admin().check_retirement(&ids, NodeMode::Draining).await?;
     client.admin().check_space(&ids).await?;
 
     let storage_nodes = client.admin().nodes().await?.storage;
     let mut registered_nodes = Vec::new();
     let mut locks = Vec::new();
+    // Each node counts as removed by an earlier command, unless the steps below find otherwise.
     let mut removals: BTreeMap<_, _> =
         nodes.iter().map(|node| (node.name, Removal::Earlier)).collect();
 
@@ -110,7 +114,8 @@ pub async fn retire(
 
 /// Starts draining a node if it has registered, or locks it if it is not running.
 ///
-/// Waits while the node runs without having registered.
+/// The lock keeps an unregistered node from starting and receiving data. If the node is running but
+/// has not registered yet, this waits.
 async fn drain_or_lock(
     directory: &MachineDirectory,
     client: &Client,
@@ -137,7 +142,8 @@ async fn drain_or_lock(
     Err(registration_timeout(node))
 }
 
-/// Returns the error for a locked node that has not registered in time.
+/// Returns the error for a node whose lock another process holds, but which did not register in
+/// time.
 pub fn registration_timeout(node: NodeName) -> Failure {
     Failure::new(
         FailureKind::Unavailable,
@@ -159,9 +165,12 @@ pub async fn check_unused(
 ) -> Result<(), Failure> {
     let data = directory.data_of(node).unwrap_or_default();
     let system = directory.system.clone();
-    let is_settled =
+    let was_accepted =
         timeout(DISK_TIMEOUT, blocking(world, move || label::is_settled(&*system, &data))).await;
-    if matches!(is_settled, Ok(Ok(Ok(false)))) {
+
+    // The disk is unused only if the check finished in time, succeeded, and found that no cluster
+    // has accepted the disk.
+    if matches!(was_accepted, Ok(Ok(Ok(false)))) {
         return Ok(());
     }
 

@@ -110,8 +110,9 @@ pub async fn serve(
     let supervisor =
         Supervisor::start_dynamic(&world.scope, tree::of(&service), actors, &process_actors).await;
     let supervisor = supervisor.map_err(|reason| Failure::new(FailureKind::Other, reason))?;
-    // If the mirrors cannot be listed, the nodes still start, and `follow_file` reports it.
-    service.children.follow(&file.nodes, &directory.mirrors().unwrap_or_default());
+    // Start the nodes even if the mirrors cannot be listed. The task that polls `machine.toml` logs
+    // that error.
+    service.children.reconcile(&file.nodes, &directory.mirrors().unwrap_or_default());
     notifier.send("READY=1");
 
     let outcome = tokio::select! {
@@ -122,8 +123,8 @@ pub async fn serve(
     };
     supervisor.stop().await;
 
-    // There is no outcome if a signal stopped the service. Announce that shutdown, so that repair
-    // waits for the machine.
+    // `outcome` is `None` if a signal stopped the service. Announce this planned shutdown, so that
+    // the cluster waits for the machine before it re-replicates its chunks.
     if outcome.is_none() {
         tracing::info!("shutting down");
         if let Some(link) = &*service.link.lock().await {
@@ -150,7 +151,7 @@ impl ServiceState {
 
             match self.read_directory() {
                 Ok(Some((file, mirrors))) if file.is_same_host(&self.file.borrow()) => {
-                    self.children.follow(&file.nodes, &mirrors);
+                    self.children.reconcile(&file.nodes, &mirrors);
                     self.file.send_if_modified(|shared_file| {
                         let have_nodes_changed = shared_file.nodes != file.nodes;
                         *shared_file = file;
@@ -182,9 +183,12 @@ impl ServiceState {
             }
         };
 
-        // Retire the children before the next await. Otherwise one could consume a local node's
-        // start request, which the next service should handle.
-        self.children.follow(&[], &[]);
+        // Begin stopping all child processes before the next await. Otherwise this exiting service
+        // could consume a request to start a local node, which its successor should handle.
+        self.children.reconcile(&[], &[]);
+
+        // Request the shutdown and wait for it, because the supervisor would restart this task if
+        // it returned.
         let _ = self.exit.try_send(outcome);
         std::future::pending().await
     }
@@ -222,7 +226,9 @@ impl ServiceState {
     /// Stops all child processes at the same time, and waits for them.
     async fn stop_children(&self, notifier: &mut Notifier) {
         while !self.children.are_stopped() {
-            self.children.follow(&[], &[]);
+            // With no nodes and no mirrors to run, each call takes the next step to stop every
+            // process.
+            self.children.reconcile(&[], &[]);
             notifier.report(&self.status());
             sleep(TICK / 5).await;
         }

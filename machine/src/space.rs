@@ -5,8 +5,8 @@ use dfs_core::unit::ByteCount;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// By default, the setting `reserve_bytes` is this size or this share of the file system, whichever
-/// is more.
+/// The default of the setting `reserve_bytes` is the larger of this size and `RESERVE_PERCENT` of
+/// the file system.
 const RESERVE_GIB_MIN: u64 = 1;
 const RESERVE_PERCENT: u64 = 5;
 
@@ -20,7 +20,7 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
-    /// Checks that a storage node with this `reserve` can store chunks in `path`.
+    /// Checks that a storage node that keeps `reserve` bytes free can store chunks in `path`.
     ///
     /// Fails if the file system is too small. Returns a warning if it is only full at the moment.
     pub fn check(self, path: &Path, reserve: Option<ByteCount>) -> Result<Option<String>, Failure> {
@@ -66,6 +66,8 @@ mod tests {
 
     #[test]
     fn a_small_disk_is_refused_and_a_full_one_gets_a_warning() {
+        // Returns `None` if the disk is refused, and otherwise whether it gets a warning. The
+        // default reserve is 1 GiB or 5 % of the disk, whichever is more.
         let warns = |size_mib: u64, free_mib: u64, reserve| {
             let space =
                 DiskSpace { size: ByteCount(size_mib << 20), free: ByteCount(free_mib << 20) };

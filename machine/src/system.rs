@@ -4,8 +4,7 @@
 //! [`World`](dfs_transport::world::World). [`Linux`] is the real implementation, and the simulator
 //! has its own.
 //!
-//! Deliberately absent: decisions, and the data of nodes, which they reach through their own
-//! `Disk`.
+//! This interface contains no policy. Nodes access their data through their own `Disk` instead.
 
 mod linux;
 
@@ -89,8 +88,8 @@ pub trait System: Debug + Send + Sync + 'static {
     /// Describes the file system of a directory that exists.
     fn file_system(&self, directory: &Path) -> io::Result<FileSystem>;
 
-    /// Checks that [`System::give`] would succeed, and that the service user can reach the
-    /// directory.
+    /// Checks that the caller may make the service user the owner of `directory`, and that this
+    /// user can reach it.
     fn check_rights(&self, directory: &Path, privileges: Privileges) -> Result<(), Failure>;
 
     /// Creates a directory if needed, and lets only `owner` enter it.
@@ -111,7 +110,8 @@ pub trait System: Debug + Send + Sync + 'static {
     /// `machine` is the machine's directory.
     fn start(&self, machine: &Path, node: &MachineNode) -> io::Result<Box<dyn NodeProcess>>;
 
-    /// Like [`System::start`], for the mirror of the directory `root`.
+    /// Starts the process that mirrors the directory `root`. It dies when the calling process
+    /// exits.
     fn start_mirror(&self, machine: &Path, root: InodeId) -> io::Result<Box<dyn NodeProcess>>;
 }
 
@@ -136,7 +136,7 @@ impl dyn System {
         }
     }
 
-    /// Returns true if a file or directory is known to exist.
+    /// Returns true if a file or directory exists, and false if it does not or the check fails.
     pub(crate) fn has(&self, path: &Path) -> bool {
         self.exists(path).unwrap_or(false)
     }

@@ -1,4 +1,5 @@
-//! The files that the mount locks or holds, and the calls that wait for them.
+//! The files that the mount has locked or keeps alive after an unlink, and the calls that wait for
+//! locks.
 //!
 //! A *claim* is the set of locks that the session has on one file in the cluster. [`LockTable`]
 //! decides conflicts within the mount. This module shares that table among tasks, and sends no
@@ -18,20 +19,20 @@ use std::sync::Arc;
 use tokio::sync::futures::Notified;
 use tokio::sync::{MutexGuard, Notify, Semaphore, SemaphorePermit, watch};
 
-/// The locks and holds of all files.
+/// The mount's file locks, and its *holds*, which keep unlinked open files from being freed.
 pub struct Claims {
     table: Mutex<LockTable>,
     /// Limits how many of this mount's lock requests wait at the leader.
     waiting: Semaphore,
     /// The claimed files, by their ids in the cluster.
     files: Mutex<BTreeMap<InodeId, Arc<ClaimedFile>>>,
-    /// Name changes that are still running after their program, a lock holder, was interrupted.
+    /// Renames, links and removals that still run after their lock-holding caller was interrupted.
     ///
-    /// Each channel closes when its change ends.
+    /// Each channel closes when its operation ends.
     abandoned: Mutex<Vec<watch::Receiver<()>>>,
 }
 
-/// A guard that exists while a lock holder waits for a name change.
+/// A guard that exists while a lock holder waits for a rename, link or removal.
 ///
 /// If the guard is dropped early, the mount releases no lock until the change has ended.
 pub struct AwaitedChange<'c> {
@@ -41,6 +42,7 @@ pub struct AwaitedChange<'c> {
 }
 
 impl Drop for AwaitedChange<'_> {
+    /// Registers the change as abandoned if it is still running, which delays lock releases.
     fn drop(&mut self) {
         let mut abandoned = self.claims.abandoned.lock();
         abandoned.push(self.ended.clone());
@@ -50,15 +52,15 @@ impl Drop for AwaitedChange<'_> {
     }
 }
 
-/// A file that is locked or held, or is about to be.
+/// A file that this mount locks or keeps alive in the cluster, or is about to.
 pub struct ClaimedFile {
     id: InodeId,
     inode: Arc<Inode>,
-    /// Serialises the changes to the file's claim.
+    /// Serialises the requests that change this mount's locks on the file.
     order: tokio::sync::Mutex<()>,
     /// Notified when a lock in this mount ends.
     released: Notify,
-    /// Held by the job that resends the claim to the cluster.
+    /// Held by the background job that resends the file's locks to the cluster.
     settling: tokio::sync::Mutex<()>,
 }
 
@@ -79,12 +81,12 @@ pub struct ClaimAttempt {
     file: InodeId,
     claim: Option<Vec<Lock>>,
     previous_claim: Option<Vec<Lock>>,
-    /// True if the cluster was known to have the previous claim.
+    /// True if the cluster's view of the locks matched the mount's before this request.
     was_settled: bool,
 }
 
 impl ClaimAttempt {
-    /// Returns the claim to send, which includes the new lock.
+    /// Returns the full set of locks to request from the cluster, including the new one.
     pub fn claim(&self) -> Option<Vec<Lock>> {
         self.claim.clone()
     }
@@ -100,12 +102,12 @@ impl ClaimedFile {
         &self.inode
     }
 
-    /// Waits for the exclusive right to change the claim.
+    /// Waits for the exclusive right to change this mount's locks on the file.
     pub async fn take_turn(&self) -> MutexGuard<'_, ()> {
         self.order.lock().await
     }
 
-    /// Makes the caller the job that settles the claim, unless there already is one.
+    /// Takes the guard for resending the file's locks, or returns `None` if another job has it.
     pub fn try_begin_settling(&self) -> Option<MutexGuard<'_, ()>> {
         self.settling.try_lock().ok()
     }
@@ -150,12 +152,12 @@ impl Claims {
         self.files.lock().get(&id).cloned()
     }
 
-    /// Returns true if a file has locks, a hold or an unsettled claim.
-    pub fn knows(&self, id: InodeId) -> bool {
-        self.table.lock().knows(id)
+    /// Returns true if a file is locked or kept alive, or if the cluster may still think so.
+    pub fn is_tracked(&self, id: InodeId) -> bool {
+        self.table.lock().is_tracked(id)
     }
 
-    /// Returns true if a program has a lock on a file, or has lost one.
+    /// Returns true if a program has a lock on a file, or had one when the session ended.
     pub fn has_lockers(&self, id: InodeId) -> bool {
         self.table.lock().of_file(id).next().is_some()
     }
@@ -175,12 +177,12 @@ impl Claims {
         self.table.lock().holding(id, owner).is_some_and(|holding| holding.covers(lock))
     }
 
-    /// Returns true if an owner has lost its locks on a file.
+    /// Returns true if an owner's locks on a file were lost because the session ended.
     pub fn has_lost(&self, id: InodeId, owner: LockOwner) -> bool {
         self.table.lock().holding(id, owner).is_some_and(Holding::is_lost)
     }
 
-    /// Returns the strongest mode of an owner's locks in a range, and their locker.
+    /// Returns the strongest mode of an owner's locks in a range, and the program that took them.
     pub fn strongest(
         &self,
         id: InodeId,
@@ -213,7 +215,10 @@ impl Claims {
         self.waiting.acquire().await.expect("the semaphore is never closed")
     }
 
-    /// Prepares the request for a lock. The file is unsettled until the reply is handled.
+    /// Prepares the request for an additional lock on a file.
+    ///
+    /// Marks the file as unsettled (out of sync with the cluster) until the reply is handled. If
+    /// the request is interrupted, a background job then resends the file's locks.
     pub fn begin_attempt(&self, file: InodeId, locker: Locker, lock: &Lock) -> ClaimAttempt {
         let mut table = self.table.lock();
         let was_settled = table.state(file) == ClaimState::Settled;
@@ -227,7 +232,9 @@ impl Claims {
         }
     }
 
-    /// Handles a conflict with another machine. The cluster keeps the claim that it had.
+    /// Handles a lock request that the cluster refused because of another machine's lock.
+    ///
+    /// A refusal changes nothing in the cluster, so a file that was in sync with it still is.
     pub fn handle_refused(&self, attempt: ClaimAttempt) {
         if attempt.was_settled {
             self.handle_claimed(attempt.file, attempt.previous_claim.as_deref());
@@ -243,7 +250,7 @@ impl Claims {
 
     /// Weakens an owner's locks in a range to `mode`, or releases them.
     ///
-    /// The caller must then send the new claim to the cluster.
+    /// The caller must then send the file's remaining locks to the cluster.
     pub fn release(
         &self,
         file: &ClaimedFile,
@@ -260,9 +267,10 @@ impl Claims {
         self.table.lock().record_loss(id, locker);
     }
 
-    /// Handles a `close` by the lockers that match `closes`.
+    /// Handles a `close` of the file by the lock owners that match `closes`.
     ///
-    /// Forgets their lost locks, and returns the matching owners that still hold locks.
+    /// Clears their record of locks that were lost with an ended session. Returns the matching
+    /// owners that still hold locks, which the caller must release.
     pub fn close_lockers(&self, id: InodeId, closes: impl Fn(&Locker) -> bool) -> Vec<LockOwner> {
         let mut table = self.table.lock();
         let lockers = table.of_file(id).map(|holding| holding.locker);
@@ -276,28 +284,28 @@ impl Claims {
         owners
     }
 
-    /// Holds an open file that has no name, so that the cluster keeps it.
+    /// Marks an unlinked file as still open. A background job then asks the cluster to keep it.
     pub fn hold(&self, inode: &Arc<Inode>) {
         let id = self.file(inode).id;
         self.table.lock().set_held(id, true);
     }
 
-    /// Returns whether the cluster has a file's current claim.
+    /// Returns whether the cluster's view of a file's locks matches the mount's.
     pub fn state(&self, id: InodeId) -> ClaimState {
         self.table.lock().state(id)
     }
 
-    /// Returns the files whose claims must be sent again.
+    /// Returns the files whose locks must be sent to the cluster again.
     pub fn unsettled(&self) -> Vec<InodeId> {
         self.table.lock().unsettled()
     }
 
-    /// Returns the claim that the cluster should have for a file.
+    /// Returns the locks to register with the cluster, or `None` if the file needs no registration.
     pub fn claim(&self, id: InodeId) -> Option<Vec<Lock>> {
         self.table.lock().claim(id)
     }
 
-    /// Records that the cluster has this claim.
+    /// Records that the cluster has registered this set of locks for a file.
     pub fn handle_claimed(&self, id: InodeId, claim: Option<&[Lock]>) {
         self.table.lock().handle_claimed(id, claim);
     }
@@ -308,12 +316,14 @@ impl Claims {
         ids.into_iter().filter_map(|id| self.find(id)).collect()
     }
 
-    /// Tracks a name change, which runs until the sender of `ended` is dropped.
+    /// Returns a guard that delays lock releases if it is dropped during a rename, link or removal.
+    ///
+    /// The operation counts as running until the sender of `ended` is dropped.
     pub fn await_change(&self, ended: watch::Receiver<()>) -> AwaitedChange<'_> {
         AwaitedChange { claims: self, ended }
     }
 
-    /// Waits for the name changes whose programs were interrupted.
+    /// Waits for the renames, links and removals whose lock-holding callers were interrupted.
     pub async fn finish_abandoned_changes(&self) {
         let changes = self.abandoned.lock().clone();
         for mut change in changes {
@@ -321,7 +331,7 @@ impl Claims {
         }
     }
 
-    /// Returns true if a process has locks. Fails with `EIO` if it has lost one.
+    /// Returns true if a process has locks. Fails with `EIO` if one was lost with its session.
     ///
     /// A process has the locks that it has taken, and each `flock` whose descriptor it has
     /// inherited.
@@ -330,8 +340,8 @@ impl Claims {
         process: u32,
         processes: Option<&Arc<dyn ProcessTree>>,
     ) -> Result<bool, Errno> {
-        // The kernel reports process 0 for all programs outside the mount's PID namespace. Only
-        // their handles are fenced.
+        // The kernel reports process 0 for all programs outside the mount's PID namespace. They
+        // cannot be told apart, so lost locks are checked only per file handle.
         if process == 0 || self.table.lock().is_empty() {
             return Ok(false);
         }
@@ -372,7 +382,8 @@ impl Claims {
         Ok(!is_lost_by_file.is_empty())
     }
 
-    /// Returns true if a file has locks. Fails with `EIO` if `handle` has lost one.
+    /// Returns true if a file has locks. Fails with `EIO` if a lock of `handle` was lost with its
+    /// session.
     pub fn check_handle(&self, id: InodeId, handle: HandleNumber) -> Result<bool, Errno> {
         let table = self.table.lock();
         if table.of_file(id).any(|holding| holding.locker.handle == handle && holding.is_lost()) {
@@ -382,7 +393,7 @@ impl Claims {
         Ok(table.of_file(id).any(|holding| !holding.is_lost()))
     }
 
-    /// Ends the holds of closed files, and forgets the files that have no claim.
+    /// Stops keeping closed files alive in the cluster, and removes the entries that are unused.
     pub fn prune(&self) {
         self.files.lock().retain(|id, file| {
             let is_closed = !file.inode.is_open();
@@ -392,7 +403,7 @@ impl Claims {
             }
 
             // Also keep an entry that a running call still uses.
-            table.knows(*id) || Arc::strong_count(file) > 1
+            table.is_tracked(*id) || Arc::strong_count(file) > 1
         });
     }
 }

@@ -14,7 +14,7 @@ pub enum DirtyBytes {
     Memory(u64, Bytes),
     /// In the temporary file, at the same offset.
     Spilled,
-    /// In the running upload, where they cannot be read.
+    /// Already passed to a streaming upload. They cannot be read back until it is committed.
     Streamed,
     /// Nowhere: the range is a hole, or was truncated.
     Zero,
@@ -54,7 +54,7 @@ pub struct DirtyRanges {
     truncated: Option<u64>,
     /// The largest size that `fallocate` has requested since the last truncation.
     ///
-    /// Unlike a truncation, it never shortens the base.
+    /// Unlike a truncation, it never shortens the file.
     size_min: u64,
     /// The offset of the first write.
     start: u64,
@@ -81,7 +81,7 @@ impl DirtyRanges {
         2 * (self.breaks + 1) > COMMIT_RANGES_MAX
     }
 
-    /// Returns the size of the file if its base has `base_size` bytes.
+    /// Returns the file's size after these changes, given its stored size `base_size`.
     pub fn size(&self, base_size: u64) -> u64 {
         self.truncated.unwrap_or(base_size).max(self.end).max(self.size_min)
     }
@@ -96,13 +96,14 @@ impl DirtyRanges {
         self.run().is_some_and(|run| run.end == offset)
     }
 
-    /// Returns true if an upload has the only copy of the written bytes.
+    /// Returns true if the written bytes went to a streaming upload, so that no local copy exists.
     pub fn is_streamed(&self) -> bool {
         self.ranges.get(&self.start) == Some(&DirtyBytes::Streamed)
     }
 
     /// Records a write. The range must not be empty.
     pub fn write(&mut self, range: Range<u64>, bytes: DirtyBytes) {
+        // The first write sets the start of the sequential range.
         if self.end == 0 {
             self.start = range.start;
             self.end = range.start;
@@ -120,7 +121,7 @@ impl DirtyRanges {
         self.insert(range, DirtyBytes::Zero);
     }
 
-    /// Records that an upload has taken over all written bytes, which were written in order.
+    /// Marks all written bytes as passed to a streaming upload. The writes must be sequential.
     pub fn stream(&mut self) {
         self.ranges.insert(self.start..self.end, DirtyBytes::Streamed);
     }
@@ -130,6 +131,7 @@ impl DirtyRanges {
         self.size_min = self.size_min.max(size);
     }
 
+    /// Records a truncation. Bytes beyond `size` read as zeros if the file grows again.
     pub fn truncate(&mut self, size: u64) {
         self.insert(size..u64::MAX, DirtyBytes::Zero);
 
@@ -140,6 +142,7 @@ impl DirtyRanges {
         self.end = self.end.min(size);
     }
 
+    /// Adds a changed range, and counts a break unless it directly continues the previous change.
     fn insert(&mut self, range: Range<u64>, bytes: DirtyBytes) {
         let is_hole = bytes == DirtyBytes::Zero;
         let continues_last_change =
@@ -168,8 +171,10 @@ impl DirtyRanges {
         parts
     }
 
-    /// Returns the first of the [parts](DirtyRanges::parts) of a range. The range must not be
-    /// empty.
+    /// Returns the leading part of `span` that is either one dirty range or entirely unchanged.
+    ///
+    /// The part comes with the location of its new bytes, or `None` if unchanged. `span` must not
+    /// be empty.
     pub fn first_part(&self, span: FileSpan) -> FilePart {
         match self.ranges.overlapping(span.range()).next() {
             Some((range, bytes)) if range.start <= span.offset => {
@@ -185,12 +190,12 @@ impl DirtyRanges {
         self.data_bytes
     }
 
-    /// Returns the ranges that a commit must change in a base of `base_size` bytes.
+    /// Returns the written ranges and holes to commit, given the file's stored size `base_size`.
     pub fn edited(&self, base_size: u64) -> Vec<EditedRange> {
         let mut edits: Vec<EditedRange> = Vec::new();
         for (range, bytes) in self.ranges.iter() {
             let is_hole = *bytes == DirtyBytes::Zero;
-            // Clip a hole to the base, because the bytes beyond it are zero anyway.
+            // Clip a hole to the stored size, because the bytes beyond it are zero anyway.
             let end = if is_hole {
                 range.end.min(base_size).min(self.size(base_size))
             } else {
@@ -227,6 +232,7 @@ mod tests {
             let mut dirty = DirtyRanges::default();
             let mut model = vec![255_u8; base];
 
+            // Apply each step to both: kind 0 truncates, 1 punches a hole, and the rest write.
             for (step, (kind, offset, length)) in steps.into_iter().enumerate() {
                 if kind == 0 {
                     dirty.truncate(offset as u64);
@@ -253,6 +259,7 @@ mod tests {
             let mut stored = vec![255; base];
             stored.resize(size as usize, 0);
 
+            // Reading the dirty ranges over the stored bytes must give the model.
             let mut read = Vec::new();
             for (span, bytes) in dirty.parts((0..size).into()) {
                 prop_assert_eq!(dirty.first_part((span.offset..size).into()), (span, bytes.clone()));
@@ -264,6 +271,7 @@ mod tests {
             }
             prop_assert_eq!(&read, &model);
 
+            // Committing the edits to the stored bytes must give the model too.
             for range in dirty.edited(base as u64) {
                 for at in range.span.range() {
                     stored[at as usize] = if range.is_hole() { 0 } else { read[at as usize] };

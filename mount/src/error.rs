@@ -47,23 +47,23 @@ pub enum MountError {
 
 /// Why the changes of a file were not stored, with the error number for programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StoreError {
+pub(crate) enum WriteBackError {
     /// A later try may succeed, so the changes are kept.
     Temporary(Errno),
     /// The changes are dropped.
     Final(Errno),
 }
 
-impl From<ClientError> for StoreError {
+impl From<ClientError> for WriteBackError {
     /// Classifies an error. A refusal is final unless its cause is known to be transient.
-    fn from(error: ClientError) -> StoreError {
+    fn from(error: ClientError) -> WriteBackError {
         let is_temporary = match error {
             // The upload's source may itself have failed to read from the cluster. Classify that
             // inner error.
             ClientError::Source(error) => {
                 return match error.downcast::<ClientError>() {
-                    Ok(inner) => StoreError::from(inner),
-                    Err(error) => StoreError::Final(errno(ClientError::Source(error))),
+                    Ok(inner) => WriteBackError::from(inner),
+                    Err(error) => WriteBackError::Final(errno(ClientError::Source(error))),
                 };
             }
             ClientError::Refused(
@@ -79,17 +79,17 @@ impl From<ClientError> for StoreError {
         };
 
         if is_temporary {
-            StoreError::Temporary(stale_errno(error))
+            WriteBackError::Temporary(stale_errno(error))
         } else {
-            StoreError::Final(stale_errno(error))
+            WriteBackError::Final(stale_errno(error))
         }
     }
 }
 
-impl From<StoreError> for Errno {
-    fn from(error: StoreError) -> Errno {
+impl From<WriteBackError> for Errno {
+    fn from(error: WriteBackError) -> Errno {
         match error {
-            StoreError::Temporary(number) | StoreError::Final(number) => number,
+            WriteBackError::Temporary(number) | WriteBackError::Final(number) => number,
         }
     }
 }
@@ -133,7 +133,7 @@ pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
     }
 }
 
-/// Like [`errno`], for a file that the kernel has already looked up.
+/// Converts a client error to an error number, for a file that the kernel has already looked up.
 ///
 /// A missing file yields `ESTALE`, which makes the kernel repeat the lookup.
 pub(crate) fn stale_errno(error: ClientError) -> Errno {

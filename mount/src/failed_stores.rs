@@ -1,5 +1,5 @@
-//! Remembers the closed files that wait for a retry, and the losses that no `fsync` has reported
-//! yet.
+//! Tracks failed write-backs: closed files that await a retry, and lost writes that `fsync` must
+//! still report.
 
 use crate::inode::Inode;
 use crate::limit::{KEPT_FILES_MAX, UNREPORTED_LOSSES_MAX};
@@ -8,7 +8,7 @@ use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The files whose stores have failed.
+/// The files whose write-backs have failed.
 ///
 /// A file's entries remain after it is closed, and after the kernel forgets it.
 #[derive(Default)]
@@ -29,21 +29,26 @@ impl FailedStores {
         }
     }
 
+    /// Returns the files that still had pending changes when they were closed.
     pub fn kept_files(&self) -> Vec<Arc<Inode>> {
         self.kept.values().cloned().collect()
     }
 
-    /// Returns true if a file is kept, and the number of kept files is within its limit.
+    /// Returns true if a closed file is queued for a write-back retry, and the queue is not
+    /// overfull.
     pub fn can_retry(&self, inode: &Inode) -> bool {
         self.kept.contains_key(&inode.id) && self.kept.len() <= KEPT_FILES_MAX
     }
 
-    /// Drops the files that have nothing left to store.
+    /// Drops the files that have nothing left to write back.
     pub fn prune(&mut self) {
         self.kept.retain(|_, inode| inode.state.lock().has_reachable_changes());
     }
 
-    /// Records lost changes for the file's next `fsync`. `id` is its id in the cluster.
+    /// Records that a file's buffered changes were lost, so that its next `fsync` fails with
+    /// `error`.
+    ///
+    /// `id` is the file's id in the cluster. If the table is full, the lowest id is evicted.
     pub fn record_loss(&mut self, id: InodeId, error: Errno) {
         if self.unreported.len() >= UNREPORTED_LOSSES_MAX {
             self.unreported.pop_first();

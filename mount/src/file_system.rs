@@ -147,7 +147,7 @@ impl FileSystem {
         self.volume.has_failed()
     }
 
-    /// Stores the changes of all files, refuses further ones, and ends the session.
+    /// Writes back the changes of all files, refuses further ones, and ends the session.
     ///
     /// # Errors
     /// A background task has failed, or some changes could not be stored. The log names their
@@ -156,7 +156,7 @@ impl FileSystem {
         self.volume.stop().await
     }
 
-    /// Returns the size of the nearest quota above an inode, or else of the cluster: statfs(2).
+    /// Returns total and free space for statfs(2), from the enclosing quota or the whole cluster.
     pub async fn space(&self, inode: InodeNumber) -> Result<SpaceUse, Errno> {
         self.volume.space(&*self.inode(inode).await?).await
     }
@@ -180,22 +180,24 @@ impl FileSystem {
         Ok(self.entry(&inode))
     }
 
-    /// Drops `entries` of the kernel's references to an inode. See [`Entry`].
+    /// Drops `entries` of the kernel's references to an inode. Each [`Entry`] gave it one.
     pub fn forget(&self, inode: InodeNumber, entries: u64) {
         self.volume.forget(inode, entries);
     }
 
-    /// Returns the attributes of an inode.
+    /// Returns an inode's attributes, after refreshing them and the kernel's page cache if needed.
     pub async fn attributes(&self, inode: InodeNumber) -> Result<Attributes, Errno> {
         let inode = self.inode(inode).await?;
         let _request = inode.state.lock().kernel().begin_request();
 
         self.volume.update_attributes(&inode).await?;
-        self.volume.drop_hidden_pages(&inode).await;
+        self.volume.drop_unnoticed_stale_pages(&inode).await;
         Ok(self.volume.attributes(&inode))
     }
 
-    /// Like [`FileSystem::attributes`], before a read through a handle.
+    /// Returns an open file's attributes, which the kernel requests before a read.
+    ///
+    /// Fails with `EIO` if a cluster recovery rolled the file back while `handle` was open.
     pub async fn attributes_of_open(
         &self,
         inode: InodeNumber,
@@ -211,7 +213,9 @@ impl FileSystem {
         Ok(attributes)
     }
 
-    /// Returns true if the caller need not check permissions. See [`MountSettings::is_personal`].
+    /// Returns true if all files appear as the mount's user's, and only grants control access.
+    ///
+    /// The caller then need not check owners and modes.
     #[must_use]
     pub fn is_personal(&self) -> bool {
         self.volume.settings().is_personal
@@ -226,7 +230,8 @@ impl FileSystem {
             self.volume.require(&inode, Right::Write.into()).await?;
         }
 
-        // Skip the read check for a directory, because the user may have a grant further down.
+        // Skip the read check for a directory, because the user may have rights only on a
+        // subdirectory.
         if mask & libc::R_OK != 0 && kind != FileKind::Directory {
             self.volume.require(&inode, Right::Read.into()).await?;
         }
@@ -266,6 +271,7 @@ impl FileSystem {
         };
         let update = self.plan_attribute_update(&inode, request);
 
+        // A truncation is a write, so it ends the process's group of removals for `undelete`.
         if request.size.is_some() {
             self.end_operation();
         }
@@ -275,7 +281,7 @@ impl FileSystem {
         Ok(volume.attributes(&inode))
     }
 
-    /// Converts a request to an update, and decides whether it clears the set-ID bits.
+    /// Converts the kernel's `setattr` request to an update, which may also clear the set-ID bits.
     fn plan_attribute_update(&self, inode: &Inode, request: AttributeRequest) -> AttributeUpdate {
         let AttributeRequest { mode, user, group, size, modified, accessed, .. } = request;
 
@@ -347,7 +353,7 @@ impl FileSystem {
             .await
     }
 
-    /// Creates a directory.
+    /// Creates a directory, which inherits its parent's set-group-ID bit.
     pub async fn make_directory(
         &self,
         directory: InodeNumber,
@@ -595,10 +601,10 @@ impl FileSystem {
         self.volume.world().scope.spawn_request(change).await.map_err(errno)?
     }
 
-    /// Like [`FileSystem::run_to_end`], for a link, a removal or a rename.
+    /// Runs a link, removal or rename in its own task, which survives an interrupted caller.
     ///
-    /// The cluster checks that such a request affects the expected inodes, so a guessed lookup
-    /// needs no check here.
+    /// If a cached listing answered the caller's lookup, that name is not verified first, because
+    /// the cluster checks that the request affects the expected inodes.
     async fn change_names<T: Send + 'static>(
         &self,
         change: impl Future<Output = Result<T, Errno>> + Send + 'static,
@@ -621,7 +627,7 @@ impl FileSystem {
         self.volume.inode(number, self.caller.thread).await
     }
 
-    /// Like [`FileSystem::inode`], for a request that changes the inode or its entries.
+    /// Returns an inode that is about to be changed. Fails with `EROFS` if it is in a snapshot.
     async fn mutable(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
         let inode = self.inode(number).await?;
         inode.check_mutable()?;
@@ -630,31 +636,36 @@ impl FileSystem {
 
     /// Returns an inode with fresh attributes, for reading its extended attributes.
     async fn fresh_inode(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
-        // Pass thread 0, so that the check of a guessed name is left to the caller's next request.
-        // The kernel reads access control lists while it is still resolving the path.
+        // The kernel reads access control lists while it is still resolving the path. Pass thread 0
+        // (unknown), so that a name from a cached listing is verified by the caller's next request
+        // instead of this one.
         let inode = self.volume.inode(number, 0).await?;
         self.volume.update_attributes(&inode).await?;
         Ok(inode)
     }
 
-    /// Returns the operation that the caller's next removal belongs to.
+    /// Returns the id that groups the calling process's removals, so that `undelete` undoes them
+    /// together.
     fn operation(&self) -> OperationId {
         let new_id = || OperationId(self.volume.world().entropy.number());
         self.operations.lock().join(self.caller.process, Instant::now(), new_id)
     }
 
-    /// Ends the caller's operation, so that `undelete` treats its later removals separately.
+    /// Ends the calling process's group of removals, so that `undelete` treats later ones
+    /// separately.
     fn end_operation(&self) {
         self.operations.lock().end(self.caller.process);
     }
 
-    /// Ends the caller's operation before it changes a file's bytes, and returns the author.
+    /// Prepares a change to a file's content, and returns the caller's details for it.
+    ///
+    /// Like any write, it ends the process's group of removals that `undelete` undoes together.
     fn begin_change(&self, session: Option<SessionId>) -> Author {
         self.end_operation();
         Author { session, clears_set_id: self.caller.clears_set_id }
     }
 
-    /// Creates a file whose first commit depends on the caller's locks.
+    /// Creates a file. If the caller holds locks, the first commit fails once they are lost.
     async fn create_file(
         &self,
         directory: &Inode,
@@ -668,7 +679,9 @@ impl FileSystem {
         Ok(file)
     }
 
-    /// Ends the caller's operation before it creates an inode, and returns the new attributes.
+    /// Returns the attributes for a new inode in `directory`.
+    ///
+    /// Also ends the process's group of removals that `undelete` undoes together.
     fn begin_creation(
         &self,
         directory: &Inode,
@@ -694,7 +707,8 @@ impl FileSystem {
         };
         let mode = Some((mode & !umask).into());
 
-        // For a personal mount the cluster chooses the owner, as it does for the command line.
+        // In a personal (single-user) mount, the cluster chooses the owner, as it does for
+        // command-line uploads.
         let owner = if self.is_personal() { None } else { Some(FileOwner { group, ..owner }) };
         FileAttributes { file_type, modified: self.volume.now(), accessed: None, mode, owner }
     }

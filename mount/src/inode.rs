@@ -28,7 +28,7 @@ struct WriteState {
 }
 
 impl WriteLock {
-    /// Returns true, once, if the lock's previous holder panicked.
+    /// Clears the poison flag. Returns true if it was set, because a holder of the lock panicked.
     pub fn clear_poison(&mut self) -> bool {
         std::mem::take(&mut self.0.is_poisoned)
     }
@@ -102,7 +102,7 @@ impl Inode {
 
 /// Shortcuts for common queries. Each locks the state, so the caller must not hold it.
 impl Inode {
-    /// Returns the id for requests. See [`InodeState::id`].
+    /// Returns the inode's id in the cluster, which can differ from the one that the kernel knows.
     pub fn cluster_id(&self) -> InodeId {
         self.state.lock().id()
     }
@@ -137,7 +137,8 @@ impl Inode {
         self.state.lock().lifecycle().is_shared()
     }
 
-    /// Returns true if changes go to a draft.
+    /// Returns true if the file is being written in a versioned bucket, where edits make a new
+    /// version.
     pub fn is_versioned(&self) -> bool {
         self.state.lock().lifecycle().is_versioned()
     }
@@ -152,9 +153,9 @@ impl Inode {
         self.state.lock().lifecycle().is_unreachable()
     }
 
-    /// Returns true if this implied directory disappeared with its last file.
-    pub fn awaits_return(&self) -> bool {
-        self.state.lock().awaits_return()
+    /// Returns true if this is an implied directory that vanished when its last file was removed.
+    pub fn is_vanished_directory(&self) -> bool {
+        self.state.lock().is_vanished_directory()
     }
 
     /// Returns true if the file has changes that are not stored.
@@ -162,17 +163,17 @@ impl Inode {
         self.state.lock().has_changes()
     }
 
-    /// Returns true if a failed store must be repeated unchanged before any new change.
-    pub fn is_frozen(&self) -> bool {
-        self.state.lock().is_frozen()
+    /// Returns true if a failed write-back must be repeated unchanged before any new change.
+    pub fn has_unfinished_commit(&self) -> bool {
+        self.state.lock().has_unfinished_commit()
     }
 
-    /// Returns the error of the last store if its changes wait for a retry.
+    /// Returns the error of the last write-back if its changes wait for a retry.
     pub fn store_error(&self) -> Option<Errno> {
         self.state.lock().store_error()
     }
 
-    /// Returns the session on whose locks the pending changes depend.
+    /// Returns the session under whose locks the pending changes were made, if any.
     pub fn pending_session(&self) -> Option<SessionId> {
         self.state.lock().pending().session()
     }

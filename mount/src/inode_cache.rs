@@ -141,6 +141,7 @@ mod tests {
             ))
         };
 
+        // Inodes 1 (the root), 2 (in use) and 3 (a removed directory) must never be evicted.
         let open = directory(2);
         let removed = directory(3);
         removed.state.lock().handle_unlinked(Instant::now());
@@ -149,11 +150,13 @@ mod tests {
             cache.remember(&inode, 1);
         }
 
+        // Overflow the cache. Inode 4 stays because it is used in each round.
         for id in 5..1000 {
             cache.remember(&directory(id), 1);
             assert!(cache.get(InodeId(4)).is_some() && cache.cached.len() <= 12);
         }
 
+        // Of the idle inodes 5, 980 and 998, only the most recent one is still cached.
         let stays = [1, 2, 3, 5, 980, 998]
             .map(|id| cache.get(InodeId(id)).and(live.get(InodeId(id))).is_some());
         assert_eq!(stays, [true, true, true, false, false, true]);

@@ -180,7 +180,7 @@ pub enum NewTime {
 pub enum WriteOrigin {
     /// A system call on a file with these flags of open(2).
     Call(i32),
-    /// A changed page of a mapping.
+    /// A dirty page of a memory-mapped file.
     Mapping,
 }
 

@@ -1,4 +1,4 @@
-//! Remembers whether the cluster was full, so that writes usually need not ask.
+//! Caches whether the cluster is full, so that most writes need no request to find out.
 
 use crate::limit::METADATA_FULL_TIME;
 use dfs_client::ClientError;
@@ -6,11 +6,11 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::Space;
 use tokio::time::Instant;
 
-/// Whether the storage nodes or the metadata store were full at the last check.
+/// Whether the storage nodes or the metadata disks were full at the last check.
 #[derive(Default)]
 pub struct KnownSpace {
     are_nodes_full: bool,
-    /// The metadata counts as full until this time. Only an upload can test it again.
+    /// The metadata nodes' disks count as full until this time, or until the next upload's result.
     metadata_full_until: Option<Instant>,
 }
 
@@ -24,7 +24,9 @@ impl KnownSpace {
         self.metadata_full_until > Some(now)
     }
 
-    /// Handles the reply for statfs(2). If it shows no free space, the next write checks the nodes.
+    /// Marks the storage nodes as full if a statfs(2) reply shows no free space.
+    ///
+    /// The next write then asks the cluster whether they still are.
     pub fn handle_statistics(&mut self, space: &Space) {
         self.are_nodes_full |= space.are_nodes_full || space.free_bytes == 0;
     }

@@ -25,14 +25,14 @@ pub const DIRTY_BYTES_MAX: usize = 24 * MIB;
 pub const WRITE_OVERHEAD_BYTES: usize = 256;
 /// Maximum number of dirty ranges in all files. Beyond it, files are stored early.
 pub const DIRTY_RANGES_MAX: usize = 128 * 1024;
-/// A file that is written in order starts its upload at this size, in bytes.
+/// A sequentially written file starts a streaming upload after this many bytes.
 pub const STREAM_BYTES_MIN: u64 = 4 * MIB as u64;
-/// Minimum size of a copy by reference, in bytes.
+/// Minimum size in bytes for which copy_file_range(2) shares the source's data.
 ///
-/// The kernel reads and writes smaller ranges. They then share a commit with other writes, and need
-/// no extent of their own.
+/// The kernel copies smaller ranges by reading and writing them, which avoids an extra commit and
+/// extent.
 pub const SHARED_BYTES_MIN: u64 = 64 * 1024;
-/// Maximum size of one copy, in bytes.
+/// Maximum number of bytes that one copy_file_range(2) call copies.
 ///
 /// It fits the 32-bit count in the kernel's reply, and lets the next copy start at a round offset.
 pub const COPIED_BYTES_MAX: u32 = (4096 - 64) * MIB as u32;
@@ -50,15 +50,15 @@ pub const STORING_BYTES_MAX: usize = (chunks_in_memory(PARALLEL) + chunks_in_mem
     * dfs_core::limit::CHUNK_BYTES_DEFAULT as usize;
 /// Maximum memory for the read-ahead of all files, in bytes.
 pub const READ_AHEAD_BYTES_MAX: usize = 44 * MIB;
-/// Valid sizes of the cache of idle inodes. The total of 256 MiB assumes 32 MiB.
+/// Valid sizes of the idle inode cache. The mount's memory bound of 256 MiB assumes 32 MiB here.
 pub const INODE_CACHE_BYTES: RangeInclusive<usize> = MIB / 16..=2048 * MIB;
 /// Estimated memory of an inode, excluding its names and extended attributes.
 pub const INODE_OVERHEAD_BYTES: usize = 1024;
 /// Estimated memory of a cached name, excluding its text.
 pub const NAME_OVERHEAD_BYTES: usize = 768;
-/// Maximum number of processes with an open operation. Beyond it, the idlest one ends.
+/// Maximum number of processes whose removals are grouped for `undelete` at the same time.
 pub const OPERATIONS_MAX: usize = 1024;
-/// An operation ends after this idle time, because its process id may have been reused.
+/// A process's group of removals ends after this idle time, because its id may have been reused.
 pub const OPERATION_IDLE_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of threads in the process cache, and in the table of directory walks.
 pub const THREADS_MAX: usize = 1024;
@@ -70,7 +70,7 @@ pub const REMOTE_WAITS_MAX: usize = 16;
 pub const LOCK_BACKOFF: Backoff = Backoff::new(5, 500);
 /// How long a non-blocking `flock` waits for another machine to unlock a closed file.
 pub const FLOCK_RELEASE_TIME: Duration = Duration::from_millis(250);
-/// Delay before a claim is sent again after a failure.
+/// Delay before a file's locks are sent to the cluster again after a failure.
 pub const SETTLE_BACKOFF: Backoff = Backoff::new(200, 10_000);
 /// Maximum number of sessions tried for one lock. An idle session may have ended unnoticed.
 pub const SESSION_TRIES_MAX: usize = 3;
@@ -94,7 +94,7 @@ pub const LOCATED_FILES_MAX: usize = 256;
 pub const ROUND_PAUSE_PER_FILE: Duration = Duration::from_micros(100);
 /// Maximum number of cached extents for all open files.
 pub const CACHED_EXTENTS_MAX: usize = 64 * 1024;
-/// Maximum number of concurrent merges. Each has up to eight chunks in memory.
+/// Maximum number of concurrent extent merges. Each has up to eight chunks in memory.
 pub const MERGES_MAX: usize = 2;
 /// Maximum number of queued merges. A file that does not fit waits for its next commit.
 pub const MERGES_WAITING_MAX: usize = 16 * 1024;
@@ -116,17 +116,17 @@ pub const RECENT_POSITIONS_BYTES_MAX: usize = 4 << 20;
 pub const SPILLED_BYTES_MAX: u64 = 1024 * MIB as u64;
 /// Changes are stored after this time, even if the file stays open.
 pub const STORE_DELAY: Duration = Duration::from_secs(5);
-/// How much later a store begins if it would interrupt a fast stream or an append.
+/// How long a write-back is postponed if it would interrupt a fast sequential writer or an append.
 pub const STORE_POSTPONEMENT: Duration = Duration::from_secs(1);
 /// A stream counts as fast if it writes this many bytes per [`STORE_POSTPONEMENT`].
 pub const FAST_BYTES_MIN: u64 = 4 * MIB as u64;
-/// A fast stream is stored after this time at the latest.
+/// Maximum time for which a fast sequential writer's write-back is postponed.
 pub const FAST_STEP_MAX: Duration = Duration::from_secs(30);
-/// Delay before a failed store is retried.
+/// Delay before a failed write-back is retried.
 pub const STORE_BACKOFF: Backoff = Backoff::new(1_000, 20_000);
-/// Changes are dropped if their stores have failed for this long.
+/// Changes are dropped if their write-backs have failed for this long.
 pub const KEPT_TIME_MAX: Duration = Duration::from_secs(60 * 60);
-/// Maximum number of closed files that await a retry. Beyond it, a failure is final.
+/// Maximum number of closed files that await a write-back retry. Beyond it, failed writes are lost.
 pub const KEPT_FILES_MAX: usize = 1024;
 /// Maximum number of files whose next `fsync` must report lost changes.
 ///
@@ -134,7 +134,7 @@ pub const KEPT_FILES_MAX: usize = 1024;
 pub const UNREPORTED_LOSSES_MAX: usize = 64 * 1024;
 /// How long writes fail after the cluster reported that its metadata is full.
 ///
-/// The failed store is retried within this time, which renews or clears the condition.
+/// The failed write-back is retried within this time, which renews or clears the condition.
 pub const METADATA_FULL_TIME: Duration = Duration::from_secs(30);
 /// How often a running upload checks whether the cluster is full.
 pub const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
@@ -147,7 +147,7 @@ pub const SPACE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of open files that are refreshed concurrently.
 pub const UPDATED_FILES_MAX: usize = 16;
 
-/// Maximum number of id series for snapshots. Beyond it, unused series are forgotten.
+/// Maximum number of inode id ranges reserved for snapshots. Beyond it, unused ones are forgotten.
 pub const SERIES_MAX: usize = 64 * 1024;
 
 /// Returns how many chunks a transfer keeps in memory if `parallel` are in flight.

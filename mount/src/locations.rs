@@ -13,7 +13,8 @@ pub struct RecentLocations(VecDeque<LocatedFile>);
 
 struct LocatedFile {
     revision: Revision,
-    /// Part of the cache key, because a merge changes the blob but not the revision.
+    /// Part of the cache key, because merging a file's extents changes its blob but not its
+    /// revision.
     blob: Option<BlobNumber>,
     locations: GroupPage,
     found_at: Instant,

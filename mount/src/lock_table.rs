@@ -39,17 +39,17 @@ pub struct Holding {
     ranges: RangeMap<u64, LockMode>,
 }
 
-/// Whether the cluster's claim for a file matches the table.
+/// Whether the locks that the cluster has registered for a file (its *claim*) match the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClaimState {
-    /// The cluster has the table's claim.
+    /// The cluster has the same locks as the table.
     #[default]
     Settled,
-    /// The cluster may have a different claim.
+    /// The cluster may have different locks, so they must be sent again.
     Unsettled,
     /// The cluster still has locks that programs have released.
     ///
-    /// The file must be stored before the new claim is sent.
+    /// The file must be written back before the cluster is asked to release them.
     Released,
 }
 
@@ -67,14 +67,14 @@ struct HoldingKey {
     owner: LockOwner,
 }
 
-/// All locks and holds in this mount.
+/// All file locks in this mount, and the unlinked open files that the cluster must keep.
 #[derive(Debug, Default)]
 pub struct LockTable {
     files: BTreeMap<InodeId, FileLocks>,
-    /// Indexes each holding by the process that took the lock, and the one that opened the file.
+    /// Indexes the locks by the process that took them, and by the one that opened the file.
     processes: BTreeMap<u32, BTreeSet<HoldingKey>>,
     unsettled: BTreeMap<InodeId, ClaimState>,
-    /// The holding that each blocked owner waits for. Used to detect deadlocks.
+    /// The file and lock owner that each blocked owner waits for. Used to detect deadlocks.
     waits: BTreeMap<LockOwner, HoldingKey>,
 }
 
@@ -85,6 +85,7 @@ impl Locker {
 }
 
 impl Holding {
+    /// Returns true if the session ended while these locks were held, which empties the ranges.
     pub fn is_lost(&self) -> bool {
         self.ranges.is_empty()
     }
@@ -106,7 +107,7 @@ impl Holding {
 }
 
 impl FileLocks {
-    /// Returns a locker's holding, and adds an empty one if there is none.
+    /// Returns the entry for an owner's locks on this file, creating an empty one if needed.
     fn holding(&mut self, locker: Locker) -> &mut Holding {
         self.holdings.entry(locker.owner).or_insert(Holding { locker, ranges: RangeMap::new() })
     }
@@ -122,7 +123,9 @@ impl FileLocks {
         holding.ranges.extend(new_ranges.into_iter().map(|range| (range, lock.mode)));
     }
 
-    /// Returns the locks to claim, or `None` if the file is neither locked nor held.
+    /// Returns the locks to register with the cluster, or `None` if there is nothing to register.
+    ///
+    /// An empty list asks the cluster only to keep an unlinked open file.
     fn claim(&self) -> Option<Vec<Lock>> {
         let locks: Vec<Lock> = self.holdings.values().flat_map(Holding::locks).collect();
         (self.is_held || !locks.is_empty()).then_some(locks)
@@ -130,13 +133,13 @@ impl FileLocks {
 }
 
 impl LockTable {
-    /// Returns true if no process has a lock, or has lost one.
+    /// Returns true if the table has neither active nor lost locks.
     pub fn is_empty(&self) -> bool {
         self.processes.is_empty()
     }
 
-    /// Returns true if a file has locks, a hold or an unsettled claim.
-    pub fn knows(&self, file: InodeId) -> bool {
+    /// Returns true if a file is locked or kept alive, or if the cluster may still think so.
+    pub fn is_tracked(&self, file: InodeId) -> bool {
         self.files.contains_key(&file) || self.unsettled.contains_key(&file)
     }
 
@@ -148,7 +151,7 @@ impl LockTable {
         self.files.get(&file).into_iter().flat_map(|locks| locks.holdings.values())
     }
 
-    /// Returns the holdings whose locker or opener is this process.
+    /// Returns the locks that this process took, or that were taken through files that it opened.
     pub fn of_process(&self, process: u32) -> impl Iterator<Item = &Holding> {
         self.processes
             .get(&process)
@@ -174,12 +177,12 @@ impl LockTable {
         None
     }
 
-    /// Returns the locks that the session must claim on a file.
+    /// Returns the locks on a file that the mount must register with the cluster.
     pub fn claim(&self, file: InodeId) -> Option<Vec<Lock>> {
         self.files.get(&file)?.claim()
     }
 
-    /// Returns the claim that a file would have after [`LockTable::raise`].
+    /// Returns all of a file's locks as they would be after adding `lock`, without adding it.
     pub fn claim_with(&self, file: InodeId, locker: Locker, lock: &Lock) -> Option<Vec<Lock>> {
         let mut locks = self.files.get(&file).cloned().unwrap_or_default();
         locks.raise(locker, lock);
@@ -196,7 +199,9 @@ impl LockTable {
         self.enter(file, locker).holding(locker).ranges.clear();
     }
 
-    /// Indexes a locker by process, and returns the file's locks. The caller adds the holding.
+    /// Adds a lock owner to the index by process, and returns the file's locks.
+    ///
+    /// The caller must add the owner's entry to those locks.
     fn enter(&mut self, file: InodeId, locker: Locker) -> &mut FileLocks {
         let locks = self.files.entry(file).or_default();
         if !locks.holdings.contains_key(&locker.owner) {
@@ -251,7 +256,7 @@ impl LockTable {
         }
     }
 
-    /// Removes a holding and its index entries.
+    /// Removes an owner's locks on a file, and their entries in the index by process.
     fn remove(&mut self, file: InodeId, owner: LockOwner) {
         let Some(locks) = self.files.get_mut(&file) else { return };
         let Some(Holding { locker, .. }) = locks.holdings.remove(&owner) else { return };
@@ -267,7 +272,7 @@ impl LockTable {
         self.prune(file);
     }
 
-    /// Removes a file's entry if it is neither locked nor held.
+    /// Removes a file's entry unless it has locks, or is kept alive after an unlink.
     fn prune(&mut self, file: InodeId) {
         if self.files.get(&file).is_some_and(|locks| locks.holdings.is_empty() && !locks.is_held) {
             self.files.remove(&file);
@@ -284,20 +289,23 @@ impl LockTable {
         self.prune(file);
     }
 
+    /// Returns whether the cluster's view of a file's locks matches the table.
     pub fn state(&self, file: InodeId) -> ClaimState {
         self.unsettled.get(&file).copied().unwrap_or_default()
     }
 
+    /// Returns the files whose locks must be sent to the cluster again.
     pub fn unsettled(&self) -> Vec<InodeId> {
         self.unsettled.keys().copied().collect()
     }
 
-    /// Records that the cluster's claim may differ from the table's.
+    /// Marks a file's locks as out of sync with the cluster. `Released` outranks `Unsettled`.
     pub fn unsettle(&mut self, file: InodeId, state: ClaimState) {
         self.unsettled.insert(file, state.max(self.state(file)));
     }
 
-    /// Records that the cluster has this claim.
+    /// Marks a file as in sync if `claim`, the locks that the cluster confirmed, still match the
+    /// table.
     pub fn handle_claimed(&mut self, file: InodeId, claim: Option<&[Lock]>) {
         if self.claim(file).as_deref() == claim {
             self.unsettled.remove(&file);
@@ -321,7 +329,7 @@ impl LockTable {
             }
         }
 
-        // The next session must claim the held files again.
+        // The next session must ask the cluster again to keep the unlinked open files.
         let held_files = self.files.iter().filter(|(_, locks)| locks.is_held);
         self.unsettled = held_files.map(|(file, _)| (*file, ClaimState::Unsettled)).collect();
         self.waits.clear();

@@ -73,7 +73,7 @@ impl MountStatus {
     }
 }
 
-/// Returns the value of [`TASKS_ATTRIBUTE`].
+/// Formats the counts of request panics and task restarts, for [`TASKS_ATTRIBUTE`].
 pub(crate) fn describe_tasks(statistics: &TaskStatistics) -> String {
     let requests = format!("request_panics {}\n", statistics.request_panics);
     let restarts = statistics
@@ -172,7 +172,7 @@ impl MountPoint {
         &self.device
     }
 
-    /// Returns [`MountSettings::source`](crate::MountSettings::source).
+    /// Returns the device name that `mount` and `df` show.
     ///
     /// A bind mount has the source of the original mount.
     #[must_use]

@@ -13,7 +13,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::{Arc, Weak};
 use tokio::time::Instant;
 
-/// How many lookups of a name one listing may answer. See [`NameTable::take_listed`].
+/// How many lookups of a name one cached directory listing may answer.
 const GUESSES_PER_NAME: u8 = 2;
 
 /// One name in a directory.
@@ -33,7 +33,7 @@ impl EntryName {
         EntryName::new(directory, OsStr::from_bytes(entry.text().without_slash()))
     }
 
-    /// Returns the path for a request.
+    /// Converts the name to a path for a cluster request. Fails if the name is invalid there.
     pub fn path(&self) -> Result<FilePath, rustix::io::Errno> {
         Ok(FilePath::in_directory(
             self.directory,
@@ -53,7 +53,7 @@ struct NamedInode {
     id: InodeId,
     /// When the inode was last known to have the name.
     seen_at: Instant,
-    /// The walk for which the name was listed.
+    /// The directory scan that listed this name. The reference expires when the scan ends.
     walk: Weak<Walk>,
     /// The number of lookups that the listing may still answer.
     guesses: u8,
@@ -69,7 +69,8 @@ impl NameTable {
         self.inodes.get(name).map(|inode| inode.seen_at)
     }
 
-    /// Records that a name was listed for a walk.
+    /// Records that a directory scan listed a name, so that the listing can answer its next
+    /// lookups.
     pub fn handle_listed(&mut self, name: &EntryName, walk: &Arc<Walk>) {
         if let Some(inode) = self.inodes.get_mut(name) {
             inode.walk = Arc::downgrade(walk);
@@ -77,11 +78,12 @@ impl NameTable {
         }
     }
 
-    /// Returns the inode of a name that was just listed for a running walk of this thread.
+    /// Answers a lookup from the cache, if this thread's running directory scan just listed the
+    /// name.
     ///
-    /// A listing normally answers one lookup per name. It answers a second one if the first guess
-    /// `is_unchecked`, because `ls -l` looks up each name for its attributes, and again for its
-    /// access control list.
+    /// A listing normally answers one lookup per name. It answers a second one if no request has
+    /// verified the first answer (`is_unchecked`), because `ls -l` looks up each name for its
+    /// attributes, and again for its access control list.
     pub fn take_listed(
         &mut self,
         name: &EntryName,
@@ -193,6 +195,7 @@ mod tests {
 
     #[test]
     fn an_inode_keeps_its_other_names_when_it_loses_one() {
+        // Rows are (directory, name, inode). Inode 5 has two names, and loses `a` to inode 6.
         let mut table = table(&[(1, "a", 5), (2, "b", 5), (1, "a", 6)]);
         assert_eq!(table.of(InodeId(5)).collect::<Vec<_>>(), [&EntryName::new(InodeId(2), "b")]);
         assert_eq!(table.entries(InodeId(1)).collect::<Vec<_>>(), [(OsStr::new("a"), InodeId(6))]);
@@ -204,6 +207,8 @@ mod tests {
 
     #[test]
     fn a_path_ends_at_the_root_or_in_a_circle() {
+        // Rows are (directory, name, inode), and 1 is the root. Directories 4 and 5 contain each
+        // other, and inode 9 has no known name.
         let table = table(&[(1, "a", 2), (2, "f", 3), (4, "b", 5), (5, "c", 4)]);
         assert_eq!(
             [3, 5, 9].map(|inode| table.describe(InodeId(inode), InodeId(1))),

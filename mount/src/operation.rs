@@ -26,7 +26,7 @@ struct Activity {
 }
 
 impl OperationTable {
-    /// Returns the operation for a removal by a process. Calls `begin` if it needs a new one.
+    /// Returns the id that groups a process's removals. Calls `begin` if a new id is needed.
     pub fn join(
         &mut self,
         process: u32,
@@ -37,6 +37,9 @@ impl OperationTable {
     }
 
     /// Records that a process has opened a directory.
+    ///
+    /// Its first listing after a write starts a new group of removals, because `rm -r` begins that
+    /// way.
     pub fn handle_listing(&mut self, process: u32, now: Instant) {
         let activity = self.activity(process, now);
         if !activity.has_listed {
@@ -63,7 +66,7 @@ impl OperationTable {
             .or_insert(Activity { used_at: now, ..current_activity.unwrap_or(new_activity) })
     }
 
-    /// Ends a process's operation.
+    /// Ends a process's group of removals, so that its next removal gets a new operation id.
     pub fn end(&mut self, process: u32) {
         self.0.remove(&process);
     }
@@ -82,11 +85,13 @@ mod tests {
             table.join(process, now, || OperationId(new)).0
         };
 
+        // Each pair is a process, and the id that it gets if it starts a new operation.
         assert_eq!(
             [(7, 1), (8, 2), (7, 3)].map(|(process, new)| join(&mut table, process, now, new)),
             [1, 2, 1]
         );
 
+        // Process 7 writes, and so starts a new operation. Process 8 does so only after being idle.
         table.end(7);
         assert_eq!(
             [(7, 4), (8, 5)].map(|(process, new)| join(&mut table, process, now, new)),
@@ -99,9 +104,12 @@ mod tests {
     fn the_removal_of_a_tree_does_not_continue_the_removal_of_a_journal() {
         let mut table = OperationTable::default();
         let now = Instant::now();
+        // Process 7 lists a directory and then writes, which resets its state.
         table.handle_listing(7, now);
         table.end(7);
 
+        // It removes a journal in operation 1. Its next listing starts operation 2, which further
+        // listings continue.
         assert_eq!(table.join(7, now, || OperationId(1)), OperationId(1));
         for new in [2, 3] {
             table.handle_listing(7, now);
@@ -114,6 +122,8 @@ mod tests {
         let mut table = OperationTable::default();
         let start = Instant::now();
 
+        // Process 0 is active in each round, so it keeps its first operation while the others
+        // overflow the table.
         for process in 1..2 * OPERATIONS_MAX as u32 {
             let now = start + Duration::from_micros(process.into());
             assert_eq!(table.join(0, now, || OperationId(process.into())), OperationId(1));

@@ -7,7 +7,7 @@ use dfs_core::wire::metadata::FileOwner;
 pub struct Ownership {
     local: FileOwner,
     stored: FileOwner,
-    /// See [`MountSettings::is_personal`](crate::MountSettings::is_personal).
+    /// True if all files appear to belong to the user who runs the mount.
     is_personal: bool,
 }
 

@@ -40,7 +40,7 @@ pub struct BaseReader {
 }
 
 impl BaseReader {
-    /// Starts to read, unless all parts have changed.
+    /// Starts to download the unchanged `parts` from `base`. Returns `None` if there are none.
     pub fn start(
         client: &Client,
         base: &Arc<FileRevision>,
@@ -71,6 +71,7 @@ impl BaseReader {
     /// Skips ahead to `offset`, and returns at most `length` bytes from there.
     async fn read(&mut self, offset: u64, length: usize) -> io::Result<Bytes> {
         while let Some(span) = self.spans.pop_front() {
+            // Bytes before `offset` are read and discarded.
             let bytes_max =
                 if span.offset < offset { (offset - span.offset) as usize } else { length };
             let Some(bytes) = self.reader.next_up_to(bytes_max).await.map_err(io::Error::other)?
@@ -92,7 +93,7 @@ impl BaseReader {
 }
 
 impl PartSource {
-    /// Waits for the next write of a streaming upload.
+    /// Waits for the next write of a streaming upload, and returns it as an in-memory part.
     async fn receive(&mut self) -> Option<FilePart> {
         let writes = self.writes.as_mut()?;
         let mut bytes = writes.recv().await?;

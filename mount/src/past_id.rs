@@ -16,14 +16,16 @@ const HASH_MULTIPLIER: u64 = 0x9E37_79B9;
 /// Series numbers stay below this, to leave the flag bit of [`InodeId::in_snapshots`] free.
 const SERIES_END: u64 = 1 << 28;
 
-/// Maps the number of each known series to its first revision.
+/// Maps ranges of synthetic inode ids (*series*) to the snapshot and first inode that they stand
+/// for.
 #[derive(Default)]
 pub struct PastIds(BTreeMap<u64, Revision>);
 
 impl PastIds {
-    /// Returns the id of a file or directory in a snapshot.
+    /// Packs an inode id and a snapshot's commit number into one 64-bit id for the kernel.
     ///
-    /// All mounts compute the same id, unless two series collide.
+    /// The inode id's lower half is kept. Its upper half and the commit are replaced by a table
+    /// key, the *series*. All mounts compute the same id, unless two series collide.
     pub fn id(&mut self, Revision { inode, commit }: Revision) -> InodeId {
         let first = Revision { inode: InodeId(inode.0 >> LOW_BITS << LOW_BITS), commit };
 
@@ -39,7 +41,8 @@ impl PastIds {
         InodeId(series << LOW_BITS | (inode.0 - first.inode.0)).in_snapshots()
     }
 
-    /// Reverses [`PastIds::id`]. Returns `None` unless the id belongs to a known series.
+    /// Unpacks a synthetic id into its inode and snapshot commit, or returns `None` if it is
+    /// unknown.
     pub fn revision(&self, id: InodeId) -> Option<Revision> {
         if !id.is_in_snapshots() {
             return None;
@@ -49,7 +52,8 @@ impl PastIds {
         Some(Revision { inode: InodeId(first.inode.0 + id.0 % (1 << LOW_BITS)), ..*first })
     }
 
-    /// If there are too many series, keeps only those that contain one of `live_ids`.
+    /// If the table is too large, keeps only the id ranges (*series*) that contain one of
+    /// `live_ids`.
     pub fn trim(&mut self, live_ids: impl Iterator<Item = InodeId>) {
         if self.0.len() > SERIES_MAX {
             let live_series: BTreeSet<u64> = live_ids.map(series_of).collect();
@@ -58,6 +62,7 @@ impl PastIds {
     }
 }
 
+/// Returns the table key in the upper half of a snapshot inode's synthetic id.
 fn series_of(id: InodeId) -> u64 {
     id.original().0 >> LOW_BITS
 }
@@ -73,6 +78,8 @@ mod tests {
 
     #[test]
     fn each_file_of_each_snapshot_has_an_id_that_leads_back_to_it() {
+        // The commits 7 and `7 + SERIES_END` collide. Two of the inodes differ only in their upper
+        // half.
         let commits = [7, 8, 7 + SERIES_END, u64::MAX];
         let revisions = [5, 5 + (1 << 32), (1 << 59) - 1]
             .map(|inode| commits.map(|commit| revision(inode, commit)))
@@ -82,12 +89,14 @@ mod tests {
         let ids = Vec::from_iter(revisions.iter().map(|revision| table.id(*revision)));
 
         assert_eq!(Vec::from_iter(ids.iter().filter_map(|id| table.revision(*id))), revisions);
+        // A colliding revision keeps its id, and an id without the snapshot flag is not resolved.
         assert_eq!((table.id(revisions[2]), table.revision(ids[0].original())), (ids[2], None));
     }
 
     #[test]
     fn only_series_with_inodes_stay_when_there_are_too_many() {
         let mut table = PastIds::default();
+        // Overfill the table with inode 5 in many snapshots. Only the one at commit 9 stays in use.
         let ids =
             Vec::from_iter((0..=SERIES_MAX as u64).map(|commit| table.id(revision(5, commit))));
 

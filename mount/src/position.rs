@@ -18,14 +18,15 @@ pub const AFTER_DOT_DOT: u64 = 2;
 
 /// The estimated memory overhead of a cached page or entry.
 const OVERHEAD_BYTES: usize = 64;
-/// The number of leading bytes of a text that a position contains.
+/// The number of leading bytes of an entry's name that a directory position contains.
 const PREFIX_BYTES: usize = 3;
 /// The size of a position's hash. With the prefix it fills 63 bits: a positive `off_t`.
 const HASH_BITS: u32 = 39;
 
-/// Returns the position after the entry with this text.
+/// Returns the directory position after an entry: its name's first bytes, followed by a hash.
 ///
-/// It is above [`AFTER_DOT_DOT`], because no text starts with a zero byte.
+/// `text` is the name, with a trailing slash for a directory. The result is above
+/// [`AFTER_DOT_DOT`], because no name starts with a zero byte.
 pub fn after(text: &[u8]) -> u64 {
     let prefix = (0..PREFIX_BYTES)
         .fold(0, |bytes, index| bytes << 8 | u64::from(text.get(index).copied().unwrap_or(0)));
@@ -33,14 +34,14 @@ pub fn after(text: &[u8]) -> u64 {
     (prefix << HASH_BITS) | (hash >> (64 - HASH_BITS))
 }
 
-/// Returns the text prefix in a position. All later entries sort after this prefix.
+/// Extracts the name prefix from a directory position. All later entries sort after it.
 pub fn prefix(position: u64) -> NameBytes {
     let bytes = (position >> HASH_BITS).to_be_bytes();
     let padded_prefix = &bytes[bytes.len() - PREFIX_BYTES..];
     padded_prefix.split(|byte| *byte == 0).next().unwrap_or_default().into()
 }
 
-/// Maps the positions in recently listed pages back to their texts.
+/// Maps the directory positions in recently listed pages back to entry names.
 ///
 /// An NFS server reopens a directory for each request, and resumes at a position whose entry may
 /// have been removed by then.
@@ -53,7 +54,7 @@ pub struct RecentPositions {
 
 struct ListedPage {
     directory: InodeId,
-    /// The position and the text of each entry.
+    /// The directory position and the name of each entry.
     entries: Vec<(u64, NameBytes)>,
 }
 
@@ -65,7 +66,7 @@ impl ListedPage {
 }
 
 impl RecentPositions {
-    /// Remembers a page's positions and texts, and evicts the oldest pages if necessary.
+    /// Remembers a listed page's positions and names, and evicts the oldest pages if necessary.
     pub fn insert(&mut self, directory: InodeId, entries: Vec<(u64, NameBytes)>) {
         let page = ListedPage { directory, entries };
         self.bytes += page.memory_bytes();
@@ -76,7 +77,7 @@ impl RecentPositions {
         }
     }
 
-    /// Returns the text of the entry before a position, if it was listed recently.
+    /// Returns the name of the entry before a directory position, if it was listed recently.
     pub fn text(&self, directory: InodeId, position: u64) -> Option<NameBytes> {
         let mut entries = self
             .pages
@@ -93,6 +94,7 @@ impl RecentPositions {
 mod tests {
     use super::*;
 
+    /// A directory position fits a positive `off_t`, and preserves a name's first three bytes.
     #[test]
     fn a_position_is_a_positive_offset_that_tells_the_beginning_of_its_text() {
         for (text, start) in [

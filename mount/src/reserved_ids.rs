@@ -6,13 +6,13 @@ use dfs_core::id::History;
 use rustix::io::Errno;
 use std::ops::Range;
 
-/// The unused part of the last reservation.
+/// The inode ids that the cluster has reserved for this mount, and that are still unused.
 #[derive(Default)]
 pub struct ReservedIds(tokio::sync::Mutex<Option<IdReservation>>);
 
 struct IdReservation {
     ids: Range<InodeId>,
-    /// The metadata history in which the ids were reserved.
+    /// The metadata history in which the ids were reserved. A cluster recovery starts a new one.
     history: Option<History>,
 }
 
@@ -21,8 +21,9 @@ impl ReservedIds {
     pub async fn take(&self, client: &Client) -> Result<InodeId, Errno> {
         let mut reservation = self.0.lock().await;
 
-        // Discard ids from an older history, because a recovery cancels all reservations. The
-        // client knows the current history from the lookup that precedes each `create`.
+        // Discard ids that were reserved before a metadata recovery, which starts a new history and
+        // cancels all reservations. The client learns of one from the lookup that precedes each
+        // `create`.
         let history = client.history();
         let ids = match reservation.take() {
             Some(rest) if !rest.ids.is_empty() && rest.history == history => rest.ids,

@@ -1,4 +1,4 @@
-//! The mount's session in the cluster, to which its locks and holds belong.
+//! The mount's session in the cluster, which owns its locks and keeps its unlinked open files.
 
 use crate::MountSettings;
 use crate::error::errno;
@@ -9,11 +9,11 @@ use rustix::io::Errno;
 use std::sync::Arc;
 use tokio::time::timeout;
 
-/// The current session, if there is one. The first claim opens it.
+/// The current session, if there is one. It is opened on first use.
 #[derive(Default)]
 pub struct MountSession {
     current: Mutex<Option<Arc<Session>>>,
-    /// Held while a session is opened, so that concurrent claims share it.
+    /// Held while a session is opened, so that concurrent callers share it.
     opening: tokio::sync::Mutex<()>,
 }
 
@@ -52,7 +52,8 @@ impl MountSession {
         if session.is_none() || session == self.id() { Ok(()) } else { Err(Errno::IO) }
     }
 
-    /// Keeps the client from restoring the locks of `session` after an expiry.
+    /// Records an I/O error under the locks of `session`, so that they are not restored if it
+    /// expires.
     pub fn record_failure(&self, session: Option<SessionId>) {
         if let Some(current) = self.current()
             && Some(current.id()) == session

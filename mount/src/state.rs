@@ -29,7 +29,7 @@ pub use copy::CopiedRange;
 pub use lifecycle::{Draft, DraftBase, DraftOrigin, Lifecycle, Naming, NewFile};
 pub use pending::{AcceptedWrite, Author, Reshaping};
 pub use space::{CreationRun, SpaceEstimate, SpaceLedger, is_scarce};
-pub use write_back::{OnFailure, StoreProgress};
+pub use write_back::{OnFailure, WriteBackProgress};
 
 use attributes::CachedAttributes;
 use dfs_client::{FileInfo, FileRevision, InodeId};
@@ -186,7 +186,9 @@ impl InodeState {
         self.pending.dirty().count() > 0
     }
 
-    /// Returns the stored content beneath the dirty ranges, unless it is empty or replaced.
+    /// Returns the stored content to which the pending changes apply.
+    ///
+    /// Returns `None` if there is none, or if a pending truncation discards all of it.
     pub fn base(&self) -> Option<&Arc<FileRevision>> {
         self.file().filter(|base| !self.pending.replaces() && base.info.size > 0)
     }
@@ -215,6 +217,8 @@ impl InodeState {
     /// The reply's revision replaces the cached one even if it is older, which happens after a
     /// cluster recovery.
     pub fn handle_found(&mut self, entry: Option<&ListEntry>, asked_at: Instant) -> Validity {
+        // Ignore a reply that is older than the cache, or that concerns an uncommitted new file or
+        // version. The next `open` then asks again.
         let is_about_this_file = match self.lifecycle.naming() {
             Naming::Cluster => true,
             Naming::Pending(_) => false,
@@ -223,7 +227,7 @@ impl InodeState {
             Naming::Absent => entry.is_some(),
         };
         if self.freshness.is_newer_than(asked_at) || !is_about_this_file {
-            self.freshness.doubt_until(asked_at);
+            self.freshness.require_revalidation_after(asked_at);
             return Validity::Undecided;
         }
 
@@ -235,7 +239,7 @@ impl InodeState {
         self.freshness.handle_reply(asked_at);
         let cached_times = self.attributes.times();
         if !self.adopt_entry(entry) {
-            self.freshness.doubt_until(asked_at);
+            self.freshness.require_revalidation_after(asked_at);
             return Validity::Undecided;
         }
 
@@ -277,7 +281,7 @@ impl InodeState {
             ListEntry::File(info) if self.has_new_bytes() => {
                 self.adopt_attributes(info);
                 if self.file().is_none_or(|file| file.info.revision() != info.revision()) {
-                    self.pending.fall_behind();
+                    self.pending.record_remote_change();
                     return false;
                 }
                 self.pending.catch_up();
@@ -297,6 +301,7 @@ impl InodeState {
         self.id = info.inode;
         self.adopt_attributes(&info);
 
+        // The same revision can have a new layout if its extents were merged.
         if self.file().is_some_and(|file| file.info.revision() == info.revision()) {
             self.handle_merged(info);
         } else {
@@ -314,7 +319,8 @@ impl InodeState {
         self.outdate_pages();
     }
 
-    /// Adopts the new extents that a merge has given to the cached revision.
+    /// Adopts a file's new layout after its extents were merged, which leaves its revision
+    /// unchanged.
     pub fn handle_merged(&mut self, info: FileInfo) {
         let Some(file) = self.file() else { return };
 

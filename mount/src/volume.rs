@@ -111,7 +111,8 @@ impl Volume {
 
         let can_change = rights.has(Right::Write) && !settings.is_read_only;
         let entry = match (entry, &settings.prefix) {
-            // Make an implied directory explicit. Otherwise it would disappear with its last file.
+            // Make an implied directory permanent by setting its attributes. Otherwise it would
+            // vanish with its last file.
             (Some(ListEntry::Directory(directory)), _) if !directory.is_kept && can_change => {
                 client
                     .tree()
@@ -134,7 +135,7 @@ impl Volume {
         let root_id = entry.in_snapshot().map_or(entry.inode(), |revision| past_ids.id(revision));
         let live = LiveInodes::new(root_id, past_ids);
         let root = live.get_or_create(&entry, asked_at);
-        root.state.lock().handle_rules(&FoundEntry {
+        root.state.lock().adopt_access(&FoundEntry {
             entry: None,
             rights,
             is_sealed,
@@ -197,7 +198,7 @@ impl Volume {
         self.ownership.local()
     }
 
-    /// Returns the tree for changes that depend on the locks of `session`.
+    /// Returns a namespace client whose changes the cluster refuses once `session` has ended.
     pub fn tree_in(&self, session: Option<SessionId>) -> Tree {
         self.client.tree().clone().in_session(session)
     }
@@ -206,6 +207,7 @@ impl Volume {
         self.world.wall_clock.now().into()
     }
 
+    /// Copies a write request's bytes to memory, or to a temporary file if memory is short.
     pub fn receive(&self, bytes: &[u8]) -> WrittenBytes {
         self.buffer.receive(bytes)
     }
@@ -226,14 +228,14 @@ impl Volume {
         }
     }
 
-    /// Returns the files with pending changes, except unreachable ones.
+    /// Returns the files with pending changes, except those that have no name.
     fn unstored_files(&self) -> Vec<Arc<Inode>> {
         let mut files = self.changed_files();
         files.retain(|inode| !inode.is_unreachable());
         files
     }
 
-    /// Frees memory regularly.
+    /// Periodically frees idle read-ahead buffers, cached extents and unused snapshot inode ids.
     async fn trim(self: Arc<Self>) -> Infallible {
         loop {
             self.next_round().await;
@@ -252,7 +254,7 @@ impl Volume {
 
     /// Periodically drops the outdated pages of open files.
     ///
-    /// A mapping reads cached pages without any request, so nothing else would refresh it.
+    /// Memory-mapped pages are read without any request, so nothing else would refresh them.
     async fn invalidate_pages(self: Arc<Self>) -> Infallible {
         // Use one job per file, because an invalidation blocks while that file has stalled reads or
         // writes.

@@ -15,13 +15,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// One walk through a directory. It ends when this is dropped.
+/// One thread's scan through a directory, as by `ls -l` or `rm -r`. It ends when this is dropped.
 pub struct Walk {
     pub thread: u32,
 }
 
 impl Walk {
-    /// Starts a walk. Returns `None` for thread 0, which stands for any unidentified thread.
+    /// Starts a directory scan. Returns `None` for thread 0, which stands for any unknown thread.
     pub fn begin(thread: u32) -> Option<Arc<Walk>> {
         (thread != 0).then(|| Arc::new(Walk { thread }))
     }
@@ -39,7 +39,7 @@ struct Guess {
 
 /// The state of one thread.
 struct Walker {
-    /// The last guess, until a request has checked it.
+    /// The last lookup that a cached listing answered, until a request verifies it.
     guess: Option<Guess>,
     run: Option<RemovalRun>,
     /// When the kernel was asked to retry the current system call. It retries only once.
@@ -51,9 +51,9 @@ struct Walker {
 struct RemovalRun {
     directory: InodeId,
     walk: Option<Arc<Walk>>,
-    /// The number of removals since the run's start or its last prefetch.
+    /// The number of removals since names were last prefetched, or since the first removal.
     removals: usize,
-    /// When the run last prefetched names.
+    /// When the directory's next names were last prefetched.
     listed_at: Option<Instant>,
     /// True between a lookup and the removal of its name.
     expects_removal: bool,
@@ -71,7 +71,7 @@ pub struct FoundName {
 }
 
 impl WalkTable {
-    /// Handles the start of a lookup in a directory.
+    /// Records a lookup, to detect whether a thread is still removing one file after another.
     pub fn handle_lookup(&mut self, thread: u32, directory: InodeId) {
         let Some(walker) = self.0.get_mut(&thread) else { return };
         let Some(run) = &mut walker.run else { return };
@@ -79,7 +79,7 @@ impl WalkTable {
             return;
         }
 
-        // Two lookups without a removal between them end the run.
+        // Two lookups without a removal between them end the series of removals.
         if run.expects_removal {
             walker.run = None;
         } else {
@@ -87,7 +87,9 @@ impl WalkTable {
         }
     }
 
-    /// Returns the thread's walk if the current lookup should prefetch the following names.
+    /// Decides whether a thread that removes many files should now prefetch the next names.
+    ///
+    /// If so, returns the directory scan for which to cache them.
     pub fn poll_listing(
         &mut self,
         thread: u32,
@@ -112,7 +114,8 @@ impl WalkTable {
         self.walker(thread, now).guess = Some(Guess { name, inode });
     }
 
-    /// Returns true if the last guess of a thread was for this name, and no request has checked it.
+    /// Returns true if a cached listing answered the thread's lookup of `name`, which is still
+    /// unverified.
     pub fn has_guess(&self, thread: u32, name: &EntryName) -> bool {
         self.0
             .get(&thread)
@@ -120,12 +123,13 @@ impl WalkTable {
             .is_some_and(|guess| guess.name == *name)
     }
 
-    /// Takes a thread's guess if it is for this inode, and returns the name to verify.
+    /// Takes the name that must be verified, if the thread found `inode` in a cached listing.
     pub fn take_guess(&mut self, thread: u32, inode: InodeId) -> Option<EntryName> {
         self.0.get_mut(&thread)?.guess.take_if(|guess| guess.inode == inode).map(|guess| guess.name)
     }
 
-    /// Drops the guess before a request that checks it in the cluster.
+    /// Forgets a thread's unverified lookup, because the cluster checks the inode in the next
+    /// request.
     pub fn drop_guess(&mut self, thread: u32) {
         if let Some(walker) = self.0.get_mut(&thread) {
             walker.guess = None;
@@ -134,9 +138,10 @@ impl WalkTable {
 
     /// Handles a lookup's result. Returns true if the kernel must retry the system call.
     ///
-    /// The call may be a rename that another machine has just made too. If the old name was guessed
-    /// or cached, the kernel would see one inode under both names, and report success without
-    /// sending the rename. The retry looks up both names again.
+    /// The call may be a rename that another machine has just made too. If the old name came from a
+    /// cached listing (a *guess*) or from the kernel's cache, the kernel would see one inode under
+    /// both names, and report success without sending the rename. The retry looks up both names
+    /// again.
     pub fn handle_found(
         &mut self,
         thread: u32,
@@ -166,7 +171,8 @@ impl WalkTable {
         must_repeat
     }
 
-    /// Counts a file's removal. A removal in another directory starts a new run.
+    /// Counts a thread's consecutive removals in one directory. Another directory restarts the
+    /// count.
     pub fn handle_removal(&mut self, thread: u32, directory: InodeId, now: Instant) {
         let run = &mut self.walker(thread, now).run;
         run.take_if(|run| run.directory != directory);
@@ -217,6 +223,7 @@ mod tests {
         let mut table = WalkTable::default();
         let now = Instant::now();
 
+        // Thread 7 looks up and removes enough files to trigger two prefetches.
         let mut walks = Vec::new();
         for _ in 0..=2 * REMOVALS_PER_LISTING {
             table.handle_lookup(7, InodeId::ROOT);
@@ -225,12 +232,14 @@ mod tests {
             table.handle_removal(7, DIRECTORY, now);
         }
 
+        // An expired listing triggers another prefetch.
         assert!(table.poll_listing(7, DIRECTORY, now + CACHE_TIME).is_some());
-        let lasts = [7, 8, 7].map(|thread| {
+        // The scan ends with thread 7's second lookup without a removal. Thread 8 has no effect.
+        let is_scan_running = [7, 8, 7].map(|thread| {
             table.handle_lookup(thread, DIRECTORY);
             walks[0].strong_count() > 0
         });
-        assert_eq!((walks.len(), lasts), (2, [true, true, false]));
+        assert_eq!((walks.len(), is_scan_running), (2, [true, true, false]));
     }
 
     #[test]
@@ -240,6 +249,8 @@ mod tests {
         let found =
             |is_replaced| Some(FoundName { inode: MOVED, is_replaced, has_cached_name: false });
 
+        // Thread 7 resolved `old` from a cached listing, but the inode is now named `new`. Only
+        // that thread must retry, only once, and not if `new` used to name another inode.
         table.handle_guess(7, name("old"), MOVED, now);
         let repeats =
             [(8, false), (7, true), (7, false), (7, false)].map(|(thread, is_replaced)| {
@@ -247,6 +258,7 @@ mod tests {
             });
         assert_eq!(repeats, [false, false, true, false]);
 
+        // A real lookup of the same name clears the guess without a retry.
         table.handle_guess(7, name("old"), MOVED, now);
         assert!(!table.handle_found(7, &name("old"), found(false), now));
         assert_eq!(table.take_guess(7, MOVED), None);
@@ -257,6 +269,9 @@ mod tests {
         let mut table = WalkTable::default();
         let now = Instant::now();
 
+        // Thread 7 finds a directory that the kernel has cached under another name, and retries
+        // only once. A missing name marks the end of that system call, so the next call retries
+        // again.
         let repeats = [true, true, false, true].map(|exists| {
             let found = exists.then_some(FoundName {
                 inode: MOVED,

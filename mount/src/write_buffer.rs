@@ -25,7 +25,7 @@ pub struct WriteBuffer {
     directory: PathBuf,
     /// The free part of [`DIRTY_BYTES_MAX`].
     dirty_memory: Arc<Semaphore>,
-    /// The free part of [`REQUESTS_BYTES_MAX`], for writes that wait for their file.
+    /// The free part of [`REQUESTS_BYTES_MAX`], for writes that wait for their file's lock.
     request_memory: Arc<Semaphore>,
     /// The number of dirty ranges in all files at the last count.
     dirty_ranges: AtomicUsize,

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The bytes of one write. See [`FileSystem::receive`](crate::FileSystem::receive).
+/// The bytes of one write request, held in memory or in a temporary file until it is handled.
 pub struct WrittenBytes(Place);
 
 /// Where the bytes wait: in memory, or *parked* in a temporary file.
@@ -49,7 +49,7 @@ impl WrittenBytes {
         matches!(self.0, Place::Parked { .. })
     }
 
-    /// Returns the bytes and releases their memory permit. Blocks if they are parked.
+    /// Returns the bytes and releases their memory permit. Blocks if they are in a temporary file.
     pub(crate) fn load(self) -> io::Result<Vec<u8>> {
         match self.0 {
             Place::Memory { bytes, .. } => Ok(bytes),
@@ -63,6 +63,9 @@ impl WrittenBytes {
 
 /// Logs the failure of a temporary file, and returns the error number for a program.
 pub(crate) fn temporary_file_errno(error: io::Error) -> Errno {
-    tracing::warn!(%error, "cannot use a temporary file; make room, or mount with another --temp-dir");
+    tracing::warn!(
+        %error,
+        "cannot use a temporary file; make room, or mount with another --temp-dir"
+    );
     Errno::from_io_error(&error).unwrap_or(Errno::IO)
 }

@@ -95,7 +95,11 @@ fn listen_for_metrics(
 
             // The operator did not choose this address, so the node starts even if it is in use.
             let listener = bind(address).inspect_err(|error| {
-                tracing::warn!(%address, %error, "no Prometheus endpoint: the default address is in use; set metrics_listen");
+                tracing::warn!(
+                    %address,
+                    %error,
+                    "no Prometheus endpoint: the default address is in use; set metrics_listen"
+                );
             });
             Ok(listener.ok())
         }

@@ -141,6 +141,7 @@ impl DiskFile for Faulty<dyn DiskFile> {
     }
 
     fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        // A slow disk always reports a cache miss, so that the caller falls back to a delayed read.
         !self.switch.is(NodeFault::SlowDisk) && self.real.read_cached(offset, buffer)
     }
 
@@ -194,6 +195,7 @@ impl Network for Faulty<dyn Network> {
 
 impl AsyncUdpSocket for Faulty<dyn AsyncUdpSocket> {
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        // During a partition, drop the datagram silently.
         if self.switch.is(NodeFault::Partition) { Ok(()) } else { self.real.try_send(transmit) }
     }
 

@@ -594,6 +594,7 @@ fn add_repair_metrics(metrics: &mut MetricSet, repair: &RepairSummary) {
         Gauge,
         "dfs_repair_chunks_with_last_copy",
         "Chunks with one live copy that should have more.",
+        // `lacking` counts chunks by their number of live replicas.
         repair.lacking.0[1],
     );
     add(

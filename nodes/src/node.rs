@@ -387,6 +387,7 @@ fn open_chunk_index(
     disk: &dyn Disk,
 ) -> Result<Arc<dyn KeyValue>, KeyValueError> {
     const NAME: &str = "chunks";
+    // If the disk is full, release reserved space so that the index can be opened.
     chunk_store::release_for_index(disk)?;
 
     // Check whether an earlier run recorded damage. Some damage shows only on a read, not when the
@@ -401,7 +402,10 @@ fn open_chunk_index(
 
     match stores.open(NAME) {
         Err(KeyValueError::Damaged(error)) => {
-            tracing::error!(%error, "the index of the chunk store is damaged; it is set aside and built again");
+            tracing::error!(
+                %error,
+                "the index of the chunk store is damaged; it is set aside and built again"
+            );
             stores.set_aside(NAME)?;
             stores.open(NAME)
         }

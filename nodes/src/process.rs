@@ -34,6 +34,7 @@ mod tests {
             "{usage:?}"
         );
 
+        // Burn CPU until the reported time has grown by 20 ms. The test hangs if it never does.
         let initial_cpu_ms = usage.cpu_ms;
         let mut sum = 0_u64;
         while super::usage().unwrap().cpu_ms < initial_cpu_ms + 20 {

@@ -15,7 +15,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Makes this node the only member of the metadata cluster, and starts a new history.
+/// Recovers the metadata from `source`, with this node as the only member of the Raft cluster.
 ///
 /// - `source` provides the metadata to start from.
 /// - `lost` lists the other metadata nodes that are known to have lost their disks for good.
@@ -109,7 +109,7 @@ pub fn check_backup(path: &Path, levels: LevelRange) -> io::Result<()> {
 /// Returns the highest metadata node id in a backup.
 ///
 /// # Errors
-/// The same as for [`check_backup`].
+/// Fails if the backup is incomplete, damaged, or too new for a build with these `levels`.
 pub fn last_member(
     backup: std::sync::Arc<dyn crate::DiskFile>,
     levels: LevelRange,

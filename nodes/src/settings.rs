@@ -155,7 +155,7 @@ impl Setting {
         SETTINGS.iter().find(|setting| setting.key == key)
     }
 
-    /// Like [`Setting::find`], but panics if the key is unknown.
+    /// Returns the setting with this key. Panics if the key is unknown.
     fn get(key: &'static str) -> &'static Setting {
         Setting::find(key).expect("a key of the list")
     }

@@ -101,14 +101,14 @@ impl Cluster {
         world: &mut SimWorld,
         shape: ClusterShape,
     ) -> Result<(Cluster, Vec<User>), AnyError> {
-        Cluster::prepare_knowing(world, shape, &[])
+        Cluster::prepare_with_seed_lists(world, shape, &[])
     }
 
-    /// Like [`Cluster::prepare`], but adds users who know only some of the metadata nodes.
+    /// Creates the machines and certificates of a cluster and its users. Does not start the nodes.
     ///
-    /// Each entry of `seed_lists` adds one user, and lists the ids of the nodes that this user
-    /// knows.
-    pub fn prepare_knowing(
+    /// Each entry of `seed_lists` adds one user, who has the addresses of only the listed metadata
+    /// nodes.
+    pub fn prepare_with_seed_lists(
         world: &mut SimWorld,
         shape: ClusterShape,
         seed_lists: &[&[u64]],
@@ -145,7 +145,7 @@ impl Cluster {
             Ok(Member::new(machine, identity, settings))
         };
 
-        // Create the metadata nodes, and then give each the addresses of all.
+        // Create the metadata nodes, and then give each one the full list of their addresses.
         let snapshot_entries = shape.snapshot_entries;
         let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries };
         let mut metadata = (1..=shape.metadata)

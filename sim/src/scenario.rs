@@ -59,7 +59,10 @@ pub enum Scenario {
 
 /// The error for an unknown scenario name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("there is no scenario {0:?}; there are: {known}", known = Scenario::all().iter().map(|scenario| scenario.name()).collect::<Vec<_>>().join(", "))]
+#[error(
+    "there is no scenario {0:?}; there are: {known}",
+    known = Scenario::all().iter().map(|scenario| scenario.name()).collect::<Vec<_>>().join(", ")
+)]
 pub struct UnknownScenario(String);
 
 impl Scenario {
@@ -167,7 +170,8 @@ impl Scenario {
     /// # Errors
     /// No scenario has this name.
     pub fn named(name: &str) -> Result<Scenario, UnknownScenario> {
-        // Scripts and logs of sweeps from 0.2.0 call the random run `life`.
+        // Accept `life`, the name of the random run in release 0.2.0, for old scripts and sweep
+        // logs.
         if name == "life" {
             return Ok(Scenario::RandomRun);
         }

@@ -405,14 +405,14 @@ mod tests {
         let task = first_boot.world.scope.spawn_request(std::future::pending::<()>());
         first_boot.world.network.bind(machine.socket_address(9)).unwrap();
 
-        let mut order = Vec::new();
+        let mut fence_checks = Vec::new();
         machine.crash(Crash::Power, || {
-            order.push(
+            fence_checks.push(
                 first_boot.disk.open("late", true).is_err()
                     && first_boot.world.network.bind(([0, 0, 0, 0], 0).into()).is_err(),
             );
         });
-        assert_eq!(order, [true], "the machine is fenced before its tasks are killed");
+        assert_eq!(fence_checks, [true], "the machine is fenced before its tasks are killed");
         assert!(task.await.is_err());
         assert_eq!(first_boot.world.scope.task_count(), 0);
 
@@ -467,6 +467,7 @@ mod tests {
         }
 
         sleep(Duration::from_secs(60)).await;
+        // The three packets of six bytes reach the socket, but neither the task nor the job runs.
         let counts = || (packet_count.load(Ordering::Relaxed), job_count.load(Ordering::Relaxed));
         let delivered_bytes = world.network().delivered_bytes(other.address(), one.address());
         assert_eq!((counts(), delivered_bytes), ((0, 0), 3 * 6));
@@ -507,6 +508,7 @@ mod tests {
         machine.crash(Crash::Process, || {});
         let resources = machine.boot();
         put(&resources, "new");
+        // Each pair says whether the file and the store row exist.
         assert_eq!([has(&resources, "old"), has(&resources, "new")], [[true; 2]; 2]);
 
         machine.crash(Crash::Process, || {});

@@ -130,6 +130,7 @@ fn every_kind_of_failure_has_its_exit_code() {
             (&false.into(), &kind.into()),
             "{scenario}"
         );
+        // Each `fail-` scenario records 30 operations and one fault before it fails.
         if scenario.starts_with("fail-") {
             assert_eq!(
                 json["operations"]["count"]["done"], 30,
@@ -274,6 +275,7 @@ fn a_sweep_resumes_from_its_log_and_lists_failures() {
     let sweep =
         |line: &str| run_in(directory.path(), &format!("sweep --log log --json {line}")).json();
 
+    // `held` counts the seeds that passed. `--twice 50` runs every second seed a second time.
     let first = sweep("--seeds 0..3 --scenario seams --twice 50");
     assert_eq!(
         (&first["seeds"], &first["held"], &first["resumed"], &first["repeated"]),
@@ -339,6 +341,7 @@ fn an_interrupted_sweep_keeps_its_log_and_ends_its_processes() {
     assert!(output.stdout.ends_with("\ninterrupted\n"), "{}", output.stdout);
 }
 
+/// `list` hides the scenarios that fail on purpose to test the simulator itself.
 #[test]
 fn the_list_has_no_scenarios_that_test_the_simulator() {
     let listing = run("list");

@@ -36,6 +36,7 @@ fn the_trace_is_a_function_of_the_seed(scenario: &str) {
 
 #[test]
 fn every_part_of_the_world_is_deterministic() {
+    // The scenario "seams" exercises the parts of the simulated environment.
     the_trace_is_a_function_of_the_seed("seams");
 }
 
@@ -57,7 +58,7 @@ impl SweepObserver for Unwatched {
     fn tick(&mut self, _: &SweepTotal) {}
 }
 
-/// Runs one seed of a scenario twice.
+/// Runs seed 9 of a scenario twice, and compares the two traces.
 async fn sweep_twice(scenario: &str) -> SweepTotal {
     let directory = tempfile::tempdir().expect("a directory");
     let launch = ProcessLauncher {
@@ -68,6 +69,7 @@ async fn sweep_twice(scenario: &str) -> SweepTotal {
         wall_limit: Duration::from_secs(60),
     };
 
+    // Repeating 10 % of the seeds selects every tenth one, starting with seed 9.
     let seeds = "9..10".parse().expect("a range of seeds");
     let settings = SweepSettings { launch, seeds, duration: None, jobs: 1, twice_percent: 10 };
     let outcome =
@@ -101,41 +103,49 @@ fn assert_detected(scenario: &str) {
     assert_ne!(one.split_once(scenario), another.split_once(scenario));
 }
 
+/// A scenario that reads the real wall clock is reported as nondeterministic.
 #[test]
 fn the_wall_clock_is_detected() {
     assert_detected("leak-wall-clock");
 }
 
+/// A scenario that reads the real monotonic clock is reported as nondeterministic.
 #[test]
 fn the_monotonic_clock_is_detected() {
     assert_detected("leak-monotonic-clock");
 }
 
+/// A scenario that starts a real thread is reported as nondeterministic.
 #[test]
 fn a_thread_is_detected() {
     assert_detected("leak-thread");
 }
 
+/// A scenario that sleeps in real time is reported as nondeterministic.
 #[test]
 fn a_blocking_sleep_is_detected() {
     assert_detected("leak-sleep");
 }
 
+/// A scenario that uses Tokio's blocking pool is reported as nondeterministic.
 #[test]
 fn the_blocking_pool_is_detected() {
     assert_detected("leak-blocking");
 }
 
+/// A scenario that uses real randomness is reported as nondeterministic.
 #[test]
 fn randomness_of_the_operating_system_is_detected() {
     assert_detected("leak-entropy");
 }
 
+/// A scenario that depends on a hash map's order is reported as nondeterministic.
 #[test]
 fn the_order_of_a_hash_map_is_detected() {
     assert_detected("leak-hash-order");
 }
 
+/// A scenario that opens a real socket is reported as nondeterministic.
 #[test]
 fn a_socket_of_the_operating_system_is_detected() {
     assert_detected("leak-socket");
@@ -144,6 +154,7 @@ fn a_socket_of_the_operating_system_is_detected() {
 #[test]
 fn a_task_without_an_owner_is_detected_at_the_end() {
     let total = runtime().block_on(sweep_twice("leak-task"));
+    // Failures are keyed by seed, and the sweep runs only seed 9.
     assert!(total.failures[&9].detail.contains("1 tasks are left"), "{}", total.failures[&9]);
     assert_eq!(total.repeated, 1, "the trace itself is the same");
 }

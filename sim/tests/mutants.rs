@@ -8,6 +8,7 @@ fn mutants(arguments: &[&str]) -> Output {
     Command::new(script).args(arguments).output().expect("bash is there")
 }
 
+/// Each mutant, a patch that plants a bug on purpose, still applies to the source.
 #[test]
 fn every_mutant_fits_the_code() {
     let output = mutants(&["--check"]);

@@ -91,7 +91,7 @@ pub enum GaveUp {
     SupervisorPanicked,
 }
 
-/// Adds and removes children while a tree runs. See [`Supervisor::start_dynamic`].
+/// Adds and removes the actors of a running tree that [`Supervisor::start_dynamic`] started.
 ///
 /// The supervisor applies the changes in order, soon after the calls return. Calls have no effect
 /// unless the supervisor is running.
@@ -117,7 +117,7 @@ pub struct Supervisor {
     /// Receives the reason if the supervisor gives up.
     ended: watch::Receiver<Option<GaveUp>>,
     /// True once the tree was stopped or killed on purpose.
-    is_dismissed: AtomicBool,
+    is_stopped_on_purpose: AtomicBool,
 }
 
 impl Supervisor {
@@ -137,11 +137,12 @@ impl Supervisor {
         Supervisor::start_dynamic(scope, tree, status, &DynamicChildren::default()).await
     }
 
-    /// Like [`Supervisor::start`], and connects `dynamic` to the tree before the first child
-    /// starts.
+    /// Starts a tree's children in order, and lets `dynamic` add and remove children later.
+    ///
+    /// `dynamic` already works while the first child starts.
     ///
     /// # Errors
-    /// As for [`Supervisor::start`].
+    /// A child does not start. The children that were started before it are stopped again.
     pub async fn start_dynamic(
         scope: &Scope,
         tree: Tree,
@@ -155,12 +156,18 @@ impl Supervisor {
 
         #[allow(clippy::disallowed_methods, reason = "only the supervisor spawns actors")]
         let (actor, _) = Actor::spawn(None, supervisor, state).await.map_err(|error| {
+            // Prefer the supervisor's own report, which names the child that failed to start.
             let own_failure =
                 GaveUp::StartFailed { child: "supervisor".to_owned(), reason: reason(&error) };
             ended.borrow().clone().unwrap_or(own_failure)
         })?;
 
-        Ok(Supervisor { actor, scope: scope.clone(), ended, is_dismissed: AtomicBool::new(false) })
+        Ok(Supervisor {
+            actor,
+            scope: scope.clone(),
+            ended,
+            is_stopped_on_purpose: AtomicBool::new(false),
+        })
     }
 
     /// Waits until the supervisor gives up, and returns the reason.
@@ -179,21 +186,23 @@ impl Supervisor {
         // panicked.
         match reason {
             Some(reason) => reason,
-            None if self.is_dismissed.load(Ordering::Relaxed) => std::future::pending().await,
+            None if self.is_stopped_on_purpose.load(Ordering::Relaxed) => {
+                std::future::pending().await
+            }
             None => GaveUp::SupervisorPanicked,
         }
     }
 
     /// Stops all children in reverse order, and then the supervisor.
     pub async fn stop(&self) {
-        self.is_dismissed.store(true, Ordering::Relaxed);
+        self.is_stopped_on_purpose.store(true, Ordering::Relaxed);
         let _ = self.actor.send_message(SupervisorMessage::Stop);
         let _ = self.actor.get_cell().wait(Some(STOP_WITHIN * 4)).await;
     }
 
     /// Kills all actors of the tree at once, like a crash.
     pub fn kill(&self) {
-        self.is_dismissed.store(true, Ordering::Relaxed);
+        self.is_stopped_on_purpose.store(true, Ordering::Relaxed);
         self.actor.get_cell().kill();
     }
 }

@@ -16,6 +16,8 @@ fn result(child: Child) -> CommandResult {
 }
 
 /// Tests guarantee A100 (`docs/GUARANTEES.md`).
+///
+/// `chaos` reports how long detection and repair took, and refuses faults that would lose data.
 #[test]
 fn a_fault_is_measured_but_never_takes_a_last_copy() {
     let cluster = Cluster::start(1, 4);
@@ -27,6 +29,7 @@ fn a_fault_is_measured_but_never_takes_a_last_copy() {
             && fault["detected_ms"].as_u64() < fault["replicated_ms"].as_u64(),
         "{verdict}"
     );
+    // `chaos` has removed its test files.
     assert_eq!(cluster.names(""), [""; 0]);
 
     // Refuse to wipe a chunk's only replica, or the only metadata node.
@@ -41,6 +44,8 @@ fn a_fault_is_measured_but_never_takes_a_last_copy() {
 }
 
 /// Tests guarantee A100 (`docs/GUARANTEES.md`).
+///
+/// After SIGINT, `chaos` heals its partition, and exits with code 7 if its test files were lost.
 #[test]
 fn a_loss_is_reported_and_an_interruption_undoes_the_fault() {
     let cluster = Cluster::start(1, 3);

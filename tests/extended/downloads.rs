@@ -185,6 +185,7 @@ fn a_client_that_was_stopped_for_a_while_continues() {
     const DOWNLOADS: usize = 4;
     let cluster = Cluster::start(1, 3);
     let directories: Vec<_> = (0..DOWNLOADS).map(|_| cluster.scratch()).collect();
+    // Resumes suspended processes after 12 s, and checks that they succeed.
     let continue_later = |children: Vec<Child>| {
         std::thread::sleep(Duration::from_secs(12));
         for child in &children {

@@ -59,10 +59,12 @@ async fn wrong_or_incomplete_chunks_are_refused_and_not_stored() {
     let content = bytes(200_000, 17);
     let other_content = bytes(200_000, 18);
 
+    // A write of chunk 0 with the checksums of other data stores nothing.
     let outcome = writer.write(0, &content, ChunkSums::of(&other_content)).await;
     assert!(matches!(outcome, Err(CallError::Refused(Refusal::ChecksumMismatch))), "{outcome:?}");
     assert_eq!(writer.held(0).await, None);
 
+    // Neither does a write that is aborted halfway.
     let (mut aborted_write, _) = writer.offer(0, content.len()).await.unwrap();
     aborted_write.send_payload(Bytes::copy_from_slice(&content[..100_000])).await.unwrap();
     drop(aborted_write);

@@ -70,8 +70,9 @@ impl User {
     }
 
     /// Runs `line` on a terminal, and returns its output.
-    fn sees(&self, columns: usize, line: &str) -> String {
+    fn terminal_output(&self, columns: usize, line: &str) -> String {
         let mut script = self.terminal(columns, line).spawn().unwrap();
+        // Keep standard input open until the command exits.
         let _keyboard = script.stdin.take();
         CommandResult::wait(script).succeeds().stdout
     }
@@ -93,6 +94,9 @@ fn widest(screen: &str) -> usize {
     screen.split(['\r', '\n']).map(width).max().unwrap_or(0)
 }
 
+/// Commands take sources and a target as `cp` does. A target that ends in `/` is a directory.
+///
+/// In the script, `is TEXT COMMAND` checks the output, and `fails CODE TEXT COMMAND` the error.
 #[test]
 fn the_last_argument_is_the_target_and_a_slash_makes_it_a_directory() {
     User::new().run(
@@ -127,6 +131,9 @@ fn the_last_argument_is_the_target_and_a_slash_makes_it_a_directory() {
 }
 
 /// Tests guarantees A4 and A10 (`docs/GUARANTEES.md`).
+///
+/// The name `photos` never matches `photos.txt` or `photos-2026`; only `--prefix` does. In the
+/// script, `is TEXT COMMAND` checks the output, and `fails CODE TEXT COMMAND` checks the error.
 #[test]
 fn a_name_means_that_file_or_directory_and_only_a_prefix_matches_text() {
     User::new().run(
@@ -149,6 +156,9 @@ fn a_name_means_that_file_or_directory_and_only_a_prefix_matches_text() {
     );
 }
 
+/// A cluster's alias works in `--cluster`, `DFS_CLUSTER` and paths, and Bash completes it.
+///
+/// In the script, `is TEXT COMMAND` checks the output, and `fails CODE TEXT COMMAND` the error.
 #[test]
 fn a_cluster_has_one_name_for_all_commands_and_the_shell_completes_names() {
     User::new().run(
@@ -176,6 +186,7 @@ fn a_cluster_has_one_name_for_all_commands_and_the_shell_completes_names() {
     );
 }
 
+/// Commands exit with code 8 if they need a standard stream that is closed or full.
 #[test]
 fn a_closed_or_full_stream_is_an_error() {
     User::new().run(
@@ -199,7 +210,8 @@ fn output_fits_the_terminal_and_has_colours_unless_they_are_unwanted() {
          fits/tree"
     ));
 
-    let screen = user.sees(
+    // On a terminal of 60 columns, both `ls` and `stat` show all 40 characters of the name.
+    let screen = user.terminal_output(
         60,
         &format!("dfs-cli ls -l fits/tree; dfs-cli nodes; dfs-cli stat fits/tree/{long_name}"),
     );
@@ -208,7 +220,7 @@ fn output_fits_the_terminal_and_has_colours_unless_they_are_unwanted() {
         "{screen}"
     );
 
-    let plain_screen = user.sees(
+    let plain_screen = user.terminal_output(
         60,
         "export NO_COLOR=1; dfs-cli ls -l fits/tree; dfs-cli cat fits/none; dfs-cli --help",
     );
@@ -217,9 +229,9 @@ fn output_fits_the_terminal_and_has_colours_unless_they_are_unwanted() {
     for line in
         [format!("dfs-cli put -r tree fits/{long_name}"), "dfs-cli get -r fits/tree".to_owned()]
     {
-        // A transfer may end before its files are counted.
+        // Retry, because a transfer may finish before its progress bar shows the total.
         wait_until("the bar has the total", || {
-            let screen = user.sees(60, &line);
+            let screen = user.terminal_output(60, &line);
             let bars: Vec<&str> =
                 screen.split(['\r', '\n']).filter(|line| line.contains("loading ")).collect();
             assert!(bars.iter().all(|bar| widest(bar) <= 60), "{screen}");
@@ -228,6 +240,7 @@ fn output_fits_the_terminal_and_has_colours_unless_they_are_unwanted() {
     }
 }
 
+/// In `top`, the key `p` pauses and `q` quits. Quitting restores the terminal's settings.
 #[test]
 fn q_ends_top_and_the_terminal_is_as_before() {
     let user = User::new();

@@ -2,7 +2,7 @@
 
 use dfs_tests::cluster::{Cluster, bytes, wait_until};
 use dfs_tests::fault::PausedNode;
-use dfs_tests::health::{DEAD_AFTER, copies, fast_cluster, health, shorten_windows};
+use dfs_tests::health::{DEAD_AFTER, copies, fast_cluster, health, speed_up_failure_detection};
 use dfs_tests::metrics::{metrics, value};
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ fn changes(cluster: &Cluster, node: u64) -> Vec<HealthChange> {
         .collect()
 }
 
-/// Returns each storage node's number of chunks, or `None` if the leader lacks it.
+/// Returns each storage node's number of chunks, or `None` if the leader does not know it.
 fn chunk_counts(cluster: &Cluster) -> Vec<Option<u64>> {
     let nodes = cluster.json(&["nodes"]);
     nodes["storage"]
@@ -89,7 +89,7 @@ fn a_silent_node_becomes_suspect_then_dead_and_alive_with_the_next_heartbeat() {
         [3_000, 10_000, 30_000]
     );
 
-    shorten_windows(&cluster);
+    speed_up_failure_detection(&cluster);
     wait_until("the leader has listened, and both beat", || {
         repair(&cluster).is_object() && [1, 2].iter().all(|node| health(&cluster, *node) == "alive")
     });
@@ -225,7 +225,7 @@ fn files_written_right_after_the_start_keep_their_replicas() {
     let cluster = Cluster::start(1, 4);
     let content = bytes(9_000_000, 43);
     cluster.put_replicated("first", &content);
-    shorten_windows(&cluster);
+    speed_up_failure_detection(&cluster);
     // The file has three chunks, with three replicas each.
     let all_are_reported =
         |cluster: &Cluster| chunk_counts(cluster).into_iter().flatten().sum::<u64>() >= 9;
@@ -276,7 +276,8 @@ fn status_works_while_nodes_are_down() {
             && screen.stdout.contains("repair     unknown")
     });
 
-    shorten_windows(&cluster);
+    // With short timeouts, storage-3 is declared dead. Each of the file's 3 chunks lacks a replica.
+    speed_up_failure_detection(&cluster);
     wait_until("the missing copies are reported", || {
         checked_status();
         repair(&cluster)["under_replicated_chunks"] == 3

@@ -75,6 +75,7 @@ async fn send_heartbeats(peer: TestPeer, leader: Destination, registration: Regi
     }
 }
 
+/// With 160 storage nodes, the leader batches heartbeats: each waits for the next time slot.
 #[tokio::test]
 async fn in_a_large_cluster_each_heartbeat_waits_for_the_next_slot() {
     let cluster = Cluster::start(1, 1);
@@ -96,6 +97,7 @@ async fn in_a_large_cluster_each_heartbeat_waits_for_the_next_slot() {
     assert!(start.elapsed() > interval / 2, "{:?}", start.elapsed());
 }
 
+/// Measures the leader's CPU use with 5,000 simulated storage nodes, with and without a dashboard.
 #[tokio::test]
 #[ignore = "a measurement; DFS_CLI names a release build for the nodes"]
 async fn five_thousand_nodes_stay_alive() {

@@ -130,6 +130,8 @@ async fn a_greedy_client_does_not_affect_others() {
     .await
     .expect("other clients are served");
 
+    // The greedy client holds less than 80% of each pool's request permits, and the rest of its
+    // requests were rejected.
     for (node, pools) in [
         ("metadata-1", &["namespace"][..]),
         ("storage-1", &["chunks", "chunk_reads", "primary_writes"]),

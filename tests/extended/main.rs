@@ -1,7 +1,7 @@
 //! Tests faults, edge cases and limits, with real processes, disks and sockets.
 //!
-//! Run these tests with `cargo test --workspace --test extended`. The target `integration` has the
-//! main job of every feature.
+//! Run these tests with `cargo test --workspace --test extended`. The target `integration` tests
+//! the normal use of every feature.
 //!
 //! `docs/GUARANTEES.md` lists the guarantees. Doc comments cite them by number, such as A15.
 

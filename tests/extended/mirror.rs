@@ -1,4 +1,4 @@
-//! Guarantees 210 to 213: mirror rounds between two clusters with different authorities.
+//! Guarantees 210 to 213: mirroring between two clusters with different certificate authorities.
 //!
 //! `tests/integration/mirror/commands.rs` tests the command line and the service.
 
@@ -36,7 +36,7 @@ fn name(text: &str) -> FileName {
 struct Site {
     cluster: Cluster,
     admin: Client,
-    /// The client that rounds use. It has only the rights that the site's current role needs.
+    /// The client that copies the mirror. It has only the rights that a source or a target needs.
     user: Client,
 }
 
@@ -47,7 +47,7 @@ impl Site {
         Site { cluster, user: admin.clone(), admin }
     }
 
-    /// Returns a source and its target.
+    /// Starts two clusters, and makes the second a mirror of the first one's [`ROOT`].
     async fn pair() -> (Site, Site) {
         let [source, target] = two_clusters();
         let mut source = Site::new(source).await;
@@ -56,7 +56,7 @@ impl Site {
         (source, target)
     }
 
-    /// Makes this site the target of `source`.
+    /// Makes this site a mirror of `source`, and switches both sites to their mirror users.
     ///
     /// If this site has diverged, `keep` names the snapshot that preserves its changes.
     async fn add(&mut self, source: &mut Site, keep: Option<&str>) -> Result<(), MirrorError> {
@@ -89,6 +89,7 @@ impl Site {
         self.admin.mirrors(FileName::new(ROOT).ok())
     }
 
+    /// Returns this site's state as a mirror target, including its checkpoint and any open round.
     async fn role(&self) -> TargetRole {
         self.mirror().show().await.unwrap().mirror.unwrap().target().unwrap().clone()
     }
@@ -105,13 +106,14 @@ impl Site {
             .unwrap();
     }
 
-    async fn put(&self, text: &str, content: Vec<u8>) -> Result<FileInfo, ClientError> {
+    /// Uploads or replaces a file below [`ROOT`], with a fixed modification time.
+    async fn put(&self, path: &str, content: Vec<u8>) -> Result<FileInfo, ClientError> {
         let request =
-            UploadRequest { replace: Replace::Any, ..UploadRequest::new(name(text), FileTime(7)) };
+            UploadRequest { replace: Replace::Any, ..UploadRequest::new(name(path), FileTime(7)) };
         self.admin.upload(bytes::Bytes::from(content), request).await
     }
 
-    /// Runs one round from `source` to this site.
+    /// Runs one mirror round, which copies a snapshot of `source` to this site.
     async fn run(
         &self,
         source: &Site,
@@ -121,7 +123,8 @@ impl Site {
         self.user.mirrors(FileName::new(ROOT).ok()).run_round(&source.user, limits, progress).await
     }
 
-    /// Runs a round, and cancels it once `has_done_enough(names, bytes)` returns true.
+    /// Runs a mirror round, and cancels it once `has_done_enough(names, bytes)` accepts its
+    /// progress.
     ///
     /// Returns false if the round finishes first.
     async fn interrupt(
@@ -147,8 +150,10 @@ impl Site {
         }
     }
 
-    /// Runs a round, and asserts that both sites' snapshots are equal. Returns the bytes copied.
-    async fn follow(&self, source: &Site, limits: RoundLimits) -> u64 {
+    /// Mirrors `source` once, and asserts that both sites' snapshots are equal.
+    ///
+    /// Returns the number of bytes copied.
+    async fn mirror_and_check(&self, source: &Site, limits: RoundLimits) -> u64 {
         let progress = RoundProgress::default();
         let goal = self.run(source, limits, &progress).await.unwrap();
 
@@ -160,7 +165,7 @@ impl Site {
         progress.bytes.into_inner()
     }
 
-    /// Reads every entry of a snapshot, independently of the diff that rounds rely on.
+    /// Reads every entry of a snapshot, without using the snapshot diff that mirroring relies on.
     async fn contents(&self, snapshot: &str) -> Contents {
         let tree = self.admin.tree();
         let top = name(snapshot);
@@ -175,7 +180,7 @@ impl Site {
 
         while let Some(entry) = pending.pop() {
             let path = entry.text().to_string()[top.as_bytes().len()..].to_owned();
-            let (facts, content) = match &entry {
+            let (metadata, content) = match &entry {
                 ListEntry::Directory(directory) => {
                     let request = ListLevel {
                         start: InodeId::ROOT,
@@ -204,16 +209,16 @@ impl Site {
                         .read_all()
                         .await
                         .unwrap();
-                    let facts = format!(
+                    let metadata = format!(
                         "{} names like {first_name}, {} bytes of data, {digests:?}",
                         file.links, file.data_bytes
                     );
-                    (facts, content)
+                    (metadata, content)
                 }
             };
 
-            let facts = format!("{facts}, {:?}, {:?}", entry.attributes(), entry.extended());
-            contents.insert(path, EntryContents { facts, bytes: content });
+            let metadata = format!("{metadata}, {:?}, {:?}", entry.attributes(), entry.extended());
+            contents.insert(path, EntryContents { metadata, bytes: content });
         }
         contents
     }
@@ -231,6 +236,7 @@ impl Site {
         let file = tree.stat(path.clone()).await;
         let size = [0, 1, 5000, 250_000][random.below(4) as usize];
 
+        // The random number picks the operation, which can also depend on whether `path` is a file.
         let outcome = match (random.below(14), file) {
             (0..=2, _) => self.put(&text, bytes(size, seed)).await.map(drop),
             (3, _) => tree.make_directory(path, FileTime(8)).await.map(drop),
@@ -296,7 +302,7 @@ impl Site {
 #[derive(PartialEq)]
 struct EntryContents {
     /// A description of the entry's metadata.
-    facts: String,
+    metadata: String,
     bytes: Vec<u8>,
 }
 
@@ -308,8 +314,12 @@ fn require_equal(actual: &Contents, expected: &Contents) {
         let actual = actual.get(name);
         let expected = expected.get(name);
 
-        // Compare the facts first, because they are short enough to print.
-        assert_eq!(actual.map(|entry| &entry.facts), expected.map(|entry| &entry.facts), "{name}");
+        // Compare the metadata first, because it is short enough to print.
+        assert_eq!(
+            actual.map(|entry| &entry.metadata),
+            expected.map(|entry| &entry.metadata),
+            "{name}"
+        );
         assert!(actual == expected, "{name} has other bytes");
     }
 }
@@ -334,6 +344,8 @@ impl Random {
     }
 }
 
+/// A mirror matches its source's snapshot after random changes and interrupted mirror rounds.
+///
 /// Set `DFS_MIRROR_SEED` to get a different sequence of changes.
 #[tokio::test]
 async fn each_checkpoint_equals_its_source_however_rounds_are_interrupted() {
@@ -346,6 +358,7 @@ async fn each_checkpoint_equals_its_source_however_rounds_are_interrupted() {
             source.change_at_random(&mut random).await;
         }
 
+        // In one round, allow no memory for the snapshot diff, which forces a full comparison.
         let limits =
             if round % 3 == 2 { RoundLimits { differences_bytes: 0, ..LIMITS } } else { LIMITS };
         for _ in 0..2 {
@@ -368,7 +381,7 @@ async fn each_checkpoint_equals_its_source_however_rounds_are_interrupted() {
             source.delete_snapshot(&goal.name).await;
         }
 
-        target.follow(&source, limits).await;
+        target.mirror_and_check(&source, limits).await;
     }
 
     assert_eq!((source.snapshots().await.len(), target.snapshots().await.len()), (1, 1));
@@ -378,17 +391,19 @@ async fn each_checkpoint_equals_its_source_however_rounds_are_interrupted() {
 async fn a_round_sends_only_changed_bytes_and_a_large_file_resumes() {
     let (source, target) = Site::pair().await;
     let file = source.put("old/large", bytes(5_000_000, 1)).await.unwrap();
+
+    // Interrupt the mirror after 1 MB. The next round copies only the rest, plus at most one piece.
     assert!(target.interrupt(&source, LIMITS, |_, bytes| bytes >= 1_000_000).await);
-    assert!(target.follow(&source, LIMITS).await <= 4_100_000);
+    assert!(target.mirror_and_check(&source, LIMITS).await <= 4_100_000);
 
     // A move and a new link copy no bytes.
     let copy = target.admin.tree().stat(name("old/large")).await.unwrap();
     source.admin.tree().move_name(name("old"), name("new")).await.unwrap();
     source.admin.tree().link(file.inode, name("link"), false).await.unwrap();
-    assert_eq!(target.follow(&source, LIMITS).await, 0);
+    assert_eq!(target.mirror_and_check(&source, LIMITS).await, 0);
 
     source.admin.overwrite(&file, 1_234_567, &bytes(4096, 2)[..]).await.unwrap();
-    assert_eq!(target.follow(&source, LIMITS).await, 4096);
+    assert_eq!(target.mirror_and_check(&source, LIMITS).await, 4096);
     assert_eq!(target.admin.tree().stat(name("new/large")).await.unwrap().inode, copy.inode);
 
     let outcome = target.put("new/other", vec![1]).await;
@@ -398,11 +413,12 @@ async fn a_round_sends_only_changed_bytes_and_a_large_file_resumes() {
     );
 }
 
+/// A failed mirror round leaves the target's last complete snapshot (its checkpoint) unchanged.
 #[tokio::test]
 async fn a_round_that_cannot_finish_leaves_the_checkpoint_alone() {
     let (source, target) = Site::pair().await;
     source.put("a", bytes(1000, 1)).await.unwrap();
-    target.follow(&source, LIMITS).await;
+    target.mirror_and_check(&source, LIMITS).await;
     let checkpoint = target.contents(".snapshots/latest").await;
 
     let progress = RoundProgress::default();
@@ -412,6 +428,7 @@ async fn a_round_that_cannot_finish_leaves_the_checkpoint_alone() {
         require_equal(&target.contents(".snapshots/latest").await, &checkpoint);
     };
 
+    // Pass the wrong cluster as the source.
     assert_round_fails(&target, "another source").await;
 
     target.cluster.run(&["quota", ROOT, "--files", "2"]).succeeds();
@@ -432,7 +449,7 @@ async fn a_round_that_cannot_finish_leaves_the_checkpoint_alone() {
 async fn sites_switch_with_and_without_force_and_lose_no_write() {
     let (mut first, mut second) = Site::pair().await;
     first.put("early", bytes(1000, 1)).await.unwrap();
-    second.follow(&first, LIMITS).await;
+    second.mirror_and_check(&first, LIMITS).await;
     let checkpoint = second.contents(".snapshots/latest").await;
 
     // A forced promotion in the middle of a round returns to the last checkpoint.
@@ -452,29 +469,32 @@ async fn sites_switch_with_and_without_force_and_lose_no_write() {
         "{outcome:?}"
     );
     first.add(&mut second, Some("lost")).await.unwrap();
-    assert_eq!(first.follow(&second, LIMITS).await, 1000);
+    assert_eq!(first.mirror_and_check(&second, LIMITS).await, 1000);
     assert!(first.admin.get("projects/.snapshots/lost/late").await.unwrap() == bytes(3_000_000, 2));
 
     // A planned switch back needs one more round after the demotion.
     second.put("last", bytes(1000, 4)).await.unwrap();
     second.mirror().change(MirrorChange::Demote).await.unwrap();
     first.mirror().change(MirrorChange::Promote { is_forced: false }).await.unwrap_err();
-    first.follow(&second, LIMITS).await;
+    first.mirror_and_check(&second, LIMITS).await;
     first.mirror().change(MirrorChange::Promote { is_forced: false }).await.unwrap();
     first.admin.tree().delete(name("last"), None).await.unwrap();
 
     second.add(&mut first, None).await.unwrap();
-    assert_eq!(second.follow(&first, LIMITS).await, 0);
+    assert_eq!(second.mirror_and_check(&first, LIMITS).await, 0);
     assert_eq!(second.admin.tree().find(FileTarget::from(name("last"))).await.unwrap(), None);
 }
 
+/// A forced promotion rolls a half-applied mirror round back to exactly the last snapshot.
+///
+/// This includes directories with a quota ("marked") and parents that an upload created implicitly.
 #[tokio::test]
 async fn a_restore_is_exact_also_with_marked_and_implicit_directories() {
     let (source, target) = Site::pair().await;
     for text in ["old/file", "h/g/p/f"] {
         source.put(text, bytes(10, 1)).await.unwrap();
     }
-    target.follow(&source, LIMITS).await;
+    target.mirror_and_check(&source, LIMITS).await;
     let checkpoint = target.contents(".snapshots/latest").await;
 
     target.cluster.run(&["quota", ROOT, "--files", "9"]).succeeds();
@@ -498,13 +518,14 @@ async fn a_restore_is_exact_also_with_marked_and_implicit_directories() {
 #[tokio::test]
 async fn a_tree_with_the_longest_names_can_be_deleted() {
     let (source, target) = Site::pair().await;
+    // Build a path that has exactly `NAME_BYTES_MAX` bytes, including the mirrored directory.
     let longest = format!("x/{}", format!("{}/", "d".repeat(199)).repeat(NAME_BYTES_MAX / 200 + 1));
     let longest = format!("{}f", &longest[..NAME_BYTES_MAX - ROOT.len() - 2]);
     source.put(&longest, Vec::new()).await.unwrap();
     target.run(&source, LIMITS, &RoundProgress::default()).await.unwrap();
 
     source.admin.tree().delete(name(&longest), None).await.unwrap();
-    target.follow(&source, LIMITS).await;
+    target.mirror_and_check(&source, LIMITS).await;
 }
 
 #[tokio::test]
@@ -520,7 +541,7 @@ async fn a_verification_finds_what_a_round_has_missed_and_a_resync_sends_only_th
         source.admin.tree().link(file.inode, name(link), false).await.unwrap();
     }
 
-    target.follow(&source, RoundLimits::default()).await;
+    target.mirror_and_check(&source, RoundLimits::default()).await;
     let verify = async || {
         target
             .mirror()
@@ -582,8 +603,9 @@ async fn a_verification_finds_what_a_round_has_missed_and_a_resync_sends_only_th
     );
     assert!(target.admin.admin().status().await.unwrap().has(ProblemKind::MirrorDiffers));
 
+    // A resync copies only the files that differ: `bytes`, `new`, and two 7-byte hard-linked files.
     target.mirror().change(MirrorChange::Resync(target.role().await.source)).await.unwrap();
-    assert_eq!(target.follow(&source, LIMITS).await, 3000 + 10 + 7 + 7);
+    assert_eq!(target.mirror_and_check(&source, LIMITS).await, 3000 + 10 + 7 + 7);
     assert!(!target.admin.admin().status().await.unwrap().has(ProblemKind::MirrorDiffers));
     assert!(target.snapshots().await[0].is_held && verify().await.differences == 0);
 }
@@ -616,7 +638,7 @@ async fn rounds_that_fail_or_are_interrupted_leave_no_uploads() {
     };
 
     let edited_file = source.put("edited", bytes(10, 1)).await.unwrap();
-    target.follow(&source, LIMITS).await;
+    target.mirror_and_check(&source, LIMITS).await;
 
     target.cluster.run(&["quota", ROOT, "--bytes", "1MiB"]).succeeds();
     source.put("new", bytes(9 << 20, 2)).await.unwrap();
@@ -639,15 +661,17 @@ async fn rounds_that_fail_or_are_interrupted_leave_no_uploads() {
     target.put("written", bytes(10, 4)).await.unwrap();
 }
 
+/// A mirror round succeeds even if the previous snapshot (its base), which it deletes at the end,
+/// is already gone.
 #[tokio::test]
 async fn a_round_succeeds_if_another_run_has_released_its_base() {
     let (source, target) = Site::pair().await;
-    target.follow(&source, LIMITS).await;
+    target.mirror_and_check(&source, LIMITS).await;
     let base = source.snapshots().await.remove(0);
     let checkpoint = target.role().await.checkpoint;
 
-    // Poll the round only until it reaches the new checkpoint. It has not released its base by
-    // then, because it ends its session first.
+    // Poll the round only until the target has its new snapshot. The round has not yet deleted the
+    // source's previous snapshot, because it closes its session first.
     let progress = RoundProgress::default();
     let mut round = Box::pin(target.run(&source, LIMITS, &progress));
     let deadline = tokio::time::Instant::now() + Duration::from_secs(300);

@@ -73,6 +73,7 @@ pub fn all_calls(service: Service) -> Vec<Call> {
 ///
 /// They may send the requests for uploading and reading, and all requests about objects.
 fn is_for_gateways(service: Service, method: u8) -> bool {
+    // The numbers are the method ids in the request tables of `dfs_core::wire::request`.
     match service {
         Service::Namespace => {
             matches!(method, 1..=3 | 6 | 12 | 19 | 22 | 28 | 31 | 71 | 81..=97 | 141)
@@ -82,7 +83,7 @@ fn is_for_gateways(service: Service, method: u8) -> bool {
     }
 }
 
-/// Returns the roles that may send a request, except for the rights in [`is_for_gateways`].
+/// Returns the roles that may send a request. Omits gateways for requests that clients send too.
 fn permitted_roles(service: Service, method: u8) -> &'static [Role] {
     match service {
         Service::Namespace => namespace_roles(method),
@@ -97,7 +98,7 @@ fn permitted_roles(service: Service, method: u8) -> &'static [Role] {
     }
 }
 
-/// Returns the [`permitted_roles`] for a method of the namespace service.
+/// Returns the roles that may call a method of the namespace service.
 fn namespace_roles(method: u8) -> &'static [Role] {
     match method {
         ForwardRequest::METHOD | SetKeyHost::METHOD | ProbePorts::METHOD => {
@@ -234,7 +235,7 @@ struct Registration {
 /// Tests guarantee A59 (`docs/GUARANTEES.md`).
 ///
 /// A storage node cannot change the state of another node by sending that
-/// node's registration number, address or store id.
+/// node's incarnation, address or store id.
 #[tokio::test]
 async fn a_storage_node_can_only_speak_for_itself() {
     let cluster = fast_cluster(1, 2);

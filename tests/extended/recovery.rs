@@ -12,6 +12,7 @@ fn one_metadata_disk_is_enough_to_recover_all_names() {
     let content = bytes(300_000, 73);
     cluster.put("file", &content);
 
+    // `recover` runs `meta recover` on metadata-1.
     // A recovery is refused while this node or another metadata node runs.
     recover(&cluster, &[]).fails(1, "in use by another process");
     let backup = cluster.path().join("copy.backup");

@@ -71,7 +71,7 @@ fn a_degraded_upload_is_repaired_even_if_all_nodes_restart() {
     assert!(cluster.get("file") == content);
 }
 
-/// Returns the replication receipts that a stopped metadata node has stored, oldest first.
+/// Returns a stopped metadata node's records of replica changes (receipts), oldest first.
 fn receipts(cluster: &Cluster, node: &str) -> Vec<ReceiptRecord> {
     let data = cluster.data(node);
     let name = inspect::state_store(&DirectoryDisk::open(&data).expect("a data directory"))

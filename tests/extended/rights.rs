@@ -38,6 +38,8 @@ async fn a_copy_to_other_grants_does_not_share_overwritten_bytes() {
 }
 
 /// Tests guarantee 143.
+///
+/// The event log records a change exactly once, even if the leader is killed right after it.
 #[test]
 fn the_event_of_a_change_survives_the_leader_that_has_made_it() {
     let cluster = Cluster::start(3, 1);

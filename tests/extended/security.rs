@@ -111,7 +111,7 @@ fn certificates_that_expire_soon_are_reported_and_renewed_while_nodes_run() {
     }
 }
 
-/// The nodes of a local cluster use their machine's certificates.
+/// The nodes of a local cluster pick up certificates that `certs renew` writes.
 #[test]
 fn the_certificates_of_a_local_cluster_can_be_renewed_by_hand() {
     let cluster = Cluster::start(1, 1);

@@ -6,6 +6,8 @@ use dfs_tests::health::fast_cluster;
 use dfs_tests::status::{ask, wait_for_check};
 
 /// Tests guarantee A52 (`docs/GUARANTEES.md`).
+///
+/// As nodes die, `status --check` goes from healthy (exit code 0) to degraded (1) and critical (2).
 #[test]
 fn the_verdict_follows_the_loss_of_copies() {
     let cluster = fast_cluster(1, 3);
@@ -32,7 +34,8 @@ fn the_verdict_follows_the_loss_of_copies() {
     wait_until("the leader names the file", || {
         let files =
             ask(&cluster, async |admin| admin.degraded_files().await).expect("the files").files;
-        // `lacking.0[2]` counts the chunks that have two live replicas.
+        // The file should have 3 replicas. `lacking.0[2]` counts its chunks that have only two:
+        // both.
         let summaries =
             files.iter().map(|file| (file.name.to_string(), file.copies, file.lacking.0[2]));
         summaries.eq([("photos/cat.jpg".to_owned(), 3, 2)])

@@ -204,6 +204,7 @@ async fn copies_in_another_cluster_have_all_attributes_and_objects_keep_their_et
             .put(&format!("/{source}/{key}"))
             .header("content-type", "text/html")
             .header("x-amz-meta-color", "red");
+        // The body is "e" for `d/page`, and empty for `empty`.
         put.header("x-amz-tagging", "a=1").body(&key[5..]).send().succeeds();
     }
 
@@ -279,7 +280,8 @@ async fn copies_in_another_cluster_have_all_attributes_and_objects_keep_their_et
         .succeeds();
     assert_eq!(user.sync(&format!("dfs:{source} other:{target}")), "copy empty");
 
-    // This copy has the right bytes and attributes, but no ETag.
+    // Replace the target with a copy that has the right bytes and attributes, but no ETag.
+    // `sync --checksum` must copy it again.
     user.run(&format!("cp --overwrite other:plain/d/page other:{target}/d/page")).succeeds();
     assert_eq!(user.changes(&format!("--checksum dfs:{source} other:{target}")), "copy d/page");
 }

@@ -15,6 +15,7 @@ fn verify_names_what_it_cannot_check() {
     let result = cluster
         .run(&["verify", "--name", "a", "--timeout", "2s"])
         .fails(5, "1 copy was not checked");
+    // The row of storage-2 shows 0 damaged replicas, 0 missing, and 1 not checked.
     let lines: Vec<&str> = result.stdout.lines().collect();
     assert!(
         lines[2].starts_with("storage-2") && lines[2].ends_with(" 0        0            1"),

@@ -74,6 +74,7 @@ fn copies_take_no_space_and_do_not_depend_on_the_original() {
             .map(|node| node["chunks"].as_u64().expect("chunks"))
             .collect()
     };
+    // Each node has all four chunks: three of `d/a` and one of `d/e/b`.
     dfs_tests::cluster::wait_until("all copies are there", || chunks_per_node() == [4, 4, 4]);
 
     cluster.run(&["copy", "--from", "d", "--to", "copy"]).succeeds();

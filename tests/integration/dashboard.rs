@@ -72,6 +72,7 @@ fn only_the_browser_that_has_used_the_link_is_served() {
     cluster.run(&["dashboard", "--cluster", "/no/such/cluster"]).fails(3, "no cluster");
 }
 
+/// The dashboard's pages show a healthy cluster, a dead node, a lost quorum, and the recovery.
 #[test]
 fn the_pages_follow_a_cluster_into_trouble() {
     let cluster = start_cluster(3, 3);

@@ -189,6 +189,7 @@ fn libraries(selection: &str) -> BTreeSet<String> {
     tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
 }
 
+/// Building one package uses the same dependency features as the workspace, so nothing rebuilds.
 #[test]
 fn all_commands_share_one_build() {
     let workspace = libraries("--workspace");
@@ -253,6 +254,7 @@ fn assert_absent(path: &Path, text: &str) {
     );
 }
 
+/// Modules in a lower layer of a crate do not import the layers above or beside them.
 #[test]
 fn folders_do_not_use_the_folders_above_them() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");

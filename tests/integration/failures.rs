@@ -34,6 +34,7 @@ fn damaged_data_is_never_returned_and_another_replica_is_read() {
 
     let scratch = cluster.scratch();
     let file = scratch.path().join("copy");
+    // The error names the damaged chunk: blob 1, chunk 0.
     cluster.download("lost", &file).fails(7, "1:0");
     assert!(!file.exists());
 }

@@ -71,6 +71,7 @@ fn a_tree_keeps_its_holes_and_is_compared_without_reading_them() {
     let count_unchanged = |arguments: &[&str]| {
         cluster.run(arguments).succeeds().stdout.matches(r#":"unchanged""#).count()
     };
+    // The first upload and download transfer all three files, and the second ones skip them.
     assert_eq!([&upload[..], &download, &upload, &download].map(count_unchanged), [0, 0, 3, 3]);
 
     // A byte written into a hole counts as a change.
@@ -108,6 +109,7 @@ fn a_download_resumes_after_a_hole() {
     assert!(!shell.output().unwrap().status.success());
 
     let report = cluster.json(&["download", "-n", "resumed-hole", "-o", copy.to_str().unwrap()]);
+    // The first 1 MiB chunk is kept. It holds 0.5 MiB from each data range, so it ends at 8.5 MiB.
     assert_eq!(report["resumed_bytes"], 8 * MIB + MIB / 2);
     assert!(content(&copy) == content(&source));
     cluster.run(&["delete", "-n", "resumed-hole"]).succeeds();

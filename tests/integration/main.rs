@@ -1,4 +1,4 @@
-//! Tests the main job of every feature, with real processes, disks and sockets.
+//! Tests the normal use of every feature, with real processes, disks and sockets.
 //!
 //! `cargo test --workspace` runs these tests. The target `extended` covers more faults, edge cases
 //! and limits.

@@ -105,6 +105,7 @@ fn an_upload_reserves_its_space_until_it_is_aborted_by_a_user_or_by_its_client()
     drop(idle_upload.stdin.take());
     CommandResult::wait(idle_upload).fails(6, "is gone");
 
+    // An upload that outgrows the quota fails, and its client aborts it.
     let mut endless_upload = start_piped_upload(&cluster, "reserved/endless");
     let mut pipe = endless_upload.stdin.take().unwrap();
     let block = bytes(1024 * KIB, 2);
@@ -113,11 +114,14 @@ fn an_upload_reserves_its_space_until_it_is_aborted_by_a_user_or_by_its_client()
     wait_until("the client has aborted its upload", || uploads() == json!([0]));
 }
 
-/// No quota covers such a chunk, so its deletion cannot wait ten minutes for the next inventory.
+/// A storage node soon deletes an extra chunk that a client writes after committing its upload.
+///
+/// No quota covers that chunk, so it must not stay until the next inventory, ten minutes later.
 #[tokio::test]
 async fn a_chunk_that_is_written_with_the_token_of_a_finished_upload_is_deleted() {
     let cluster = Cluster::start(1, 1);
     let writer = ChunkWriter::new(&cluster).await;
+    // Commit a file that has only chunk 0, and then write chunk 1 with the same token.
     writer.store(b"used").await;
     writer.write(1, b"left over", ChunkSums::of(b"left over")).await.unwrap();
 

@@ -33,6 +33,7 @@ fn a_drained_node_is_removed_and_nothing_is_missing() {
     assert_eq!(cluster.json(&["status"])["storage"]["nodes"], 3);
     assert!(cluster.get("a") == content);
 
+    // Three nodes remain. Taking a second one into maintenance would break the write quorum.
     cluster.run(&["maintenance", other]).succeeds();
     cluster.run(&["maintenance", &holders[2]]).fails(6, "a write needs 2 storage nodes");
     cluster.run(&["maintenance", &holders[2], "--force"]).succeeds();

@@ -15,7 +15,7 @@ fn run(file: &Path, line: &str) -> CommandResult {
     CommandResult::run(command)
 }
 
-/// Tests guarantees 140, 142 and 143, including the commands that once needed no rights.
+/// Tests guarantees 140, 142 and 143: grants control access, and the audit log names each user.
 #[test]
 fn users_share_what_they_choose_and_every_change_has_an_author() {
     let cluster = Cluster::start(1, 2);

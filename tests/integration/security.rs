@@ -30,6 +30,7 @@ fn certificates_of_another_authority_are_refused() {
         cluster.run(&["list", "--cluster", file.to_str().unwrap(), "--timeout", "3s"])
     };
 
+    // Use the foreign client certificate, first trusting the foreign CA and then the cluster's.
     list_with_authority(&foreign.join("ca.pem")).fails(5, "certificate");
     list_with_authority(&cluster.path().join("certs").join("ca.pem")).fails(8, "trust domain");
 

@@ -22,6 +22,7 @@ fn a_new_cluster_is_healthy_as_soon_as_all_nodes_have_reported() {
     );
 }
 
+/// `status --check` reports UNKNOWN, with exit code 3, if it cannot find the cluster.
 #[test]
 fn a_check_that_cannot_ask_is_unknown() {
     let mut command = executable();
@@ -46,6 +47,7 @@ fn heartbeats_carry_traffic_and_versions() {
 
     cluster.put("file", &bytes(SIZE as usize, 35));
     cluster.get("file");
+    // Checks that the totals include the upload, and this many reads and repairs of the file.
     let has_counted = |reads: u64, repairs: u64| {
         let traffic = traffic(&cluster);
         traffic.writes.bytes >= SIZE

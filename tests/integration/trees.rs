@@ -52,6 +52,7 @@ fn a_directory_is_uploaded_and_failures_are_reported() {
     let cluster = Cluster::shared();
     let scratch = cluster.scratch();
     let root = scratch.path().join("tree");
+    // The tree has 120 small files and one large file.
     create_tree(&root);
 
     let result = upload(&cluster, &root, &[]).succeeds();
@@ -74,6 +75,7 @@ fn a_directory_is_uploaded_and_failures_are_reported() {
 
     let lines = json_lines(&result);
     let summary = lines.last().unwrap();
+    // One file was uploaded, 120 were unchanged, and two failed.
     assert_eq!(counts(summary), (1, 120, 2));
     assert_eq!(lines.iter().filter(|line| line["outcome"] == "unchanged").count(), 120);
     assert!(
@@ -123,6 +125,7 @@ fn unchanged_files_are_not_sent_again() {
         ];
         cluster.run(&[&arguments, options].concat())
     };
+    // Uploads the tree, and returns how many files were transferred, were unchanged, and failed.
     let upload_counts =
         |options: &[&str]| counts(json_lines(&upload(options).succeeds()).last().unwrap());
 
@@ -208,11 +211,14 @@ fn permissions_and_modification_times_are_restored() {
         }
     }
 
+    // Only `--privileged` restores set-user-ID. `--no-preserve` restores neither mode nor time.
     assert_eq!(attributes(&download("privileged", &["--privileged"]).join("special")).0, 0o4775);
     let plain = download("plain", &["--no-preserve"]);
     let (mode, modified) = attributes(&plain.join("script"));
-    assert!(mode & 0o111 == 0 && modified > files[0].2, "{mode:o} {modified:?}");
+    let (_, _, script_modified) = files[0];
+    assert!(mode & 0o111 == 0 && modified > script_modified, "{mode:o} {modified:?}");
 
+    // A second upload finds all four files unchanged, but a later one notices a new mode.
     let second_upload = cluster.run(&[&upload[..], &["--json"]].concat()).succeeds();
     assert_eq!(counts(json_lines(&second_upload).last().unwrap()), (0, 4, 0));
 
@@ -444,6 +450,7 @@ fn an_interrupted_directory_upload_reports_its_progress_and_resumes() {
     CommandResult::wait(child).fails(130, "run the same command again to resume");
     let summary: serde_json::Value =
         serde_json::from_str(&rest).unwrap_or_else(|error| panic!("{error}: {rest}"));
+    // The counts are the files that were transferred, were unchanged, and failed.
     assert_eq!(
         (counts(&summary), &summary["error"]),
         ((1, 0, 0), &"interrupted".into()),

@@ -51,7 +51,7 @@ fn nodes_and_clients_run_with_the_example_settings() {
 
 /// Tests guarantee A101 (`docs/GUARANTEES.md`).
 ///
-/// The next release is this one with one more format level.
+/// `dfs-next-release` simulates the next release: it is this build with one more format level.
 #[test]
 fn an_upgrade_can_be_undone_until_it_is_finalized() {
     let cluster = Cluster::start(1, 1);

@@ -32,6 +32,7 @@ fn a_killed_upload_resumes_without_sending_finished_chunks_again() {
     let content = bytes(CHUNKS * CHUNK, 15);
     std::fs::write(&file, &content).unwrap();
 
+    // Kill the upload about halfway through.
     interrupt_upload(&cluster, &file, "a15", Signal::KILL);
     assert!(cluster.names("").is_empty(), "the file does not exist yet");
 

@@ -40,7 +40,7 @@ impl ChunkWriter {
         ChunkWriter::named(cluster, "writer").await
     }
 
-    /// Like [`ChunkWriter::new`], with this user name in the client's certificate.
+    /// Connects as the user `name`, and opens an upload whose first group is on `storage-1` only.
     pub async fn named(cluster: &Cluster, name: &str) -> ChunkWriter {
         static UPLOADS: AtomicU32 = AtomicU32::new(0);
         let upload_number = UPLOADS.fetch_add(1, Ordering::Relaxed);
@@ -146,7 +146,7 @@ impl ChunkWriter {
         }
     }
 
-    /// Returns the chunk if the storage node has it.
+    /// Returns the storage node's entry for the chunk `index`, or `None` if it lacks the chunk.
     pub async fn held(&self, index: u32) -> Option<HeldChunk> {
         let request = HeldChunks { placement: self.placement.clone() };
         let reply = self.peer.call(&self.storage, &request).await.expect("a list");

@@ -53,7 +53,9 @@ pub fn executable() -> Command {
     build(this_build())
 }
 
-/// Like [`executable`], for another build or any other program.
+/// Returns a command that runs the program at `path` and captures its output.
+///
+/// The command inherits no `DFS_` or `AWS_` variables. Its datagrams fit an MTU of 1,500 bytes.
 pub fn build(path: &str) -> Command {
     let mut command = Command::new(path);
     for (name, _) in std::env::vars_os() {
@@ -83,7 +85,9 @@ impl Cluster {
         Cluster::with_gateways(metadata, storage, 0)
     }
 
-    /// Like [`Cluster::start`], with S3 gateways. If there is one, the cluster has the user `dev`.
+    /// Starts a cluster with these numbers of metadata nodes, storage nodes and S3 gateways.
+    ///
+    /// A cluster with a gateway also has the user `dev`.
     pub fn with_gateways(metadata: u16, storage: u16, gateways: u16) -> Cluster {
         let cluster = Cluster::empty();
         let [metadata, storage, gateways] =
@@ -102,8 +106,8 @@ impl Cluster {
 
     /// Returns the shared cluster, which has one metadata node and three storage nodes.
     ///
-    /// Use it in tests that do not disturb others. Three metadata nodes would almost double their
-    /// CPU time.
+    /// Use it in tests that do not disturb others. It has a single metadata node because three
+    /// would almost double the tests' CPU time.
     pub fn shared() -> Arc<Cluster> {
         Cluster::shared_or_start(1)
     }
@@ -286,7 +290,7 @@ impl Drop for Cluster {
     }
 }
 
-/// Starts two clusters.
+/// Starts two clusters, each with one metadata node and one storage node.
 pub fn two_clusters() -> [Cluster; 2] {
     // Start one pair at a time. Otherwise several tests could each hold one cluster, and deadlock
     // on the permit for the second.

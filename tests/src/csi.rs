@@ -1,7 +1,7 @@
 //! Takes a volume through all calls of the CSI driver.
 
 use crate::cluster::{Cluster, bytes};
-use crate::kubelet::{Kubelet, Manner, size};
+use crate::kubelet::{CallMode, Kubelet, size};
 use crate::mount::{is_skipped, lacks_root};
 use dfs_csi::grpc::Code;
 use dfs_csi::message::*;
@@ -18,7 +18,7 @@ pub fn start(cluster: impl FnOnce() -> Arc<Cluster>, class: &str) -> Option<Kube
     Some(Kubelet::start(cluster(), class))
 }
 
-pub fn deletion_of(volume: &str) -> DeleteVolume {
+pub fn delete_request(volume: &str) -> DeleteVolume {
     DeleteVolume { volume_id: volume.to_owned() }
 }
 
@@ -54,7 +54,8 @@ pub fn exercise_volume(kubelet: &Kubelet) {
         ContentSource { snapshot: None, volume: Some(SourceId { id: volume.clone() }) };
     for (name, source) in [("restored", snapshot_source), ("cloned", volume_source)] {
         let copy = kubelet.create(name, Some(source));
-        let manner = kubelet.manner.replace(Manner::Once);
+        // Send this pod's CSI calls only once, without duplicates or driver restarts.
+        let previous_mode = kubelet.call_mode.replace(CallMode::Once);
         let root = kubelet.start_pod(&copy, name);
         assert!(fs::read(root.join("link")).unwrap() == content);
         assert_eq!(
@@ -63,14 +64,18 @@ pub fn exercise_volume(kubelet: &Kubelet) {
         );
 
         kubelet.end_pod(&copy, name);
-        kubelet.call(&deletion_of(&copy));
-        kubelet.manner.set(manner);
+        kubelet.call(&delete_request(&copy));
+        kubelet.call_mode.set(previous_mode);
     }
 
     kubelet.end_pod(&volume, "pod");
-    kubelet.fails(&deletion_of(&volume), Code::FAILED_PRECONDITION, "delete its snapshots first");
+    kubelet.fails(
+        &delete_request(&volume),
+        Code::FAILED_PRECONDITION,
+        "delete its snapshots first",
+    );
     kubelet.call(&DeleteSnapshot { snapshot_id });
-    kubelet.call(&deletion_of(&volume));
+    kubelet.call(&delete_request(&volume));
     assert_eq!(
         kubelet.cluster.json(&["stat", &kubelet.class])["entries"],
         0,

@@ -8,13 +8,13 @@ use std::process::{Child, ChildStdout};
 /// A running `dfs-cli dashboard`.
 pub struct Dashboard {
     pub process: Child,
-    /// The dashboard's output. It prints a new link whenever one is used.
+    /// The dashboard's output. Each login link works once, and the dashboard then prints a new one.
     links: BufReader<ChildStdout>,
     /// The last link that the dashboard printed.
     pub link: String,
 }
 
-/// The secrets that a browser gets for its token.
+/// The secrets that a browser receives when it opens a login link.
 pub struct Session {
     /// The secret path below which the session's pages are served.
     pub home: String,
@@ -30,6 +30,7 @@ impl Dashboard {
         dashboard
     }
 
+    /// Reads the next single-use login link from the dashboard's output.
     pub fn read_link(&mut self) {
         self.link = (&mut self.links).lines().next().expect("a link").unwrap();
     }
@@ -53,7 +54,7 @@ impl Dashboard {
         response
     }
 
-    /// Opens a session with the current link, and reads the next link.
+    /// Logs in with the current single-use link, and reads the link that replaces it.
     pub fn enter(&mut self) -> Session {
         let response = self.request("GET", self.link_parts().1, "Host: localhost");
         let line =

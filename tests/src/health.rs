@@ -10,12 +10,12 @@ pub const DEAD_AFTER: Duration = Duration::from_secs(4);
 /// Starts a cluster that detects failed storage nodes within seconds.
 pub fn fast_cluster(metadata: u16, storage: u16) -> Cluster {
     let cluster = Cluster::start(metadata, storage);
-    shorten_windows(&cluster);
+    speed_up_failure_detection(&cluster);
     cluster
 }
 
 /// Shortens the timeouts of failure detection, and restarts the leader.
-pub fn shorten_windows(cluster: &Cluster) {
+pub fn speed_up_failure_detection(cluster: &Cluster) {
     let dead_after = format!("dead_after_ms={}ms", DEAD_AFTER.as_millis());
     cluster
         .run(&[

@@ -21,7 +21,7 @@ const MULTI_NODE_MULTI_WRITER: EnumValue = EnumValue { value: 5 };
 
 /// How [`Kubelet::call`] sends a request.
 #[derive(Clone, Copy, Debug)]
-pub enum Manner {
+pub enum CallMode {
     Once,
     /// Sends the request twice at the same time, and then a third time.
     Repeated,
@@ -36,7 +36,7 @@ pub struct Kubelet {
     pub cluster: Arc<Cluster>,
     /// The directory of the StorageClass.
     pub class: String,
-    pub manner: Cell<Manner>,
+    pub call_mode: Cell<CallMode>,
     root: TempDir,
     /// The running processes, by their names in [`PARTS`].
     parts: RefCell<BTreeMap<&'static str, Child>>,
@@ -70,7 +70,7 @@ impl Kubelet {
         let kubelet = Kubelet {
             cluster,
             class: class.to_owned(),
-            manner: Cell::new(Manner::Once),
+            call_mode: Cell::new(CallMode::Once),
             root,
             parts: RefCell::default(),
             runtime,
@@ -112,7 +112,7 @@ impl Kubelet {
         self.root.path().join(name)
     }
 
-    /// Starts the parts that are not running, and waits until all parts respond.
+    /// Starts the driver's processes that are not running, and waits until all of them respond.
     pub fn start_parts(&self) {
         for part in PARTS.into_iter().filter(|part| !self.parts.borrow().contains_key(part)) {
             let mut command = executable();
@@ -141,12 +141,14 @@ impl Kubelet {
         }
     }
 
+    /// Kills one of the driver's processes (`controller`, `mounter` or `node`), if it is running.
     pub fn kill(&self, part: &str) {
         if let Some(mut child) = self.parts.borrow_mut().remove(part) {
             child.kill().and_then(|()| child.wait()).unwrap();
         }
     }
 
+    /// Kills all of the driver's processes.
     fn kill_parts(&self) {
         for part in PARTS {
             self.kill(part);
@@ -179,7 +181,7 @@ impl Kubelet {
         self.path(&format!("{part}.sock"))
     }
 
-    /// Returns the socket of the part that serves the method `M`.
+    /// Returns the socket of the driver process that serves the gRPC method `M`.
     fn socket_of<M: Method>(&self) -> PathBuf {
         self.socket(if M::PATH.contains("Controller/") { "controller" } else { "node" })
     }
@@ -205,16 +207,19 @@ impl Kubelet {
         );
     }
 
-    /// Makes a call in the way that `manner` selects. All responses must be the same.
+    /// Makes a CSI call that must succeed, and returns its response.
+    ///
+    /// To test idempotency, it can first send duplicates or restart the driver during the call. All
+    /// responses must be equal, except `ABORTED` for a concurrent duplicate.
     #[track_caller]
     pub fn call<M: Method<Response: PartialEq + std::fmt::Debug>>(
         &self,
         request: &M,
     ) -> M::Response {
-        let earlier_outcomes = match self.manner.get() {
-            Manner::Once => Vec::new(),
-            Manner::Repeated => self.call_twice_at_once(request),
-            Manner::Interrupted => vec![self.call_with_restarts(request)],
+        let earlier_outcomes = match self.call_mode.get() {
+            CallMode::Once => Vec::new(),
+            CallMode::Repeated => self.call_twice_at_once(request),
+            CallMode::Interrupted => vec![self.call_with_restarts(request)],
         };
 
         let response =
@@ -287,7 +292,8 @@ impl Kubelet {
         self.path(&format!("kubelet/{pod}")).display().to_string()
     }
 
-    pub fn staging_of(&self, volume: &str) -> NodeStageVolume {
+    /// Returns the request that stages a volume, which mounts it on the node.
+    pub fn stage_request(&self, volume: &str) -> NodeStageVolume {
         NodeStageVolume {
             volume_id: volume.to_owned(),
             staging_target_path: self.staging(volume),
@@ -295,16 +301,18 @@ impl Kubelet {
         }
     }
 
-    pub fn unstaging_of(&self, volume: &str) -> NodeUnstageVolume {
+    /// Returns the request that unstages a volume, which unmounts it from the node.
+    pub fn unstage_request(&self, volume: &str) -> NodeUnstageVolume {
         NodeUnstageVolume {
             volume_id: volume.to_owned(),
             staging_target_path: self.staging(volume),
         }
     }
 
-    pub fn publishing_of(&self, volume: &str, pod: &str) -> NodePublishVolume {
+    /// Returns the request that makes a staged volume available to a pod.
+    pub fn publish_request(&self, volume: &str, pod: &str) -> NodePublishVolume {
         let NodeStageVolume { volume_id, staging_target_path, volume_capability } =
-            self.staging_of(volume);
+            self.stage_request(volume);
         NodePublishVolume {
             volume_id,
             staging_target_path,
@@ -316,8 +324,8 @@ impl Kubelet {
 
     /// Stages and publishes a volume, and returns the directory that the pod gets.
     pub fn start_pod(&self, volume: &str, pod: &str) -> PathBuf {
-        self.call(&self.staging_of(volume));
-        self.call(&self.publishing_of(volume, pod));
+        self.call(&self.stage_request(volume));
+        self.call(&self.publish_request(volume, pod));
         self.target(pod).into()
     }
 
@@ -329,9 +337,10 @@ impl Kubelet {
         assert!(!Path::new(&self.target(pod)).exists());
     }
 
+    /// Unpublishes and unstages a volume, as the kubelet does when its last pod exits.
     pub fn end_pod(&self, volume: &str, pod: &str) {
         self.unpublish(volume, pod);
-        self.call(&self.unstaging_of(volume));
+        self.call(&self.unstage_request(volume));
     }
 
     /// Returns the mount points of all volumes. A path appears once for each mount on it.

@@ -113,7 +113,7 @@ impl Mounted {
     }
 
     /// Mounts the same directory a second time, as another machine would.
-    pub fn again(&self, options: &[&str]) -> Mounted {
+    pub fn mount_again(&self, options: &[&str]) -> Mounted {
         Mounted::start(Arc::clone(&self.cluster), self.prefix.clone(), options)
     }
 
@@ -173,13 +173,13 @@ impl Mounted {
     /// Runs a script in the mounted directory.
     #[track_caller]
     pub fn run(&self, script: &str) {
-        ended(self.shell(script).spawn().unwrap()).succeeds();
+        wait_for_exit(self.shell(script).spawn().unwrap()).succeeds();
     }
 
     /// Runs a script in the mounted directory, with another mount's path in `$OTHER`.
     #[track_caller]
     pub fn run_with(&self, other: &Mounted, script: &str) {
-        ended(self.shell(script).env("OTHER", &other.root).spawn().unwrap()).succeeds();
+        wait_for_exit(self.shell(script).env("OTHER", &other.root).spawn().unwrap()).succeeds();
     }
 
     /// Runs a Python program in the mounted directory. `path` is relative to the directory `tests`.
@@ -198,7 +198,7 @@ impl Mounted {
     /// Starts a program that writes a file, and keeps it open until the test waits for the program.
     ///
     /// The test cannot keep the file open itself. Any program that another test starts would
-    /// inherit and close the descriptor, which stores the file.
+    /// inherit and close the descriptor, and each close writes the file back to the cluster.
     pub fn writer(&self, name: &str, bytes: &[u8]) -> Child {
         // Use `tee`, because `dd` closes a duplicate of the descriptor when it starts.
         let script = format!("exec tee {name} >/dev/null");
@@ -229,7 +229,7 @@ impl Drop for Mounted {
 /// Waits until a script exits.
 ///
 /// The timeout is long: on a busy machine, git needs ten minutes for its thousands of requests.
-pub fn ended(child: Child) -> CommandResult {
+pub fn wait_for_exit(child: Child) -> CommandResult {
     finish(child, 40 * TIMEOUT).into()
 }
 
@@ -242,8 +242,9 @@ pub fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
-/// Calls `round` with a new seed until a chaos tour of the shared cluster ends. The tour takes
-/// `MOUNT_MINUTES`.
+/// Calls `round` repeatedly, each time with a new seed, while `chaos tour` injects faults.
+///
+/// The tour runs on the shared cluster, for as many minutes as the variable `MOUNT_MINUTES` says.
 pub fn repeat_during_a_chaos_tour(round: impl Fn(u64)) {
     // The tour also stops metadata nodes, so it needs three.
     let cluster = Cluster::shared_or_start(3);
@@ -261,5 +262,5 @@ pub fn repeat_during_a_chaos_tour(round: impl Fn(u64)) {
         rounds += 1;
     }
 
-    println!("{}{rounds} rounds of all tests", ended(tour).succeeds().stdout);
+    println!("{}{rounds} rounds of all tests", wait_for_exit(tour).succeeds().stdout);
 }

@@ -37,7 +37,10 @@ impl S3 {
         S3::of(Arc::new(Cluster::with_gateways(metadata, storage, gateways)))
     }
 
-    /// Like [`S3::start`], on a cluster that tests share if they do not disturb others.
+    /// Returns a client for the cluster that non-disruptive S3 tests share, starting it if
+    /// necessary.
+    ///
+    /// The cluster has one metadata node, three storage nodes and two gateways.
     pub fn shared() -> S3 {
         static SHARED: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
         let mut shared = SHARED.lock();

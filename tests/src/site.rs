@@ -49,8 +49,8 @@ impl Site {
         }
     }
 
-    /// Starts a cluster on machine 1 with these disks. It detects failures within seconds.
-    pub fn founded(disks: &str) -> Site {
+    /// Starts a cluster on machine 1 with the data directories `disks` and short failure timeouts.
+    pub fn with_disks(disks: &str) -> Site {
         let site = Site::new();
         site.run(1, &format!("init --data {disks} --same-disk {}", site.host(1))).succeeds();
         site.start(1);
@@ -64,16 +64,17 @@ impl Site {
         site
     }
 
-    /// Starts a cluster of three machines, each with a metadata node and a disk.
-    pub fn of_three() -> Site {
-        let site = Site::founded("a1");
+    /// Starts a cluster of three machines. Machine N has a metadata node and the data directory
+    /// `aN`.
+    pub fn with_three_machines() -> Site {
+        let site = Site::with_disks("a1");
         let invitation = site.invite("metadata --uses 2");
         for machine in [2, 3] {
             site.join(machine, &invitation, &format!("--data a{machine}")).succeeds();
             site.start(machine);
         }
 
-        site.until_whole(3, 3);
+        site.until_nodes_healthy(3, 3);
         site
     }
 
@@ -95,7 +96,8 @@ impl Site {
         self.command_of(executable(), machine, line)
     }
 
-    /// Like [`Site::command`], with another build.
+    /// Gives `command`, which can be any build of `dfs-cli`, its arguments and a machine's
+    /// environment.
     pub fn command_of(&self, mut command: Command, machine: u8, line: &str) -> Command {
         command
             .args(line.split_whitespace())
@@ -114,6 +116,7 @@ impl Site {
 
     /// Runs a command as the administrator, on a machine without nodes.
     pub fn admin(&self, line: &str) -> CommandResult {
+        // Machines with nodes are numbered from 1.
         self.run(0, line)
     }
 
@@ -147,8 +150,8 @@ impl Site {
             toml::toml! { reserve_bytes = "0" metrics_listen = "off" }.into();
         table["settings"]["metadata"] = toml::toml! { metrics_listen = "off" }.into();
 
-        // Set the same datagram size as `executable`, because the service does not pass that
-        // variable to its nodes.
+        // Use the same datagram size as all other test processes. They get it from an environment
+        // variable, which the service does not pass on to its nodes.
         for role in ["storage", "metadata"] {
             table["settings"][role]
                 .as_table_mut()
@@ -165,6 +168,7 @@ impl Site {
         self.spawn(machine, self.command(machine, "serve"));
     }
 
+    /// Runs `command` as a machine's service, logging to `mN.log`. Panics if it already has one.
     fn spawn(&self, machine: u8, mut command: Command) {
         let log = File::options()
             .append(true)
@@ -208,7 +212,7 @@ impl Site {
     }
 
     /// Waits until the cluster has this many working metadata and storage nodes, and no others.
-    pub fn until_whole(&self, metadata: usize, storage: usize) {
+    pub fn until_nodes_healthy(&self, metadata: usize, storage: usize) {
         wait_until("all nodes work", || {
             let members = self.json("nodes")["metadata"].as_array().map_or(0, Vec::len);
             let states = self.states();
@@ -228,20 +232,20 @@ impl Site {
     }
 
     /// Uploads the file `file-SEED`.
-    pub fn put(&self, seed: u64) {
+    pub fn put_test_file(&self, seed: u64) {
         fs::write(self.path("source"), bytes(1_500_000, seed)).unwrap();
         self.admin(&format!("upload --file source --name file-{seed} --chunk-size 256KiB"))
             .succeeds();
     }
 
-    /// Downloads a file that [`Site::put`] uploaded, and checks its content.
-    pub fn check(&self, seed: u64) {
+    /// Downloads a file that [`Site::put_test_file`] uploaded, and checks its content.
+    pub fn check_test_file(&self, seed: u64) {
         let _ = fs::remove_file(self.path("copy"));
         self.admin(&format!("download --name file-{seed} --out copy")).succeeds();
         assert!(fs::read(self.path("copy")).unwrap() == bytes(1_500_000, seed));
     }
 
-    /// Sets up a mirror of a directory of `source`, under the same name. `machine` runs it.
+    /// Makes this cluster mirror `directory` of the cluster `source`. The mirror runs on `machine`.
     pub fn follow(&self, machine: u8, source: &Site, directory: &str) {
         let invitation =
             source.admin(&format!("mirror allow {directory} other-site")).succeeds().stdout;

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 
-/// A user with a private working directory and private names for clusters.
+/// A user of the command line, with their own working directory and configuration directory.
 pub struct User<'a> {
     pub cluster: &'a Cluster,
     pub home: TempDir,

@@ -47,6 +47,8 @@ pub async fn equals_local(
     let Ok(file) = blocking(world, move || to_read(Links::Refused).open(owned_path)).await? else {
         return Ok(false);
     };
+    // Compare checksums first. That is conclusive for a file that was never edited, which has no
+    // extents.
     let is_verified = client.verified_prefix(info, file).await? == info.size;
     if is_verified || info.extents == 0 {
         return Ok(is_verified);
@@ -69,6 +71,7 @@ pub async fn share_chunks(
     one: &FileInfo,
     other: &FileInfo,
 ) -> Result<bool, Failure> {
+    // A file is either one whole blob, or a list of ranges of blobs (extents) if it was edited.
     if one.blob.is_some() || other.blob.is_some() {
         return Ok(one.blob == other.blob);
     }
@@ -92,6 +95,7 @@ pub async fn are_equal(one: StoredFile<'_>, other: StoredFile<'_>) -> Result<boo
         }
     };
 
+    // Compare the chunks' checksums, one page of chunk groups at a time.
     let mut next_group = 0;
     while u64::from(next_group) * u64::from(CHUNKS_PER_GROUP)
         < chunk_size.chunk_count(one.info.size)

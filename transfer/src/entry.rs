@@ -24,7 +24,7 @@ pub struct Entry {
 #[derive(Clone, Debug)]
 pub enum Node {
     File(FileNode),
-    Directory(Stamp),
+    Directory(EntryAttributes),
     /// A file or directory that matches a pattern of `--exclude`. Nothing below it is listed.
     Excluded,
     /// A directory whose entries are unknown. Nothing below it is listed.
@@ -62,7 +62,7 @@ pub enum FileIdentity {
 /// Absent attributes are neither compared nor changed. An implicit directory, which exists in a
 /// cluster only because it contains files, has no attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stamp {
+pub struct EntryAttributes {
     pub modified: Option<FileTime>,
     pub mode: Option<FileMode>,
     /// The owner and the extended attributes are copied only from a cluster to a cluster.
@@ -70,18 +70,20 @@ pub struct Stamp {
     pub extended: Option<ExtendedAttributes>,
 }
 
-impl From<FileAttributes> for Stamp {
-    fn from(FileAttributes { modified, mode, owner, .. }: FileAttributes) -> Stamp {
-        Stamp { modified: Some(modified), mode, owner, extended: None }
+impl From<FileAttributes> for EntryAttributes {
+    fn from(FileAttributes { modified, mode, owner, .. }: FileAttributes) -> EntryAttributes {
+        EntryAttributes { modified: Some(modified), mode, owner, extended: None }
     }
 }
 
-impl From<DirectoryInfo> for Stamp {
-    fn from(directory: DirectoryInfo) -> Stamp {
+impl From<DirectoryInfo> for EntryAttributes {
+    fn from(directory: DirectoryInfo) -> EntryAttributes {
+        // A directory that is not "kept" exists only because it contains files, and has no
+        // attributes to copy.
         if directory.is_kept {
-            Stamp { extended: Some(directory.extended), ..directory.attributes.into() }
+            EntryAttributes { extended: Some(directory.extended), ..directory.attributes.into() }
         } else {
-            Stamp::default()
+            EntryAttributes::default()
         }
     }
 }
@@ -97,13 +99,13 @@ impl From<FileInfo> for FileNode {
 
 impl FileNode {
     /// Returns the attributes that a copy of this file should get.
-    pub fn stamp(&self) -> Stamp {
+    pub fn entry_attributes(&self) -> EntryAttributes {
         let extended = if let Origin::Stored(file) = &self.origin {
             Some(file.extended.clone())
         } else {
             None
         };
-        Stamp { extended, ..self.attributes.into() }
+        EntryAttributes { extended, ..self.attributes.into() }
     }
 
     pub fn identity(&self) -> FileIdentity {

@@ -4,7 +4,7 @@
 //! request per thousand entries. `plan` decides what to change. `run` carries that out, with the
 //! operations of `side` and `update`. An [`Observer`] gets the results.
 //!
-//! Deliberately absent: output, any state between two runs, and changes to the source.
+//! A transfer prints nothing, keeps no state between runs, and never changes the source.
 
 mod contents;
 mod entry;

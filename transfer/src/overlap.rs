@@ -9,7 +9,7 @@ use dfs_mount::{MountPoint, MountSource};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-/// Fails if one side contains the other, even through a mount.
+/// Fails if the source contains the target or the reverse, even through a mount.
 ///
 /// [`Side::find_root`] must have succeeded for both sides.
 pub fn check(source: &Side, target: &Side, exclusions: &Exclusions) -> Result<(), Failure> {
@@ -31,9 +31,9 @@ pub fn check(source: &Side, target: &Side, exclusions: &Exclusions) -> Result<()
         .hint("choose directories of which neither contains the other"))
 }
 
-/// Returns the cluster directories that a side covers.
+/// Returns the cluster directories that a transfer's source or target covers.
 ///
-/// A local side covers such directories if a cluster is mounted above or below its root.
+/// A local tree covers such directories if a cluster is mounted above or below its root.
 fn directories(side: &Side, exclusions: &Exclusions) -> Vec<MountSource> {
     let root = match side {
         Side::Local(local) => real_path(&local.root),

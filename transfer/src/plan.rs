@@ -4,14 +4,14 @@
 //! directories above the current path, and a few files. Deliberately absent: disks, networks, and
 //! the contents of files.
 
-use crate::entry::{Entry, FileNode, Node, Stamp, parent};
+use crate::entry::{Entry, EntryAttributes, FileNode, Node, parent};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::name::NameBytes;
 use dfs_core::wire::metadata::{FileMode, FileType};
 use std::cmp::Ordering;
 use std::collections::VecDeque;
 
-/// The options that affect the plan. See [`Comparison`](crate::Comparison).
+/// The options that decide which files are copied or deleted.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rules {
     pub deletes: bool,
@@ -30,7 +30,7 @@ pub struct Plan {
     pub vanished: Vec<(NameBytes, Failure)>,
     /// Entries to remove because the source has an entry of another type at their path.
     pub obstacles: Vec<Entry>,
-    pub new_directories: Vec<(NameBytes, Stamp)>,
+    pub new_directories: Vec<(NameBytes, EntryAttributes)>,
     pub files: Vec<FileStep>,
     /// Entries to remove because they exist only in the target.
     pub surplus: Vec<Entry>,
@@ -64,7 +64,7 @@ pub enum FileChange {
 #[derive(Debug)]
 pub struct DirectoryStep {
     pub path: NameBytes,
-    pub stamp: Stamp,
+    pub stamp: EntryAttributes,
     /// True if the target's attributes differed from the source's during the scan.
     pub differs: bool,
 }
@@ -100,7 +100,7 @@ pub struct Planner {
     /// A stack of files that only one tree has, and that cannot be planned yet.
     ///
     /// The other tree may have a directory of the same name, which sorts later: `a` < `a.txt` <
-    /// `a/`. The scan reaches that position first for the file on top.
+    /// `a/`. The file on top of the stack is always the next one that can be decided.
     lone_files: Vec<(NameBytes, LoneFile)>,
     /// The directory below which nothing is compared.
     skipped: Option<NameBytes>,
@@ -178,6 +178,7 @@ impl Planner {
             return;
         }
 
+        // If `path` is the directory `a/`, the other tree may have a conflicting file `a`.
         let same_name_file = self.move_to(Some(&path));
         match (source, target) {
             (Some(Node::Unreadable(failure)), _) | (_, Some(Node::Unreadable(failure))) => {
@@ -197,6 +198,8 @@ impl Planner {
             (Some(Node::File(source)), Some(Node::File(target))) => {
                 self.compare(path, source, target)
             }
+            // Defer a file that only one tree has, until the scan shows whether the other tree has
+            // a directory of that name.
             (Some(Node::File(source)), _) => self.lone_files.push((path, LoneFile::Source(source))),
             (_, Some(Node::File(target))) => self.lone_files.push((path, LoneFile::Target(target))),
             (Some(Node::Directory(source)), target) => {
@@ -215,7 +218,7 @@ impl Planner {
                 };
                 let step = DirectoryStep {
                     path,
-                    stamp: Stamp { modified: None, ..stamp },
+                    stamp: EntryAttributes { modified: None, ..stamp },
                     differs: false,
                 };
                 self.open.push(OpenDirectory { step, fate, may_change: false, is_pinned: false });
@@ -224,9 +227,11 @@ impl Planner {
         }
     }
 
-    /// Plans the pending files and directories that end before `path`, or all with `None`.
+    /// Advances to `path`, and plans the deferred files and open directories that precede it.
     ///
-    /// If `path` is a directory and a pending file has the same name, returns that file.
+    /// `None` means the end of both trees. A file `a` that only one tree has is deferred until the
+    /// scan reaches `a/`, because the other tree may have that directory. If `path` is such a
+    /// directory, returns the conflicting file.
     fn move_to(&mut self, path: Option<&NameBytes>) -> Option<LoneFile> {
         let mut same_name_file = None;
         let as_directory = |file: &NameBytes| NameBytes::concat(&[file, b"/"]);
@@ -266,7 +271,7 @@ impl Planner {
 
         let change = if type_differs || source.size != target.size {
             FileChange::Copy
-        } else if !self.differs(&source.stamp(), &target.stamp()) {
+        } else if !self.differs(&source.entry_attributes(), &target.entry_attributes()) {
             FileChange::Nothing
         } else if target.links > source.links {
             // Copy the file, because new attributes would also affect the target's other hard
@@ -295,8 +300,8 @@ impl Planner {
     }
 
     /// Returns true if the source has an attribute that the target should have but lacks.
-    fn differs(&self, source: &Stamp, target: &Stamp) -> bool {
-        let mode = |stamp: &Stamp| {
+    fn differs(&self, source: &EntryAttributes, target: &EntryAttributes) -> bool {
+        let mode = |stamp: &EntryAttributes| {
             if self.rules.ignores_set_id {
                 stamp.mode.map(FileMode::without_set_id)
             } else {
@@ -326,10 +331,10 @@ impl Planner {
         });
     }
 
-    /// Enters a directory of the source.
-    fn enter(&mut self, path: NameBytes, source: Stamp, target: Option<Stamp>) {
-        // Treat an implicit directory in the target as missing, unless the source's is implicit
-        // too. It has no attributes, and would disappear with its last file.
+    /// Begins to plan a source directory, and plans its creation if the target lacks it.
+    fn enter(&mut self, path: NameBytes, source: EntryAttributes, target: Option<EntryAttributes>) {
+        // A directory without an mtime is implicit: it would disappear with its last file. Treat it
+        // as missing in the target, unless the source's directory is implicit too.
         let target = target.filter(|target| target.modified.is_some() || source.modified.is_none());
         if target.is_none() {
             self.mark_parent_changed(&path);
@@ -337,7 +342,7 @@ impl Planner {
         }
 
         let differs = target.as_ref().is_some_and(|target| self.differs(&source, target));
-        let stamp = Stamp {
+        let stamp = EntryAttributes {
             mode: source.mode.or(target.as_ref().and_then(|target| target.mode)),
             ..source
         };
@@ -351,6 +356,8 @@ impl Planner {
     }
 
     /// Plans a directory itself, after all of its entries.
+    ///
+    /// A pinned directory contains an entry that must stay, so it cannot be deleted or replaced.
     fn leave(&mut self, directory: OpenDirectory) {
         let OpenDirectory { step, fate, may_change, is_pinned } = directory;
         match fate {
@@ -362,8 +369,8 @@ impl Planner {
                 return self.remove_obstacle(step.path, Node::Directory(step.stamp));
             }
             Fate::Replaced(_) => {
-                // The directory must stay, so its removable entries are no longer obstacles, only
-                // surplus.
+                // The directory cannot be replaced, so its entries need not be removed before the
+                // copies. Move them to the ordinary deletions, which run last.
                 let entries =
                     self.plan.obstacles.extract_if(.., |entry| entry.path.starts_with(&step.path));
                 self.plan.surplus.extend(entries);

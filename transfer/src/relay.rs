@@ -107,7 +107,7 @@ impl<'a> Relay<'a> {
     ///
     /// As in S3, the ETag, the headers and the user metadata belong to an object's version, so only
     /// a new copy changes them.
-    pub(crate) async fn is_other_object(
+    pub(crate) async fn s3_metadata_differs(
         &self,
         source: &FileInfo,
         target: &FileInfo,
@@ -155,7 +155,7 @@ impl RelayEnd<'_> {
         Ok(bucket.map(|bucket| ObjectKey { bucket, name, is_directory: false }))
     }
 
-    /// Returns the digests of a file in a bucket, if they were computed from its bytes.
+    /// Returns the ETag and checksums of a file in a bucket, if they were computed from its bytes.
     async fn digests(&self, file: &FileInfo) -> Result<Option<Digests>, ClientError> {
         let Some(key) = self.key(&file.name).await? else { return Ok(None) };
         let request = OpenObject {

@@ -2,9 +2,9 @@
 //!
 //! A failed path is reported and the transfer continues, unless a cluster does not respond. After
 //! the first failure, a mirror stops deleting: the file that failed to copy may have been renamed,
-//! and then the surplus file is the target's only copy.
+//! and then the file under its old name is the target's only copy.
 
-use crate::entry::{Entry, FileIdentity, Node, Stamp, parent};
+use crate::entry::{Entry, EntryAttributes, FileIdentity, Node, parent};
 use crate::exclusion::Exclusions;
 use crate::observer::{Event, Outcome, PathResult, Transferred, TreeSize};
 use crate::plan::{DirectoryStep, FileStep, Plan, Planner, Rules};
@@ -28,17 +28,17 @@ use tokio::sync::mpsc;
 const STEPS_MAX: usize = 64 * 1024;
 /// Number of planned steps in a batch if the target is not scanned.
 ///
-/// Nearly every step then copies a file, so the last steps of a large batch would be stale.
+/// Nearly every step then copies a file, so the source could change before a large batch ends.
 const ADDED_STEPS_MAX: usize = 4096;
-/// Number of results of [`Scan::next_entries`] by which a scan may be ahead of the planner.
+/// Number of pages of entries that a scan may read ahead of the planner.
 const PAGES_AHEAD: usize = 4;
 
 /// The attributes of the two root directories of a transfer.
 struct Roots {
     /// The attributes that the target's root should get from the source.
-    source: Stamp,
+    source: EntryAttributes,
     /// The current attributes of the target's root. Absent if it is missing or not scanned.
-    target: Option<Stamp>,
+    target: Option<EntryAttributes>,
 }
 
 impl<'a> Transfer<'a> {
@@ -83,7 +83,7 @@ impl<'a> Transfer<'a> {
 
     /// Counts the files of the source. Returns `None` if they cannot be listed.
     pub async fn measure(self) -> Option<TreeSize> {
-        let mut scan = self.scan_source(Stamp::default(), &self.exclusions().ok()?);
+        let mut scan = self.scan_source(EntryAttributes::default(), &self.exclusions().ok()?);
         let mut size = TreeSize::default();
 
         loop {
@@ -104,7 +104,7 @@ impl<'a> Transfer<'a> {
             .map_err(|error| Failure::new(FailureKind::Usage, error))
     }
 
-    fn scan_source(&self, root: Stamp, exclusions: &Exclusions) -> Scan {
+    fn scan_source(&self, root: EntryAttributes, exclusions: &Exclusions) -> Scan {
         let role = Role::Source { prefix: self.target.prefix(), links: self.options.links };
         Scan::new(self.source, role, Some(root), exclusions)
     }
@@ -132,7 +132,7 @@ impl<'a> Transfer<'a> {
             Side::Cluster(cluster) => cluster.prefix.is_empty(),
         };
         Ok(Roots {
-            source: if keeps_attributes { Stamp::default() } else { source_root },
+            source: if keeps_attributes { EntryAttributes::default() } else { source_root },
             target: target_root,
         })
     }
@@ -221,6 +221,7 @@ impl Run<'_> {
             self.record(&path, self.vanished(failure))?;
         }
 
+        // `surplus` lists the entries that exist only in the target.
         if !surplus.is_empty() && !self.may_delete && !self.has_failed.get() {
             let message = format!("{source} has no files; nothing is deleted from {target}");
             return Err(Failure::new(FailureKind::Refused, message).hint(
@@ -246,6 +247,8 @@ impl Run<'_> {
         run_concurrently(files, self.updates.at_once(), async |step| self.update(step).await)
             .await?;
 
+        // Delete nothing after a failure: if the file that failed was renamed in the source, its
+        // old name is the target's only copy.
         if self.has_failed.get() {
             observer.report(Event::Spared(surplus.len() as u64));
         } else {
@@ -272,7 +275,7 @@ impl Run<'_> {
     }
 
     /// Creates a directory in the target, and reports the result.
-    async fn make_directory(&self, path: NameBytes, stamp: Stamp) -> Result<(), Failure> {
+    async fn make_directory(&self, path: NameBytes, stamp: EntryAttributes) -> Result<(), Failure> {
         let Transfer { world, target, options, .. } = self.transfer;
         let make = async || {
             if options.is_mirror() && !path.is_empty() {
@@ -298,8 +301,9 @@ impl Run<'_> {
         let directories = if result.is_ok() { &self.changed } else { &self.missing };
         directories.borrow_mut().insert(path.clone());
 
-        // Do not report an implicit directory: the results of its files cover it.
-        if !options.is_mirror() && stamp == Stamp::default() && !path.is_empty() {
+        // Do not report an implicit directory, which has no attributes and exists only to hold
+        // files.
+        if !options.is_mirror() && stamp == EntryAttributes::default() && !path.is_empty() {
             return Ok(());
         }
         self.record(&path, result.map(|()| Outcome::Created))
@@ -322,6 +326,7 @@ impl Run<'_> {
             progress.end(step.source.size);
         }
 
+        // Report the file's inode in the source if that is a cluster, and otherwise in the target.
         let target_identity = result.as_ref().ok().and_then(|update| update.identity);
         let id = match (step.source.identity(), target_identity) {
             (FileIdentity::Stored(inode), _) | (_, Some(FileIdentity::Stored(inode))) => {
@@ -390,6 +395,7 @@ impl Run<'_> {
         let DirectoryStep { path, stamp, differs } = step;
         let Transfer { world, target, options, .. } = self.transfer;
         let has_changed = self.changed.borrow_mut().remove(&path);
+        // Skip a directory that could not be created.
         if self.missing.borrow_mut().remove(&path) {
             return Ok(());
         }
@@ -397,15 +403,16 @@ impl Run<'_> {
         if (differs || has_changed)
             && self.changes_target()
             && let Err(failure) =
-                target.stamp(world, &path, FileType::Regular, stamp, options.saving).await
+                target.set_attributes(world, &path, FileType::Regular, stamp, options.saving).await
         {
             return self.record(&path, Err(failure));
         }
 
+        // Report the directory only if nothing but its own attributes changed.
         if differs && !has_changed { self.record(&path, Ok(Outcome::Updated)) } else { Ok(()) }
     }
 
-    /// Like [`Run::report`], without details of a file.
+    /// Reports the result for a path that has no inode or size to show, such as a directory.
     fn record(&self, path: &NameBytes, result: Result<Outcome, Failure>) -> Result<(), Failure> {
         self.report(path, None, None, &result.map(Transferred::from))
     }
@@ -426,7 +433,7 @@ impl Run<'_> {
                 )
             }
             // Even a failed attempt at a file may have changed the permissions and the mtime of its
-            // directory.
+            // directory. Only attempts to copy a file have `bytes`.
             _ => bytes.is_some(),
         };
         if changes_parent {

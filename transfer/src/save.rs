@@ -139,7 +139,7 @@ impl<'a> Saver<'a> {
             return Ok(Outcome::Unchanged.into());
         }
 
-        // Open the hidden file, which an interrupted run may have left.
+        // Open the hidden file for the partial download, which an interrupted run may have left.
         let target = out.to_owned();
         let source = file.clone();
         let entropy = self.world.entropy.clone();
@@ -249,7 +249,7 @@ impl<'a> Saver<'a> {
         directory_of(out).join(format!(".{:016x}.link", self.world.entropy.number()))
     }
 
-    /// Gives `part` the attributes of `file` that the options preserve.
+    /// Sets the mtime and the mode that a partial download gets when it is complete.
     fn with_attributes(
         &self,
         file: &FileInfo,
@@ -324,7 +324,7 @@ impl LocalCopy for MeasuredReader {
     }
 }
 
-/// Like [`write_all`], but appends to a regular file and preserves holes.
+/// Appends all bytes from `reader` to a regular file, and preserves holes.
 async fn write_sparse(
     world: &World,
     mut reader: FileReader,

@@ -5,7 +5,7 @@
 //! per level, because it has to sort them. It follows symbolic links below the root only if its
 //! role says so.
 
-use crate::entry::{Entry, FileNode, Node, Origin, Stamp};
+use crate::entry::{Entry, EntryAttributes, FileNode, Node, Origin};
 use crate::exclusion::Exclusions;
 use crate::local::hard_link::LocalInode;
 use crate::local::part_file::is_unfinished;
@@ -51,7 +51,12 @@ pub enum Scan {
 
 impl Scan {
     /// Starts a scan. `root` has the root's attributes, or is `None` if there is no root.
-    pub fn new(side: &Side, role: Role, root: Option<Stamp>, exclusions: &Exclusions) -> Scan {
+    pub fn new(
+        side: &Side,
+        role: Role,
+        root: Option<EntryAttributes>,
+        exclusions: &Exclusions,
+    ) -> Scan {
         let Some(stamp) = root else { return Scan::Empty };
         let root = vec![Entry { path: NameBytes::default(), node: Node::Directory(stamp) }];
         let exclusions = exclusions.clone();
@@ -131,10 +136,11 @@ impl ListedTree {
         let common_length =
             path.iter().zip(self.last_path.iter()).take_while(|(one, other)| one == other).count();
         for end in (common_length + 1..path.len()).filter(|end| path[end - 1] == b'/') {
-            self.push(&path[..end], Node::Directory(Stamp::default()));
+            self.push(&path[..end], Node::Directory(EntryAttributes::default()));
         }
 
         match item {
+            // The root was added when the scan began.
             ListedName::Entry(ListEntry::Directory(_)) if path.is_empty() => {}
             ListedName::Entry(ListEntry::Directory(directory)) => {
                 self.push(path, Node::Directory(directory.into()))
@@ -236,8 +242,8 @@ impl LocalScan {
 
     /// Returns the failure for an unreadable path.
     ///
-    /// A target's message includes the full path. Results show only the relative path, which users
-    /// would take for a path in the source.
+    /// For the target tree, the message includes the full path. Users would otherwise mistake the
+    /// relative path for one in the source.
     fn unreadable(&self, path: &NameBytes, cause: &io::Error) -> Failure {
         match self.role {
             Role::Source { .. } => Failure::new(
@@ -308,7 +314,8 @@ mod tests {
 
     /// Returns the initial state of a scan that excludes `skip`.
     fn start() -> (Exclusions, Vec<Entry>) {
-        let root = Entry { path: NameBytes::default(), node: Node::Directory(Stamp::default()) };
+        let root =
+            Entry { path: NameBytes::default(), node: Node::Directory(EntryAttributes::default()) };
         (Exclusions::new(&["skip".parse().unwrap()]).unwrap(), vec![root])
     }
 
@@ -320,6 +327,7 @@ mod tests {
         entries.into_iter().map(word).collect::<Vec<_>>().join(" ")
     }
 
+    /// A cluster lists only files here, and the scan adds an entry for each directory above them.
     #[test]
     fn a_listing_gets_all_its_directories() {
         let (exclusions, root) = start();
@@ -332,6 +340,7 @@ mod tests {
         assert_eq!(shown(tree.entries), ENTRIES);
     }
 
+    /// A local scan returns entries in the same order as a cluster, and skips partial downloads.
     #[test]
     fn a_local_tree_has_the_order_of_a_listing() {
         let directory = tempfile::tempdir().unwrap();
@@ -384,6 +393,7 @@ mod tests {
         }
         let _socket = std::os::unix::net::UnixListener::bind(root.join("s")).unwrap();
 
+        // The number after a regular file is its count of hard links.
         assert_eq!(
             scan(root, "p/", Links::Refused).join(", "),
             r"a/, a/b/, a/b/one 2, a/loop Symlink, bad\xff\x0a 2, c Symlink, d Symlink, e Symlink, s Socket"
@@ -399,6 +409,7 @@ mod tests {
     fn a_tree_that_is_too_deep_is_skipped_below_the_limit() {
         let directory = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(directory.path().join("d/d/d/d")).unwrap();
+        // Names have at most 512 components. The prefix uses 510, so the third level fails.
         let entries = scan(directory.path(), &"p/".repeat(510), Links::Refused);
         assert!(
             entries.len() == 3 && entries[2].ends_with("more than 512 components"),

@@ -3,7 +3,7 @@
 //! Paths have the form of [`Entry::path`]. No change follows a symbolic link below the root of a
 //! local target.
 
-use crate::entry::{Entry, FileIdentity, Node, Stamp, parent};
+use crate::entry::{Entry, EntryAttributes, FileIdentity, Node, parent};
 use crate::local::directory::{NEW_DIRECTORY_MODE, create_directories, open_below};
 use crate::local::special_file::{attributes, set_mode};
 use crate::save::SaveOptions;
@@ -95,7 +95,7 @@ impl Side {
     /// Returns the root's attributes, or `None` if the root does not exist.
     ///
     /// Fails if the root is a file or cannot be read.
-    pub(crate) async fn find_root(&self) -> Result<Option<Stamp>, Failure> {
+    pub(crate) async fn find_root(&self) -> Result<Option<EntryAttributes>, Failure> {
         let not_a_directory = |kind| {
             Failure::new(kind, format_args!("{self} is not a directory"))
                 .hint("copy single files with `dfs-cli copy`")
@@ -118,7 +118,7 @@ impl Side {
                     // The cluster's root always exists. Send a request anyway, so that the client
                     // learns the cluster's id.
                     client.admin().who_leads().await?;
-                    return Ok(Some(Stamp::default()));
+                    return Ok(Some(EntryAttributes::default()));
                 };
 
                 match client.tree().find(name).await? {
@@ -147,7 +147,7 @@ impl Side {
         &self,
         world: &World,
         path: &NameBytes,
-        stamp: Stamp,
+        stamp: EntryAttributes,
         saving: SaveOptions,
     ) -> Result<(), Failure> {
         match self {
@@ -197,15 +197,15 @@ impl Side {
     }
 
     /// Sets the attributes of an entry. For a directory, `file_type` is `Regular`.
-    pub(crate) async fn stamp(
+    pub(crate) async fn set_attributes(
         &self,
         world: &World,
         path: &NameBytes,
         file_type: FileType,
-        stamp: Stamp,
+        stamp: EntryAttributes,
         saving: SaveOptions,
     ) -> Result<(), Failure> {
-        if stamp == Stamp::default() {
+        if stamp == EntryAttributes::default() {
             return Ok(());
         }
 
@@ -214,11 +214,13 @@ impl Side {
             Side::Local(local) => {
                 let local = local.clone();
                 let path = path.clone();
-                blocking(world, move || local.stamp(&path, file_type, &stamp, saving.privileged))
-                    .await?
+                blocking(world, move || {
+                    local.set_attributes(&path, file_type, &stamp, saving.privileged)
+                })
+                .await?
             }
             Side::Cluster(cluster) => {
-                let Stamp { modified, mode, owner, extended } = stamp;
+                let EntryAttributes { modified, mode, owner, extended } = stamp;
                 let change =
                     AttributeChange { modified, mode, owner, ..AttributeChange::default() };
                 let (inode, old_extended) =
@@ -292,7 +294,9 @@ impl ClusterSide {
         Ok(FileName::new(NameBytes::concat(&[&self.prefix, path]).without_slash())?)
     }
 
-    /// Deletes files with one request, or removes one directory. See [`Side::remove`].
+    /// Deletes files with one request, or removes one directory.
+    ///
+    /// Returns a flag for each entry, which is false for a file that was already gone.
     async fn remove(&self, entries: &[Entry]) -> Result<Vec<bool>, Failure> {
         let mut files = Vec::new();
         for Entry { path, node } in entries {
@@ -305,6 +309,7 @@ impl ClusterSide {
                 };
             };
 
+            // Delete the name only if it still refers to the inode that the scan found.
             let expected =
                 if let FileIdentity::Stored(inode) = file.identity() { Some(inode) } else { None };
             files.push(DeleteFile { path: name.into(), expected });
@@ -340,7 +345,7 @@ impl LocalSide {
     fn make_directory(
         &self,
         path: &NameBytes,
-        stamp: &Stamp,
+        stamp: &EntryAttributes,
         saving: SaveOptions,
     ) -> Result<(), Failure> {
         let mode = saving.mode(stamp.mode).map_or(NEW_DIRECTORY_MODE, u32::from);
@@ -358,11 +363,11 @@ impl LocalSide {
     }
 
     /// Sets an entry's mode and mtime, as far as permissions and the file system allow.
-    fn stamp(
+    fn set_attributes(
         &self,
         path: &NameBytes,
         file_type: FileType,
-        stamp: &Stamp,
+        stamp: &EntryAttributes,
         is_privileged: bool,
     ) -> Result<(), Failure> {
         // Fail if the path passes through a symbolic link.
@@ -393,6 +398,8 @@ impl LocalSide {
     }
 
     /// Durably removes entries of one directory.
+    ///
+    /// Returns a result for each path: true if it was removed, false if it was already gone.
     fn remove(&self, paths: &[NameBytes]) -> Result<Vec<Result<bool, Failure>>, Failure> {
         let Some(first) = paths.first() else { return Ok(Vec::new()) };
         let directory = self.prepare(first)?;
@@ -451,14 +458,18 @@ mod tests {
         };
         let side = LocalSide { root: root.path().into() };
         let before = state();
-        let stamp =
-            &Stamp { modified: Some(FileTime(7)), mode: Some(0o711.into()), ..Stamp::default() };
+        let stamp = &EntryAttributes {
+            modified: Some(FileTime(7)),
+            mode: Some(0o711.into()),
+            ..EntryAttributes::default()
+        };
 
+        // Every change through the link fails. The last call affects only the link itself.
         side.prepare(&"link/new".into()).unwrap_err();
         side.make_directory(&"link/new/".into(), stamp, SaveOptions::default()).unwrap_err();
         side.remove(&["link/file".into()]).unwrap_err();
-        side.stamp(&"link/file".into(), FileType::Regular, stamp, false).unwrap_err();
-        side.stamp(&"link/".into(), FileType::Regular, stamp, false).unwrap();
+        side.set_attributes(&"link/file".into(), FileType::Regular, stamp, false).unwrap_err();
+        side.set_attributes(&"link/".into(), FileType::Regular, stamp, false).unwrap();
 
         assert_eq!((state(), names(outside.path())), (before, vec!["file".to_owned()]));
     }

@@ -26,7 +26,7 @@ pub struct FileUpdates<'a> {
     transfer: Transfer<'a>,
     route: Route<'a>,
     upload_memory: UploadMemory,
-    pub hard_links: HardLinks<FileIdentity, Placed>,
+    pub hard_links: HardLinks<FileIdentity, LinkTarget>,
 }
 
 /// The direction of a transfer, with the state that it needs.
@@ -39,7 +39,7 @@ enum Route<'a> {
 
 /// The result of updating one file.
 pub struct FileUpdate {
-    /// The target file, if it is known. See [`Placed::identity`].
+    /// The target file's identity. Absent for a new local file, and for a copy in a dry run.
     pub identity: Option<FileIdentity>,
     pub transferred: Transferred,
 }
@@ -53,7 +53,7 @@ impl FileUpdate {
 
 /// An up-to-date file in the target, to which the source's other names can be linked.
 #[derive(Debug)]
-pub struct Placed {
+pub struct LinkTarget {
     path: NameBytes,
     /// The file's identity. Absent for a new local file, and for a copy in a dry run.
     identity: Option<FileIdentity>,
@@ -92,7 +92,7 @@ impl<'a> FileUpdates<'a> {
         if let Route::Download { .. } = self.route { DOWNLOADS_AT_ONCE } else { UPLOADS_AT_ONCE }
     }
 
-    /// Carries out a step. A dry run only determines what the outcome would be.
+    /// Brings one file of the target up to date. A dry run only determines the outcome.
     pub async fn update(
         &self,
         step: &FileStep,
@@ -108,15 +108,16 @@ impl<'a> FileUpdates<'a> {
             return Ok(FileUpdate::new(None, Outcome::Verified));
         }
 
+        // If another hard link of this file was already copied, link to that copy.
         let mut first_name = self.hard_links.first_name(source.identity(), source.links).await;
-        let mut result = self.place(step, first_name.get(), progress).await;
+        let mut result = self.link_or_copy(step, first_name.get(), progress).await;
 
         // If an entry of another type is in the way and may be replaced, delete it and retry.
         if let Route::Upload { to, .. } = self.route
             && result.as_ref().is_err_and(|failure| failure.kind == FailureKind::AlreadyExists)
             && self.transfer.remove_obstacles(to, &to.name(path)?, false).await
         {
-            result = self.place(step, first_name.get(), progress).await;
+            result = self.link_or_copy(step, first_name.get(), progress).await;
         }
         let update = result?;
 
@@ -126,7 +127,7 @@ impl<'a> FileUpdates<'a> {
             Outcome::Copied | Outcome::Updated | Outcome::Unchanged
         );
         if is_up_to_date && self.is_still_linked(step).await? {
-            first_name.set(Placed { path: path.clone(), identity: update.identity });
+            first_name.set(LinkTarget { path: path.clone(), identity: update.identity });
         }
         Ok(update)
     }
@@ -150,10 +151,10 @@ impl<'a> FileUpdates<'a> {
     /// Gives the target file the source's bytes and attributes.
     ///
     /// If `first` is the copy of an earlier name of the source, tries a hard link to it instead.
-    async fn place(
+    async fn link_or_copy(
         &self,
         step: &FileStep,
-        first: Option<&Placed>,
+        first: Option<&LinkTarget>,
         progress: &dyn Progress,
     ) -> Result<FileUpdate, Failure> {
         let identity = step.target.as_ref().map(FileNode::identity);
@@ -163,7 +164,7 @@ impl<'a> FileUpdates<'a> {
             return Ok(FileUpdate::new(identity, Outcome::Unchanged));
         }
 
-        let is_stale = self.is_other_object(step).await?
+        let is_stale = self.s3_metadata_differs(step).await?
             || (step.needs_comparison && !self.is_equal(step).await?);
         let change = if is_stale { FileChange::Copy } else { step.change };
 
@@ -191,7 +192,7 @@ impl<'a> FileUpdates<'a> {
             FileChange::Nothing => Ok(FileUpdate::new(identity, Outcome::Unchanged)),
             FileChange::Attributes => {
                 if !is_dry_run {
-                    self.stamp(step).await?;
+                    self.set_attributes(step).await?;
                 }
                 Ok(FileUpdate::new(identity, Outcome::Updated))
             }
@@ -202,13 +203,14 @@ impl<'a> FileUpdates<'a> {
 
     /// Returns true if the target needs a new copy because its S3 metadata differs.
     ///
-    /// See [`Relay::is_other_object`].
-    async fn is_other_object(&self, step: &FileStep) -> Result<bool, ClientError> {
+    /// This applies only to objects that are copied between clusters. As in S3, their ETag, headers
+    /// and user metadata cannot be changed in place.
+    async fn s3_metadata_differs(&self, step: &FileStep) -> Result<bool, ClientError> {
         match (&self.route, &step.target) {
             (Route::BetweenClusters { relay, .. }, Some(target))
                 if step.change != FileChange::Copy =>
             {
-                relay.is_other_object(stored(&step.source), stored(target)).await
+                relay.s3_metadata_differs(stored(&step.source), stored(target)).await
             }
             _ => Ok(false),
         }
@@ -233,6 +235,7 @@ impl<'a> FileUpdates<'a> {
                 contents::share_chunks(&side.client, stored(source), stored(target)).await
             }
             Route::BetweenClusters { from, to, .. } => {
+                // Reserve memory, because the comparison may download both files.
                 let _memory =
                     self.upload_memory.reserve(source.size, stored(source).chunk_size, 1).await;
                 contents::are_equal(from.file(source), to.file(target)).await
@@ -241,13 +244,24 @@ impl<'a> FileUpdates<'a> {
     }
 
     /// Gives the target file the source's attributes.
-    async fn stamp(&self, FileStep { path, source, .. }: &FileStep) -> Result<(), Failure> {
+    async fn set_attributes(
+        &self,
+        FileStep { path, source, .. }: &FileStep,
+    ) -> Result<(), Failure> {
         let Transfer { world, target, options, .. } = self.transfer;
-        target.stamp(world, path, source.attributes.file_type, source.stamp(), options.saving).await
+        target
+            .set_attributes(
+                world,
+                path,
+                source.attributes.file_type,
+                source.entry_attributes(),
+                options.saving,
+            )
+            .await
     }
 
     /// Makes `path` a hard link to `first`. Returns `None` if it must be copied instead.
-    async fn link(&self, first: &Placed, path: &NameBytes) -> Result<Option<Outcome>, Failure> {
+    async fn link(&self, first: &LinkTarget, path: &NameBytes) -> Result<Option<Outcome>, Failure> {
         let Transfer { world, target, options, .. } = self.transfer;
         match (&self.route, target, first.identity) {
             (Route::Download { to, saver, .. }, ..) => {
@@ -271,6 +285,8 @@ impl<'a> FileUpdates<'a> {
 
                 match to.tree.link(inode, name.clone(), replaces).await {
                     Ok(_) => Ok(Some(Outcome::Linked)),
+                    // Copy instead if the first file is gone or has too many links, or if the link
+                    // would cross a boundary such as a bucket or a quota.
                     Err(
                         ClientError::NotFound { .. }
                         | ClientError::Refused(Refusal::TooManyLinks | Refusal::CrossesMark),
@@ -361,7 +377,7 @@ impl<'a> FileUpdates<'a> {
         // Set the attributes, because a download keeps the permissions of the file that it
         // replaces.
         if target.is_some() || transferred.outcome == Outcome::Unchanged {
-            self.stamp(step).await?;
+            self.set_attributes(step).await?;
         }
         Ok(Transferred { outcome: Outcome::Copied, ..transferred })
     }

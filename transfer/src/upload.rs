@@ -20,7 +20,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// How files are stored in a cluster. See the same fields of [`UploadRequest`].
+/// The options for uploading files to a cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct UploadOptions {
     /// The chunk size. A copy from a cluster keeps its source's chunk size instead.
@@ -62,6 +62,7 @@ impl UploadMemory {
         chunk_size: ChunkSize,
         parallel: usize,
     ) -> SemaphorePermit<'_> {
+        // Budget for the chunks in flight plus two more, but not for more than the whole file.
         let window_bytes = u64::from(chunk_size.bytes()).saturating_mul(parallel as u64 + 2);
         let bytes = size.min(window_bytes).min(CLIENT_IN_FLIGHT_BYTES as u64);
         let blocks = bytes.div_ceil(BLOCK_BYTES.into()) as u32;
@@ -243,7 +244,7 @@ impl Transfer<'_> {
     }
 }
 
-/// Like [`LocalFile::find_same`], for a symbolic link or a special file.
+/// Returns the cluster's symbolic link or special file, if it already equals the local one.
 ///
 /// Always compares the content, because it is short or empty.
 async fn find_same_special(
@@ -297,6 +298,8 @@ mod tests {
     use std::time::Duration;
     use tokio::time::timeout;
 
+    /// If a symbolic link or a pipe replaces a file after the scan, opening the file fails. It
+    /// neither follows the link nor blocks on the pipe.
     #[tokio::test]
     async fn a_link_or_a_pipe_that_came_to_a_files_place_is_neither_followed_nor_waited_for() {
         let world = World::production("test");

@@ -129,6 +129,7 @@ async fn resolve_name(world: &World, host: &str, port: u16) -> Vec<SocketAddr> {
     let name = host.to_owned();
     let lookup = world.scope.blocking(move || network.resolve(&name, port));
 
+    // The three nested results are those of the timeout, the blocking job and the lookup.
     let error = match timeout(RESOLVE_WAIT, lookup).await {
         Ok(Ok(Ok(addresses))) => return addresses,
         Ok(Ok(Err(error))) => error.to_string(),
@@ -182,6 +183,7 @@ mod tests {
         let addresses = ["10.0.0.1:5", "localhost:7", "no-such-host.invalid:7", "127.0.0.1:7"];
         let addresses = addresses.map(|text| text.parse().unwrap());
 
+        // `localhost` resolves to 127.0.0.1, which repeats the last address, and maybe to ::1.
         let found = resolve(&world, &addresses).await;
         assert_eq!(found[0], ([10, 0, 0, 1], 5).into());
         assert!(found.contains(&([127, 0, 0, 1], 7).into()), "{found:?}");

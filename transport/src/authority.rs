@@ -98,6 +98,7 @@ impl Authority {
     /// # Errors
     /// [`AuthorityError::Creating`] if no key can be generated.
     pub fn create(world: &World) -> Result<Authority, AuthorityError> {
+        // Allow no intermediate authorities: this one signs all certificates itself.
         Authority::self_signed(world, AUTHORITY_VALIDITY, 0)
     }
 
@@ -172,7 +173,7 @@ impl Authority {
 
     /// Returns a copy of this authority that claims another trust domain, to forge certificates.
     #[cfg(test)]
-    pub(crate) fn pretending(&self, domain: TrustDomain) -> Authority {
+    pub(crate) fn with_forged_domain(&self, domain: TrustDomain) -> Authority {
         Authority { domain, ..Authority::from_pem(&self.certificate_pem, &self.key_pem()).unwrap() }
     }
 

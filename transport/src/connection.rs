@@ -7,7 +7,7 @@
 //! A connection makes *progress* when payload arrives, when a blocked write proceeds, or when the
 //! peer reports progress.
 
-use crate::endpoint::{self, pieces_of};
+use crate::endpoint::{self, piece_datagram_size};
 use crate::exchange::CallError;
 use crate::hello::{self, Hello};
 use crate::peers::ConnectionClass;
@@ -75,7 +75,7 @@ impl PeerConnection {
         }))
     }
 
-    /// Configures a bulk connection after both hellos were accepted.
+    /// Configures a bulk-data connection once both sides have accepted each other's hello message.
     ///
     /// Records whether it may use large packets, and enlarges its flow-control windows if needed.
     pub(crate) fn handle_hellos(&self, endpoint: &endpoint::Shared, ours: &Hello, theirs: &Hello) {
@@ -96,7 +96,7 @@ impl PeerConnection {
     ///
     /// If a large-packet connection was closed, the caller can retry on the ordinary connection.
     pub(crate) fn broken(&self) -> CallError {
-        let uses_large_packets = pieces_of(self.0.quic.remote_address()).is_some();
+        let uses_large_packets = piece_datagram_size(self.0.quic.remote_address()).is_some();
         if uses_large_packets && self.0.quic.close_reason().is_some() {
             CallError::Rerouted
         } else {
@@ -105,7 +105,7 @@ impl PeerConnection {
     }
 
     /// Returns the number of handles to this connection. Open streams hold handles too.
-    pub(crate) fn clones(&self) -> usize {
+    pub(crate) fn handle_count(&self) -> usize {
         Arc::strong_count(&self.0)
     }
 
@@ -144,12 +144,15 @@ impl PeerConnection {
         allowance(self.0.quic.rtt())
     }
 
-    /// Waits until the connection has stalled for `limit`.
+    /// Waits until no transfer on this connection has made progress for `limit`.
     pub async fn stalled(&self, limit: Duration) {
         self.stalled_and(limit, |_| true).await;
     }
 
-    /// Like [`PeerConnection::stalled`], but `is_enough` must also accept the stall's duration.
+    /// Waits until no transfer on this connection has made progress for `limit`.
+    ///
+    /// The limit is extended to allow for network delay. After that, the wait continues until
+    /// `is_enough` returns true for the time without progress.
     pub async fn stalled_and(&self, limit: Duration, is_enough: impl Fn(Duration) -> bool) {
         let stopwatch = self.scope().stopwatch();
         let mut progress = CounterWatch::default();

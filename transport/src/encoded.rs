@@ -1,8 +1,8 @@
 //! Requests and replies as bytes.
 //!
-//! An async function is compiled again for each type argument, and in each crate that awaits it. So
-//! the code that connects, waits and retries works on these types, and returns boxed futures. Only
-//! encoding and decoding are compiled for each message.
+//! An async function is compiled again for each type argument, and in each crate that awaits it. To
+//! keep builds fast, the code that connects, waits and retries handles only encoded bytes, and
+//! returns boxed futures. Only encoding and decoding are compiled for each message type.
 
 use crate::exchange::CallError;
 use crate::frame::{self, REQUEST_HEADER_BYTES, RequestHeader};
@@ -55,7 +55,7 @@ impl EncodedRequest {
 /// A message from a peer that is not decoded yet.
 #[derive(Debug)]
 pub struct ReceivedMessage {
-    /// The format level at which the message was encoded, if it has added fields.
+    /// The format version with which the message was encoded. `None` for the first version.
     pub(crate) level: Option<FormatLevel>,
     pub(crate) bytes: Bytes,
 }

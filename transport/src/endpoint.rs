@@ -20,7 +20,7 @@ pub use inbound::{Dispatch, InboundRequest};
 
 pub(crate) use congestion::{LargePackets, close_connection, suits_large_packets};
 pub(crate) use pieces::DatagramSize;
-pub(crate) use socket::{pieces_of, quic_address};
+pub(crate) use socket::{piece_datagram_size, quic_address};
 
 use crate::exchange::Traffic;
 use crate::gauge::Gauge;
@@ -58,7 +58,7 @@ use tokio::sync::watch;
 const CLOSE_WAIT: Duration = Duration::from_millis(100);
 /// How long [`Endpoint::close`] waits on a client.
 ///
-/// A user is waiting, and sending the close frame once is enough.
+/// It is short because a user is waiting for the program to exit.
 const CLIENT_CLOSE_WAIT: Duration = Duration::from_millis(1);
 
 /// The address and the limits of an [`Endpoint`].
@@ -149,16 +149,18 @@ pub(crate) struct Shared {
     hello: Mutex<Hello>,
     /// True if this is a metadata node and the metadata of the cluster was recovered without it.
     outdated: watch::Sender<bool>,
-    /// On a metadata node: the storage nodes whose last hello had a newer history of the metadata.
+    /// The storage nodes that reported a metadata recovery which this metadata node has missed.
     newer_storage: Mutex<BTreeSet<NodeId>>,
     /// The last known members of the metadata cluster.
     members: Mutex<Vec<NodeAddress>>,
 }
 
 impl Shared {
-    /// Checks a peer's hello against `local`, this endpoint's hello on the same connection.
+    /// Checks that a peer's hello (its first message) is compatible with our own, `local`.
     ///
-    /// Also updates this endpoint if the hello shows that the cluster's metadata was recovered.
+    /// A hello also names the metadata's history, which changes with each disaster recovery. If the
+    /// peer's history is newer, a metadata node records that it missed the recovery, and other
+    /// endpoints adopt the new history.
     pub(crate) fn check_hello(
         &self,
         theirs: &Hello,
@@ -198,7 +200,7 @@ impl Shared {
         }
     }
 
-    /// Marks this metadata node as outdated, because `peer` has a newer metadata history.
+    /// Marks this metadata node as outdated: `peer` reports a metadata recovery that it missed.
     ///
     /// Ignores the claim unless `peer` is a metadata node too.
     pub(crate) fn set_outdated(&self, peer: &PeerIdentity) {
@@ -441,7 +443,7 @@ impl Endpoint {
         let _ = self.shared.outdated.subscribe().wait_for(|outdated| *outdated).await;
     }
 
-    /// Returns the storage nodes that report a newer metadata history than this node has.
+    /// Returns the storage nodes that report a metadata recovery which this node has missed.
     ///
     /// They refuse to work with this metadata node. Their claim is not verified.
     #[must_use]
@@ -455,7 +457,9 @@ impl Endpoint {
         self.shared.hello.lock().incarnation
     }
 
-    /// Sets this storage node's incarnation. Peers receive it on new connections.
+    /// Sets this storage node's incarnation: the number of its registration with the leader.
+    ///
+    /// Peers receive it on new connections.
     pub fn set_incarnation(&self, incarnation: Incarnation) {
         self.shared.hello.lock().incarnation = Some(incarnation);
     }

@@ -142,7 +142,7 @@ impl Exchange {
     /// Sends an encoded request, including its header.
     pub(crate) async fn send_request(&mut self, request: Bytes) -> Result<(), CallError> {
         // Extend the response's deadline, because the peer must first receive the whole request.
-        self.receive.timer.allow_for(request.len());
+        self.receive.timer.extend_deadline_for(request.len());
         let outcome = self.send.send_encoded(request).await;
         self.or_refusal(outcome).await
     }
@@ -188,7 +188,7 @@ impl Exchange {
         self.receive.expect_payload(length);
     }
 
-    /// Returns true if more data arrived with the last message. See [`ReceiveHalf::has_more`].
+    /// Returns true if data beyond the last received message is already buffered.
     #[must_use]
     pub fn has_more(&self) -> bool {
         self.receive.has_more()
@@ -243,12 +243,12 @@ impl Exchange {
 
     /// Runs `work` while sending keep-alives, so that the peer does not time out.
     ///
-    /// See [`SendHalf::keep_alive_while`].
+    /// The work continues even if the peer disconnects.
     pub async fn keep_alive_while<T>(&mut self, work: impl Future<Output = T>) -> T {
         self.send.keep_alive_while(work).await
     }
 
-    /// Repeats `message` until the peer disconnects. See [`SendHalf::send_until_gone`].
+    /// Sends `message` periodically as a keep-alive, until sending fails or the peer disconnects.
     pub async fn send_until_gone(&mut self, message: &impl Serialize) {
         self.send.send_until_gone(message).await;
     }
@@ -306,13 +306,13 @@ impl Exchange {
         self.receive.set_deadline(deadline);
     }
 
-    /// Replaces the deadline with the limits of a transfer.
+    /// Replaces the fixed deadline with timeouts that expire only when data stops flowing.
     pub fn limit_transfer(&mut self, limits: TransferLimits) {
         self.send.timer.set_limits(limits.into());
         self.receive.timer.set_limits(limits.into());
     }
 
-    /// Returns the deadline for sending and receiving. A transfer has none.
+    /// Returns the deadline for sending and receiving. Bulk transfers have only idle timeouts.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         self.receive.timer.limits().deadline

@@ -27,7 +27,7 @@ const USUAL_BYTES_MAX: usize = 512;
 
 /// The first byte of every request. Another header format would use another value.
 const MAGIC: u8 = 0xD1;
-/// The kind byte of a [`FrameKind::GrownMessage`] is this value plus the format level.
+/// For a message in a newer format, the frame's kind byte is this value plus the format level.
 const GROWN: u8 = 128;
 
 /// Returns the maximum size of a message of this service, in bytes.
@@ -61,6 +61,7 @@ impl RequestHeader {
     }
 
     pub(crate) fn decode(bytes: [u8; REQUEST_HEADER_BYTES]) -> Result<RequestHeader, Refusal> {
+        // `d0..d3` is the deadline and `l0..l3` the length. The last four bytes must be zero.
         let [MAGIC, service, method, version, d0, d1, d2, d3, l0, l1, l2, l3, 0, 0, 0, 0] = bytes
         else {
             return Err(Refusal::Malformed);
@@ -122,6 +123,8 @@ impl FrameHeader {
             2 => FrameKind::Refusal,
             3 => FrameKind::KeepAlive,
             4 => FrameKind::Progress,
+            // A message with fields from a newer format: the byte is `GROWN` plus the format level.
+            // `TRIAL` is the highest level that this build knows.
             GROWN.. if (2..=FormatLevel::TRIAL.0).contains(&(kind - GROWN).into()) => {
                 FrameKind::GrownMessage(kind - GROWN)
             }
@@ -171,6 +174,8 @@ pub(crate) fn encode_message<T: Serialize>(
     max: usize,
 ) -> Result<Bytes, Refusal> {
     let (bytes, used_level) = at_level(level, || serialize::<FRAME_HEADER_BYTES, T>(message));
+
+    // If any fields from a newer format were encoded, the header must name that format level.
     let kind = match used_level {
         FormatLevel::FIRST => FrameKind::Message,
         FormatLevel(level) => FrameKind::GrownMessage(level as u8),

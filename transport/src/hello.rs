@@ -39,7 +39,7 @@ pub(crate) struct Hello {
     pub(crate) features: u64,
     /// What the connection is used for: small messages or bulk data.
     pub(crate) class: ConnectionClass,
-    /// True if the sender only wants to renew its certificate. It is then treated as a
+    /// True if the sender connects only to renew its certificate. It then gets the restricted role
     /// [`Role::Joiner`].
     pub(crate) only_renews: bool,
 }
@@ -83,6 +83,7 @@ impl Hello {
 
         match (self.cluster, local.cluster) {
             (Some(theirs), Some(ours)) if theirs.id != ours.id => Err(Refusal::WrongCluster),
+            // The cluster is the same, but one side has not seen the latest metadata recovery.
             (Some(theirs), Some(ours)) if theirs != ours => {
                 self.check_history(theirs.replaces(&ours), local)
             }
@@ -90,10 +91,10 @@ impl Hello {
         }
     }
 
-    /// Refuses the connection if either side is a metadata node that missed a recovery.
+    /// Refuses the connection if either side is a metadata node that missed a disaster recovery.
     ///
-    /// Other nodes are accepted with an old history, because they learn the current one from the
-    /// metadata nodes.
+    /// `self` is the peer's hello. `Outdated` means that the local node missed it, `OldHistory`
+    /// that the peer did. Other roles may lag behind, because the metadata nodes update them.
     fn check_history(&self, is_peer_newer: bool, local: &Hello) -> Result<(), Refusal> {
         if is_peer_newer && local.role == Role::Metadata {
             Err(Refusal::Outdated)
@@ -117,10 +118,12 @@ mod tests {
         PeerIdentity::new(TrustDomain(1), Role::Storage, id).unwrap()
     }
 
+    /// Returns the hello message of storage node 3, as a member of the cluster with this id.
     fn hello(cluster: Option<u128>) -> Hello {
         Hello { cluster: cluster.map(|id| ClusterId(id).into()), ..Hello::new(&node("3")) }
     }
 
+    /// A hello is accepted if both sides have the same cluster id, or either has none yet.
     #[test]
     fn peers_of_one_cluster_or_of_none_yet_agree() {
         for (theirs, ours) in [(None, None), (Some(1), None), (None, Some(1)), (Some(1), Some(1))] {
@@ -130,6 +133,8 @@ mod tests {
 
     #[test]
     fn another_cluster_identity_or_version_is_refused() {
+        // `hello` takes a cluster id, and claims to be storage node 3. The last argument of `check`
+        // is the identity in the sender's certificate.
         let ours = hello(Some(1));
         assert_eq!(hello(Some(2)).check(&ours, &node("3")), Err(Refusal::WrongCluster));
         assert_eq!(hello(Some(1)).check(&ours, &node("4")), Err(Refusal::NotPermitted));
@@ -140,6 +145,7 @@ mod tests {
         let newer = Hello { oldest: ours.newest + 1, newest: ours.newest + 2, ..hello(Some(1)) };
         assert_eq!(newer.check(&ours, &node("3")), Err(Refusal::UnsupportedVersion));
 
+        // The next release is accepted only while it shares a format level with this one.
         let mut next = hello(Some(1));
         next.build.levels = dfs_core::format::LevelRange::WITH_TRIAL;
         assert_eq!(next.check(&ours, &node("3")), Ok(()));
@@ -148,6 +154,10 @@ mod tests {
         assert_eq!(next.check(&ours, &node("3")), Err(Refusal::UnsupportedVersion));
     }
 
+    /// A metadata node is refused if its history predates the last disaster recovery.
+    ///
+    /// The refusal is `OldHistory` if that node is the peer, and `Outdated` if it is the local
+    /// side.
     #[test]
     fn metadata_from_before_a_recovery_is_refused() {
         let old = ClusterIdentity::from(ClusterId(1));
@@ -190,6 +200,7 @@ mod tests {
     }
 
     proptest! {
+        /// Decoding arbitrary bytes never panics, and fails only with `Malformed`.
         #[test]
         fn any_bytes_are_a_hello_or_malformed(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             if let Err(refusal) = Hello::decode(&bytes) {

@@ -204,7 +204,8 @@ pub struct PeerCertificate {
     pub signed_after: Option<WallTime>,
     /// The keys of all intermediate certificates that the peer has sent.
     pub issuers: Vec<KeyId>,
-    /// The oldest metadata history in which one of the `issuers` was created.
+    /// The oldest metadata history in which one of the `issuers` was created. Each disaster
+    /// recovery of the metadata starts a new history.
     ///
     /// Absent unless the cluster signs its own certificates.
     pub history: Option<History>,
@@ -216,12 +217,16 @@ impl PeerCertificate {
         let (leaf, intermediates) = chain.split_first()?;
         let peer = PeerIdentity::of_certificate(leaf)?;
         let key = key_id(leaf)?;
+
+        // A chain expires as soon as any of its certificates does.
         let expires = chain.chunks(1).map(last_expiry).min()?;
 
         let issuers = intermediates.iter().map(key_id).collect::<Option<_>>()?;
         let history =
             intermediates.iter().filter_map(|issuer| issued::issuer_history(issuer)).min();
 
+        // Only the cluster's own intermediate authorities record a history. Do not trust a start
+        // date that they signed, because a thief of their key could choose any date.
         let (_, x509) = x509_parser::parse_x509_certificate(leaf).ok()?;
         let not_before = wall_time(x509.validity().not_before.timestamp());
         let signed_after = if history.is_none() { Some(not_before) } else { None };
@@ -230,7 +235,7 @@ impl PeerCertificate {
     }
 }
 
-/// Returns the id of the key in a certificate.
+/// Returns the id of a certificate's public key, which is a prefix of the key's SHA-256 hash.
 pub(crate) fn key_id(certificate: &CertificateDer<'_>) -> Option<KeyId> {
     let key = webpki::EndEntityCert::try_from(certificate).ok()?.subject_public_key_info();
     Digest::of(key.as_ref()).0.first_chunk().copied().map(KeyId)
@@ -375,6 +380,7 @@ impl Identity {
             .map_err(|_| IdentityError::Malformed(IdentityPart::Key))?;
         let identity = Identity::from_der(authorities, chain, key)?;
 
+        // Reject an authority that names a different trust domain than the certificate does.
         let own_domain = identity.peer().domain;
         match identity
             .0
@@ -403,6 +409,7 @@ impl Identity {
         .unwrap()
     }
 
+    /// Builds an identity from DER data, and checks that the key belongs to the certificate.
     fn from_der(
         authorities: Vec<CertificateDer<'static>>,
         chain: Vec<CertificateDer<'static>>,

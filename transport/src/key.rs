@@ -26,7 +26,7 @@ impl OwnKey {
         OwnKey(PrivateKey(world.entropy.bytes()))
     }
 
-    /// Parses the output of [`OwnKey::to_pem`].
+    /// Parses an Ed25519 private key in PKCS #8 PEM format, as [`OwnKey::to_pem`] writes it.
     #[must_use]
     pub fn from_pem(text: &str) -> Option<OwnKey> {
         let der = PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes()).ok()?;
@@ -56,6 +56,7 @@ impl OwnKey {
         ProvenKey { key: self.public(), signature }
     }
 
+    /// Returns the private key in PKCS #8 DER format.
     pub(crate) fn der(&self) -> PrivateKeyDer<'static> {
         PrivatePkcs8KeyDer::from([&PREFIX[..], &self.0.0].concat()).into()
     }
@@ -92,6 +93,7 @@ fn encode_pem(label: &str, parts: impl IntoIterator<Item: AsRef<[u8]>>) -> Strin
 mod tests {
     use super::*;
 
+    /// A proof of possession of a key is invalid for any other key, or from any other sender.
     #[test]
     fn a_proof_counts_only_for_its_key_and_its_sender() {
         let world = World::production("test");

@@ -65,7 +65,7 @@ impl Patience {
     }
 }
 
-/// Maps an error to its retry period, which is measured from the start of the call.
+/// Returns how long a call may keep retrying after a given error, counted from the call's start.
 pub type RetryTime<'a> = &'a (dyn Fn(&CallError) -> Duration + Sync);
 
 /// The failed attempts of one request.
@@ -122,8 +122,8 @@ impl MetadataLeader {
 
     /// Sends a request to the metadata leader, with retries, and returns the reply.
     ///
-    /// `patience` maps each error to its retry period, which is measured in running time from the
-    /// start of the call.
+    /// Given an error, `patience` returns how long the call may keep retrying, counted from its
+    /// start. Time during which this process is suspended does not count.
     ///
     /// # Errors
     /// A refusal that a retry would not change, or the last failure when the time for retries is
@@ -136,7 +136,9 @@ impl MetadataLeader {
         decode_reply(self.call_encoded(&EncodedRequest::new(request), &patience).await)
     }
 
-    /// Like [`MetadataLeader::call`], for an already encoded request.
+    /// Sends an encoded request to the metadata leader, with retries, and returns the reply.
+    ///
+    /// Given an error, `patience` returns how long the call may keep retrying.
     pub fn call_encoded<'a>(
         &'a self,
         request: &'a EncodedRequest,
@@ -148,6 +150,7 @@ impl MetadataLeader {
             loop {
                 match self.try_leader(request).await {
                     Ok(Some(reply)) => return Ok(reply),
+                    // A new leader was found, so retry without a pause.
                     Ok(None) => {}
                     Err(error) => self.wait_after(error, &mut retries, patience).await?,
                 }
@@ -248,7 +251,7 @@ impl MetadataLeader {
         }
 
         search.set_members(leadership.members.clone());
-        let has_leader = search.handle_named(address, leadership.leader, now);
+        let has_leader = search.handle_leader_hint(address, leadership.leader, now);
         Ok(LeaderLookup { leadership, has_leader })
     }
 
@@ -268,6 +271,7 @@ impl MetadataLeader {
     ///
     /// Resolves the host names again after each round through all known nodes.
     async fn next_node(&self) -> Result<MetadataNode, CallError> {
+        // Count down the attempts until the next DNS lookup, and start over after zero.
         let node_count = self.search.lock().nodes().len();
         let countdown = self.until_resolved.load(Ordering::Relaxed);
         self.until_resolved

@@ -109,7 +109,7 @@ mod tests {
     #[derive(Default)]
     struct Value<const N: u8>;
 
-    /// Takes the lock `INNER` while holding the lock `OUTER`.
+    /// Takes the lock `INNER` while holding the lock `OUTER`. Each number stands for one lock.
     fn nest<const OUTER: u8, const INNER: u8>() {
         let outer = Mutex::new(Value::<OUTER>);
         let inner = RwLock::new(Value::<INNER>);
@@ -119,6 +119,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "can deadlock")]
     fn a_cycle_of_locks_is_found_without_a_deadlock() {
+        // `nest::<A, B>` takes lock B while holding lock A. The third call closes the cycle.
         std::thread::scope(|threads| drop(threads.spawn(nest::<1, 2>)));
         nest::<2, 3>();
         nest::<3, 1>();
@@ -127,6 +128,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "can deadlock")]
     fn two_locks_of_one_type_are_not_held_at_once() {
+        // Take a lock while holding another that protects the same type, `Value<4>`.
         nest::<4, 4>();
     }
 
@@ -137,9 +139,11 @@ mod tests {
         let outer = first.lock();
         let inner = second.lock();
 
+        // `try_lock` cannot block, so it may take `first` while `second` is held.
         drop(outer);
         assert!(first.try_lock().is_some());
 
+        // That did not record a reverse order: taking lock 5 and then lock 6 is still allowed.
         drop(inner);
         nest::<5, 6>();
     }

@@ -79,7 +79,7 @@ impl fmt::Display for Destination {
 #[derive(Debug, Default)]
 struct Slots {
     map: Mutex<BTreeMap<(Destination, ConnectionClass), Arc<ConnectionSlot>>>,
-    /// A logical clock that ticks at each use of a slot, to find the least recently used one.
+    /// A counter that increases whenever a connection is used, for least-recently-used eviction.
     uses: AtomicU64,
 }
 
@@ -123,7 +123,7 @@ impl Peers {
         self.call_within(*to, class, EncodedRequest::new(request), None, deadline).map(decode_reply)
     }
 
-    /// Like [`Peers::call`], for an encoded request.
+    /// Sends an encoded request, and waits until `deadline` for its reply.
     ///
     /// If `silence` is set, the call also fails after that long without a packet from the peer.
     pub(crate) fn call_within(
@@ -155,7 +155,7 @@ impl Peers {
         self.open_within(*to, class, EncodedRequest::new(request), deadline.into(), Duration::ZERO)
     }
 
-    /// Like [`Peers::open`], for a slow request during which the peer sends keep-alives.
+    /// Sends a slow request, during which the peer sends keep-alives, and returns its stream.
     ///
     /// The exchange fails after `silence` without a packet from the peer, and at `deadline` in any
     /// case.
@@ -174,9 +174,10 @@ impl Peers {
         self.open_within(*to, class, EncodedRequest::new(request), limits, Duration::ZERO)
     }
 
-    /// Like [`Peers::open`], for a bulk transfer, which has no deadline.
+    /// Sends the request for a bulk transfer, and returns its stream.
     ///
-    /// The peer may keep the request in its queue for at most `queueing`.
+    /// The transfer has no deadline, only the idle timeouts in `limits`. The peer may keep the
+    /// request in its queue for at most `queueing`.
     ///
     /// # Errors
     /// The same as those of [`Peers::open`].
@@ -222,7 +223,7 @@ impl Peers {
             let deadline_ms =
                 u32::try_from(timeout.saturating_sub(stopwatch.elapsed()).as_millis())
                     .unwrap_or(u32::MAX);
-            let deadline = limits.deadline.map(|deadline| deadline + stopwatch.standstill());
+            let deadline = limits.deadline.map(|deadline| deadline + stopwatch.suspended_time());
 
             let mut exchange =
                 Exchange::new(&connection, streams, WaitLimits { deadline, ..limits }, message_max);
@@ -279,8 +280,8 @@ impl Peers {
 
     /// Opens a QUIC stream to a peer within `timeout`, connecting first if needed.
     ///
-    /// If `silence` is set, it replaces `timeout`, and applies separately to connecting and to
-    /// opening the stream.
+    /// `silence` is how long the peer may stay unresponsive. If set, it replaces `timeout`, and
+    /// applies separately to connecting and to opening the stream.
     async fn stream(
         &self,
         to: &Destination,
@@ -305,8 +306,8 @@ impl Peers {
             }
             let connection = outcome.unwrap_or(Err(UnreachableReason::Silent))?;
 
-            // A request without a deadline is a transfer, which prefers the large-packet
-            // connection.
+            // Only bulk transfers have no deadline. They use the peer's second, large-packet
+            // connection if it can open a stream at once.
             if deadline.is_none()
                 && let Some(large) = slot.large_connection()
                 && let Some(Ok(streams)) = large.quic().open_bi().now_or_never()
@@ -340,7 +341,7 @@ impl Peers {
         Ok(self.slot(to, class).connection(&self.shared).await?.quic().clone())
     }
 
-    /// Returns the slot for a destination and class, creating it if needed, and marks it as used.
+    /// Returns the connection pool's entry for a destination and class, creating it if needed.
     fn slot(&self, to: &Destination, class: ConnectionClass) -> Arc<ConnectionSlot> {
         let now = self.slots.uses.fetch_add(1, Ordering::Relaxed);
         let mut map = self.slots.map.lock();

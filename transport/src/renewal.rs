@@ -116,6 +116,7 @@ mod tests {
     use crate::fixture::{Fixture, YEAR};
     use dfs_core::id::Role;
 
+    /// An expiry warning says whether the client's certificate or the authority's is expiring.
     #[tokio::test]
     async fn the_end_of_the_authority_is_not_taken_for_the_end_of_a_certificate() {
         let fixture = Fixture::new();
@@ -127,6 +128,7 @@ mod tests {
         };
         assert!(only_warning(&early, early.expires())[0].contains("of client me expired at 20"));
 
+        // A certificate issued a second before the authority expires is itself far from expiry.
         let soon = WallTime(early.authority_expires().0 - 1000);
         let late = fixture.identity_at(Role::Client, "me", soon);
         assert!(only_warning(&late, soon)[0].contains("of the authority is valid only until"));
@@ -151,6 +153,7 @@ mod tests {
             Identity::load(&ca, &certificate, key.path()).unwrap()
         };
 
+        // Each call of `issue` overwrites the files with a new certificate and key.
         let endpoint = crate::fixture::bind(&fixture.world, issue());
         let renewed_key = issue().key_id();
 

@@ -57,9 +57,9 @@ impl ClientShares {
         Some(self.semaphore_for(&peer.client_name(), permits))
     }
 
-    /// Returns the semaphore that limits one S3 signer's requests across all gateways.
+    /// Returns the semaphore that limits one S3 access key's requests across all gateways.
     ///
-    /// A signer gets as many permits as a client.
+    /// Each key gets as many permits as a client. All anonymous requests share one semaphore.
     #[must_use]
     pub fn of_signer(&self, signer: &Signer) -> Arc<Semaphore> {
         // This key cannot collide with a client's or gateway's name, because those contain no
@@ -92,8 +92,10 @@ mod tests {
         PeerIdentity::new(TrustDomain(1), role, name).unwrap()
     }
 
+    /// A gateway, a user with the same name and each S3 access key have separate permits.
     #[test]
     fn a_gateway_has_a_larger_share_than_its_signers_and_than_a_user_with_its_name() {
+        // Each client or key gets 2 permits. A gateway gets seven eighths of 16, which is 14.
         let shares = ClientShares::new(2).with_gateways(16);
         let key = |id: &str| shares.of_signer(&Signer::Key(id.parse().unwrap(), 1));
         let gateway = shares.of(&peer(Role::Gateway, "anonymous")).unwrap();
@@ -107,10 +109,13 @@ mod tests {
             key("second"),
             key("first"),
         ];
+
+        // Drain each semaphore. The key "first" appears twice, so it is empty the second time.
         let take_all = |share: &Arc<Semaphore>| share.forget_permits(usize::MAX);
         assert_eq!(all.each_ref().map(take_all), [14, 2, 2, 2, 2, 0]);
     }
 
+    /// Each client is limited to its own two permits. Storage and metadata nodes are unlimited.
     #[test]
     fn a_client_has_one_share_others_have_theirs_and_nodes_have_none() {
         let shares = ClientShares::new(2);

@@ -260,6 +260,7 @@ pub(crate) struct ResetKey {
 }
 
 impl ResetKey {
+    /// Derives the key for QUIC stateless resets from the node's private key, with HKDF.
     pub(crate) fn of(identity: &Identity) -> ResetKey {
         let suite =
             ring::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().expect("it is a suite of TLS 1.3");

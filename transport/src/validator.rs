@@ -30,7 +30,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) enum Direction {
     /// The peer opened it.
     Incoming,
-    /// The local side opened it. It may lead to a removed metadata node, to add that node again.
+    /// This side opened the connection. The peer may be a removed metadata node, so that the node
+    /// can be added back.
     Outgoing,
 }
 
@@ -54,7 +55,8 @@ struct ValidatedPeers {
 struct RevocationList {
     users: BTreeSet<String>,
     keys: BTreeSet<KeyId>,
-    /// An issuer is revoked if it was created before one of these metadata histories.
+    /// Cut-off points from metadata recoveries. Certificate issuers created before the latest one
+    /// are revoked.
     histories: BTreeSet<History>,
     /// The metadata nodes that were removed from the cluster.
     removed: BTreeSet<NodeId>,
@@ -79,6 +81,7 @@ impl RevocationList {
 
         let has_revoked_issuer =
             certificate.issuers.iter().any(|issuer| self.keys.contains(issuer));
+        // A metadata recovery starts a new history, and can revoke all issuers of older ones.
         let has_outdated_issuer = match (certificate.history, self.histories.last()) {
             (Some(issuer_history), Some(cutoff)) => issuer_history < *cutoff,
             _ => false,
@@ -105,6 +108,7 @@ impl RevocationList {
             return Err(CertificateFault::Revoked);
         }
 
+        // Allow outgoing connections to a removed metadata node, so that it can be added back.
         let is_removed =
             |node: NodeId| self.removed.contains(&node) && !self.members.contains(&node);
         if peer.role == Role::Metadata
@@ -147,7 +151,9 @@ impl PeerValidator {
         self.close_invalid();
     }
 
-    /// Sets the current metadata nodes. [`Revoked::Member`] does not apply to them.
+    /// Sets the current metadata nodes, which are accepted even if they were once removed.
+    ///
+    /// If a node has left the set, checks all open connections again.
     pub fn set_members(&self, members: BTreeSet<NodeId>) {
         let old_members = std::mem::replace(&mut self.peers.lock().list.members, members.clone());
         if !old_members.is_subset(&members) {
@@ -190,6 +196,7 @@ impl PeerValidator {
             WatchedConnection { connection: connection.downgrade(), certificate, direction };
         let ValidatedPeers { list, connections } = &mut *self.peers.lock();
 
+        // Wake the expiry task if this certificate may expire before its next regular check.
         match self.time_left(&entry, list) {
             Ok(time_left) if time_left < CHECK_INTERVAL => self.expires_soon.notify_one(),
             Ok(_) => {}
@@ -241,7 +248,10 @@ impl PeerValidator {
 
         for (connection, fault) in invalid_connections {
             let reason = UnreachableReason::PeerCertificate(fault);
-            tracing::info!(address = %connection.quic().remote_address(), "connection closed: {reason}");
+            tracing::info!(
+                address = %connection.quic().remote_address(),
+                "connection closed: {reason}"
+            );
             reason.close(connection.quic());
         }
 

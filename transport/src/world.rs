@@ -155,7 +155,7 @@ impl TestSocket {
         world.network.bind(address).map(TestSocket)
     }
 
-    /// Drops the next packet, and returns true if there was one. Does not wait.
+    /// Returns true if a packet has arrived, and discards that packet. Does not wait.
     #[must_use]
     pub fn has_received(&self) -> bool {
         let mut context = Context::from_waker(Waker::noop());

@@ -39,7 +39,7 @@ pub struct KeyGate {
 
 /// Why the [`KeyGate`] let a request through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Passage {
+pub(crate) enum KeyCheckOutcome {
     /// The sender's key is in the cluster's list of keys.
     Listed,
     /// The request needs no listed key, or the format level has no such list.
@@ -62,6 +62,7 @@ impl Sender {
     }
 }
 
+/// Describes a peer as the owner of its key, leaving its host unspecified.
 fn holder_of(peer: &PeerIdentity) -> KeyHolder {
     KeyHolder { role: peer.role, name: peer.name.clone(), host: None }
 }
@@ -70,9 +71,10 @@ fn holder_of(peer: &PeerIdentity) -> KeyHolder {
 ///
 /// After a recovery, the storage nodes send their revocation lists back to the leader. Meanwhile,
 /// nodes and hosts must be able to restart the cluster, but they cannot access files or add keys.
-fn waits_for_lists(sender: &Sender) -> bool {
+fn waits_for_revocation_lists(sender: &Sender) -> bool {
     match sender.peer.role {
         Role::Client | Role::Admin | Role::Gateway => true,
+        // `ShowTime` is the request that a follower sends to get its own key listed.
         Role::Metadata => sender.method != ShowTime::METHOD,
         Role::Host => sender.method == Join::METHOD,
         Role::Storage | Role::Joiner => false,
@@ -110,33 +112,35 @@ impl KeyGate {
         &self,
         sender: &Sender,
         may_stay_unlisted: bool,
-    ) -> Result<Passage, Refusal> {
+    ) -> Result<KeyCheckOutcome, Refusal> {
         // Joiners need no check here: an invitation's key is listed when it is created, and the
         // renewal handler does its own check.
         let asks_for_leader =
             sender.service == Service::Namespace && sender.method == WhoLeads::METHOD;
         if sender.peer.role == Role::Joiner || asks_for_leader {
-            return Ok(Passage::Unchecked);
+            return Ok(KeyCheckOutcome::Unchecked);
         }
 
-        // Only some requests of metadata nodes and hosts wait for the revocation lists. These
-        // bypass the cache, because the cached result may come from a request that did not have to
-        // wait.
+        // Use the cached verdict, unless a metadata node or host sends a request that must wait for
+        // the revocation lists after a recovery. Its key may have been cached by a request that was
+        // exempt from that wait.
         let is_cached = self.passed.lock().get(&sender.key) == Some(&sender.peer);
-        let bypasses_cache =
-            matches!(sender.peer.role, Role::Metadata | Role::Host) && waits_for_lists(sender);
+        let bypasses_cache = matches!(sender.peer.role, Role::Metadata | Role::Host)
+            && waits_for_revocation_lists(sender);
         if is_cached && !bypasses_cache {
-            return Ok(Passage::Listed);
+            return Ok(KeyCheckOutcome::Listed);
         }
         if !self.raft.state().level.has(Behaviour::KeyAdmission) {
-            return Ok(Passage::Unchecked);
+            return Ok(KeyCheckOutcome::Unchecked);
         }
 
         let key = self.presented(holder_of(&sender.peer), sender.key, sender.signed_after);
         // Box this rare path, so that it does not enlarge the future of every request.
-        let passage = Box::pin(self.judge(key, waits_for_lists(sender), may_stay_unlisted)).await?;
+        let passage =
+            Box::pin(self.judge(key, waits_for_revocation_lists(sender), may_stay_unlisted))
+                .await?;
 
-        if passage == Passage::Listed {
+        if passage == KeyCheckOutcome::Listed {
             let mut passed = self.passed.lock();
             if passed.len() >= PASSED_KEYS_MAX {
                 passed.clear();
@@ -154,7 +158,7 @@ impl KeyGate {
         presented: PresentedKey,
         needs_lists: bool,
         may_stay_unlisted: bool,
-    ) -> Result<Passage, Refusal> {
+    ) -> Result<KeyCheckOutcome, Refusal> {
         let key = presented.key;
         let candidate = presented.clone();
         let read = self.raft.read_local(move |view| {
@@ -170,12 +174,12 @@ impl KeyGate {
         let verdict =
             read.await.map_err(|refusal| self.raft.check_leadership().err().unwrap_or(refusal))?;
         if verdict == KeyVerdict::Listed {
-            return Ok(Passage::Listed);
+            return Ok(KeyCheckOutcome::Listed);
         }
 
         // The write returns false if the key must wait for an administrator to admit it.
         match self.raft.write(RecordKeyUse { presented }).await {
-            Ok(true) if verdict == KeyVerdict::New => Ok(Passage::Listed),
+            Ok(true) if verdict == KeyVerdict::New => Ok(KeyCheckOutcome::Listed),
             // An administrator admitted the key after the read. Make the sender retry, which
             // repeats all checks.
             Ok(true) => Err(Refusal::Unavailable),
@@ -183,7 +187,7 @@ impl KeyGate {
             Err(Refusal::RecoveryNeeded | Refusal::Unavailable | Refusal::NotLeader { .. })
                 if may_stay_unlisted && verdict == KeyVerdict::New =>
             {
-                Ok(Passage::Unchecked)
+                Ok(KeyCheckOutcome::Unchecked)
             }
             Err(refusal) => Err(refusal),
         }

@@ -58,6 +58,7 @@ impl Actor for LifecycleActor {
     }
 }
 
+/// Applies the buckets' lifecycle rules in repeated scans, with a pause after each one.
 async fn expire_regularly(arguments: LifecycleArguments) -> Infallible {
     let mut pass = LifecyclePass::default();
     let mut pause = RETRY_PAUSE;
@@ -75,7 +76,9 @@ async fn expire_regularly(arguments: LifecycleArguments) -> Infallible {
     }
 }
 
-/// Runs the rest of a pass. If a page fails, its objects expire in the next pass.
+/// Scans the remaining pages of `pass`, and deletes whatever the lifecycle rules have expired.
+///
+/// If the write for a page fails, the next pass finds its objects again.
 async fn finish_pass(
     arguments: &LifecycleArguments,
     pass: &mut LifecyclePass,

@@ -37,11 +37,11 @@ mod upgrade;
 mod upload;
 mod usage;
 
-pub use problem::QuotaCount;
+pub use problem::QuotaScanCache;
 pub use small_file::IdPool;
 
 use crate::metadata::event_log::EventLog;
-use crate::metadata::key_gate::{KeyGate, Passage, Sender};
+use crate::metadata::key_gate::{KeyCheckOutcome, KeyGate, Sender};
 use crate::metadata::node_watcher::{BackupNodes, FreedSpace, WatcherHandle};
 use crate::metadata::repair_scheduler::RepairHandle;
 use crate::metadata::revocation_follower::RevocationFollower;
@@ -121,7 +121,7 @@ pub struct NamespaceServer {
     /// Blob numbers for small files.
     pub ids: IdPool,
     /// The cached result of the last scan for nearly full quotas.
-    pub full_quotas: QuotaCount,
+    pub full_quotas: QuotaScanCache,
     /// The latest report from each host's service.
     pub contacts: host::HostContacts,
     /// The latest report from each process that runs a mirror.
@@ -158,6 +158,7 @@ impl Actor for NamespaceActor {
 }
 
 impl NamespaceServer {
+    /// Serves a request in a new task, so that it does not block the actor.
     fn spawn(&self, admitted: AdmittedRequest) {
         let server = self.clone();
         admitted.serve(&self.scope, |inbound| async move { server.serve(inbound).await });
@@ -187,19 +188,20 @@ impl NamespaceServer {
             self.revocations.check(&inbound.peer, inbound.key).await?;
             // The leader checks a forwarded request when it arrives there.
             let passage = match inbound.method {
-                ForwardRequest::METHOD => Passage::Unchecked,
+                ForwardRequest::METHOD => KeyCheckOutcome::Unchecked,
                 _ => self.keys.check(&sender, is_diagnostic).await?,
             };
             self.check_observer(inbound.method, client).await.map(|()| passage)
         };
 
         let client = &match inbound.exchange.keep_alive_while(admission).await {
-            Ok(Passage::Listed) => caller.with_key(inbound.key),
-            Ok(Passage::Unchecked) => caller,
+            Ok(KeyCheckOutcome::Listed) => caller.with_key(inbound.key),
+            Ok(KeyCheckOutcome::Unchecked) => caller,
             Err(refusal) => return refuse(inbound, refusal).await,
         };
 
-        // Refuse a gateway's change if it arrives too late: its client may no longer be waiting.
+        // `seen` is when a gateway last saw the S3 client that requested this change. Refuse the
+        // change if that was too long ago, because the client may have given up.
         if let Some(seen) = inbound.seen
             && let Err(refusal) = raft.leader_time().and_then(|now| seen.check_recent(now))
         {

@@ -200,7 +200,7 @@ impl WatcherState {
     fn became_leader(&mut self, settings: ClusterSettings, me: &ActorRef<WatcherMessage>) {
         // Reset the repair scheduler: this node may have lost and regained the leadership without
         // the watcher noticing.
-        self.arguments.repair.deposed();
+        self.arguments.repair.reset_progress();
         let tracker = HealthTracker::new(settings.clone(), self.started.elapsed());
 
         let WatcherArguments { scope, raft, freed, events, .. } = &self.arguments;
@@ -248,9 +248,17 @@ impl WatcherState {
             // The `name` exempts these lines from repeat suppression, so every change of a flapping
             // node is logged.
             if matches!(to, Health::Suspect | Health::Dead) {
-                tracing::warn!(name: "health_change", %cause, "storage node {node} changed from {from} to {to}");
+                tracing::warn!(
+                    name: "health_change",
+                    %cause,
+                    "storage node {node} changed from {from} to {to}"
+                );
             } else {
-                tracing::info!(name: "health_change", %cause, "storage node {node} changed from {from} to {to}");
+                tracing::info!(
+                    name: "health_change",
+                    %cause,
+                    "storage node {node} changed from {from} to {to}"
+                );
             }
         }
     }
@@ -328,7 +336,7 @@ impl Actor for NodeWatcher {
     ) -> Result<WatcherState, ActorProcessingErr> {
         // If the watcher restarts while this node is the leader, the `RepairScheduler` must start
         // over too.
-        arguments.repair.deposed();
+        arguments.repair.reset_progress();
 
         let following = follow_leadership(arguments.raft.clone(), me);
         let following = arguments.scope.spawn_permanent(TaskName::Leadership, following);
@@ -366,7 +374,7 @@ impl Actor for NodeWatcher {
             (WatcherMessage::LostLeadership, _) => {
                 state.leadership = None;
                 state.arguments.events.clear();
-                state.arguments.repair.deposed();
+                state.arguments.repair.reset_progress();
             }
             (WatcherMessage::SettingsChanged(settings), Some(tracker)) => {
                 tracker.change_settings(settings.clone(), now);
@@ -419,7 +427,7 @@ impl Actor for NodeWatcher {
 /// Starts draining a node because of its disk errors.
 async fn drain(arguments: WatcherArguments, node: NodeId, errors: u64) {
     let WatcherArguments { raft, events, entropy, .. } = arguments;
-    // Use placeholders: these fields only matter to commands that change or remove files.
+    // `time` and `operation` are placeholders: only commands that change or remove files use them.
     let time = FileTime::default();
     let operation = OperationId(0);
     let key = RequestKey {

@@ -103,9 +103,10 @@ pub enum RepairMessage {
     Read(Box<RepairRound>),
     /// A storage node reported the replicas that it is sending. Reply with its orders.
     Heartbeat(NodeId, Vec<(ChunkId, NodeId)>, RpcReplyPort<NodeOrders>),
-    /// Correct these receipts before they are recorded. See [`RepairHandle::judge`].
+    /// Correct these repair results before they are logged, so that none replaces a healthy
+    /// replica.
     Judge(Vec<Receipt>, RpcReplyPort<Vec<Receipt>>),
-    /// A storage node may have surplus replicas. See [`RepairHandle::alive_without_copies_to`].
+    /// A storage node wants to delete surplus replicas. Reply with the nodes whose replicas count.
     Alive(NodeId, RpcReplyPort<OtherNodes>),
     /// A storage node has computed a group's parity checksums.
     Encoded(NodeId, GroupId, Vec<Digest>),
@@ -228,8 +229,8 @@ impl RepairHandle {
         let _ = self.slot.cast(RepairMessage::Observed(observation));
     }
 
-    /// Reports to the scheduler that this metadata node is no longer the leader.
-    pub fn deposed(&self) {
+    /// Makes the scheduler forget its progress, because the leadership may have changed.
+    pub fn reset_progress(&self) {
         let _ = self.slot.cast(RepairMessage::Deposed);
     }
 }
@@ -298,8 +299,8 @@ impl RepairProgress {
 
     /// Returns the next pages for rebalancing and erasure coding, unless repair has priority.
     fn background_scans(&self) -> BackgroundScans {
-        let knows_losses = self.has_listened() && !self.schedule.is_urgent();
-        if !knows_losses || self.backlog.is_busy() {
+        let has_found_all_losses = self.has_listened() && !self.schedule.is_urgent();
+        if !has_found_all_losses || self.backlog.is_busy() {
             return BackgroundScans::default();
         }
 
@@ -444,7 +445,12 @@ impl RepairState {
 
         if let Some((blob, group)) = unindexed.first() {
             let groups = unindexed.len();
-            tracing::error!(groups, %blob, %group, "an index of the metadata lacks groups of chunks; please report this bug");
+            tracing::error!(
+                groups,
+                %blob,
+                %group,
+                "an index of the metadata lacks groups of chunks; please report this bug"
+            );
         }
         progress.unindexed_groups += unindexed.len() as u64;
 
@@ -458,7 +464,7 @@ impl RepairState {
         }
 
         // Find the groups that need repair, and update the backlog.
-        let mut needy_groups = Vec::new();
+        let mut groups_to_repair = Vec::new();
         for group in groups {
             let needs = assess(&group, &observation.nodes);
             progress.schedule.note(&group, &needs);
@@ -466,22 +472,23 @@ impl RepairState {
                 progress.converter.review(&group, &observation.nodes);
             }
             if let Some(since) = progress.backlog.note(&group, needs, now) {
-                needy_groups.push((group, since));
+                groups_to_repair.push((group, since));
             }
         }
 
         if let Some(page) = &round.page {
             progress.schedule.read(page, next, now);
         }
-        let seeks_confined = progress.schedule.hurry_confined(&progress.backlog);
+        // Speed up the scan if it may find chunks that have all their replicas on one host.
+        let seeks_single_host_chunks = progress.schedule.hurry_confined(&progress.backlog);
 
         // Plan the repairs, and schedule each group's next check.
         let time = self.arguments.raft.cluster_time();
         let view =
             ClusterView { nodes: &observation.nodes, listened: observation.listened, now, time };
-        let mut plan = plan(&needy_groups, &view, &mut progress.leases);
+        let mut plan = plan(&groups_to_repair, &view, &mut progress.leases);
         let waits = plan.waits();
-        for (group, _) in &needy_groups {
+        for (group, _) in &groups_to_repair {
             let id = (group.blob, group.group);
             let waits = waits.get(&id).copied();
             progress.balancer.choose_surplus(group, &view);
@@ -512,13 +519,13 @@ impl RepairState {
         }
 
         // Announce a new repair now, because a short one could finish before the next observation.
-        if progress.leases.copies() > 0 && !progress.announcer.knows_of_repair() {
+        if progress.leases.copies() > 0 && !progress.announcer.has_announced_repair() {
             self.announce();
         }
 
         // Start the next round at once if a scan is urgent or has more pages due. Otherwise the
         // next observation starts it.
-        if seeks_confined
+        if seeks_single_host_chunks
             || self.progress.schedule.is_urgent()
             || !self.progress.background_scans().is_empty()
         {
@@ -543,7 +550,10 @@ impl RepairState {
         let me = me.clone();
         let write = async move {
             if let Err(refusal) = raft.write(command).await {
-                tracing::debug!(%refusal, "steps of erasure coding were not recorded, and are planned again");
+                tracing::debug!(
+                    %refusal,
+                    "steps of erasure coding were not recorded, and are planned again"
+                );
             }
             let _ = me.send_message(RepairMessage::Advanced);
         };
@@ -551,7 +561,10 @@ impl RepairState {
             Some(self.arguments.scope.spawn_transient(TaskName::CodingProgress, write).owned());
     }
 
-    /// Replies with a storage node's orders, unless the caller has stopped waiting.
+    /// Replies with a storage node's repair orders, unless the caller has stopped waiting.
+    ///
+    /// Also renews the leases of the node's running transfers: `copying` lists chunks and their
+    /// targets.
     fn hand_out(
         &mut self,
         node: NodeId,
@@ -571,7 +584,9 @@ impl RepairState {
         let _ = port.send(NodeOrders { orders, surplus });
     }
 
-    /// Implements [`RepairHandle::judge`].
+    /// Corrects the results of repair orders, so that a new replica never replaces a healthy one.
+    ///
+    /// Clears `replaces` unless the old replica's node is dead, is leaving, or has lost its data.
     fn judge(&self, mut receipts: Vec<Receipt>) -> Vec<Receipt> {
         let nodes = self.progress.observation.as_ref().map(|observation| &observation.nodes);
         let is_leaving = |node: &NodeFacts| node.health == Health::Dead || !node.mode.stays();
@@ -586,7 +601,10 @@ impl RepairState {
         receipts
     }
 
-    /// Implements [`RepairHandle::alive_without_copies_to`].
+    /// Returns the live, active nodes whose replicas count when `node` deletes surplus ones.
+    ///
+    /// Returns no nodes, which prevents all deletions, while repair is copying to `node` or this
+    /// leader is too new to detect dead nodes.
     fn alive_without_copies_to(&self, node: NodeId) -> OtherNodes {
         let is_target = self.progress.leases.busy(node).takes > 0;
         let Some(observation) = &self.progress.observation else { return OtherNodes::default() };
@@ -594,13 +612,15 @@ impl RepairState {
             return OtherNodes::default();
         }
 
+        // True if each of a stripe's six shards must be on its own host.
         let has_six_hosts =
             self.progress.converter.has_parity() && needs_six_hosts(&observation.nodes);
         let nodes = observation.nodes.iter().filter(|(_, facts)| facts.is_in_service());
         OtherNodes { alive: nodes.map(|(node, _)| *node).collect(), has_six_hosts }
     }
 
-    /// Completes the orders that `receipts` belong to, and checks their groups again.
+    /// Completes the repair orders whose results (`receipts`) are now logged, and rechecks their
+    /// groups.
     fn recorded(&mut self, node: NodeId, receipts: &[Receipt], me: &ActorRef<RepairMessage>) {
         let now = self.now();
         let progress = &mut self.progress;
@@ -610,6 +630,7 @@ impl RepairState {
             progress.copies_made += u64::from(copied_bytes.is_some());
             progress.bytes_made += copied_bytes.unwrap_or(0);
 
+            // Nodes also report damage on their own. Such a receipt is not a failed order.
             let was_ordered = receipt.mark != OrderMark::NONE;
             progress.orders_failed +=
                 u64::from(was_ordered && !matches!(receipt.outcome, OrderOutcome::Done { .. }));
@@ -617,7 +638,11 @@ impl RepairState {
             let group = (receipt.chunk.blob.number, receipt.chunk.index.group().data());
             if receipt.outcome == OrderOutcome::Disagrees {
                 progress.converter.handle_disagreement(group, node);
-                tracing::error!(%node, chunk = %receipt.chunk, "a node has computed other bytes for a member of a stripe; check its memory");
+                tracing::error!(
+                    %node,
+                    chunk = %receipt.chunk,
+                    "a node has computed other bytes for a member of a stripe; check its memory"
+                );
             }
             progress.backlog.hurry(group, now);
         }
@@ -625,6 +650,7 @@ impl RepairState {
         self.read(me);
     }
 
+    /// Replies with the state of the least healthy chunk in `groups`. A follower does not reply.
     fn explain(&self, groups: &[GroupFacts], port: RpcReplyPort<Option<ChunkExplanation>>) {
         let RepairProgress { observation: Some(observation), leases, backlog, .. } = &self.progress
         else {
@@ -637,6 +663,8 @@ impl RepairState {
         let _ = port.send(explain(groups, &view, leases, backlog));
     }
 
+    /// Returns the blobs that lack the most replicas. Empty until this leader can detect dead
+    /// nodes.
     fn degraded_blobs(&self) -> DegradedBlobs {
         if self.progress.has_listened() {
             self.progress.backlog.degraded_blobs()
@@ -655,13 +683,15 @@ impl RepairState {
             return RepairSummary::default();
         };
 
+        // The time since the scans for missing replicas last completed.
         let swept = schedule.swept().map(|swept| now.saturating_sub(swept));
         if !observation.listened {
             // A new leader cannot detect dead nodes yet. It reports its scan only if all nodes are
             // alive and no replica is missing.
-            let is_whole = observation.nodes.values().all(|node| node.health == Health::Alive)
-                && backlog.needs().all(|needs| needs.chunks_below == 0);
-            let swept = if is_whole { swept } else { None };
+            let is_all_healthy =
+                observation.nodes.values().all(|node| node.health == Health::Alive)
+                    && backlog.needs().all(|needs| needs.chunks_below == 0);
+            let swept = if is_all_healthy { swept } else { None };
             return RepairSummary { swept, ..RepairSummary::default() };
         }
 

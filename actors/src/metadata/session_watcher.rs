@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep};
 const CHECKS_PER_SWEEP: u32 = 1200;
 /// Maximum number of log entries per sweep, so that a sweep cannot delay lease checks for long.
 const SWEEP_BATCHES_MAX: usize = 64;
-/// The number of lock changes that are buffered. A waiter that falls further behind wakes up.
+/// The number of lock changes that are buffered. A waiting request that misses some is woken.
 const LOCK_CHANGES_MAX: usize = 256;
 
 /// A message to the [`SessionWatcher`].
@@ -99,6 +99,7 @@ impl SessionHandle {
             _ => raft.write_for(caller, EndSession { session }).await?,
         };
 
+        // The label is returned only if the session had locked or held any files.
         if let Some(label) = label {
             let by = if *caller == Caller::Cluster { None } else { Some(caller.name().to_owned()) };
             events.add(Decision::SessionEnded { session, label, by });
@@ -200,6 +201,7 @@ impl SessionState {
     }
 }
 
+/// Periodically ends expired sessions, while this node leads and its metadata is current.
 async fn check_regularly(arguments: SessionArguments) -> Infallible {
     let mut pass = ClaimPass::default();
     let mut round = 0;
@@ -208,6 +210,7 @@ async fn check_regularly(arguments: SessionArguments) -> Infallible {
         sleep(CHECK_INTERVAL).await;
         if arguments.raft.is_leader()
             && arguments.raft.check_history().is_ok()
+            // Every `CHECKS_PER_SWEEP` rounds, also delete abandoned sessions.
             && let Err(refusal) = check(&arguments, &mut pass, round == 0).await
         {
             tracing::debug!(%refusal, "the sessions were not checked");
@@ -216,7 +219,7 @@ async fn check_regularly(arguments: SessionArguments) -> Infallible {
     }
 }
 
-/// Ends expired sessions, and checks that the next page of claims is still permitted.
+/// Ends expired sessions, and checks one page of locks (claims) against their users' rights.
 ///
 /// If `is_sweep_due`, it also deletes expired sessions that were never resumed.
 async fn check(

@@ -53,6 +53,7 @@ impl Actor for SnapshotScheduler {
     }
 }
 
+/// Periodically runs the snapshot schedules that are due, while this node is the leader.
 async fn run_regularly(arguments: ScheduleArguments) -> Infallible {
     loop {
         sleep(PAUSE).await;

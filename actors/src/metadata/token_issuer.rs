@@ -46,7 +46,7 @@ impl TokenIssuer {
         self.nodes.key(node).map(|key| key.issue(permission, self.expires))
     }
 
-    /// Signs a placement, so that any leader can verify it when the client commits.
+    /// Signs the choice of storage nodes, so that any leader can verify it when the client commits.
     ///
     /// # Errors
     /// [`Refusal::Unavailable`] if the cluster is not initialised.

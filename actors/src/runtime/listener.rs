@@ -96,7 +96,7 @@ impl AdmittedRequest {
 #[derive(Clone, Debug)]
 pub struct Gate(Arc<Semaphore>);
 
-/// The permits of a [`Gate`]. More than all routes together, so an open gate never refuses.
+/// A [`Gate`] has more permits than all routes together, so it never refuses while it is open.
 const GATE_PERMITS: u32 = 1 << 20;
 
 impl Gate {
@@ -240,7 +240,10 @@ impl Router {
         Ok((route, self.take_permits(route, inbound)?))
     }
 
-    /// Takes all permits that a request needs, without waiting.
+    /// Takes a permit from each concurrency limit that applies to a request, without waiting.
+    ///
+    /// The limits are the shutdown gate, the S3 access key's share, the peer's share and the
+    /// route's total.
     fn take_permits(
         &self,
         route: &Route,
@@ -297,11 +300,14 @@ fn unwrap_forwarded(inbound: &mut InboundRequest) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The methods with which a gateway wraps a request that it sends for a signer.
+/// The methods with which a gateway wraps a request that it sends on behalf of an S3 client.
 const SIGNED_METHODS: [u8; 2] = [ServeSigned::METHOD, ServeAwaited::METHOD];
 
-/// Unwraps a request that a gateway sends for a signer. The sender's role stays `Gateway`.
+/// Unwraps a request that a gateway sends on behalf of an S3 client (the signer).
+///
+/// The sender's role stays `Gateway`.
 fn unwrap_signed(inbound: &mut InboundRequest) -> Result<(), Refusal> {
+    // `seen` is when the gateway last saw the client waiting for the reply.
     let (seen, ServeSigned { signer, request }) = match inbound.method {
         ServeAwaited::METHOD => {
             inbound.decode().map(|ServeAwaited { seen, signed }| (Some(seen), signed))?
@@ -357,7 +363,12 @@ impl Dispatch for Router {
                     );
                 }
 
-                tracing::debug!(peer = %inbound.peer, service = ?inbound.service, %refusal, "refused a request");
+                tracing::debug!(
+                    peer = %inbound.peer,
+                    service = ?inbound.service,
+                    %refusal,
+                    "refused a request"
+                );
                 self.scope.spawn_request(inbound.exchange.refuse(refusal));
             }
         }

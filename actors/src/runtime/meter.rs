@@ -173,6 +173,7 @@ mod tests {
     #[tokio::test]
     async fn a_dropped_request_counts_as_failed_and_unknown_methods_share_a_record() {
         let meter = Meter::default();
+        // None of these method numbers exists.
         for method in [200, 201, 202] {
             drop(meter.begin(NAMESPACE, method, Probe::default()));
         }

@@ -193,6 +193,7 @@ mod tests {
             .spawn_request(accept(MetricsArguments { targets: None, scope, listener, render }))
             .owned();
 
+        // Open enough idle connections to fill all slots twice. Each batch times out in turn.
         let mut idle = Vec::new();
         for _ in 0..2 * CONNECTIONS_MAX {
             idle.push(tokio::net::TcpStream::connect(address).await.unwrap());

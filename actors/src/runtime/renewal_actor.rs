@@ -93,8 +93,8 @@ impl RenewalArguments {
         });
         let (issuer, is_replaced) = read.await?;
 
-        // If peers refuse the newest issuer that this node knows, it has missed a rotation, and
-        // must get its certificate from them.
+        // Do not self-sign if peers refuse this node's issuer as superseded. The node then missed
+        // an issuer rotation, and must get its certificate from a peer.
         let needs_routine_renewal =
             || own_issuer == issuer.id && identity.is_due(now) && !identity.is_superseded();
         if is_replaced || needs_routine_renewal() {

@@ -69,7 +69,7 @@ pub struct BackupHandle {
 #[derive(Clone, Copy, Debug)]
 struct TakenBackup {
     at: Instant,
-    /// The history of the metadata in the backup.
+    /// Identifies the metadata's lineage, which changes with each recovery.
     history: History,
     /// The index of the last log entry in the backup.
     last: u64,
@@ -100,14 +100,15 @@ impl BackupHandle {
         self.lacks_space.load(Ordering::Relaxed)
     }
 
-    /// Sets the result of [`BackupHandle::lacks_space`].
+    /// Records whether the last backup failed for lack of disk space.
     pub fn set_lacks_space(&self, lacks_space: bool) {
         self.lacks_space.store(lacks_space, Ordering::Relaxed);
     }
 
     /// Returns the last log index in the latest backup.
     ///
-    /// Returns `None` if this process has no backup that belongs to `history`.
+    /// Returns `None` if this process has no backup from `history`, that is, since the last
+    /// recovery.
     #[must_use]
     pub fn last_entry(&self, history: History) -> Option<u64> {
         self.latest.lock().filter(|backup| backup.history == history).map(|backup| backup.last)
@@ -279,11 +280,13 @@ impl BackupArguments {
 /// Frees space for the next `bytes` of a backup, removing older backups if necessary.
 fn make_space(store: &ChunkStore, disk: &dyn Disk, bytes: u64) -> io::Result<()> {
     store.make_space_for_backup(bytes).or_else(|error| {
+        // Keep only the newest backup, and try again.
         remove_obsolete(disk, 1).map_err(|_| error)?;
         store.make_space_for_backup(bytes)
     })
 }
 
+/// Deletes all backups except the newest `keep_count`, and the last one before each recovery.
 fn remove_obsolete(disk: &dyn Disk, keep_count: usize) -> io::Result<()> {
     for name in obsolete(disk.list(DIRECTORY)?, keep_count) {
         disk.remove(&format!("{DIRECTORY}/{name}"))?;
@@ -299,7 +302,8 @@ fn obsolete(mut names: Vec<String>, keep_count: usize) -> Vec<String> {
     names.retain(|name| name.ends_with(EXTENSION));
     names.sort_unstable();
 
-    // An old backup is obsolete if the next one belongs to the same history.
+    // An old backup is obsolete unless a recovery followed it. Each recovery changes the history
+    // number, with which the names start.
     let history = |name: &str| name.split('-').next().map(str::to_owned);
     let old_count = names.len().saturating_sub(keep_count);
     names
@@ -344,6 +348,7 @@ impl BackupState {
         self.task = Some(self.arguments.scope.spawn_transient(TaskName::BackupFetch, work).owned());
     }
 
+    /// Starts a task that checks that the backup's file still exists and has the right length.
     fn start_check(&mut self, backup: TakenBackup, me: ActorRef<BackupMessage>) {
         let arguments = self.arguments.clone();
         let work = async move {
@@ -397,6 +402,7 @@ mod tests {
         let names =
             |names: &[&str]| names.iter().map(|name| format!("{name}.backup")).collect::<Vec<_>>();
 
+        // Names are "history-index", and each recovery starts a new history. The newest three stay.
         assert_eq!(obsolete(names(&["0-1", "0-2", "0-3"])), names(&[]));
         assert_eq!(obsolete(names(&["0-4", "0-2", "0-3", "0-1"])), names(&["0-1"]));
 

@@ -32,9 +32,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The actor's error after a disk failure. The failure lasts until the process exits.
 const DISK_FAILED: &str = "the disk failed; the store takes no more work";
-/// How many client requests are admitted per transfer that may run. The rest of them wait.
+/// The listener admits this many times more client requests than can run at once. The rest queue.
 const CLIENT_ADMISSION_FACTOR: usize = 4;
-/// Like [`CLIENT_ADMISSION_FACTOR`], for writes from other storage nodes.
+/// The listener admits this many times more replica writes than can run at once. The rest queue.
 const REPLICA_ADMISSION_FACTOR: usize = 2;
 
 /// A message to the [`ChunkStoreActor`].
@@ -118,6 +118,7 @@ impl ChunkStoreState {
             let is_client_transfer = inbound.service == Service::Chunks
                 && [ReadChunk::METHOD, WriteChunk::METHOD].contains(&inbound.method)
                 && peer.role != Role::Storage;
+            // Count the transfer as client activity, which throttles repair.
             let _transfer = if is_client_transfer { Some(node.clients.begin()) } else { None };
 
             // Box each handler. Otherwise every request's future would be as large as the largest

@@ -148,6 +148,7 @@ impl HeartbeatError {
     /// Returns true if repeating the request cannot succeed.
     fn is_final(&self) -> bool {
         match self {
+            // This refusal ends once an operator recovers the metadata.
             HeartbeatError::Call(CallError::Refused(Refusal::RecoveryNeeded)) => false,
             HeartbeatError::Call(CallError::Refused(refusal)) => !refusal.is_retryable(),
             HeartbeatError::Call(_) | HeartbeatError::Store(StoreError::Full) => false,
@@ -261,7 +262,10 @@ impl HeartbeatArguments {
                 Ok(reply) => {
                     self.meter.answered.record(sent_at.elapsed());
                     if std::mem::take(&mut is_cut_off) {
-                        tracing::info!(after = ?last_reply_at.elapsed(), "the metadata leader answers heartbeats again");
+                        tracing::info!(
+                            after = ?last_reply_at.elapsed(),
+                            "the metadata leader answers heartbeats again"
+                        );
                     }
 
                     // If the cluster is missing chunks, take an inventory: this node may still have
@@ -297,7 +301,11 @@ impl HeartbeatArguments {
                     tracing::debug!(%error, "a heartbeat failed; trying again");
                     if !is_cut_off && last_reply_at.elapsed() >= interval * MISSED_HEARTBEATS {
                         is_cut_off = true;
-                        tracing::warn!(%error, "cannot reach the metadata leader, or it refuses; this node keeps trying");
+                        tracing::warn!(
+                            %error,
+                            "cannot reach the metadata leader, or it refuses; this node keeps \
+                             trying"
+                        );
                     }
                 }
             }
@@ -343,8 +351,8 @@ impl HeartbeatArguments {
         // Save the cluster id before serving any requests. This fails while the disk is full.
         let Registered { cluster, key, .. } = registration;
         match store.join(StoreMembership { cluster, key }).await {
-            // Tolerate a failure if the store already has this cluster's id. The new history from a
-            // recovery can be saved later.
+            // Tolerate a failure if the cluster id is already on disk. Only the record of a
+            // metadata recovery is then missing, and that can be saved later.
             Err(error)
                 if store.cluster().is_some_and(|previous_cluster| {
                     previous_cluster.id == registration.cluster.id
@@ -394,7 +402,7 @@ impl HeartbeatArguments {
         }
     }
 
-    /// Returns the part of the load that registrations and heartbeats have in common.
+    /// Returns the node's disk usage and traffic, as reported in registrations and heartbeats.
     fn load(&self) -> StorageLoad {
         let traffic = *self.node.traffic.lock();
         StorageLoad { traffic, ..self.node.store.load() }
@@ -410,6 +418,7 @@ impl HeartbeatArguments {
         probes: &Probes,
     ) -> Heartbeat {
         let StorageNode { store, reports, replicator, latencies, .. } = &self.node;
+        // Skip damage reports for replicas that are no longer damaged.
         let is_obsolete = |report: &Report| match report {
             Report::Damaged { chunk, epoch } => !store.is_damaged(*chunk, *epoch),
             Report::Copies { .. }
@@ -480,12 +489,18 @@ impl HeartbeatArguments {
         self.node.store.hold_space_for_backup(reply.backup_bytes);
         match reply.backup_age_max_ms {
             Some(age) => self.backups.wanted(Duration::from_millis(age)),
+            // This node is not chosen to keep backups, so clear any warning about them.
             None => self.backups.set_lacks_space(false),
         }
 
+        // An order's mark is the leader's term and log index when it planned the order.
         for order in reply.orders {
             if order.mark < *newest_order {
-                tracing::warn!(mark = ?order.mark, newest = ?newest_order, "ignored an order of a former leader");
+                tracing::warn!(
+                    mark = ?order.mark,
+                    newest = ?newest_order,
+                    "ignored an order of a former leader"
+                );
                 continue;
             }
             *newest_order = order.mark;

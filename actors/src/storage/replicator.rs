@@ -69,7 +69,7 @@ pub struct ReplicatorHandle {
     pub slot: ActorSlot<ReplicatorMessage>,
     /// The number of replicas that this node still has to create for finished uploads.
     pending: Arc<AtomicU64>,
-    /// The ordered copies that are running, each with its target.
+    /// The running transfers that the leader ordered, each as chunk and target node.
     copying: Arc<Mutex<Vec<(ChunkId, NodeId)>>>,
     /// The setting [`ClusterSettings::repair_share`], in percent.
     repair_share: Arc<AtomicU64>,
@@ -147,7 +147,7 @@ impl ReplicatorHandle {
         self.pending.load(Ordering::Relaxed)
     }
 
-    /// Returns the ordered copies that are running, each with its target.
+    /// Returns the running transfers that the leader ordered, each as chunk and target node.
     #[must_use]
     pub fn copying(&self) -> Vec<(ChunkId, NodeId)> {
         self.copying.lock().clone()
@@ -231,12 +231,22 @@ impl ReplicatorState {
         let target = copy.target.map(|target| target.node);
         match outcome {
             Err(CopyError::Target(error)) if error.is_retryable() => {
-                tracing::debug!(%chunk, %epoch, ?target, %error, "a copy failed and is tried again later");
+                tracing::debug!(
+                    %chunk,
+                    %epoch,
+                    ?target,
+                    %error,
+                    "a copy failed and is tried again later"
+                );
                 let pause = |failures| TARGET_BACKOFF.after(failures, self.node.entropy.number());
                 let abandoned_copies = self.queue.retry(copy, Instant::now(), pause);
 
                 for copy in abandoned_copies {
-                    tracing::warn!(chunk = %copy.chunk, ?target, "a target does not take an ordered copy");
+                    tracing::warn!(
+                        chunk = %copy.chunk,
+                        ?target,
+                        "a target does not take an ordered copy"
+                    );
                     self.report(&copy, Err(CopyError::Target(CallError::TimedOut)));
                 }
             }
@@ -246,7 +256,13 @@ impl ReplicatorState {
                         tracing::info!(%chunk, "parity is computed")
                     }
                     Ok(_) => {
-                        tracing::info!(%chunk, %epoch, ?target, origin = ?copy.origin, "a copy is durable")
+                        tracing::info!(
+                            %chunk,
+                            %epoch,
+                            ?target,
+                            origin = ?copy.origin,
+                            "a copy is durable"
+                        )
                     }
                     Err(error) => {
                         tracing::warn!(%chunk, %epoch, ?target, %error, "a copy is given up")
@@ -265,6 +281,8 @@ impl ReplicatorState {
 
         match copy.origin {
             CopyOrigin::Upload { length } => {
+                // Report only a success, with both nodes' signatures. After a failure, repair makes
+                // the replica.
                 if let (Ok(written), Some(target)) = (outcome, target) {
                     let holders = vec![target.node, self.node.id];
                     let proofs =
@@ -306,6 +324,7 @@ async fn execute(node: &StorageNode, copy: &QueuedCopy) -> Result<ReplicaWritten
     if let CopyWork::Encode(stripes) = &copy.work {
         let group = (chunk.blob.number, chunk.index.group().data());
         let parity_checksums = Box::pin(encode(node, chunk.blob, stripes)).await;
+        // An empty list of checksums tells the leader that the encoding failed.
         node.reports.add(Report::Encoded {
             group,
             checksums: parity_checksums.as_ref().cloned().unwrap_or_default(),
@@ -397,7 +416,11 @@ impl Actor for ReplicatorActor {
                 let chunk = copy.chunk;
                 let target = copy.target.map(|target| target.node);
                 if !state.queue.add(copy) {
-                    tracing::warn!(%chunk, ?target, "dropped a copy because too many are queued; repair will make it");
+                    tracing::warn!(
+                        %chunk,
+                        ?target,
+                        "dropped a copy because too many are queued; repair will make it"
+                    );
                 }
             }
             ReplicatorMessage::Ended { copy, duration, outcome } => {
@@ -421,6 +444,7 @@ mod tests {
         let handle = ReplicatorHandle::default();
         let work_time = Duration::from_millis(100);
 
+        // With a share of 10%, for example, 100 ms of work is followed by a pause of 900 ms.
         for (repair_share, pause_ms) in [(100, 0), (50, 100), (10, 900), (1, 9900)] {
             handle.change_settings(&ClusterSettings { repair_share, ..ClusterSettings::default() });
             assert_eq!(handle.repair_pause(work_time).as_millis(), pause_ms, "{repair_share} %");

@@ -76,7 +76,10 @@ impl LocalList {
         self.fetched.iter().map(|page| page.entries.len()).sum()
     }
 
-    /// Returns the earlier pages with entries that the leader lacks, and drops the others.
+    /// Returns the previously saved pages with revocations that the leader's list lacks.
+    ///
+    /// A metadata recovery lost those revocations. All other earlier pages are redundant, and are
+    /// dropped.
     fn lost_pages(&mut self) -> Vec<SignedRevocations> {
         if !self.earlier.is_empty() {
             let current_entries: BTreeSet<_> =
@@ -102,10 +105,16 @@ impl RevocationKeeper {
         disk: Arc<dyn Disk>,
     ) -> Result<RevocationKeeper, Killed> {
         let source_disk = disk.clone();
-        let earlier = scope.blocking(move || revocation_file::load(&*source_disk)).await?.unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot read the saved revocation list; it is fetched from the metadata leader");
-            Vec::new()
-        });
+        let earlier = scope
+            .blocking(move || revocation_file::load(&*source_disk))
+            .await?
+            .unwrap_or_else(|error| {
+                tracing::warn!(
+                    %error,
+                    "cannot read the saved revocation list; it is fetched from the metadata leader"
+                );
+                Vec::new()
+            });
 
         for page in &earlier {
             endpoint.validator().revoke(&page.entries);
@@ -115,7 +124,7 @@ impl RevocationKeeper {
         Ok(RevocationKeeper { scope, endpoint, disk, list, heartbeat: Notify::new() })
     }
 
-    /// Records the Raft members and the list's length from a heartbeat reply, and starts an update.
+    /// Records a heartbeat reply's Raft members and revocation count, and triggers a list update.
     pub(crate) fn take_reply(&self, reply: &HeartbeatReply) {
         self.endpoint
             .validator()
@@ -170,7 +179,7 @@ impl RevocationKeeper {
         }
     }
 
-    /// Confirms to the leader that it has all of this node's entries.
+    /// Confirms to the leader that it has every revocation that this node knows.
     ///
     /// The report includes the number of entries that this node has saved. It is skipped if that
     /// number equals `last_report`.
@@ -182,8 +191,8 @@ impl RevocationKeeper {
     ) -> Result<(), CallError> {
         let saved_entries = match &*self.list.lock() {
             list if !list.level.has(Behaviour::KeyAdmission) => return Ok(()),
-            // Report even if the list could not be saved, so that clients do not wait for a full
-            // disk.
+            // Report zero if the list could not be saved. After a recovery, clients wait for this
+            // report, and a full disk must not block them.
             list if list.is_unsaved => 0,
             list => list.fetched_entries() as u64,
         };
@@ -197,7 +206,7 @@ impl RevocationKeeper {
         Ok(())
     }
 
-    /// Fetches new entries from the leader, and sends back any entries that the leader lost.
+    /// Fetches new revocations from the leader, and sends back any that it lost in a recovery.
     ///
     /// `checked_entries` is the length that the list had when the signers of its pages were last
     /// checked.
@@ -220,7 +229,7 @@ impl RevocationKeeper {
         self.return_lost(leader).await
     }
 
-    /// Sets aside the first page whose signer is no longer valid, and all later pages.
+    /// Marks revocation pages for refetching, from the first one whose signer is no longer valid.
     ///
     /// The next fetch replaces them with newly signed pages. This is necessary because a leader
     /// would refuse to take the invalid page back after a recovery.

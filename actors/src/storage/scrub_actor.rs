@@ -45,7 +45,7 @@ const CHUNK_PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
 /// The [`ScrubActor`] receives no messages.
 pub enum ScrubMessage {}
 
-/// Counts the chunks from another metadata history, such as the one before a recovery.
+/// Counts the chunks that the metadata does not know, such as those it lost in a recovery.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct UnknownChunks {
     /// Number of chunks.
@@ -61,8 +61,7 @@ pub struct ScrubHandle {
     pub slot: ActorSlot<ScrubMessage>,
     /// The chunks whose ids the current metadata never allocated.
     unknown: Arc<Mutex<UnknownChunks>>,
-    /// The last value of
-    /// [`HeartbeatReply::discarded_before`](dfs_core::wire::membership::HeartbeatReply::discarded_before).
+    /// The leader's last reported blob number below which unknown chunks may be deleted.
     discarded_before: Arc<Mutex<Option<BlobNumber>>>,
     /// The time in which all chunks are read once, in milliseconds.
     period_ms: Arc<AtomicU64>,
@@ -90,7 +89,8 @@ impl Default for ScrubHandle {
 }
 
 impl ScrubHandle {
-    /// Begins an inventory as soon as possible.
+    /// Starts an inventory, which compares the stored chunks with the metadata, as soon as
+    /// possible.
     pub fn take_inventory(&self) {
         self.hurry.notify_one();
     }
@@ -109,26 +109,28 @@ impl ScrubHandle {
         self.period_ms.store(settings.scrub_period_ms, Ordering::Relaxed);
     }
 
-    /// Returns the chunks from another metadata history that the last inventory found.
+    /// Returns the last inventory's count of chunks that the metadata lost track of in a recovery.
     #[must_use]
     pub fn unknown_chunks(&self) -> UnknownChunks {
         *self.unknown.lock()
     }
 
-    /// Returns true if the node has reported all chunks that were missing at its start.
+    /// Returns true once this process has compared its disk with the metadata and reported any
+    /// losses.
     #[must_use]
     pub fn is_checked(&self) -> bool {
         self.is_checked.load(Ordering::Relaxed)
     }
 
-    /// Records that the node has reported all chunks that were missing at its start.
+    /// Records that this process has compared its disk with the metadata and reported any losses.
     pub fn set_checked(&self) {
         self.is_checked.store(true, Ordering::Relaxed);
     }
 
     /// Starts an inventory if `discarded_before` increased since the last call.
     ///
-    /// It increases when an operator discards the chunks of other metadata histories.
+    /// It increases when an operator discards the chunks that the metadata lost track of in a
+    /// recovery. The inventory then deletes them.
     pub fn follow_discards(&self, discarded_before: BlobNumber) {
         let previous = self.discarded_before.lock().replace(discarded_before);
         if previous.is_some_and(|previous| previous < discarded_before) {

@@ -101,7 +101,8 @@ impl StorageNode {
             .map_or(CopyProof::default(), |key| key.prove(chunk, epoch, checksum, length))
     }
 
-    /// Records that an upload's write ended, successfully or not.
+    /// Remembers an upload's write, even a failed one, so that the chunk is deleted if no file uses
+    /// it.
     pub fn record_write(&self, chunk: ChunkId, epoch: Epoch) {
         self.writes.lock().handle_write(InventoryRecord { chunk, epoch });
     }

@@ -38,7 +38,7 @@ impl BandwidthArgs {
 }
 
 impl TransferArgs {
-    /// Returns these options for the cluster that `paths` are in, like [`ClusterArgs::of`].
+    /// Returns these options for the cluster that `paths` are in. Fails if they are in several.
     pub fn of<'a>(
         &self,
         paths: impl IntoIterator<Item = &'a RemotePath>,
@@ -46,8 +46,7 @@ impl TransferArgs {
         Ok(TransferArgs { cluster: self.cluster.of(paths)?, ..*self })
     }
 
-    /// Creates a client of the cluster, like [`ClusterArgs::client`]. All its transfers share the
-    /// limit.
+    /// Creates a client of the cluster. All its transfers share the limit of `--bwlimit`.
     pub fn client(&self, world: &World) -> Result<Client, Failure> {
         connect::open(world, &self.cluster.path()?, self.bandwidth.limit(self.cluster.settings()))
     }

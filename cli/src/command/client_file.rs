@@ -110,6 +110,7 @@ mod tests {
             arguments.request().prepare(&world, own_file.clone(), ClusterId(7), Role::Client, name)
         };
 
+        // Refuse another cluster's CA, an invalid name, and a path in a missing directory.
         assert_eq!(
             prepare(&path, Some(other.path()), "alice").unwrap_err().kind,
             FailureKind::Usage
@@ -131,6 +132,7 @@ mod tests {
             ("alice", issued.key.clone())
         );
 
+        // The file is self-contained: it works after the CA's directory is deleted.
         drop(home);
         let file = ClusterFile::find(&path).unwrap();
         assert_eq!((file.cluster, &file.addresses), (Some(ClusterId(7)), &own_file.addresses));

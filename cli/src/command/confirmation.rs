@@ -54,6 +54,7 @@ mod tests {
     #[test]
     #[allow(clippy::disallowed_methods, reason = "a test outside of any node")]
     fn others_can_write_to_standard_error_while_the_answer_is_awaited() {
+        // In place of reading the answer, wait for another thread to lock standard error.
         let answered = ask("", |answer| {
             let (sender, written) = mpsc::channel();
             std::thread::spawn(move || sender.send(io::stderr().lock().flush().is_ok()));

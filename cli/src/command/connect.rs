@@ -65,7 +65,7 @@ impl ClusterChoice {
         }
     }
 
-    /// Like [`ClusterChoice::path`], but never defaults to the cluster that the user joined.
+    /// Returns the path of the selected cluster, or by default that of the local test cluster.
     ///
     /// The commands that start and stop a local cluster use this.
     pub fn local_path(&self) -> Result<PathBuf, Failure> {
@@ -87,7 +87,7 @@ pub struct ClusterArgs {
 }
 
 impl ClusterArgs {
-    /// Returns the path of the cluster directory or cluster file, like [`ClusterChoice::path`].
+    /// Returns the path of the selected cluster's directory or cluster file.
     pub fn path(&self) -> Result<PathBuf, Failure> {
         self.choice.path()
     }
@@ -118,7 +118,7 @@ impl ClusterArgs {
     /// client uses the host's key.
     ///
     /// # Errors
-    /// The same as for [`client`](Self::client).
+    /// The cluster file cannot be found or read, or the client certificate cannot be used.
     pub fn status_client(&self, world: &World) -> Result<Client, Failure> {
         let timeout = self.timeout.unwrap_or(ClientSettings::default().connect_timeout);
         let options = ClusterArgs { timeout: Some(timeout), ..self.clone() };

@@ -28,7 +28,7 @@ impl DescentArgs {
         self.made_since.is_some()
     }
 
-    /// Finds the credentials that descend from `ancestor`. Changes nothing.
+    /// Finds the credentials that `ancestor` created, directly or indirectly. Changes nothing.
     pub async fn prepare(
         self,
         client: &Client,
@@ -49,7 +49,9 @@ impl DescentArgs {
     }
 }
 
-/// Revokes the descendants that `prepared` selects, and prints the outcome for each.
+/// Revokes the selected credentials that a removed key, user or host created.
+///
+/// Prints the outcome for each. Also warns about old keys whose creator was never recorded.
 pub async fn finish(client: &Client, prepared: PreparedDescent) -> Result<(), Failure> {
     let has_unknown_maker = |info: &&CredentialInfo| {
         let is_user_key =
@@ -74,9 +76,10 @@ pub async fn finish(client: &Client, prepared: PreparedDescent) -> Result<(), Fa
     Ok(())
 }
 
-/// Prints one line for each descendant: whether it stays valid, and who made it.
+/// Prints a line for each credential that a removed key, user or host created.
 ///
-/// `revoked_label` marks the descendants that are revoked, such as `has ended` or `would end`.
+/// The line says who made it and whether it stays valid. `revoked_label` is the text for a revoked
+/// credential, such as `has ended` or `would end`.
 pub fn report(descendants: &[Descendant], revoked_label: &str) {
     for Descendant { info, fate } in descendants {
         let outcome = match fate {

@@ -32,12 +32,12 @@ impl MachineArgs {
         self.path().join(FILE).exists()
     }
 
-    /// Opens the machine's directory. See [`MachineDirectory::open`].
+    /// Opens the existing directory with this machine's settings and keys.
     pub fn open(&self) -> Result<MachineDirectory, Failure> {
         MachineDirectory::open(self.path(), build::program())
     }
 
-    /// Creates the machine's directory. See [`MachineDirectory::create`].
+    /// Creates the directory for this machine's settings and keys.
     pub fn create(&self) -> Result<MachineDirectory, Failure> {
         MachineDirectory::create(self.path(), build::program())
     }

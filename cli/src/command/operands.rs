@@ -44,6 +44,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_failure_does_not_stop_the_other_arguments_unless_the_cluster_is_away() {
+        // Each argument fails with the given kind, or succeeds with `None`. Returns the overall
+        // kind of failure, and the number of arguments that were tried.
         let run = async |kinds: &[Option<FailureKind>]| {
             let mut attempts = 0;
             let outcome = for_each(kinds, async |kind| {

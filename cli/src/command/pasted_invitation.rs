@@ -8,15 +8,16 @@ use std::ffi::OsString;
 
 /// Maximum number of pieces into which an invitation may be broken.
 const PIECES_MAX: usize = 128;
-/// Minimum length of text that is hidden. An invitation is longer, and its start holds no secret.
+/// Shorter text is not redacted: an invitation is longer, and its start holds no secret.
 const LENGTH_MIN: usize = 256;
-/// Minimum length of a piece that is hidden.
+/// Minimum length of an invitation's fragment that is redacted.
 ///
 /// A shorter piece may be an option, and reveals less than half of a key.
 const SECRET_LENGTH_MIN: usize = 20;
 
 /// Returns true if `text` starts like an invitation, even if it is incomplete or damaged.
 fn starts_invitation(text: &str) -> bool {
+    // `Other` means that the text is not an invitation at all.
     text.parse::<Invitation>() != Err(InvalidInvitation::Other)
 }
 
@@ -42,7 +43,7 @@ pub fn join_pieces(mut arguments: Vec<OsString>) -> Vec<OsString> {
     arguments
 }
 
-/// Redacts from `text` any invitation, even a damaged one, in this process's arguments.
+/// Redacts from `text` any secret invitation that was passed on this process's command line.
 pub fn hide(text: &str) -> String {
     let line = std::env::args_os().skip(1).collect::<Vec<_>>().join(" ".as_ref());
     redact(&line.to_string_lossy(), text)
@@ -72,6 +73,7 @@ fn redact(command_line: &str, text: &str) -> String {
 mod tests {
     use super::*;
 
+    /// A short file name with the invitation prefix `dfs1-` is not redacted, but a long token is.
     #[test]
     fn a_name_that_only_begins_like_an_invitation_stays() {
         let name = "dfs1-backup-of-the-second-disk";

@@ -72,6 +72,7 @@ pub mod tests {
 
     #[test]
     fn a_command_works_on_one_cluster() {
+        // `dfs:` means the default cluster, as does a path without a prefix.
         assert!(ClusterArgs::default().of(&[path("a"), path("dfs:b")]).is_ok());
         assert_eq!(
             ClusterArgs::default().of(&[path("a"), path("prod:b")]).unwrap_err().kind,

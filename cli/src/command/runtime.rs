@@ -24,7 +24,7 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, 
     block_on_with(THREADS_MAX, work)
 }
 
-/// Like [`block_on`], with at most `threads` threads for blocking jobs.
+/// Runs a future in a new Tokio runtime, with at most `threads` threads for blocking jobs.
 pub fn block_on_with<T>(
     threads: usize,
     work: impl Future<Output = Result<T, Failure>>,
@@ -54,6 +54,7 @@ pub fn run<T>(command: impl AsyncFnOnce(World) -> Result<T, Failure>) -> Result<
     run_boxed(Box::new(|world| Box::pin(command(world))))
 }
 
+/// Runs a command in a new runtime until it completes or one of its background tasks fails.
 fn run_boxed<T>(command: Command<'_, T>) -> Result<T, Failure> {
     block_on(async {
         let world = World::production("dfs-cli");

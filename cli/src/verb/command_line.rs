@@ -71,7 +71,7 @@ fn without_bad_tips(mut error: clap::Error) -> clap::Error {
         error.insert(suggestion_key, ContextValue::Strings(suggestions));
     }
 
-    // Remove clap's tip to pass an unknown option as a name.
+    // Remove clap's tip to put `--` before an unknown option, which would turn it into a file name.
     error.remove(ContextKind::Suggested);
 
     if let Ok(cluster) = input.trim_end_matches(':').parse::<ClusterName>()
@@ -238,6 +238,8 @@ mod tests {
         );
     }
 
+    /// `rm -n` and `put -n` are rejected, because users may mean a dry run. `delete -n` means
+    /// `--name`.
     #[test]
     fn what_looks_like_a_dry_run_deletes_nothing() {
         let is_understood = |line: &str| {

@@ -76,6 +76,7 @@ fn script(shell: &str) -> std::io::Result<Vec<u8>> {
 mod tests {
     use super::*;
 
+    /// Each shell's script calls back into this program by setting the `COMPLETE` variable.
     #[test]
     fn every_shell_asks_the_program() {
         for shell in Shells::builtins().names() {

@@ -93,10 +93,10 @@ impl CsiArgs {
                 let mounter = Mounter::new(part.secret(world)?, program, volumes_dir)?;
                 until_signal(interrupt, mounter.serve(&part.socket)).await?;
 
-                // After the first signal, wait until the mounts have stored their data. A second
-                // signal ends the wait.
+                // After the first signal, wait until the mounts have flushed their writes to the
+                // cluster. A second signal ends the wait.
                 until_signal(interrupt, async {
-                    mounter.wait_until_stored().await;
+                    mounter.wait_until_written_back().await;
                     Ok(())
                 })
                 .await

@@ -64,7 +64,7 @@ fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failur
 
 /// Adds a hint on how to finish or cancel an interrupted `leave` or `disks remove`.
 ///
-/// `nodes` holds the arguments with which `drain` selects the affected nodes.
+/// `nodes` is inserted into the suggested command, such as `storage-4` or `--host oak`.
 fn explain_interruption(failure: Failure, nodes: &str) -> Failure {
     if failure.kind != Failure::interrupted().kind {
         return failure;

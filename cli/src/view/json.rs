@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// The reason why serialising a report cannot fail: only non-string map keys would make it.
+/// The `expect` message for serialising a report, which fails only if a map key is not a string.
 const ALWAYS_JSON: &str = "reports have only text as keys";
 
 /// Formats a report as JSON on one line, without a newline.
@@ -29,11 +29,17 @@ pub mod tests {
         serde_json::from_str(&line(report)).unwrap()
     }
 
+    /// A 5 MiB blob has two chunks, and a file without data has none. An edited file has no chunk
+    /// count.
     #[test]
     fn only_a_file_without_extents_has_a_number_of_chunks() {
-        let whole = file_info("a", 5 << 20);
-        assert_eq!(chunk_count(&whole), Some(2));
-        assert_eq!(chunk_count(&FileInfo { blob: None, ..whole.clone() }), Some(0), "one hole");
-        assert_eq!(chunk_count(&FileInfo { blob: None, extents: 2, ..whole }), None);
+        let single_blob_file = file_info("a", 5 << 20);
+        assert_eq!(chunk_count(&single_blob_file), Some(2));
+        assert_eq!(
+            chunk_count(&FileInfo { blob: None, ..single_blob_file.clone() }),
+            Some(0),
+            "one hole"
+        );
+        assert_eq!(chunk_count(&FileInfo { blob: None, extents: 2, ..single_blob_file }), None);
     }
 }

@@ -94,6 +94,8 @@ mod tests {
         Leaderless { leadership, members: (1..=3).map(member).collect() }
     }
 
+    /// With one of three metadata nodes responding, Raft's state is shown and the rest is
+    /// "unknown".
     #[test]
     fn what_is_known_is_shown_and_what_is_not_is_said_to_be_so() {
         let screen = super::screen(&leaderless(1));
@@ -114,6 +116,8 @@ mod tests {
         assert!(json["leader"].is_null() && json["storage"].is_null(), "{json}");
     }
 
+    /// With one of three nodes responding, the hint is to start the others. With two, it is to
+    /// retry.
     #[test]
     fn the_advice_is_to_start_nodes_only_where_too_few_respond() {
         let hint = leaderless(1).hint();
@@ -126,6 +130,7 @@ mod tests {
 
     #[test]
     fn nodes_that_lost_their_metadata_are_not_expected_to_elect_a_leader() {
+        // All three nodes respond, but two have lost their disks, and so may not vote.
         let mut wiped = leaderless(3);
         for member in &mut wiped.members[1..] {
             member.description.as_mut().unwrap().votes = Some(false);
@@ -136,7 +141,8 @@ mod tests {
                 .contains("metadata-3 at 127.0.0.1:7001: up for 5.0 s, has no vote\n")
         );
 
-        // A node without a log knows no members.
+        // A node without a Raft log does not know the members, so the hint must not suggest a
+        // recovery.
         let mut unknown = Leaderless { members: Vec::new(), ..leaderless(3) };
         unknown.leadership.members.clear();
         assert!(!unknown.hint().contains("recover"), "{}", unknown.hint());

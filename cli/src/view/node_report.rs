@@ -42,8 +42,10 @@ pub mod tests {
     use crate::view::json::tests::value;
     use dfs_client::sample::{no_report, report};
 
+    /// The table shows why an actor restarted, and shows `no response` for an unreachable node.
     #[test]
     fn a_restart_is_shown_with_its_reason_and_silence_as_silence() {
+        // The sample report has one actor, which restarted twice and last failed 61 s ago.
         let nodes = [report("metadata-1"), no_report("storage-1")];
         let shown = actors_table(&nodes);
         let lines: Vec<&str> = shown.lines().collect();

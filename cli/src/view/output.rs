@@ -120,6 +120,7 @@ mod tests {
 
     #[test]
     fn a_closed_pipe_does_not_change_the_outcome_of_the_work() {
+        // Writes three lines to a pipe that closes after the first.
         let closed = || {
             let mut lines = JsonLines::default();
             let mut output = FailingWriter {
@@ -138,6 +139,7 @@ mod tests {
         let failed = Failure::new(FailureKind::Integrity, "1 of 2 files were not downloaded");
         assert_eq!(closed().conclude(Err(failed.clone())), Err(failed));
 
+        // Any other write error, such as a full disk, does fail the command.
         let mut lines = JsonLines::default();
         lines.write(
             &mut FailingWriter {

@@ -13,7 +13,7 @@ use dfs_core::id::ChunkIndex;
 use dfs_core::wire::metadata::UploadDifference;
 use dfs_transfer::{Event, FileProgress, TreeSize};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use line::{Position, Share};
+use line::{Completion, Position};
 use parking_lot::Mutex;
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -53,7 +53,7 @@ struct TransferState {
     /// Bytes that were not transferred, because their files were skipped or failed.
     skipped_bytes: u64,
     /// The numbers of finished and expected files. `None` for a single file.
-    files: Option<Share>,
+    files: Option<Completion>,
     /// The chunks that an interrupted upload had already stored. Absent if no upload is resumed.
     already_stored: Option<AlreadyStored>,
     /// Number of already stored chunks that differ from the local file, and are uploaded again.
@@ -61,7 +61,7 @@ struct TransferState {
     /// Total size of the differing chunks.
     differing_bytes: u64,
     /// The earliest time at which the progress is drawn again.
-    next_line: Instant,
+    next_draw: Instant,
 }
 
 impl ProgressDisplay {
@@ -82,7 +82,7 @@ impl ProgressDisplay {
 
         // Draw a bar at once, but delay the first line, so that short transfers print none.
         let now = Instant::now();
-        let next_line =
+        let next_draw =
             if matches!(style, DisplayStyle::Bar(_)) { now } else { now + LINE_INTERVAL };
 
         let state = Mutex::new(TransferState {
@@ -93,7 +93,7 @@ impl ProgressDisplay {
             already_stored: None,
             differing_chunks: 0,
             differing_bytes: 0,
-            next_line,
+            next_draw,
         });
         ProgressDisplay { verb, name: name.to_owned(), started: now, style, state }
     }
@@ -137,7 +137,7 @@ impl ProgressDisplay {
     /// Shows the progress, unless it was shown a moment ago.
     fn draw(&self, state: &mut TransferState) {
         let now = Instant::now();
-        if self.is_quiet() || now < state.next_line {
+        if self.is_quiet() || now < state.next_draw {
             return;
         }
 
@@ -145,12 +145,12 @@ impl ProgressDisplay {
         let position = state.position(now - self.started);
 
         if let DisplayStyle::Bar(bar) = &self.style {
-            state.next_line = now + BAR_INTERVAL;
+            state.next_draw = now + BAR_INTERVAL;
             // Leave the last column free for the cursor.
             let columns = Stream::Error.size().map_or(COLUMNS_DEFAULT, |size| size.columns) - 1;
             bar.set_message(position.with_bar(&title, columns));
         } else {
-            state.next_line = now + LINE_INTERVAL;
+            state.next_draw = now + LINE_INTERVAL;
             note(format_args!("{title}: {}", position.plain()));
         }
     }
@@ -218,6 +218,7 @@ impl Progress for ProgressDisplay {
         ));
     }
 
+    /// Counts a chunk that a resumed upload must send again, because the local file has changed.
     fn differed(&self, _: ChunkIndex, length: u32) {
         let mut state = self.state.lock();
         state.differing_chunks += 1;
@@ -229,7 +230,7 @@ impl TransferState {
     /// Returns the figures to display. The rate counts only bytes that were really transferred.
     fn position(&self, elapsed: Duration) -> Position {
         let bytes =
-            Share { done: self.bytes.saturating_add(self.skipped_bytes), total: self.total };
+            Completion { done: self.bytes.saturating_add(self.skipped_bytes), total: self.total };
         Position {
             bytes,
             files: self.files,
@@ -298,7 +299,7 @@ impl SharedProgress {
 
                 // Redraw a bar at once, even if it was just drawn.
                 if matches!(self.0.style, DisplayStyle::Bar(_)) {
-                    state.next_line = self.0.started;
+                    state.next_draw = self.0.started;
                 }
                 self.0.draw(&mut state);
             }
@@ -320,8 +321,12 @@ impl SharedProgress {
     }
 
     /// Adds a file to the transfers that are shown together.
-    pub fn file(&self) -> ShareOfFile<'_> {
-        ShareOfFile { shared: self, resumed_bytes: AtomicU64::new(0), bytes: AtomicU64::new(0) }
+    pub fn file(&self) -> SharedFileProgress<'_> {
+        SharedFileProgress {
+            shared: self,
+            resumed_bytes: AtomicU64::new(0),
+            bytes: AtomicU64::new(0),
+        }
     }
 
     pub fn is_quiet(&self) -> bool {
@@ -342,7 +347,7 @@ impl SharedProgress {
 
 /// The progress of one file in a [`SharedProgress`].
 #[derive(Debug)]
-pub struct ShareOfFile<'a> {
+pub struct SharedFileProgress<'a> {
     shared: &'a SharedProgress,
     /// Bytes of an interrupted upload that need not be sent again.
     resumed_bytes: AtomicU64,
@@ -350,7 +355,7 @@ pub struct ShareOfFile<'a> {
     bytes: AtomicU64,
 }
 
-impl FileProgress for ShareOfFile<'_> {
+impl FileProgress for SharedFileProgress<'_> {
     /// Counts the file and all its `size` bytes as done, whatever its result.
     fn end(&self, size: u64) {
         let mut state = self.shared.0.state.lock();
@@ -367,7 +372,7 @@ impl FileProgress for ShareOfFile<'_> {
     }
 }
 
-impl Progress for ShareOfFile<'_> {
+impl Progress for SharedFileProgress<'_> {
     fn started(&self, _: Option<u64>) {}
 
     fn advanced(&self, bytes: u64) {
@@ -375,6 +380,7 @@ impl Progress for ShareOfFile<'_> {
         self.shared.0.advanced(bytes);
     }
 
+    /// Records the bytes that an interrupted upload already stored, for this file and in the total.
     fn resumed(&self, stored_chunks: &AlreadyStored) {
         self.resumed_bytes.store(stored_chunks.bytes, Ordering::Relaxed);
 

@@ -42,6 +42,7 @@ impl<const N: usize> Display for Table<N> {
 }
 
 impl<const N: usize> Table<N> {
+    /// Formats the table so that no line is wider than `line_width`.
     fn fitted(&self, line_width: usize) -> String {
         fit(&self.heading, &self.rows, self.shows_heading, line_width)
     }
@@ -209,7 +210,7 @@ pub fn labelled(values: impl IntoIterator<Item = (&'static str, String)>) -> Str
     values.into_iter().map(entry).collect()
 }
 
-/// Formats a count of references of one kind, such as `2 older versions`.
+/// Formats a number with the noun for `kind`, such as `2 older versions` or `1 file`.
 pub fn counted(kind: dfs_core::wire::metadata::ReferenceKind, number: u64) -> String {
     let (one, several) = kind.words();
     count(number, one, several)

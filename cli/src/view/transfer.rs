@@ -28,14 +28,14 @@ pub struct FileResult<'a> {
 }
 
 impl FileResult<'_> {
-    /// Returns the result for `--json`. `goal` is the word for success, such as `uploaded`.
-    pub fn report(&self, goal: &'static str) -> TransferReport {
+    /// Returns the result for `--json`. `past_verb` is the word for success, such as `uploaded`.
+    pub fn report(&self, past_verb: &'static str) -> TransferReport {
         TransferReport {
             outcome: match self.result.as_ref().map(|transfer| transfer.outcome) {
                 Ok(Outcome::Unchanged) => "unchanged",
                 Ok(Outcome::Linked) => "linked",
                 Ok(Outcome::SkippedLink | Outcome::SkippedDevice) => "skipped",
-                Ok(_) => goal,
+                Ok(_) => past_verb,
                 Err(_) => "failed",
             },
             name: self.name.cloned(),
@@ -54,7 +54,7 @@ impl FileResult<'_> {
 #[derive(Debug)]
 pub struct TransferTotals {
     /// The word for success, such as `uploaded`.
-    goal: &'static str,
+    past_verb: &'static str,
     /// Prints one JSON value per line. Absent without `--json`.
     lines: Option<JsonLines>,
     /// Number of files that were transferred or linked.
@@ -70,9 +70,9 @@ pub struct TransferTotals {
 }
 
 impl TransferTotals {
-    pub fn new(goal: &'static str, json: bool) -> TransferTotals {
+    pub fn new(past_verb: &'static str, json: bool) -> TransferTotals {
         TransferTotals {
-            goal,
+            past_verb,
             lines: json.then(JsonLines::default),
             done: 0,
             unchanged: 0,
@@ -104,7 +104,7 @@ impl TransferTotals {
         }
 
         if let Some(lines) = &mut self.lines {
-            lines.print(&file.report(self.goal));
+            lines.print(&file.report(self.past_verb));
         }
     }
 
@@ -127,7 +127,11 @@ impl TransferTotals {
         progress.clear();
         let had_nothing_to_do = self.is_empty() && fatal_error.is_none();
         if self.done > 0 || had_nothing_to_do {
-            progress.finish(&format!("{} {} below", self.goal, count(self.done, "file", "files")));
+            progress.finish(&format!(
+                "{} {} below",
+                self.past_verb,
+                count(self.done, "file", "files")
+            ));
         }
 
         if self.unchanged > 0 && !progress.is_quiet() {
@@ -150,7 +154,7 @@ impl TransferTotals {
         let lines = self.print_totals(fatal_error.as_ref()).unwrap_or_default();
         let result = match fatal_error {
             Some(failure) => Err(failure),
-            None => self.verdict(),
+            None => self.check_failures(),
         };
         lines.conclude(result)
     }
@@ -177,7 +181,7 @@ impl TransferTotals {
     }
 
     /// Fails if any file failed. If all failures have the same exit code, uses that code.
-    fn verdict(&self) -> Result<(), Failure> {
+    fn check_failures(&self) -> Result<(), Failure> {
         let kind = match (self.kinds.first(), self.kinds.len()) {
             (None, _) => return Ok(()),
             (Some(kind), 1) => *kind,
@@ -185,12 +189,13 @@ impl TransferTotals {
         };
 
         let file_count = self.files();
-        let message = format!("{} of {file_count} files were not {}", self.failed, self.goal);
+        let message = format!("{} of {file_count} files were not {}", self.failed, self.past_verb);
         Err(Failure::new(kind, message).hint("the reasons are listed above"))
     }
 }
 
 impl Drop for TransferTotals {
+    /// Prints the JSON totals of an interrupted run. Does nothing if they were already printed.
     fn drop(&mut self) {
         self.print_totals(Some(&Failure::interrupted()));
     }
@@ -217,6 +222,7 @@ impl SaveObserver for TreeView<'_> {
 }
 
 impl Observer for TreeView<'_> {
+    /// Adds each finished file to the totals, and warns if it failed.
     fn report(&self, event: Event<'_>) {
         match event {
             // The totals count only files, so ignore created directories.
@@ -236,11 +242,13 @@ impl Observer for TreeView<'_> {
                         Some(path) if self.is_upload => path.display().to_string(),
                         _ => full_name.to_string(),
                     };
-                    self.progress.warn(format_args!("not {}: {source}: {failure}", totals.goal));
+                    self.progress
+                        .warn(format_args!("not {}: {source}: {failure}", totals.past_verb));
                 }
                 totals.add(&FileResult { name: name.as_ref(), path, id, bytes, result });
             }
-            // Ignore the planned size: the command measures the whole source itself.
+            // Ignore this size: the progress bar gets its total from a separate scan of the whole
+            // source.
             Event::Planned(_) => {}
             other => self.progress.show(other),
         }
@@ -290,6 +298,7 @@ mod tests {
     #[test]
     fn the_exit_code_is_that_of_the_failures_if_they_are_alike() {
         let progress = SharedProgress::new("downloading", "a", true);
+        // `totals` has two successful files, plus one failed file for each element of `kinds`.
         let verdict = |kinds: &[FailureKind]| totals(kinds).conclude(&progress, None);
         assert_eq!(verdict(&[]), Ok(()));
 
@@ -311,6 +320,7 @@ mod tests {
 
     #[test]
     fn hard_links_and_skipped_files_add_no_bytes() {
+        // The totals start with one copied file of 7 bytes, and one unchanged file.
         let mut totals = totals(&[]);
         for outcome in [Outcome::Linked, Outcome::SkippedLink, Outcome::SkippedDevice] {
             totals.add(&FileResult {

@@ -41,13 +41,14 @@ impl Users<'_> {
         self.0.ask_once(&AddUser { name: name.to_owned(), home }, subject).await
     }
 
-    /// Like [`Users::add`], but also stores the user's settings.
+    /// Adds a user with `settings`, and with all rights on the directory `home`.
     ///
     /// A cluster at format level 1 has no user settings, so there the quota applies to the home
     /// directory.
     ///
     /// # Errors
-    /// Also fails if the cluster has format level 1 and `settings` has more than the home's quota.
+    /// The user exists or was removed, or a file has the name of `home`. At format level 1, any
+    /// setting other than the home's quota is refused.
     pub async fn set_up(
         self,
         name: &str,

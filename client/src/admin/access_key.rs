@@ -26,7 +26,7 @@ impl AccessKeys<'_> {
     /// Adds a key from another system. Needs an administrator.
     ///
     /// # Errors
-    /// Another key has this id. See also [`AccessKeys::create`].
+    /// Another key has this id, or the user was never added or has too many keys.
     pub async fn import(
         self,
         id: AccessKeyId,
@@ -58,7 +58,7 @@ impl AccessKeys<'_> {
 
     /// Returns a key with its secret, so that a gateway can check a signature.
     ///
-    /// The caller must be the gateway itself, not acting for a signer.
+    /// The gateway must send this request in its own name, not on behalf of an S3 user.
     ///
     /// # Errors
     /// The key does not exist, or a recovery lost the cluster secret that it was derived from.

@@ -130,6 +130,7 @@ impl Admin<'_> {
         let deadline = Instant::now() + MTU_SEARCH;
 
         loop {
+            // Send a request to open the connection, on which QUIC probes for the path's MTU.
             self.0
                 .peers
                 .call(
@@ -316,10 +317,11 @@ impl Admin<'_> {
         self.count_all_copies(without, report_if_counted).await
     }
 
-    /// Like [`Admin::count_copies`], but also reports references that the totals leave out.
+    /// Counts live replicas, and reports all items at risk, even those outside the totals.
     ///
-    /// For such a reference, the second argument of `at_risk` is false. It either raises no alarm,
-    /// or does not delay a drain of `without`.
+    /// If `without` names a node, only that node's chunks are examined, and only their replicas on
+    /// other nodes count. The second argument of `at_risk` says whether the totals include the
+    /// item. They exclude items that raise no alarm or do not delay the node's drain.
     pub async fn count_all_copies(
         self,
         without: Option<NodeId>,

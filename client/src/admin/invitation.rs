@@ -93,6 +93,7 @@ impl FromStr for Invitation {
     fn from_str(text: &str) -> Result<Invitation, InvalidInvitation> {
         let text: String = text.split_whitespace().collect();
         let Some(encoded) = text.strip_prefix(PREFIX) else {
+            // A prefix with another number, such as `dfs2-`, comes from a later release.
             let version = text
                 .strip_prefix("dfs")
                 .and_then(|rest| rest.split_once('-')?.0.parse::<u8>().ok());
@@ -118,6 +119,8 @@ impl FromStr for Invitation {
 mod tests {
     use super::*;
 
+    /// An invitation still parses with added white space, but not if it is cut off or has another
+    /// prefix.
     #[test]
     fn an_invitation_survives_line_breaks_and_nothing_else() {
         let invitation = Invitation {

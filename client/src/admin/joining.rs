@@ -184,10 +184,12 @@ impl Joining<'_> {
         self.0.leader.ask(&ListIssuers {}, Subject::Cluster).await
     }
 
-    /// Returns the history of the metadata, which a new issuer must name.
+    /// Returns the id of the metadata's history, which changes with each recovery.
+    ///
+    /// A new certificate issuer must name it.
     pub async fn history(&self) -> Result<History, ClientError> {
-        // Find the leader with a request first, because a follower may not know the cluster's
-        // history yet.
+        // Send any request to the leader first, so that `who_leads` asks the leader. A follower may
+        // not know the history yet.
         self.issuers().await?;
 
         let leadership = self.0.leader.who_leads().await?;

@@ -146,7 +146,7 @@ impl MirrorError {
         }
     }
 
-    /// Returns true if the target refused the goal's contents, so a retry would fail too.
+    /// Returns true if the target refuses the source snapshot's names or size, so retries fail too.
     fn is_caused_by_goal(&self) -> bool {
         let Some(error) = self.local() else { return false };
 
@@ -203,6 +203,8 @@ impl Mirrors {
         let request = ChangeMirror { directory: self.0.target(), change };
         loop {
             match self.0.tree.client.ask_once(&request, Subject::File(&request.directory)).await {
+                // The cluster first needs a check that no hard link leaves the directory. Run it,
+                // and retry.
                 Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::LinksUnchecked))) => {
                     self.0.prepare().await.map_err(MirrorError::Snapshot)?;
                 }
@@ -321,7 +323,7 @@ impl Mirrors {
         Ok(user)
     }
 
-    /// Checks that the directory may begin to follow a source.
+    /// Checks that the directory may become a mirror of `source`.
     async fn check_new_source(
         &self,
         source: &MirrorStatus,
@@ -331,8 +333,8 @@ impl Mirrors {
             return Err(MirrorError::HasVersions);
         }
 
-        // Refuse a second target of the same source: with the same user there, each would delete
-        // the snapshots of the other.
+        // Refuse a second mirror of the same source. Both would log in to the source as the same
+        // user, and delete each other's snapshots.
         for mirror in self.0.tree.mirrors().await? {
             if mirror.target().is_some_and(|target| target.source == source.place) {
                 return Err(MirrorError::HasTarget(mirror_name(&mirror)));
@@ -394,8 +396,8 @@ impl Mirrors {
 
     /// Makes a target's next round compare both trees in full.
     ///
-    /// Also puts a hold on the checkpoint. If `source` is given, the target switches to that
-    /// source.
+    /// Also protects the last round's snapshot from deletion. If `source` is given, the target
+    /// switches to that source.
     ///
     /// # Errors
     /// The target is paused or unconfirmed, or [`Mirrors::add`] would refuse the new source.
@@ -419,9 +421,9 @@ impl Mirrors {
 
     /// Makes a target writable, removes its user, and returns the last copied snapshot.
     ///
-    /// The target must have the last state of its demoted source. With `is_forced`, the source may
-    /// have later changes, and an open round is stopped and undone. On a demoted source,
-    /// `is_forced` makes the source writable again.
+    /// The source must be demoted (read-only), and the target must have its final state.
+    /// `is_forced` waives both conditions, and undoes an unfinished round. Called on a demoted
+    /// source, `is_forced` makes it writable again, and the result is `None`.
     ///
     /// # Errors
     /// Even a forced promotion fails if no round has completed yet.
@@ -483,7 +485,7 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Pauses a target, and undoes its open round.
+    /// Pauses a mirror target, and undoes the changes of its unfinished round, if any.
     async fn stop_round(&self) -> Result<(), MirrorError> {
         self.change(MirrorChange::Pause).await?;
         if self.role().await?.round.is_some() { self.restore().await } else { Ok(()) }

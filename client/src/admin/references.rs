@@ -26,7 +26,7 @@ pub struct ReferenceListing {
     kinds: VecDeque<ReferenceKind>,
     after: Option<ReferenceCursor>,
     page: VecDeque<ListedReference>,
-    /// The references to displaced bytes listed so far, because one can appear on several pages.
+    /// The references to recently overwritten bytes listed so far. One can appear on several pages.
     ///
     /// The set stays small: such references exist only for the changes of the last few minutes.
     displaced: BTreeSet<ReferenceId>,
@@ -98,7 +98,7 @@ pub enum KeptCopies {
     LevelTooLow,
     /// The caller lacks the `manage` right at the reference's original path.
     Denied,
-    /// The reference is an open upload or a held file.
+    /// The reference is an open upload, or a deleted file that is still open.
     InUse,
     /// The reference is in a snapshot, and the caller is not an administrator.
     InSnapshot,
@@ -116,7 +116,7 @@ pub struct AppliedReplication {
 }
 
 impl AppliedReplication {
-    /// Counts the result of one change, and passes unexpected errors on.
+    /// Counts the result of changing one reference's replica count. Returns unexpected errors.
     ///
     /// `differs` is false if the reference already has the right replica count. Most refusals then
     /// count as success.
@@ -204,7 +204,7 @@ impl Tree {
         }
     }
 
-    /// Like [`Tree::locate_page`] for an open upload.
+    /// Returns a page of an open upload's chunk locations, starting at the group `first`.
     pub(crate) async fn locate_open(
         &self,
         blob: BlobNumber,
@@ -234,8 +234,8 @@ impl Tree {
         };
         files.try_for_each_concurrent(CHANGES_IN_FLIGHT_MAX, inherit).await?;
 
-        // Change the other references last, because a file that is replaced meanwhile becomes one
-        // of them.
+        // Change older versions and the trash last, because a file that is replaced meanwhile ends
+        // up there.
         let names = ReferenceNames { prefix: directory.prefix(), is_whole: false };
         self.set_reference_copies(names, None, Some(expected), &totals).await
     }
@@ -262,7 +262,7 @@ impl Tree {
         expected: Option<u8>,
         totals: &Mutex<AppliedReplication>,
     ) -> Result<AppliedReplication, ClientError> {
-        // Skip displaced bytes, which follow their file's replica count.
+        // Skip recently overwritten (displaced) bytes, which follow their file's replica count.
         let mut listing = self.references(names).only(|kind| kind != ReferenceKind::Displaced);
         let references = stream::try_unfold(&mut listing, async |listing| {
             Ok(listing.next().await?.zip(Some(listing)))

@@ -94,6 +94,7 @@ impl Tree {
         to: FileName,
         replace: Replace,
     ) -> Result<FileInfo, ClientError> {
+        // Take the name's latest file from the trash, or else an older S3 version.
         let mut trash = TrashListing::new(self, name.into(), true);
         let (file, reason) = loop {
             match trash.next().await? {
@@ -157,10 +158,11 @@ impl Tree {
         Box::pin(self.copy_revision(file, to, replace)).await
     }
 
-    /// Restores `file` over the current file, if that was written within `age` before `start`.
+    /// Restores `file` in place of the current file, unless that predates the restore point.
     ///
-    /// An older current file must have been renamed into place and may exist nowhere else, so it
-    /// keeps the name. `latest_item` is the number of the name's last trash item before this call.
+    /// The restore point is `age` before `start`. A current file from before then was renamed into
+    /// place and may be the only copy, so it stays and the call fails with `NameExists`.
+    /// `latest_item` is the number of the name's last trash item before this call.
     async fn replace_newer(
         &self,
         file: &FileInfo,
@@ -223,8 +225,8 @@ impl Tree {
 
     /// Gives a trashed directory its name back, and returns its inode.
     ///
-    /// Creates a new directory instead if snapshots contain the old one and their root has moved
-    /// since.
+    /// The old directory cannot be linked if snapshots contain it and their root directory has
+    /// moved since. A new directory with the same attributes is created then.
     async fn link_directory(&self, directory: &DirectoryInfo) -> Result<InodeId, ClientError> {
         match self.link(directory.inode, directory.name.clone(), false).await {
             Err(ClientError::Refused(Refusal::CrossesMark)) => {
@@ -312,7 +314,7 @@ impl<'a> TrashListing<'a> {
         }
     }
 
-    /// Returns how much the items of the current page had aged since `start`.
+    /// Returns the time from `start` to the request for the current page, which its ages include.
     fn aging_since(&self, start: Instant) -> Duration {
         self.requested_at.saturating_duration_since(start)
     }
@@ -375,7 +377,7 @@ struct OperationTally {
 }
 
 impl Selection {
-    /// Scans the trash, and returns the deletions in `scope` and the remaining operations.
+    /// Scans the trash, and returns the deletions in `scope` and the operations outside of it.
     ///
     /// The age in `scope` is relative to `start`.
     async fn find(
@@ -505,7 +507,8 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
             }
 
             match &item.entry {
-                // Wait for a directory, because its entries come next in the listing.
+                // Restore a directory before continuing, because its entries come next in the
+                // listing.
                 ListEntry::Directory(directory) => {
                     let result = self.restore_directory(directory).await;
                     self.count(&item.entry, result);

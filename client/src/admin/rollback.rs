@@ -59,7 +59,10 @@ pub struct Rollback {
 
 /// The error for a rollback that did not restore all names.
 #[derive(Debug, thiserror::Error)]
-#[error("{} not restored; the first is {first_name}: {cause}", count(*failed_names, "name was", "names were"))]
+#[error(
+    "{} not restored; the first is {first_name}: {cause}",
+    count(*failed_names, "name was", "names were")
+)]
 pub struct IncompleteRollback {
     /// Number of names that were not restored.
     pub failed_names: u64,
@@ -104,8 +107,8 @@ impl Snapshots {
         differences.sort();
         differences.dedup();
 
-        // Also keep differences above the part, because a directory there may have been moved or
-        // replaced.
+        // Keep the differences inside the path to restore. Also keep those of its ancestors, which
+        // may have been moved or replaced.
         let is_inside = |name: &NameBytes| relative_to(name.without_slash(), part).is_some();
         let affects_part =
             |name: &NameBytes| is_inside(name) || relative_to(part, name.without_slash()).is_some();
@@ -118,10 +121,10 @@ impl Snapshots {
         Ok(differences)
     }
 
-    /// Adds a difference for each hard link that a modified file has in `part`.
+    /// Adds a difference for each hard link that a modified file has below the path `part`.
     ///
-    /// A diff lists only one name of each file, which can be outside of the part. `past_path` is
-    /// the part's full path in the snapshot.
+    /// A diff lists only one name of each file, which can be outside of `part`. `past_path` is the
+    /// full path of `part` in the snapshot.
     async fn add_modified_links(
         &self,
         differences: &mut Vec<Difference>,
@@ -286,17 +289,20 @@ struct RestoredFile {
 }
 
 impl RollbackRun {
-    /// Returns true if this run undoes a mirror's round.
+    /// Returns true if the result must match the snapshot exactly, including digests and mtimes.
     ///
-    /// The mirror then retakes its snapshot, which must equal the source's exactly.
+    /// That is required when a mirror undoes an unfinished round, the only rollback that runs in a
+    /// session.
     fn is_exact(&self) -> bool {
         self.tree.session.is_some()
     }
 
+    /// Looks up `name` in the snapshot.
     async fn find_past(&self, name: &[u8]) -> Result<Option<ListEntry>, ClientError> {
         self.tree.find(FileName::new(join(&self.past_root, name))?).await
     }
 
+    /// Looks up `name` in the current tree.
     async fn find_live(&self, name: &[u8]) -> Result<Option<ListEntry>, ClientError> {
         let path = join(&self.live_root, name);
         let target = if path.is_empty() {
@@ -356,6 +362,7 @@ impl RollbackRun {
             match self.tree.rename(request).await {
                 Ok(_) => has_moved = true,
                 Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                // A directory that cannot move back is restored entry by entry instead.
                 Err(_) => {}
             }
         }
@@ -376,7 +383,7 @@ impl RollbackRun {
                     *names.entry(name.to_vec()).or_default() |= old_name.is_some();
                     self.add_ancestors(&mut names, name);
                 } else if relative_to(part, path.without_slash()).is_some() {
-                    // A directory above the part has changed, so restore the whole part.
+                    // An ancestor of `part` has changed, so restore everything in `part`.
                     names.insert(Vec::new(), true);
                 }
             }
@@ -387,8 +394,8 @@ impl RollbackRun {
 
     /// Adds the parent of `name`, because restoring an entry changes the parent's mtime.
     ///
-    /// An exact run adds all ancestors, because they can vanish with their last entry and be
-    /// created again.
+    /// A mirror's rollback (`is_exact`) adds all ancestors, because an implicit directory vanishes
+    /// with its last entry and is then created again.
     fn add_ancestors(&self, names: &mut PendingNames, name: &[u8]) {
         let slashes = (0..name.len()).rev().filter(|index| name[*index] == b'/');
         for end in slashes.chain([0]) {
@@ -481,9 +488,10 @@ impl RollbackRun {
         Ok(())
     }
 
-    /// Restores one name, or returns a step for the caller if it is a file with a single link.
+    /// Makes one name's current entry (`live`) match its entry in the snapshot (`past`).
     ///
-    /// If `pending` is given, a directory adds its past and live entries to it.
+    /// A file with a single link is returned as a step instead, so that the caller can restore many
+    /// concurrently. If `pending` is given, a directory's past and live entries are added to it.
     async fn restore_name(
         &mut self,
         name: &[u8],
@@ -611,7 +619,8 @@ impl RollbackRun {
                 }
 
                 match self.tree.usage(FileTarget::Inode(inode)).await {
-                    // Keep a directory that has grants, a quota or snapshots.
+                    // Keep a directory that has grants, a quota or snapshots. Only these report
+                    // `unnamed` usage.
                     Ok(reply) if reply.usage.unnamed.is_some() && !self.is_exact() => return Ok(()),
                     _ => self.tree.remove_directory(name, false, Some(inode)).await,
                 }
@@ -697,7 +706,7 @@ impl RollbackRun {
         Ok(RestoredFile { inode, is_changed: has_new_attributes || !is_up_to_date })
     }
 
-    /// Returns true if `past` may be restored into the inode of `live`.
+    /// Returns true if the snapshot's file `past` may be restored into the current inode `live`.
     fn may_reuse(&self, live: &FileInfo, past: &FileInfo) -> bool {
         // Do not change an inode that may have other names outside of the rollback.
         let owns_all_links =
@@ -706,6 +715,7 @@ impl RollbackRun {
             return false;
         }
 
+        // Reuse the same inode, or one with equal bytes that no other restored name needs.
         let is_original = live.inode == past.inode.original();
         let is_equal_copy = past.links == 1
             && has_same_bytes(live, past)
@@ -741,6 +751,7 @@ impl RollbackRun {
         live: &ListEntry,
         past: &ListEntry,
     ) -> Result<bool, ClientError> {
+        // A mirror's rollback sets everything with one request, including the digests.
         if self.is_exact()
             && let Some(revision) = past.in_snapshot()
         {
@@ -755,7 +766,7 @@ impl RollbackRun {
                     ListEntry::Directory(DirectoryInfo { is_kept: false, .. })
                 ),
             };
-            self.tree.set_mirrored_facts(request).await?;
+            self.tree.set_mirrored_attributes(request).await?;
             return Ok(true);
         }
 
@@ -835,6 +846,7 @@ impl FileChange for Rewrite<'_> {
         Ok(StagedUpload::default())
     }
 
+    /// Fails with `cause`, because this change has no upload to repeat.
     fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
         Err(cause)
     }

@@ -51,10 +51,10 @@ impl Client {
 
     /// Checks a file and its older versions.
     ///
-    /// If no file has the name, checks all other references with this name instead.
+    /// If no file has the name, checks everything else with this name instead, such as trash items.
     ///
     /// # Errors
-    /// The same as for [`Client::verify`], and [`ClientError::NotFound`] if nothing has the name.
+    /// The metadata leader does not respond, or nothing has the name ([`ClientError::NotFound`]).
     pub async fn verify_name(
         &self,
         name: &FileName,
@@ -79,10 +79,10 @@ impl Client {
         }
     }
 
-    /// Like [`Client::verify`], for all references whose names begin with `prefix`.
+    /// Checks every replica of all files, older versions and other references under `prefix`.
     ///
     /// # Errors
-    /// The same as for [`Client::verify`].
+    /// The metadata leader does not respond. Damaged replicas are reported in `results`.
     pub async fn verify_all(
         &self,
         prefix: impl Into<NameBytes>,
@@ -104,15 +104,15 @@ impl Client {
             result?;
         }
 
-        // Check the other references last, because a file that is replaced meanwhile becomes one of
-        // them.
+        // Check older versions and the trash last, because a file that is replaced meanwhile ends
+        // up there.
         run.check_references(self.tree().references(ReferenceNames { prefix, is_whole: false }))
             .await
             .map(drop)
     }
 }
 
-/// The reference whose blobs are being checked.
+/// The file, older version or other reference whose blobs are being checked.
 #[derive(Clone, Copy, Debug)]
 struct Owner {
     /// The reference's inode. An open upload has none.
@@ -122,15 +122,15 @@ struct Owner {
     /// True if the reference consists of one blob.
     ///
     /// Otherwise the replica counts of its blobs can differ from `copies`.
-    is_whole: bool,
-    /// True if the reference was abandoned, so its lost chunks are not reported as problems.
+    is_single_blob: bool,
+    /// True if an operator has accepted the loss of its data, so lost chunks are not problems.
     is_given_up: bool,
 }
 
 impl Owner {
     /// Returns how many replicas each chunk should have, or 0 if that is unknown.
     fn expected_replicas(self) -> u8 {
-        if self.is_whole { self.copies } else { 0 }
+        if self.is_single_blob { self.copies } else { 0 }
     }
 }
 
@@ -199,7 +199,7 @@ impl<'a> VerificationRun<'a> {
         Ok(has_any)
     }
 
-    /// Checks all blobs of a reference other than a named file, and records the result.
+    /// Checks all blobs of an older version, trash item or the like, and records the result.
     async fn check_reference(&self, item: ListedReference) -> Result<(), ClientError> {
         let ListedReference { reference, copies, is_given_up, may_read, .. } = &item;
         if !may_read {
@@ -211,12 +211,12 @@ impl<'a> VerificationRun<'a> {
             return Ok(());
         };
 
-        let is_whole =
+        let is_single_blob =
             item.blob.is_some() && reference.role != ReferenceRole::Upload && !is_given_up;
         let owner = Owner {
             inode: reference.id.inode(),
             copies: *copies,
-            is_whole,
+            is_single_blob,
             is_given_up: *is_given_up,
         };
 
@@ -224,7 +224,8 @@ impl<'a> VerificationRun<'a> {
         let mut checked_blobs = 0;
         for blob in &blobs {
             match self.check_once(owner, *blob).await {
-                // Skip a blob that is gone. The blobs of displaced bytes expire one by one.
+                // Skip a blob that is gone. The blobs of recently overwritten bytes expire one by
+                // one.
                 Err(error) if is_gone(&error) => {}
                 problems => {
                     totals.add(&problems?);
@@ -233,6 +234,8 @@ impl<'a> VerificationRun<'a> {
             }
         }
 
+        // A reference whose blobs have all vanished counts as deleted. Overwritten (displaced)
+        // bytes without any blob are not counted at all.
         if checked_blobs == 0 && !blobs.is_empty() {
             self.results.add_gone();
         } else if checked_blobs > 0 || reference.role != ReferenceRole::Displaced {
@@ -249,7 +252,8 @@ impl<'a> VerificationRun<'a> {
 
         loop {
             match self.check_blobs(file, &extents).await {
-                // A merge may have replaced the blob, so retry if the extents have changed.
+                // Merging the file's extents may have replaced the blob, so retry if they have
+                // changed.
                 Err(error @ ClientError::NotFound { .. }) => {
                     let new_extents = list_all(client, file.revision()).await?;
                     if new_extents == extents {
@@ -281,7 +285,7 @@ impl<'a> VerificationRun<'a> {
         let owner = Owner {
             inode: Some(file.inode),
             copies: file.replication,
-            is_whole: file.extents <= 1,
+            is_single_blob: file.extents <= 1,
             is_given_up: false,
         };
         let mut problems = CopyProblems::default();
@@ -308,13 +312,15 @@ impl<'a> VerificationRun<'a> {
         let problems = *cell.get_or_try_init(check).await?;
 
         if is_cached {
-            self.results.add_known(blob.size);
+            self.results.add_already_checked(blob.size);
         } else if problems == CopyProblems::default() {
+            // Point to the shared result for intact blobs, to save memory.
             self.blobs.lock().insert(blob.number, Arc::clone(&self.intact));
         }
         Ok(problems)
     }
 
+    /// Returns a page of a blob's chunk locations. An owner without an inode is an open upload.
     async fn locate(
         &self,
         owner: Owner,
@@ -488,6 +494,7 @@ impl<'a> VerificationRun<'a> {
                         chunk_bytes.saturating_mul(u32::try_from(batch.len()).unwrap_or(u32::MAX));
                     self.nodes.check(&self.client.context, *address, &request, bytes).await
                 }
+                // The leader sent no address for this node, so treat it as unreachable.
                 None => Err(CallError::TimedOut),
             };
 

@@ -154,10 +154,11 @@ impl Client {
         Client::with_context(self.context.signed_by(signer, None))
     }
 
-    /// Like [`Client::signed_by`], for one request that `waiter` has made.
+    /// Returns a client that serves one S3 request with the rights of `signer`.
     ///
-    /// Once the waiter has gone, changes fail with [`ClientError::Abandoned`]. The leader refuses
-    /// changes that were in transit for too long.
+    /// `waiter` reports whether the request's sender still waits for the response. Once it has
+    /// disconnected, changes fail with [`ClientError::Abandoned`]. The leader also refuses changes
+    /// that were in transit for too long.
     #[must_use]
     pub fn signed_for(&self, signer: Signer, waiter: Arc<dyn Waiter>) -> Client {
         Client::with_context(self.context.signed_by(signer, Some(waiter)))
@@ -228,7 +229,7 @@ impl Client {
     /// Returns once the file is durable.
     ///
     /// # Errors
-    /// The same as for [`Client::upload`].
+    /// The name exists, `content` cannot be read, or too few storage nodes are available.
     pub async fn put(
         &self,
         name: &str,
@@ -243,7 +244,7 @@ impl Client {
     /// Returns once the new file is durable.
     ///
     /// # Errors
-    /// The same as for [`Client::upload`].
+    /// The name exists, the local file cannot be read, or too few storage nodes are available.
     pub async fn put_file(
         &self,
         name: &str,
@@ -332,13 +333,14 @@ impl Client {
         self.write(source, layout, StageRequest::from(&request), destination).await
     }
 
-    /// Like [`Client::upload`], but creates an S3 object with known digests and properties.
+    /// Uploads `source` as an S3 object whose digests and properties are already known.
     ///
     /// `request.name` is the object's full path. The condition in `object` decides whether an
     /// existing object is replaced.
     ///
     /// # Errors
-    /// The same as for [`Client::upload`], or the bucket's rules refuse the object.
+    /// The source cannot be read, too few storage nodes are available, or the bucket's rules refuse
+    /// the object.
     pub async fn upload_object(
         &self,
         mut source: impl Source,
@@ -367,7 +369,7 @@ impl Client {
         Ok(self.read_revision(FileRevision::new(file.clone()), vec![request.span(file)?], request))
     }
 
-    /// Looks up a file and starts to read it, like [`Tree::stat`] and [`Client::download`].
+    /// Looks up a file and starts to read it.
     ///
     /// Files of up to 16 chunks need only one request to the metadata leader.
     pub async fn open(
@@ -416,7 +418,7 @@ impl Client {
     /// Several clients can append to the same file. The bytes of each call stay together.
     ///
     /// # Errors
-    /// The same as for [`Client::upload`].
+    /// `content` cannot be read, or too few storage nodes are available.
     pub async fn append(
         &self,
         name: &str,
@@ -466,14 +468,18 @@ impl Client {
         Box::pin(upload.finish(result.as_ref().err())).await;
         let outcome = result?;
 
-        // Merge only after an overwrite, or if the file has too many extents. An append should not
-        // wait to reclaim the space that other writes wasted.
+        // Merge only after an overwrite, or if the file has too many extents (`crowded`). An append
+        // wastes no space itself, so it is not delayed by a merge that only frees space.
         let should_merge = overwrites || !outcome.crowded.is_empty();
         if should_merge
             && let Some(mut merge) = FileMerge::after(&outcome)
             && let Err(error) = Box::pin(merge.run(&self.context, false)).await
         {
-            tracing::warn!(name = %outcome.file.name, %error, "the bytes are stored, but the file could not be merged");
+            tracing::warn!(
+                name = %outcome.file.name,
+                %error,
+                "the bytes are stored, but the file could not be merged"
+            );
         }
 
         Ok(outcome.file)

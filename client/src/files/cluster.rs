@@ -82,8 +82,8 @@ impl Pem {
 
 impl From<String> for Pem {
     fn from(value: String) -> Pem {
-        // Treat anything that resembles PEM as text. Error messages show paths, so a damaged key
-        // would leak as one.
+        // Treat anything that resembles PEM as text. If a damaged key were taken for a path, error
+        // messages would print it.
         if value.contains("-----") || value.contains('\n') {
             Pem::Text(value)
         } else {
@@ -312,6 +312,7 @@ mod tests {
         assert_eq!(file.key, Pem::File("/etc/dfs/client.key".into()));
     }
 
+    /// A client stops updating its cluster file once the file names another cluster.
     #[test]
     fn a_client_does_not_write_into_a_file_that_has_replaced_its_own() {
         let directory = tempfile::tempdir().unwrap();
@@ -327,6 +328,7 @@ mod tests {
         store.save_members(&members).unwrap();
         assert!(ClusterFile::find(&path).unwrap().addresses.contains(&HostAddress::Ip(address)));
 
+        // Replace the file with one for cluster 2. Saving must now leave it unchanged.
         write(2);
         let other = ClusterFile::find(&path).unwrap();
         store.save_members(&members).unwrap();

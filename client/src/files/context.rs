@@ -81,8 +81,9 @@ impl ClientContext {
         }
     }
 
-    /// Implements [`Client::signed_by`](crate::Client::signed_by) and
-    /// [`Client::signed_for`](crate::Client::signed_for).
+    /// Returns a clone whose requests have the rights of the S3 user `signer`.
+    ///
+    /// `waiter` reports whether the S3 request's sender still waits for the response.
     pub(crate) fn signed_by(
         &self,
         signer: Signer,
@@ -94,7 +95,9 @@ impl ClientContext {
         context
     }
 
-    /// Implements [`Client::parallel_chunks`](crate::Client::parallel_chunks).
+    /// Returns how many chunks of this size a transfer moves at once.
+    ///
+    /// `preference` overrides the default, which grows with the round-trip time to the cluster.
     pub(crate) fn parallel_chunks(
         &self,
         preference: Option<usize>,
@@ -113,7 +116,7 @@ impl ClientContext {
         OperationId(self.world.entropy.number())
     }
 
-    /// Returns the key for a new request, which is an operation of its own.
+    /// Returns an idempotency key for a new request, with a new operation id.
     pub(crate) async fn new_key(&self) -> Result<RequestKey, ClientError> {
         let first_tried = self.leader.time().await?;
         let id = RequestId(self.world.entropy.wide_number());

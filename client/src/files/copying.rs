@@ -110,6 +110,7 @@ async fn copy_directory(
             ListEntry::File(file) => {
                 copies.push(async move { tree.copy_revision(&file, name, replace).await })
             }
+            // This directory was created explicitly, so it exists even without entries.
             ListEntry::Directory(directory) if directory.is_kept => {
                 let DirectoryInfo { inode, extended, .. } =
                     tree.make_directory(name, directory.attributes).await?;

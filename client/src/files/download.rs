@@ -115,7 +115,9 @@ struct LocationCache {
 }
 
 impl LocationCache {
-    /// Returns the page that begins with the group of `chunk`, for a read up to the group `last`.
+    /// Returns the cache entry for the locations from the group of `chunk` up to the group `last`.
+    ///
+    /// The first read that needs a new entry fills it. A full cache is cleared first.
     fn page(&mut self, blob: BlobNumber, chunk: ChunkIndex, last: GroupIndex) -> LocationPage {
         if self.groups >= LOCATED_MAX {
             self.cells.clear();
@@ -248,7 +250,7 @@ impl FileReader {
         self.next_up_to(usize::MAX).await
     }
 
-    /// Like [`FileReader::next`], but returns at most `max` bytes.
+    /// Waits for the next bytes of the file, at most `max`. Returns `None` at the end.
     pub async fn next_up_to(&mut self, max: usize) -> Result<Option<Bytes>, ClientError> {
         poll_fn(|cx| self.poll_piece(cx, max)).await
     }
@@ -258,7 +260,7 @@ impl FileReader {
     /// Returns zero if data comes next, and at the end. Another hole may follow the skipped one.
     ///
     /// # Errors
-    /// The same as for [`FileReader::next`].
+    /// No replica of a chunk can be read, or the revision was purged or has expired.
     pub async fn skip_hole(&mut self) -> Result<u64, ClientError> {
         poll_fn(|cx| self.poll_rest(cx)).await?;
         let zeros = if let PieceContent::Hole(length) = &mut self.rest {
@@ -273,7 +275,7 @@ impl FileReader {
     /// Reads all remaining bytes into memory.
     ///
     /// # Errors
-    /// The same as for [`FileReader::next`].
+    /// No replica of a chunk can be read, or the revision was purged or has expired.
     pub async fn read_all(mut self) -> Result<Vec<u8>, ClientError> {
         let mut content =
             Vec::with_capacity(self.remaining.min(CLIENT_IN_FLIGHT_BYTES as u64) as usize);
@@ -381,8 +383,8 @@ async fn read_revision(
         let sizes = page.extents.iter().map(|extent| extent.chunk_size);
         let chunk_size = sizes.max_by_key(|size| size.bytes()).unwrap_or(file.info.chunk_size);
 
-        // A file of at most one chunk uses the fixed default, because the round-trip time does not
-        // matter for it.
+        // For a file of at most one chunk, do not scale the number of parallel reads with the
+        // round-trip time.
         let fixed_default =
             if file.info.size <= chunk_size.bytes().into() { Some(PARALLEL_DEFAULT) } else { None };
         let parallel = client.parallel_chunks(request.parallel.or(fixed_default), chunk_size);
@@ -414,6 +416,7 @@ async fn read_revision(
         )
         .await;
         match result {
+            // A merge may have replaced a blob. List the extents again, and continue.
             Err(ClientError::NotFound { .. }) => file.renew(client, &page, first.offset).await?,
             result => result?,
         }
@@ -445,6 +448,7 @@ async fn read_spans(
                 (blob, blob_size, chunk_size, span)
             }
             Segment::Hole(length) => {
+                // Deliver the earlier reads first, to keep the file order.
                 while !reads.is_empty() {
                     deliver_next(&mut reads, delivery).await?;
                 }

@@ -99,7 +99,8 @@ pub enum ClientError {
         /// Name of the file that was being uploaded.
         name: FileName,
     },
-    /// Taking this node offline would make chunks, writes or the metadata quorum unavailable.
+    /// Without this node, chunks would be unreadable, writes would fail, or Raft would lack a
+    /// quorum.
     #[error("{node} is needed: without it, {risk}")]
     NodeIndispensable {
         /// The node that the cluster needs.
@@ -174,7 +175,7 @@ pub enum ClientError {
     /// The client was shut down during the operation.
     #[error("the client was shut down")]
     Stopped,
-    /// The [`Waiter`](crate::Waiter) stopped waiting for the change.
+    /// The request's sender, such as an S3 client, stopped waiting for the change.
     ///
     /// An earlier attempt may still have taken effect.
     #[error("nobody waits for the result any more")]
@@ -481,7 +482,7 @@ impl TransferFailure {
     /// connection to time out.
     pub(crate) fn explained(self, stopwatch: &Stopwatch) -> TransferFailure {
         let could_idle_out =
-            stopwatch.standstill() >= Duration::from_millis(STANDSTILL_ENDS_CONNECTIONS_MS);
+            stopwatch.suspended_time() >= Duration::from_millis(STANDSTILL_ENDS_CONNECTIONS_MS);
         match self {
             TransferFailure::Call(CallError::Broken | CallError::Unreachable(_))
                 if could_idle_out =>
@@ -506,6 +507,7 @@ fn describe_unreachable(tried: &[HostAddress], cause: &CallError) -> String {
     }
 }
 
+/// Returns a refusal's message, with a prefix unless the message is clear by itself.
 fn describe_refusal(refusal: &Refusal) -> String {
     match refusal {
         Refusal::AccessDenied { .. }

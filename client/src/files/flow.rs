@@ -86,6 +86,7 @@ impl TransferWindow {
         }
     }
 
+    /// Takes a slot if the transfer fits the window. A minimum number of transfers always fits.
     fn try_admit(&self, bytes: u64) -> Option<Admission<'_>> {
         let mut load = self.load.lock();
         let bytes_max =
@@ -147,6 +148,8 @@ mod tests {
         let quick = TARGET_TIME / 100;
         let slow = 12 * TARGET_TIME;
 
+        // Each round fills the window with transfers of the given duration, and returns how many
+        // fit. So a duration affects only later rounds.
         let rounds = [quick, quick, slow, slow, quick, quick, quick, quick]
             .map(|duration| round(&window, duration));
         assert_eq!(rounds, [4, 8, 16, 2, 2, 2, 4, 8]);
@@ -154,6 +157,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_limit_on_the_bandwidth_admits_few_transfers_even_if_they_are_small() {
+        // Count how many of 100 transfers of 1000 bytes can start. The window holds half a second's
+        // worth of `rate`, but at least two transfers. A rate of 0 means no limit.
         let admitted = |rate| {
             let window = TransferWindow::new(NonZeroU64::new(rate));
             (0..100).map_while(|_| window.admit(1000).now_or_never()).collect::<Vec<_>>().len()

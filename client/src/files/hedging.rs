@@ -76,11 +76,11 @@ pub(crate) struct ReadPatience {
 #[derive(Debug, Default)]
 pub(crate) struct HedgePolicy {
     recent: Mutex<RecentReads>,
-    /// Held as the [`RescueTurn`] while a chunk is being rescued.
+    /// Held while one chunk's stuck reads get an extra read beyond the hedging budget.
     rescuing: tokio::sync::Mutex<()>,
 }
 
-/// The exclusive permission to rescue a chunk's reads while the client's link may be congested.
+/// The exclusive right to add a read for a stuck chunk while the client's link may be congested.
 pub(crate) type RescueTurn<'a> = MutexGuard<'a, ()>;
 
 #[derive(Debug)]
@@ -147,7 +147,7 @@ impl HedgePolicy {
         true
     }
 
-    /// Takes the [`RescueTurn`]. Returns `None` while another chunk is being rescued.
+    /// Takes the right to add a read for a stuck chunk. Returns `None` while another chunk has it.
     pub(crate) fn rescue_turn(&self) -> Option<RescueTurn<'_>> {
         self.rescuing.try_lock().ok()
     }
@@ -181,12 +181,17 @@ mod tests {
         Duration::from_millis(count)
     }
 
-    fn known(stall: u64, total: u64) -> ReadPatience {
-        ReadPatience { stall: milliseconds(stall), total: milliseconds(total), is_measured: true }
+    /// Returns time limits that are based on measured reads.
+    fn measured_limits(stall_ms: u64, total_ms: u64) -> ReadPatience {
+        ReadPatience {
+            stall: milliseconds(stall_ms),
+            total: milliseconds(total_ms),
+            is_measured: true,
+        }
     }
 
     /// Records `count` equal reads. The times are in milliseconds.
-    fn serve(policy: &HedgePolicy, count: u32, first_byte: u64, transfer: u64, bytes: u32) {
+    fn record_reads(policy: &HedgePolicy, count: u32, first_byte: u64, transfer: u64, bytes: u32) {
         let timing = ReadTiming {
             first_byte: milliseconds(first_byte),
             transfer: milliseconds(transfer),
@@ -197,38 +202,47 @@ mod tests {
         }
     }
 
+    /// The stall limit is twice the usual time to the first byte. The total adds four transfer
+    /// times.
     #[test]
     fn patience_follows_recent_reads() {
         let policy = HedgePolicy::default();
         assert_eq!(policy.begin_read(0).stall, STALL_UNKNOWN);
 
-        serve(&policy, 7, 400, 4, 1 << 20);
+        // The arguments are: number of reads, ms to the first byte, ms of transfer, and bytes.
+        record_reads(&policy, 7, 400, 4, 1 << 20);
         assert_eq!(policy.begin_read(0).stall, STALL_UNKNOWN, "too few samples");
-        serve(&policy, 64, 100, 50, 1 << 20);
-        assert_eq!(policy.begin_read(2 << 20), known(200, 600));
+        record_reads(&policy, 64, 100, 50, 1 << 20);
+        assert_eq!(policy.begin_read(2 << 20), measured_limits(200, 600));
 
         // Old slow reads are dropped, and a few slow reads do not change the limits.
-        serve(&policy, 61, 40, 20, 1 << 20);
-        serve(&policy, 3, 5000, 5000, 1 << 20);
-        assert_eq!(policy.begin_read(1 << 20), known(80, 160));
+        record_reads(&policy, 61, 40, 20, 1 << 20);
+        record_reads(&policy, 3, 5000, 5000, 1 << 20);
+        assert_eq!(policy.begin_read(1 << 20), measured_limits(80, 160));
     }
 
     #[test]
     fn patience_is_never_too_short_nor_too_long() {
         let policy = HedgePolicy::default();
-        serve(&policy, 64, 0, 0, 1 << 20);
-        assert_eq!(policy.begin_read(1 << 20), known(50, 90));
 
-        serve(&policy, 64, 3000, 0, 1 << 20);
+        // After 64 instant reads, the lower bounds apply: 50 ms without progress, and 90 ms in
+        // total for 1 MiB.
+        record_reads(&policy, 64, 0, 0, 1 << 20);
+        assert_eq!(policy.begin_read(1 << 20), measured_limits(50, 90));
+
+        // After 64 reads with 3000 ms to the first byte, the upper bound applies.
+        record_reads(&policy, 64, 3000, 0, 1 << 20);
         assert_eq!(policy.begin_read(0).stall, milliseconds(500));
     }
 
     #[test]
     fn small_reads_do_not_measure_throughput() {
         let policy = HedgePolicy::default();
-        serve(&policy, 64, 1, 1000, 4096);
+        // Record 64 reads of 4 KiB, each with 1 ms to the first byte and 1000 ms of transfer.
+        record_reads(&policy, 64, 1, 1000, 4096);
 
-        let guess = ReadPatience { is_measured: false, ..known(50, 450) };
+        // The limit for 1 MiB is still a guess: 50 ms without progress, plus a default of 400 ms.
+        let guess = ReadPatience { is_measured: false, ..measured_limits(50, 450) };
         assert_eq!(policy.begin_read(1 << 20), guess);
         assert!(
             policy.begin_read(THROUGHPUT_BYTES_MIN - 1).is_measured,
@@ -236,6 +250,7 @@ mod tests {
         );
     }
 
+    /// The budget starts with 8 hedged reads, never exceeds that, and gains one for every 10 reads.
     #[test]
     fn hedged_reads_are_a_share_of_all_reads_and_a_burst() {
         let policy = HedgePolicy::default();

@@ -45,9 +45,10 @@ pub(crate) struct LeaderClient {
     time: Arc<TimeCache>,
     /// Caches whether erasure coding is on, with the time of the leader's reply.
     coding: Arc<Mutex<Option<(bool, Instant)>>>,
-    /// If present, each request is sent inside a [`ServeSigned`].
+    /// The S3 user on whose behalf a gateway sends its requests, each inside a [`ServeSigned`].
     pub(crate) signer: Option<Signer>,
-    /// If this and `signer` are present, each change is sent inside a [`ServeAwaited`].
+    /// Reports whether the S3 client still waits. If set, changes are sent inside a
+    /// [`ServeAwaited`].
     pub(crate) waiter: Option<Arc<dyn Waiter>>,
 }
 
@@ -58,7 +59,7 @@ struct TimeCache {
     /// Held during an early refresh. Other callers skip their refresh instead of waiting.
     refreshing: tokio::sync::Mutex<()>,
     /// The leader's time from the last [`Refusal::Late`].
-    of_leader: Mutex<LeaderTime>,
+    leader_time: Mutex<LeaderTime>,
 }
 
 /// A cluster time that the leader has reported.
@@ -106,9 +107,9 @@ impl LeaderClient {
         self.ask_encoded(EncodedRequest::new(request), subject, None).map(decode)
     }
 
-    /// Like [`LeaderClient::ask`], for a request that changes something.
+    /// Sends a request that changes something to the leader, and retries until the timeout.
     ///
-    /// No attempt starts after the [`Waiter`] has stopped waiting.
+    /// In a gateway, no attempt starts after the S3 client ([`Waiter`]) has stopped waiting.
     pub(crate) fn ask_change<'a, R>(
         &'a self,
         request: &Once<R>,
@@ -120,7 +121,9 @@ impl LeaderClient {
         self.ask_encoded(EncodedRequest::new(request), subject, self.waiter.as_deref()).map(decode)
     }
 
-    /// Sends an encoded request, on behalf of the signer if there is one.
+    /// Sends an encoded request to the leader, on behalf of an S3 user if `self.signer` is set.
+    ///
+    /// If `waiter` is given too, the request is cancelled once the S3 client stops waiting for it.
     fn ask_encoded<'a>(
         &'a self,
         request: EncodedRequest,
@@ -150,12 +153,13 @@ impl LeaderClient {
 
     /// Sends a request, and retries it for as long as its failures allow.
     async fn call(&self, request: EncodedRequest) -> Result<ReceivedMessage, CallError> {
-        // After a `TrashFull`, keep the trash timeout for all later errors. Timeouts count from the
-        // first try, so one lost try after a long wait would otherwise end the call.
-        let awaits_trash = AtomicBool::new(false);
+        // Once the leader has replied `TrashFull`, use the long trash timeout for all later errors
+        // too. Timeouts count from the first try, so one lost reply after a long wait would
+        // otherwise end the call.
+        let was_trash_full = AtomicBool::new(false);
         let patience = |cause: &CallError| {
             let is_full = matches!(cause, CallError::Refused(Refusal::TrashFull));
-            let was_full = awaits_trash.fetch_or(is_full, Ordering::Relaxed);
+            let was_full = was_trash_full.fetch_or(is_full, Ordering::Relaxed);
             let timeout = self.retry_timeout(cause);
             if was_full { timeout.max(self.settings.trash_timeout) } else { timeout }
         };
@@ -165,14 +169,14 @@ impl LeaderClient {
 
     /// Sends a change that the leader must refuse if it arrives late.
     ///
-    /// After such a refusal, sends the change again with the leader's current time. This confirms
-    /// that the waiter is still waiting, so the caller must check the waiter before each poll.
+    /// After such a refusal, sends the change again with the leader's current time. That tells the
+    /// leader that the S3 client still waits, so the caller must check this before each poll.
     async fn call_awaited(
         &self,
         signed: ServeSigned,
         stopwatch: &Stopwatch,
     ) -> Result<ReceivedMessage, CallError> {
-        let mut request = ServeAwaited { seen: *self.time.of_leader.lock(), signed };
+        let mut request = ServeAwaited { seen: *self.time.leader_time.lock(), signed };
 
         loop {
             match self.call(EncodedRequest::new(&request)).await {
@@ -180,7 +184,7 @@ impl LeaderClient {
                     if stopwatch.elapsed() < self.settings.operation_timeout =>
                 {
                     request.seen = now;
-                    *self.time.of_leader.lock() = now;
+                    *self.time.leader_time.lock() = now;
                 }
                 // A leader of release 0.1.0 does not know `ServeAwaited`, so send the plain signed
                 // request.
@@ -295,6 +299,7 @@ impl LeaderClient {
     fn error(&self, cause: CallError, subject: Subject<'_>, stopwatch: &Stopwatch) -> ClientError {
         use Refusal::{Internal, NotLeader, Stopping, Unavailable};
         match cause {
+            // The excluded refusals mean that no leader is working, so they count as no response.
             CallError::Refused(refusal)
                 if !matches!(refusal, NotLeader { .. } | Unavailable | Stopping | Internal) =>
             {

@@ -60,8 +60,8 @@ impl Listing {
     /// its contents.
     ///
     /// # Errors
-    /// As for [`Listing::next`]. If a name in a snapshot is too long, the listing returns all other
-    /// names and then fails.
+    /// The cluster does not respond. If a name in a snapshot is too long, the listing returns all
+    /// other names and then fails.
     pub async fn next_entry(&mut self) -> Result<Option<ListEntry>, ClientError> {
         loop {
             match self.next_name().await? {
@@ -73,7 +73,7 @@ impl Listing {
         }
     }
 
-    /// Like [`Listing::next_entry`], and also returns the names that are too long.
+    /// Returns the next file, directory or overlong name in a snapshot, or `None` at the end.
     ///
     /// # Errors
     /// The cluster does not respond.

@@ -64,7 +64,7 @@ impl MemoryBudget {
         budget
     }
 
-    /// Raises the limit to `chunks` chunks, within the bounds of [`MemoryBudget::new`].
+    /// Raises the limit to `chunks` chunks: at most 64 MiB, but always enough for one chunk.
     pub(crate) fn grow(&mut self, chunk_size: ChunkSize, chunks: usize) {
         let chunk_bytes = chunk_size.bytes() as usize;
         let bytes = chunk_bytes.saturating_mul(chunks).min(CLIENT_IN_FLIGHT_BYTES).max(chunk_bytes);
@@ -110,6 +110,7 @@ fn blocks(bytes: usize) -> u32 {
 mod tests {
     use super::*;
 
+    /// A budget is the chunk size times the number of chunks, between one chunk and 64 MiB.
     #[test]
     fn the_bound_holds_for_any_chunk_size_and_leaves_space_for_one() {
         let limit_bytes = |chunk: u64, chunks| {
@@ -125,6 +126,7 @@ mod tests {
 
     #[test]
     fn transfers_with_shared_memory_stay_within_it_together() {
+        // Three transfers, each with a budget of two 16 MiB chunks, share 64 MiB.
         let memory = TransferMemory::default();
         let size = ChunkSize::try_from(16_u64 << 20).unwrap();
         let transfers: Vec<MemoryBudget> =

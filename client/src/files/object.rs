@@ -181,6 +181,7 @@ mod tests {
             .len()
         };
 
+        // Short keys reach the limit on the number. Keys of about 1 KiB reach the size limit first.
         assert_eq!(batch("short"), DELETED_FILES_MAX);
         assert!((100..128).contains(&batch(&vec!["a".repeat(255); 4].join("/"))));
     }

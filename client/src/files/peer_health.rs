@@ -120,7 +120,7 @@ impl PeerHealth {
     ///
     /// The next write waits twice as long, which may be enough if the nodes only pause now and
     /// then.
-    pub(crate) fn record_impatience(&self, nodes: &[NodeId], patience: Duration) {
+    pub(crate) fn record_write_timeout(&self, nodes: &[NodeId], patience: Duration) {
         let mut records = self.records.lock();
         for node in nodes {
             records.patience.insert(*node, TimedRecord::new(2 * patience));
@@ -128,7 +128,7 @@ impl PeerHealth {
     }
 
     /// Returns the minimum timeout for a write to these nodes, given their recent timeouts.
-    pub(crate) fn patience_with(&self, nodes: impl Iterator<Item = NodeId>) -> Duration {
+    pub(crate) fn min_write_timeout(&self, nodes: impl Iterator<Item = NodeId>) -> Duration {
         let records = self.records.lock();
         nodes
             .filter_map(|node| records.patience.get(&node))
@@ -151,7 +151,7 @@ impl PeerHealth {
     ///
     /// The client's own link is then not the cause of the delay. A read counts as recent for twice
     /// `time`.
-    pub(crate) fn others_serve_within(&self, late: &[NodeId], time: Duration) -> bool {
+    pub(crate) fn others_served_read_within(&self, late: &[NodeId], time: Duration) -> bool {
         let is_quick = |read: &TimedRecord| read.age() < 2 * time && read.duration < time;
         self.records
             .lock()
@@ -217,6 +217,7 @@ mod tests {
     const TWO: NodeId = NodeId(2);
     const SECOND: Duration = Duration::from_secs(1);
 
+    /// Records a read of 1 MiB from `node` that took `milliseconds`.
     fn read(health: &PeerHealth, node: NodeId, milliseconds: u64) {
         let first_byte = Duration::from_millis(milliseconds);
         health.record_read(
@@ -256,6 +257,8 @@ mod tests {
         assert_eq!(health.failed().len(), EXCLUDED_NODES_MAX);
     }
 
+    /// A node that lost a race to a later read ranks as slow, until that expires or a read
+    /// succeeds.
     #[tokio::test(start_paused = true)]
     async fn an_overtaken_node_is_slow_for_a_while() {
         let health = PeerHealth::new();
@@ -274,6 +277,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_node_is_slow_by_comparison_until_its_latencies_expire() {
         let health = PeerHealth::new();
+
+        // Reads take 200 ms from node 1, and 5 ms from node 2.
         for _ in 0..SAMPLES_MIN {
             assert_eq!(rank(&health, ONE), PeerRank::Good, "too few samples");
             read(&health, ONE, 200);
@@ -332,13 +337,15 @@ mod tests {
         assert_eq!((rank(&health, ONE), rank(&health, TWO)), (PeerRank::Good, PeerRank::Good));
     }
 
+    /// A stalled write counts as slow only if another node meanwhile wrote in under half the time.
     #[tokio::test(start_paused = true)]
     async fn a_writer_is_behind_only_if_others_are_much_quicker() {
+        // Node 1 finishes a write in one second, while a write to node 2 has stalled since `start`.
         let health = PeerHealth::new();
         let start = Instant::now();
         advance(SECOND).await;
         health.record_write(NodeId(1), SECOND);
-        let second = Instant::now();
+        let after_write = Instant::now();
 
         advance(SECOND).await;
         assert!(
@@ -354,6 +361,6 @@ mod tests {
             !health.others_are_quicker(NodeId(1), start.elapsed()),
             "a node is not compared with itself"
         );
-        assert!(!health.others_are_quicker(NodeId(2), second.elapsed()), "that was before");
+        assert!(!health.others_are_quicker(NodeId(2), after_write.elapsed()), "that was before");
     }
 }

@@ -22,11 +22,11 @@ use tokio::time::Instant;
 ///
 /// An older blob could be placed on nodes that have since failed or been drained.
 const KEPT_TIME: Duration = Duration::from_secs(1);
-/// Spare blobs are requested once a [`Run`] reaches this many files per second.
+/// Spare blobs are requested once similar small files are written at this rate per second.
 const RUN_FILES_MIN: usize = 8;
 /// How long to stop requesting spare blobs after the leader refused the request or a spare blob.
 const PAUSE: Duration = Duration::from_secs(30);
-/// Maximum number of [`Run`]s that a client tracks at once.
+/// Maximum number of series of similar small files ([`Run`]s) that a client tracks at once.
 const RUNS_MAX: usize = 64;
 
 /// A client's prepared blobs that are not used yet.
@@ -109,7 +109,9 @@ enum Supply {
 }
 
 impl Stock {
-    /// Counts a new file, and decides how it gets its blob.
+    /// Counts a new small file, and decides whether it uses a spare blob or requests blobs.
+    ///
+    /// Spare blobs are requested only for a *run*: a fast series of files of the same kind.
     fn supply(&mut self, kind: &FileKind, now: Instant) -> Supply {
         self.runs.retain(|run| now < run.counted_since + 2 * KEPT_TIME);
         if self.paused_until > Some(now) {
@@ -162,9 +164,10 @@ impl PreparedStock {
 }
 
 impl ClientContext {
-    /// Returns an id and storage nodes for a small blob, from the stock or from the leader.
+    /// Returns an id and storage nodes for a small blob: a cached spare, or new ones from the
+    /// leader.
     ///
-    /// The [`BlobOrigin`] wraps the finished upload for its commit.
+    /// Also returns the constructor with which the commit tells the leader which of the two it was.
     pub(crate) async fn prepare(
         &self,
         request: PrepareBlob,
@@ -219,6 +222,8 @@ impl ClientContext {
 mod tests {
     use super::*;
 
+    /// Spare blobs are requested only while files are written quickly, and by one request at a
+    /// time.
     #[test]
     fn only_a_fast_run_requests_blobs_ahead_and_one_request_at_a_time() {
         let mut stock = Stock::default();
@@ -226,13 +231,16 @@ mod tests {
         let began = Instant::now();
         let mut supply = |ms: u64| stock.supply(&kind, began + Duration::from_millis(ms));
 
+        // Five files per second are too few, and so is a burst below `RUN_FILES_MIN`.
         assert!((0..50).all(|file| matches!(supply(file * 200), Supply::Single)));
         assert!((1..RUN_FILES_MIN).all(|_| matches!(supply(20_000), Supply::Single)));
 
+        // The next file requests two spares. No other file does while that request is in flight.
         let refill = supply(20_000);
         assert!(matches!(refill, Supply::Refill(2, _)));
         assert!((0..1000).all(|_| matches!(supply(20_000), Supply::Single)));
 
+        // After 1000 files, a refill has the maximum size. A pause of ten seconds resets the rate.
         drop(refill);
         assert!(matches!(supply(20_000), Supply::Refill(PREPARED_AHEAD_MAX, _)));
         assert!(matches!(supply(30_000), Supply::Single));

@@ -35,8 +35,8 @@ pub struct Sessions<'c>(pub(crate) &'c Arc<ClientContext>);
 pub struct Session {
     client: Arc<ClientContext>,
     id: SessionId,
-    /// The sequence number of the last [`SetClaim`] in each slot. Claims in one slot run one at a
-    /// time.
+    /// The sequence number of the last lock request ([`SetClaim`]) in each slot. Each inode maps to
+    /// a slot, whose requests run one at a time.
     slots: [Mutex<u64>; SESSION_SLOTS],
 }
 
@@ -134,7 +134,7 @@ impl Sessions<'_> {
 
     /// Returns the files among `inodes` that no longer have a name.
     ///
-    /// The cluster frees such files after a while, unless a session claims them.
+    /// The cluster frees such files after a while, unless a session keeps them open.
     pub async fn find_unlinked(self, inodes: &[InodeId]) -> Result<Vec<InodeId>, ClientError> {
         let mut unlinked = Vec::new();
         for inodes in inodes.chunks(CHECKED_INODES_MAX) {
@@ -173,7 +173,7 @@ impl Sessions<'_> {
         }
     }
 
-    /// Returns the files that a session locks or holds, sorted by inode.
+    /// Returns the files that a session has locked or keeps open, sorted by inode.
     pub async fn claims(self, session: SessionId) -> Result<Vec<ClaimInfo>, ClientError> {
         let mut claims: Vec<ClaimInfo> = Vec::new();
         loop {
@@ -219,7 +219,8 @@ impl Session {
 
     /// Sets all of this session's locks on a file, in one round trip.
     ///
-    /// An empty list holds the file without locking it. `None` releases the file.
+    /// An empty list locks nothing, but keeps the file alive if it is unlinked. `None` releases the
+    /// file.
     ///
     /// A call that fails or is cancelled may still take effect, until the next call for the same
     /// file returns.
@@ -228,6 +229,7 @@ impl Session {
         inode: InodeId,
         locks: Option<Vec<Lock>>,
     ) -> Result<ClaimOutcome, ClientError> {
+        // Number the request, so that the leader can ignore an older one that arrives late.
         let mut number = self.slots[SetClaim::slot(inode)].lock().await;
         *number += 1;
         let request = SetClaim { session: self.id, inode, number: *number, locks };

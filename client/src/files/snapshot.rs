@@ -40,7 +40,7 @@ pub enum SnapshotError {
 }
 
 impl Tree {
-    /// Like [`Tree::open`], for an inode in a snapshot.
+    /// Looks up a file or directory in a snapshot, starting from an inode.
     pub async fn open_in_snapshot(
         &self,
         request: &OpenInSnapshot,
@@ -48,7 +48,7 @@ impl Tree {
         self.client.leader.ask(request, Subject::Cluster).await
     }
 
-    /// Like [`Tree::list_level_page`], for a directory's inode in a snapshot.
+    /// Returns one page of a directory's entries in a snapshot.
     pub async fn list_in_snapshot(
         &self,
         request: ListInSnapshot,
@@ -56,7 +56,7 @@ impl Tree {
         listing::page(&self.client, request, |request| &mut request.after).await
     }
 
-    /// Implements [`Snapshots::list`].
+    /// Returns all snapshots of a directory, the oldest first.
     pub(crate) async fn snapshots_of(
         &self,
         directory: &FileTarget,
@@ -74,8 +74,10 @@ impl Tree {
         }
     }
 
-    /// Implements [`Snapshots::diff`]. Returns `None` if the differences need more than `bytes_max`
-    /// of memory.
+    /// Returns the changes from snapshot `from` to snapshot `to` or the present, sorted by name.
+    ///
+    /// Returns `None` if they need more than `bytes_max` of memory. Starts over if a snapshot is
+    /// deleted meanwhile.
     pub(crate) async fn differences(
         &self,
         directory: &FileTarget,
@@ -157,7 +159,7 @@ impl Snapshots {
     /// Takes a snapshot from which a rollback can be undone. Its name includes the current time.
     ///
     /// # Errors
-    /// As for [`Snapshots::create`].
+    /// The request fails, or a file in the directory has a hard link outside of it.
     pub async fn create_before_rollback(&self) -> Result<SnapshotInfo, SnapshotError> {
         let now = self.tree.client.world.wall_clock.now();
         self.create(&format!("before-restore-{}.{:03}", SnapshotInfo::name_at(now), now.0 % 1000))
@@ -167,12 +169,15 @@ impl Snapshots {
     /// Replaces the schedule. Setting an empty schedule keeps the existing snapshots.
     ///
     /// # Errors
-    /// As for [`Snapshots::create`]. Also fails if this client is not an administrator.
+    /// This client is not an administrator, or a file in the directory has a hard link outside of
+    /// it.
     pub async fn set_schedule(&self, schedule: SnapshotSchedule) -> Result<(), SnapshotError> {
         self.ask_when_ready(SetSnapshotSchedule { directory: self.target(), schedule }).await
     }
 
-    /// Sends a request. If the directory's hard links are unchecked, has them checked and retries.
+    /// Sends a request that is valid only if no hard link leaves the directory.
+    ///
+    /// If the leader has not checked that yet, runs the check and retries.
     async fn ask_when_ready<R: Clone>(
         &self,
         request: R,

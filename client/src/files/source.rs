@@ -51,7 +51,7 @@ pub trait Source: Send {
     /// known holes. An upload may call this once, before the first read.
     ///
     /// # Errors
-    /// The same as for [`Source::read`].
+    /// The source cannot be read.
     fn skip_holes(&mut self) -> impl Future<Output = io::Result<Option<SparseLayout>>> + Send {
         async { Ok(None) }
     }
@@ -123,10 +123,11 @@ impl FileSource {
         FileSource::open_with(scope, path, options).await
     }
 
-    /// Like [`FileSource::open`], with custom options, for example to refuse symbolic links.
+    /// Opens a file as an upload's source with custom options, for example to refuse symbolic
+    /// links.
     ///
     /// # Errors
-    /// The same as for [`FileSource::open`].
+    /// The file cannot be opened, or is not a regular file.
     pub async fn open_with(
         scope: &Scope,
         path: &Path,
@@ -147,6 +148,8 @@ impl FileSource {
             ));
         }
 
+        // Files in `/proc` and `/sys` can report a wrong size, so test a suspicious size by
+        // reading.
         let mut reader = PipeSource::new(scope, file);
         let has_size = !may_be_pseudo(&metadata) || reader.has_size(&metadata).await?;
         let data =
@@ -250,6 +253,7 @@ fn crc_of(file: &mut File, data: &[FileSpan], size: u64) -> io::Result<Option<u3
 }
 
 impl Source for FileSource {
+    /// Returns the total length of the data ranges, or `None` if the file's size is unknown.
     fn size(&self) -> Option<u64> {
         self.size.map(|_| self.data.iter().map(|span| span.length).sum())
     }
@@ -470,6 +474,8 @@ mod tests {
     async fn a_file_that_changes_while_it_is_read_is_an_error_that_names_it() {
         let world = World::production("test");
         let file = tempfile::NamedTempFile::new().unwrap();
+
+        // Replace the 1000-byte file with shorter, equally long and longer contents.
         for content in [&[7; 10][..], &[8; 1000], &[8; 1001]] {
             std::fs::write(file.path(), [7; 1000]).unwrap();
             let mut source = FileSource::open(&world.scope, file.path()).await.unwrap();
@@ -520,6 +526,7 @@ mod tests {
                 [FileSpan { offset: 1 << 20, length: 4 }]
             );
 
+            // Write a 0 or a 1 into the hole, and extend the file. Only the 1 must fail the read.
             file.as_file().write_all_at(&[fills_hole.into()], 5).unwrap();
             file.as_file().set_len(2 << 20).unwrap();
             assert_eq!(drain(&mut source).await.ok(), (!fills_hole).then(|| b"data".to_vec()));

@@ -131,6 +131,8 @@ mod tests {
 
     #[test]
     fn only_the_largest_holes_are_kept() {
+        // Offsets are in units of half the minimum hole size, so the hole 5..6 is always too small.
+        // `count` is the number of holes to keep.
         let span = |range: std::ops::Range<u64>| {
             FileSpan::from(range.start * HOLE_BYTES_MIN / 2..range.end * HOLE_BYTES_MIN / 2)
         };
@@ -142,8 +144,10 @@ mod tests {
         assert_eq!(data(0), [span(0..20)]);
     }
 
+    /// `has_zeros` is false for a range that includes a nonzero byte or passes the end of the file.
     #[test]
     fn zeros_end_at_other_bytes_and_with_the_file() {
+        // The file has 2 MiB of zeros, except for the byte at 1 MiB + 2.
         let mut file = tempfile::tempfile().unwrap();
         file.write_all_at(&[0, 0, 1], 1 << 20).unwrap();
         file.set_len(2 << 20).unwrap();

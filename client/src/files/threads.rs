@@ -23,7 +23,7 @@ const SPREAD_BYTES_MIN: u32 = 256 * 1024;
 const FAST_BYTES_PER_SECOND: f64 = 4e6;
 /// Number of fast transfers after which the client starts to use extra threads.
 const FAST_TRANSFERS_MIN: u32 = 4;
-/// Upper limit for the count of fast transfers, so that a few slow ones can stop the spreading.
+/// Upper limit for the count of fast transfers, so that a few slow ones turn extra threads off.
 const FAST_TRANSFERS_MAX: u32 = 4 * FAST_TRANSFERS_MIN;
 /// The default maximum number of threads, including the client's own.
 const THREADS_DEFAULT_MAX: usize = 4;
@@ -85,6 +85,7 @@ struct ExtraThread {
 }
 
 impl ExtraThread {
+    /// Starts a thread with a QUIC endpoint of its own, and a clone of `client` that uses it.
     fn start(client: &ClientContext, number: usize) -> io::Result<ExtraThread> {
         let thread = client.world.scope.thread(&format!("transfers-{number}"))?;
         let world = World { scope: thread.enter(Clone::clone), ..client.world.clone() };
@@ -102,6 +103,8 @@ impl ExtraThread {
 
 impl Threads {
     /// Returns the thread with the fewest transfers. Starts another one if all are busy.
+    ///
+    /// Until several transfers have been fast, only the client's own thread is used.
     fn choose(&mut self, client: &ClientContext) -> &mut ThreadLoad {
         let should_spread = self.fast_transfers >= FAST_TRANSFERS_MIN;
         if should_spread

@@ -54,7 +54,7 @@ impl Tree {
         Tree { session, ..self }
     }
 
-    /// Returns the operation for the next call.
+    /// Returns the id under which the trash records the next change: this tree's, or a new one.
     pub(crate) fn operation(&self) -> OperationId {
         self.operation.unwrap_or_else(|| self.client.new_operation())
     }
@@ -185,7 +185,7 @@ impl Tree {
         self.ask_once(request, Subject::NewName(&path)).await
     }
 
-    /// Like [`Tree::make_directory`], but fails if the directory exists.
+    /// Creates a directory that continues to exist when it is empty. Fails if the name is in use.
     pub async fn make_new_directory(
         &self,
         path: impl Into<FilePath>,
@@ -228,7 +228,7 @@ impl Tree {
             .await
     }
 
-    /// Like [`Tree::move_name`], with all options.
+    /// Renames a file or directory. `request` can allow replacing, or require a certain inode.
     pub async fn rename(&self, request: MoveName) -> Result<MovedName, ClientError> {
         let from = FileTarget::Path(request.from.clone());
         let to = request.to.clone();
@@ -279,7 +279,7 @@ impl Tree {
         self.copy_revision(&self.stat(from).await?, to, replace).await
     }
 
-    /// Like [`Tree::copy`], for a file that was looked up or listed before.
+    /// Copies a file's revision, as returned by a lookup or listing, to a new file at `to`.
     pub async fn copy_revision(
         &self,
         source: &FileInfo,
@@ -345,7 +345,7 @@ impl Tree {
         Ok(self.find_with_rights(target).await?.entry)
     }
 
-    /// Like [`Tree::find`], and also returns the rights that this client has there.
+    /// Looks up a file or directory, and also returns the rights that this client has there.
     pub async fn find_with_rights(
         &self,
         target: impl Into<FileTarget>,
@@ -354,8 +354,9 @@ impl Tree {
         self.client.leader.ask(&request, Subject::File(&request.target)).await
     }
 
-    /// Like [`Tree::find`], and also returns the locations for
-    /// [`Client::read_located`](crate::Client::read_located).
+    /// Looks up a file or directory, and also returns a small file's chunk locations.
+    ///
+    /// Passing them to [`Client::read_located`](crate::Client::read_located) saves a request.
     pub async fn open(&self, target: impl Into<FileTarget>) -> Result<OpenedEntry, ClientError> {
         let request = OpenEntry { target: target.into() };
         self.client.leader.ask(&request, Subject::File(&request.target)).await

@@ -114,8 +114,8 @@ impl<'a, S: Source> Stager<'a, S> {
 
     /// Uploads the source.
     ///
-    /// A small source first tries the shortcut in [`small_file`]. A second call sends it as a
-    /// regular upload.
+    /// A small source first tries a shortcut that opens no upload at the leader ([`small_file`]).
+    /// If its commit fails, a second call sends the same bytes as a regular upload.
     pub(crate) async fn stage(&mut self) -> Result<StagedUpload, ClientError> {
         let mut chunker = self.chunker.take().expect("a large source is staged once");
         if let Some(first_chunk) = self.small.take() {
@@ -154,7 +154,7 @@ impl<'a, S: Source> Stager<'a, S> {
         Box::pin(self.send(chunker, first_chunk)).await
     }
 
-    /// Returns the chunk size with which the source fills its stripes.
+    /// Returns a chunk size that divides the source into full erasure-coding stripes.
     ///
     /// Returns `None` if that is the default size, or if erasure coding is off.
     async fn fit_to_stripes(
@@ -205,7 +205,9 @@ impl<'a, S: Source> Stager<'a, S> {
         match error.kind() {
             // Keep the upload, because its commit may still take effect.
             ErrorKind::Unavailable => false,
+            // Abort the upload, because its chunks count against the exhausted quota.
             ErrorKind::Quota => true,
+            // A changed source has a new mtime, so only `AnyTime` could resume this upload.
             ErrorKind::Changed => !is_resumable || *resume != Resume::AnyTime,
             _ => !is_resumable,
         }
@@ -262,8 +264,8 @@ impl<'a, S: Source> Stager<'a, S> {
             plan.handle_placed(placement)?;
         }
 
-        // A small file may be here because its primary has just failed. Do not send it to that node
-        // again.
+        // A small file may have fallen back to this path because its primary just failed. Do not
+        // send it to that node again.
         let failed_nodes = client.peer_health.failed();
         if small_file::is_small(request, declared_size, &first)
             && primary.is_some_and(|primary| failed_nodes.contains(&primary))
@@ -421,7 +423,7 @@ type Transfer<'a> = Abortable<BoxFuture<'a, (ChunkWrite, Result<ChunkWritten, Tr
 struct RunningUpload<'a> {
     client: &'a ClientContext,
     plan: UploadPlan,
-    /// The clock of the plan.
+    /// The clock for the plan's timeouts and backoffs.
     stopwatch: Stopwatch,
     target: &'a UploadTarget,
     progress: &'a dyn Progress,
@@ -556,7 +558,10 @@ impl<'a> RunningUpload<'a> {
             Err(failure) => {
                 let reaction = Reaction::to(&failure, write.primary.node);
                 tracing::info!(
-                    chunk = %write.request.chunk(), epoch = %write.request.placement.epoch, primary = %write.primary.node, %failure,
+                    chunk = %write.request.chunk(),
+                    epoch = %write.request.placement.epoch,
+                    primary = %write.primary.node,
+                    %failure,
                     "could not write a chunk; retrying"
                 );
 

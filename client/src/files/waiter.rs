@@ -7,8 +7,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
-/// A client that waits for a request's result. See
-/// [`Client::signed_for`](crate::Client::signed_for).
+/// The sender of a request to a gateway, which may disconnect before the result is ready.
 pub trait Waiter: Debug + Send + Sync {
     /// Returns false if the client has stopped waiting.
     ///
@@ -16,7 +15,9 @@ pub trait Waiter: Debug + Send + Sync {
     fn is_waiting(&self) -> bool;
 }
 
-/// Runs `work`, but returns `None` if the waiter has stopped waiting before any poll.
+/// Runs `work` while the request's sender (`waiter`) still waits. Otherwise returns `None`.
+///
+/// The sender is checked before each poll of `work`.
 pub(crate) async fn while_waiting<F: Future>(
     waiter: &dyn Waiter,
     mut work: Pin<Box<F>>,

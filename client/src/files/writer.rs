@@ -52,7 +52,7 @@ pub type Merging<'a> = BoxFuture<'a, Result<Option<FileInfo>, ClientError>>;
 
 /// A change to one file's bytes.
 ///
-/// In each round, a [`FileWriter`] calls `plan`, then `stage`, and then commits.
+/// In each attempt, a [`FileWriter`] calls `plan`, then `stage`, and then commits.
 pub trait FileChange: Send {
     /// Why the change fails.
     type Error: Send;
@@ -66,8 +66,8 @@ pub trait FileChange: Send {
     /// Uploads the bytes of the commit's ranges, usually with
     /// [`Client::stage`](crate::Client::stage).
     ///
-    /// It may return the upload of an earlier round, unless that was discarded. It may also fill in
-    /// parts of the commit, such as the size of a pipe.
+    /// It may return the upload of an earlier attempt, unless that was discarded. It may also fill
+    /// in parts of the commit, such as the size of a pipe.
     fn stage(
         &mut self,
         commit: &mut Commit<()>,
@@ -87,7 +87,7 @@ pub trait FileChange: Send {
         async { Err(Self::error(conflict)) }
     }
 
-    /// Runs a merge that frees extents or quota for the commit.
+    /// Awaits `merging`, which compacts the file so that the commit fits its extent limit or quota.
     ///
     /// An implementation can use the merge's result for its next plan.
     fn make_space(
@@ -138,7 +138,7 @@ impl<'a> FileWriter<'a> {
         FileWriter { time: Some(time), ..self }
     }
 
-    /// Sets how long a write is retried, counted from the start of its second round.
+    /// Sets how long a write is retried, counted from the start of its second attempt.
     ///
     /// The default is
     /// [`operation_timeout`](crate::ClientSettings::operation_timeout).
@@ -155,7 +155,7 @@ impl<'a> FileWriter<'a> {
 
     /// Uploads and commits a change.
     ///
-    /// In rare cases the result comes from an earlier round, because a delayed duplicate of a
+    /// In rare cases the result comes from an earlier attempt, because a delayed duplicate of a
     /// refused commit succeeded.
     ///
     /// # Errors
@@ -169,14 +169,15 @@ impl<'a> FileWriter<'a> {
         .await
     }
 
-    /// Like [`FileWriter::write`], for a caller that retries after an error.
+    /// Uploads and commits a change, and records failed commits in `tries` for a later retry.
     ///
     /// Of all calls with the same `tries`, at most one takes effect. So the change must stay the
-    /// same while the tries are [undecided](CommitTries::is_undecided).
+    /// same while an earlier commit [may still succeed](CommitTries::is_undecided).
     ///
     /// # Errors
-    /// As for `write`. [`Refusal::OutcomeUnknown`] if the cluster no longer knows whether an
-    /// earlier call has taken effect.
+    /// The change's own error, a permanent refusal, or the last refusal once the time limit has
+    /// passed. [`Refusal::OutcomeUnknown`] if the cluster no longer knows whether an earlier call
+    /// took effect.
     pub async fn resume<C: FileChange>(
         &self,
         change: &mut C,
@@ -184,7 +185,7 @@ impl<'a> FileWriter<'a> {
     ) -> Result<Committed, C::Error> {
         let client = self.client;
         let operation = self.operation.unwrap_or_else(|| client.new_operation());
-        // This clock starts after the first round.
+        // This clock starts after the first attempt.
         let mut retry_clock = None::<Stopwatch>;
         let mut conflicts = 0;
         let mut backoffs = 0;
@@ -203,6 +204,7 @@ impl<'a> FileWriter<'a> {
                 Err(error) => error,
             };
 
+            // If this blob was prepared in advance, drop the other spares, which may fail too.
             if commit.upload.as_ref().is_some_and(UploadedBytes::is_ahead) {
                 client.prepared.handle_refused(&error);
             }
@@ -237,7 +239,7 @@ impl<'a> FileWriter<'a> {
                 _ => return Err(C::error(error)),
             }
 
-            // Back off, except after the first round and after the first few conflicts.
+            // Back off, except after the first attempt and after the first few conflicts.
             conflicts += u32::from(is_conflict);
             if retry_clock.is_some() && (!is_conflict || conflicts > CONFLICTS_WITHOUT_PAUSE) {
                 backoffs += 1;
@@ -293,7 +295,11 @@ impl<'a> FileWriter<'a> {
 
             let is_first_wait = fewest_pending == u64::MAX;
             if is_first_wait {
-                tracing::info!(name = %Subject::Commit(commit).name(), chunks, "the commit waits until repair has replaced lost copies");
+                tracing::info!(
+                    name = %Subject::Commit(commit).name(),
+                    chunks,
+                    "the commit waits until repair has replaced lost copies"
+                );
                 self.progress.waits_for_repair(chunks);
             }
 

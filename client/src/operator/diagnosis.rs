@@ -119,7 +119,7 @@ impl Diagnosis {
         }])
     }
 
-    /// Like [`Diagnosis::of`], but also checks certificate expiry times against `now`.
+    /// Diagnoses a cluster from its leader's summary, and checks certificate expiry against `now`.
     ///
     /// The caller passes the expiry times of the `authority` and the `nodes`, because the leader
     /// does not know the other metadata nodes' certificates.

@@ -187,6 +187,7 @@ mod tests {
         assert_eq!(failure.kind, FailureKind::LocalFile);
     }
 
+    /// A broken pipe on standard output, as in `… | head`, prints no error message.
     #[test]
     fn a_reader_that_goes_away_is_no_failure() {
         let failure = Failure::output(&io::ErrorKind::BrokenPipe.into());

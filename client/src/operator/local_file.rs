@@ -241,7 +241,8 @@ mod tests {
         let none = directory.path().join("none");
         std::fs::write(&file, "x").unwrap();
 
-        // Standard output may be redirected to a regular file.
+        // A descriptor under `/proc` is a stream even if it refers to a regular file, as a
+        // redirected standard output does.
         let open = File::open(&file).unwrap();
         let descriptor = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&open));
         let first = link("first", Path::new(&descriptor));

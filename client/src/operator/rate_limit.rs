@@ -34,7 +34,8 @@ impl FromStr for RateLimit {
         let (number, unit) = text.split_at(unit_start);
         let number: f64 = number.parse().map_err(|_| InvalidRate::Malformed)?;
 
-        // Reject `Mb`, because it may mean megabits.
+        // A number without a unit is in KiB, as in rsync. `Mb` is rejected, because it may mean
+        // megabits.
         let unit_bytes: u32 = match unit.trim_start() {
             "B" => 1,
             "" | "k" | "K" | "Ki" | "KiB" => 1 << 10,

@@ -1,4 +1,4 @@
-//! The results of checks and long jobs, in sentences.
+//! Human-readable summaries of checks and long-running jobs.
 
 mod metadata_check;
 mod node_report;

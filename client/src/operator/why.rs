@@ -19,13 +19,13 @@ use dfs_core::wire::metadata::{
     ReferenceNames, StorageNodeInfo,
 };
 
-/// Maximum number of receipts, of events and of other references that are shown.
+/// Maximum length of each list in a report: replica changes, events, and other file versions.
 const HISTORY_MAX: usize = 8;
 
 /// Maximum number of storage nodes that are shown for a chunk.
 const NODES_MAX: usize = 32;
 
-/// A reference to blobs, with the least healthy of their chunks.
+/// A file version or other user of stored data, together with its least healthy chunk.
 struct ReferenceHealth {
     reference: BlobReference,
     worst: ChunkExplanation,
@@ -70,7 +70,7 @@ pub async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure>
     Ok(WhyReport::File { file: vec![line], worst: chunk(client, &worst).await?, others })
 }
 
-/// Returns the least healthy references with this name, worst first.
+/// Returns the least healthy of a name's older versions, deleted files and uploads, worst first.
 ///
 /// The file that currently has the name is not included.
 async fn other_references(
@@ -101,7 +101,7 @@ fn all_chunks(blob: &KeptBlob) -> Option<ExplainChunks> {
     Some(ExplainChunks { blob: blob.number, first: ChunkIndex(0), last: ChunkIndex(last) })
 }
 
-/// Returns one line for each reference that lacks replicas.
+/// Returns one line for each reference whose worst chunk is waiting for repair.
 fn under_replicated_lines(references: &[ReferenceHealth]) -> Vec<String> {
     references
         .iter()
@@ -127,7 +127,10 @@ fn redundancy_text(explanation: &ChunkExplanation) -> String {
     }
 }
 
-/// Lists the locations of the shards in a chunk's stripe, or says why coding is impossible.
+/// Lists the nodes that hold each shard of a chunk's erasure-coded stripe.
+///
+/// For a replicated chunk, returns nothing, unless coding is enabled but lacks disks or hosts. One
+/// line then says so.
 async fn stripe_lines(
     client: &Client,
     explanation: &ChunkExplanation,
@@ -154,7 +157,7 @@ async fn stripe_lines(
     Ok(stripe.shards.iter().map(shard_line).collect())
 }
 
-/// Explains a chunk.
+/// Reports a chunk's redundancy, locations and recent replica changes, and what to do next.
 pub async fn chunk(
     client: &Client,
     explanation: &ChunkExplanation,
@@ -240,7 +243,7 @@ fn node_table(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> Vec<
     lines
 }
 
-/// Explains a storage node.
+/// Reports a storage node's state, the chunks that depend on it, and what to do next.
 pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure> {
     let info = client.admin().storage_node(name).await?;
     let summary = client.admin().status().await?;
@@ -249,7 +252,8 @@ pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure>
         None => words::storage_state(&info),
     };
 
-    // Count the replicas that the node's chunks would have without it.
+    // Count the chunks that would lack replicas without this node. `drop` ignores the details about
+    // individual files.
     let totals = client.admin().count_copies(Some(name.id), drop).await?;
     let ChunkTotals { chunks, under_replicated, unavailable, .. } = totals;
 

@@ -92,6 +92,7 @@ async fn an_empty_source_is_staged_without_a_request() {
     assert_eq!(cluster.client().stage(Bytes::new(), request).await.unwrap().into_bytes(), None);
 }
 
+/// All retries of a commit use the same request key, with the caller's operation id and time.
 #[tokio::test]
 async fn all_commits_of_a_write_are_one_request_with_its_operation_and_time() {
     let cluster = Cluster::start();
@@ -99,6 +100,7 @@ async fn all_commits_of_a_write_are_one_request_with_its_operation_and_time() {
     let file = client.put("log", &b"some "[..]).await.unwrap();
     let earlier_id = cluster.metadata.take_commits()[0].key.id;
 
+    // Four refusals make five attempts. Only `CopiesLost` causes a second upload.
     let refusals = [
         Refusal::Replaced,
         Refusal::CopiesLost,
@@ -127,6 +129,7 @@ async fn a_late_duplicate_of_a_refused_commit_is_not_followed_by_a_second_append
     let client = cluster.client();
     client.put("log", &b"some "[..]).await.unwrap();
 
+    // The leader refuses the commit, but then executes a duplicate of it (`true`).
     cluster.metadata.refuse_commits([Refusal::TooManyExtents { span: (0..1).into() }], true);
     assert_eq!(client.append("log", &b"more"[..]).await.unwrap().size, 9);
     assert_eq!(download(&client, "log").await.unwrap(), b"some more");
@@ -159,6 +162,7 @@ async fn a_lost_upload_is_sent_again_only_if_its_source_is_still_in_memory() {
     assert!(upload(&client, "large", 2 * CHUNK).await.unwrap_err().needs_new_upload());
 }
 
+/// The client caches the cluster time, and does not request it for each small upload.
 #[tokio::test]
 async fn small_writes_share_requests_for_the_cluster_time() {
     let cluster = Cluster::start();
@@ -172,6 +176,7 @@ async fn small_writes_share_requests_for_the_cluster_time() {
     assert!(u64::from(cluster.metadata.time_requests()) <= 2 + start.elapsed().as_secs() / 2);
 }
 
+/// `Replace::Unchanged` fails if the file is modified during the upload, but not if it is deleted.
 #[tokio::test]
 async fn an_unchanged_or_removed_file_is_replaced_and_a_changed_one_is_not() {
     let cluster = Cluster::start();
@@ -211,6 +216,7 @@ async fn overwriting_keeps_the_inode_and_expects_the_revision() {
     assert_eq!(old.read_all().await.unwrap(), b"01ab456");
 }
 
+/// An append to a file with too many extents merges them first. A running read is not disturbed.
 #[tokio::test]
 async fn a_full_file_is_merged_and_its_reader_continues_with_the_new_blobs() {
     let cluster = Cluster::start();

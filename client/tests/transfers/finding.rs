@@ -159,6 +159,7 @@ async fn a_cluster_without_a_leader_or_without_nodes_is_a_bounded_wait_and_a_cle
     assert_eq!(error.kind(), ErrorKind::Unavailable);
 }
 
+/// Uploads and downloads survive lost replies, and a retry opens no second upload.
 #[tokio::test]
 async fn an_answer_that_is_lost_at_any_step_changes_nothing() {
     let cluster = Cluster::start();
@@ -233,6 +234,7 @@ async fn a_deleted_file_is_gone_and_an_unknown_one_is_told_as_such() {
 async fn all_files_below_a_prefix_are_deleted_though_answers_are_lost() {
     let cluster = Cluster::start();
     let client = cluster.client();
+    // Deleting this many files takes three requests, each of which is one log entry.
     let count = 2 * DELETED_FILES_MAX + 1;
     for file in 0..count {
         upload(&client, &format!("b/{file}"), 0).await.unwrap();

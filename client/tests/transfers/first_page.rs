@@ -6,6 +6,7 @@ use tokio::io::AsyncReadExt;
 
 const LENGTH: usize = 5 << 20;
 
+/// Runs the introductory example of the client's documentation.
 #[tokio::test]
 async fn a_stranger_connects_puts_gets_and_reads_a_range() {
     let cluster = Cluster::start();

@@ -75,6 +75,7 @@ async fn a_node_that_was_slow_gets_less_work() {
     }
 }
 
+/// If a replica sends its bytes very slowly, the client reads from another one.
 #[tokio::test]
 async fn a_read_that_comes_in_drops_is_overtaken() {
     let cluster = Cluster::start();
@@ -90,6 +91,7 @@ async fn a_read_that_comes_in_drops_is_overtaken() {
     assert!(start.elapsed() < 4 * SECOND, "{:?}", start.elapsed());
 }
 
+/// If no memory is left for a hedged read, the client cancels the hanging read to make space.
 #[tokio::test]
 async fn without_memory_for_one_more_the_one_that_stands_still_makes_space() {
     let cluster = Cluster::start();
@@ -115,6 +117,7 @@ async fn without_memory_for_one_more_the_one_that_stands_still_makes_space() {
     assert!(bytes == content(LENGTH));
 }
 
+/// If all nodes are equally slow, hedging adds only about a tenth more reads.
 #[tokio::test]
 async fn a_cluster_that_is_slow_as_a_whole_is_not_asked_much_more_often() {
     let cluster = Cluster::start();

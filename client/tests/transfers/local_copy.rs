@@ -19,6 +19,7 @@ async fn put(client: &Client) -> FileInfo {
     client.upload(content(LENGTH), request).await.unwrap()
 }
 
+/// The verified prefix of a local copy ends before its first incomplete or differing chunk.
 #[tokio::test]
 async fn a_copy_is_right_up_to_the_first_chunk_that_is_not_whole_or_differs() {
     let cluster = Cluster::start();
@@ -59,6 +60,7 @@ async fn a_copy_is_right_up_to_the_first_chunk_that_is_not_whole_or_differs() {
     assert!(cluster.storage.iter().all(|node| node.reads() == 0), "only checksums were asked for");
 }
 
+/// A read error in the local copy ends the verified prefix. A purged remote file is an error.
 #[tokio::test]
 async fn a_copy_that_cannot_be_read_counts_as_not_there_and_a_revision_that_is_gone_is_an_error() {
     struct Failing(Cursor<Vec<u8>>);
@@ -88,6 +90,7 @@ async fn a_copy_that_cannot_be_read_counts_as_not_there_and_a_revision_that_is_g
     assert!(matches!(error, ClientError::NotFound { .. }), "{error}");
 }
 
+/// A download that starts at chunk 30 requests none of the earlier chunks.
 #[tokio::test]
 async fn the_rest_of_a_revision_is_read_without_what_comes_before() {
     let cluster = Cluster::start();

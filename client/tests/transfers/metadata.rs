@@ -630,7 +630,8 @@ impl Dispatch for Member {
 
 /// Executes one request and replies, unless the test asked to lose the reply.
 ///
-/// If `required_leader` names a node that is not the leader, the request is refused.
+/// `required_leader` is the serving node, which refuses the request unless it is the leader. It is
+/// `None` for requests that any node may answer.
 async fn answer<R: Request>(
     inbound: InboundRequest,
     metadata: &Metadata,

@@ -116,6 +116,7 @@ async fn a_range_beyond_the_end_is_an_error_that_names_the_size() {
     assert!(blocks_read(&cluster).is_empty());
 }
 
+/// A read of part of a chunk also detects a corrupt or broken reply, and tries another replica.
 #[tokio::test]
 async fn a_part_of_a_chunk_is_checked_as_a_whole_chunk_is() {
     for fault in [Fault::Rotten, Fault::Lying, Fault::BreaksOff] {

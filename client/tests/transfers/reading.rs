@@ -109,6 +109,7 @@ fn reads(cluster: &Cluster) -> u64 {
     cluster.storage.iter().map(|node| u64::from(node.reads())).sum()
 }
 
+/// The client reads only a bounded number of chunks ahead of a slow consumer.
 #[tokio::test]
 async fn a_slow_caller_is_not_overrun() {
     let cluster = Cluster::start();

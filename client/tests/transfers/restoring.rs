@@ -120,6 +120,7 @@ async fn a_tree_with_more_directories_than_a_client_remembers_is_deleted_and_res
     assert_eq!(identities().await, before);
 }
 
+/// A restore by age brings back the newest deleted file of each name, unless that name is in use.
 #[tokio::test]
 async fn a_time_selects_several_operations_and_the_last_deletion_of_each_name() {
     let cluster = Cluster::start();
@@ -133,6 +134,7 @@ async fn a_time_selects_several_operations_and_the_last_deletion_of_each_name() 
     }
     upload(&client, "p/taken", 5).await.unwrap();
 
+    // Only the second `p/twice` (3 bytes) returns: `p/taken` exists, and `p/old` is too old.
     let restoration = restore(&client, RestoreScope::Since(3 * MINUTE)).await;
     assert_eq!((restoration.files, restoration.bytes, restoration.blocked), (1, 3, 1));
     assert_eq!(restoration.earlier, [EarlierOperation { age: 4 * MINUTE, items: 1 }]);

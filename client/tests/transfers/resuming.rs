@@ -140,6 +140,7 @@ async fn an_upload_that_broke_off_at_half_sends_only_the_rest() {
     assert_eq!(progress.advanced.into_inner(), SIZE as u64, "what was compared counts as progress");
 }
 
+/// A resumed upload finds stored but unacknowledged chunks by asking the storage nodes.
 #[tokio::test]
 async fn what_became_durable_with_nobody_to_tell_is_found_with_the_nodes() {
     let cluster = Cluster::start();
@@ -233,6 +234,8 @@ async fn another_source_or_other_parameters_start_over_and_say_so() {
 
     let client = cluster.client();
     let progress = RecordedProgress::default();
+
+    // The interrupted upload's source had the modification time 5.
     let newer_source =
         UploadRequest { attributes: WallTime(6).into(), ..resuming(Resume::SameTime, &progress) };
     client.upload(content(SIZE), newer_source).await.unwrap();
@@ -243,6 +246,7 @@ async fn another_source_or_other_parameters_start_over_and_say_so() {
     assert_eq!(download(&client, "file").await.unwrap(), content(SIZE));
 }
 
+/// An upload restarts if its first chunk differs from the stored one, even if size and time match.
 #[tokio::test]
 async fn another_source_of_the_same_size_and_time_starts_over_if_its_first_chunk_shows_it() {
     let cluster = Cluster::start();
@@ -305,6 +309,7 @@ async fn a_resumed_upload_sends_again_what_differs_and_nothing_else() {
     }
 }
 
+/// A resumed upload survives lost replies of the leader, without opening a second upload.
 #[tokio::test]
 async fn every_lost_answer_of_a_resumed_upload_ends_in_success_once() {
     for lost in 1..=4 {

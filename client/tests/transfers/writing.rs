@@ -94,6 +94,7 @@ async fn a_primary_that_is_gone_or_wrong_is_replaced() {
             .unwrap_or_else(|error| panic!("{fault:?}: {error}"));
 
         assert!(start.elapsed() < Duration::from_secs(10), "{fault:?}: {:?}", start.elapsed());
+        // Epoch 2 shows that no group needed more than one new placement.
         assert_eq!(cluster.metadata.highest_epoch(), Epoch(2), "{fault:?}");
         assert_eq!(download(&client, "file").await.unwrap(), content(40 * CHUNK), "{fault:?}");
     }
@@ -289,6 +290,7 @@ async fn a_primary_that_hangs_at_any_step_costs_less_than_a_second() {
     }
 }
 
+/// If all storage nodes are equally slow, the upload keeps its first placement (epoch 1).
 #[tokio::test]
 async fn nodes_that_are_all_slow_are_not_changed_for_each_other() {
     let cluster = Cluster::start();

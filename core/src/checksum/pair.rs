@@ -101,6 +101,7 @@ mod x86 {
         Some(|pair| unsafe { digests(pair) })
     }
 
+    /// Returns the SHA-256 of each half of `pair`, using the processor's SHA instructions.
     #[target_feature(enable = "sha,sse4.1")]
     fn digests(pair: &[u8; PAIR_BYTES]) -> [Digest; 2] {
         let (first, second) = pair.split_at(PAIR_BYTES / 2);

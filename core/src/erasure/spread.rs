@@ -26,7 +26,7 @@ pub struct Margin {
     pub hosts: u32,
 }
 
-/// Returns the margin of one chunk, or `None` if the chunk cannot be read.
+/// Returns how many disk and host failures a chunk survives, or `None` if it is already lost.
 ///
 /// `shards` lists the holders of each shard in the stripe, and `chunk` is an index into it. For a
 /// chunk without parity, it has only one element.
@@ -93,7 +93,7 @@ pub enum SpreadShortage {
 }
 
 impl SpreadLimit {
-    /// Returns the limit for existing stripes.
+    /// Returns how many shards of an existing stripe may share a zone, a rack and a host.
     ///
     /// `staying` are the nodes that stay in the cluster, including dead ones.
     ///
@@ -159,6 +159,7 @@ impl SpreadLimit {
     /// Returns true if `node` may hold a shard, given the `holders` of the other shards.
     #[must_use]
     pub fn allows(self, node: Domains, holders: &[Domains]) -> bool {
+        // `overlap` counts the holders in the node's zone, rack and host.
         node.overlap(holders)
             .0
             .into_iter()

@@ -1,5 +1,5 @@
-//! Checks the erasure code against its formula, and the margin against an exhaustive search of
-//! failures.
+//! Checks the erasure code against its formula, and checks the margin (how many failed disks or
+//! hosts a stripe survives) by trying every combination of failures.
 
 use super::*;
 use crate::checksum::ChunkSums;
@@ -39,7 +39,7 @@ fn shards_by_formula(bytes: u64) -> (Stripe, Vec<Vec<u8>>) {
     let blocks = shards.iter().flat_map(|data| data.chunks(BLOCK_BYTES as usize));
     let digests: Vec<u8> = blocks.flat_map(|block| Digest::of(block).0).collect();
 
-    // Parity shard j is the sum of the data shards i, each divided by (4 + j) ^ i.
+    // Parity shard j is the sum of the data shards i, each divided by (4 + j) XOR i in GF(2^8).
     for j in 0..PARITY_SHARDS as u8 {
         let mut parity = vec![0; shards[0].len()];
         for i in 0..DATA_SHARDS as u8 {
@@ -56,6 +56,7 @@ fn shards_by_formula(bytes: u64) -> (Stripe, Vec<Vec<u8>>) {
     (stripe, shards)
 }
 
+/// Rebuilds each shard with one or two shards missing, and compares it with a direct calculation.
 #[test]
 fn any_four_shards_give_what_the_formula_says() {
     for bytes in [1, 70_001, 128 << 10, 300_000, 512 << 10] {
@@ -76,7 +77,8 @@ fn any_four_shards_give_what_the_formula_says() {
                 "{bytes}: {target} without {other}"
             );
 
-            // With one source fewer, enough remain only if a single shard was missing.
+            // Remove one more source. Rebuilding still works only if `target` was the only missing
+            // shard.
             sources.iter_mut().find_map(Option::take);
             assert_eq!(rebuild(stripe, sources, target).is_some(), target == other);
         }
@@ -86,6 +88,7 @@ fn any_four_shards_give_what_the_formula_says() {
 /// Stored parity must stay readable, so `formats/parity.txt` must never change.
 #[test]
 fn parity_is_encoded_as_recorded() {
+    // The blob fills three data shards. Shards 4 and 5 are the parity.
     let (stripe, shards) = shards_by_formula(300_000);
     let sums = Vec::from_iter(shards.iter().map(|bytes| ChunkSums::of(bytes)));
     let sources =
@@ -100,8 +103,11 @@ fn parity_is_encoded_as_recorded() {
     assert_eq!(line(4) + &line(5), String::from_iter(recorded.map(|line| format!("{line}\n"))));
 }
 
+/// Chunk indexes and (stripe, shard) positions map to each other one to one.
 #[test]
 fn each_chunk_of_a_group_and_of_its_parity_is_one_shard() {
+    // Group 2 has the nine chunks 32 to 40, which form three stripes. The last chunk is a byte
+    // short.
     let group = GroupIndex(2);
     let chunk_size = size(64 << 10);
     let shape = GroupShape::of((32 + 9) * (64 << 10) - 1, chunk_size, group);
@@ -116,6 +122,7 @@ fn each_chunk_of_a_group_and_of_its_parity_is_one_shard() {
 
     // The indexes of parity chunks have the top bit set.
     assert_eq!(chunks, Vec::from_iter((32..41).chain((1 << 31) + 32..(1 << 31) + 38)));
+    // Each stripe has two parity chunks, which also store a 32-byte digest of each data block.
     assert_eq!(shape.parity_bytes(), 2 * (3 * (64 << 10) - 1 + 9 * 32));
 }
 
@@ -124,6 +131,7 @@ fn a_blob_is_coded_only_if_that_saves_a_fifth() {
     let default = ChunkSize::default();
     let mib = 1 << 20;
 
+    // The arguments are the blob's size, its chunk size and its current number of replicas.
     assert_eq!(coded_bytes(mib, size(256 << 10), 3), Err(Unsuitable::Small));
     assert_eq!(
         [1, 4].map(|copies| coded_bytes(64 * mib, default, copies)),
@@ -140,6 +148,7 @@ fn a_blob_is_coded_only_if_that_saves_a_fifth() {
     );
 }
 
+/// With a chunk size chosen to fit the file, coded files take about 1.5 times their size on disk.
 #[test]
 fn fitting_chunks_take_little_more_than_one_and_a_half() {
     let ratio = |sizes: &[u64], chunk_size: fn(u64) -> ChunkSize| {
@@ -157,6 +166,7 @@ fn fitting_chunks_take_little_more_than_one_and_a_half() {
     assert!(ratio(&files, |_| ChunkSize::default()) > 1.75);
 }
 
+/// If the nodes cannot spread a stripe's six shards safely, the message says how many would fit.
 #[test]
 fn a_shortage_names_what_is_missing() {
     // Each node is given as (zone, host).
@@ -210,6 +220,7 @@ fn most_assigned(shards: &[Vec<Holder>], used_disks: &[Holder]) -> usize {
 }
 
 proptest! {
+    /// The computed number of survivable disk and host failures matches an exhaustive search.
     #[test]
     fn the_margin_is_what_any_failure_leaves(shards in stripes()) {
         // Find how many failures shard 0 always survives. `failed` has one bit for each disk or
@@ -226,6 +237,8 @@ proptest! {
         prop_assert_eq!(margin(&shards, 0).map(|margin| (margin.disks, margin.hosts)), expected);
     }
 
+    /// `assign` gives as many shards as possible their own disk. If all shards get one, the stripe
+    /// survives the loss of two disks or one host.
     #[test]
     fn no_assignment_is_larger_and_a_whole_one_survives_two_disks_or_a_host(shards in stripes()) {
         let assignment = SpreadLimit::of(std::iter::empty()).assign(&shards);

@@ -142,15 +142,21 @@ mod tests {
     #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
     struct Grown(u8, Added<2, u8>, Added<4, u8>);
 
+    /// Encoding at a format level includes only the fields added up to it, even in nested values.
     #[test]
     fn each_level_has_the_fields_up_to_it_also_inside_of_other_values() {
         let page = (vec![Grown(1, Added(2), Added(4)); 2], 9_u8);
-        for (level, used, item) in
+        // Each case is (requested level, lowest level with the same bytes, bytes of one `Grown`).
+        // The encoding of `page` is the vector's length, both items, and the 9.
+        for (level, expected_lowest, item_bytes) in
             [(1, 1, &[1][..]), (2, 2, &[1, 2]), (3, 2, &[1, 2]), (4, 4, &[1, 2, 4])]
         {
             let (bytes, lowest) = encode_at(FormatLevel(level), &page);
-            assert_eq!((&bytes, lowest), (&[&[2], item, item, &[9]].concat(), FormatLevel(used)));
-            let field = |place: usize| item.get(place).copied().unwrap_or_default();
+            assert_eq!(
+                (&bytes, lowest),
+                (&[&[2], item_bytes, item_bytes, &[9]].concat(), FormatLevel(expected_lowest))
+            );
+            let field = |index: usize| item_bytes.get(index).copied().unwrap_or_default();
             assert_eq!(
                 decode_at(lowest, &bytes),
                 Ok((vec![Grown(1, field(1).into(), field(2).into()); 2], 9_u8))

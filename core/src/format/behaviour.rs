@@ -17,7 +17,7 @@ pub enum Behaviour {
     IndexesReferences,
     /// Removing a version lowers a blob's replication to what its other references need.
     ///
-    /// References can also be abandoned.
+    /// An operator can also abandon a reference whose data is lost.
     FollowsReferences,
     /// The cluster remembers removed top-level names.
     ///
@@ -44,8 +44,8 @@ pub enum Behaviour {
     RestoresVersions,
     /// Quotas count file data, and limit the unused bytes in blobs separately.
     ///
-    /// The parts of an upload get credit for the object that they replace. The trash counts stored
-    /// bytes.
+    /// A multipart upload may use the quota of the object that it will replace. The trash counts
+    /// stored bytes.
     ChargesData,
     /// Users have settings, and need permission to enable object lock.
     ///

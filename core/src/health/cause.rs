@@ -21,7 +21,7 @@ pub enum RefusalCause {
 }
 
 impl Refusal {
-    /// Returns what causes this refusal.
+    /// Classifies the refusal: the request's fault, a transient condition, or a cluster problem.
     #[must_use]
     pub fn cause(&self) -> RefusalCause {
         match self {
@@ -149,6 +149,7 @@ impl Refusal {
 }
 
 impl BucketRefusal {
+    /// Returns whether the request or a cluster problem causes this refusal.
     fn cause(&self) -> RefusalCause {
         match self {
             BucketRefusal::SecretLost => Cluster(&[Kind::AccessSecretLost]),
@@ -185,6 +186,7 @@ impl BucketRefusal {
 }
 
 impl JoinRefusal {
+    /// Returns whether the request or a cluster problem causes this refusal.
     fn cause(&self) -> RefusalCause {
         match self {
             JoinRefusal::IssuerLost => Cluster(&[Kind::IssuerLost]),

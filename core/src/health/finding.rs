@@ -141,6 +141,9 @@ fn indispensable_host(members: &[MetadataNodeInfo], storage: &[(IpAddr, &str)]) 
 }
 
 /// Returns the problems of a cluster that machines join by invitation.
+///
+/// Reports too few machines, a certificate signing key (issuer) that a removed node still knows,
+/// and a lost signing key.
 pub fn joining_problems(
     issuers: &[IssuerInfo],
     can_sign: bool,
@@ -161,7 +164,10 @@ pub fn joining_problems(
     problems.into_iter().flatten().collect()
 }
 
-/// Returns the problems of a cluster that keeps clients waiting after a recovery.
+/// Reports why clients are still refused after a metadata recovery.
+///
+/// Storage nodes may not have returned their revocation lists yet, or keys may be waiting for an
+/// administrator to admit them.
 pub fn admission_problems(waits: AdmissionWaits) -> Vec<Problem> {
     let problems = [
         problem_with_nodes(waits.lists.into_iter(), Problem::RevocationsAwaited),
@@ -178,6 +184,7 @@ pub fn write_problems(
     quorum: WriteQuorum,
     hosts: usize,
 ) -> Vec<Problem> {
+    // Check whether the operator lowered the number of failure domains that a write must reach.
     let is_lowered = settings.write_domains_max < write_quorum(REPLICATION_MAX).into();
     let has_few_hosts = (1..quorum.copies.into()).contains(&hosts);
 
@@ -279,6 +286,7 @@ impl ClusterSummary {
     /// Returns the problems of chunk replication and repair.
     fn copy_problems(&self) -> Vec<Problem> {
         let repair = &self.repair;
+        // `lacking` counts the under-replicated chunks by their number of live replicas.
         let last_replica_chunks = repair.lacking.0[1];
         let under_replicated_chunks =
             repair.chunks_below.saturating_sub(repair.chunks_unavailable + last_replica_chunks);
@@ -306,6 +314,7 @@ impl ClusterSummary {
         problems.into_iter().flatten().collect()
     }
 
+    /// Reports degraded or diverged metadata nodes, and degraded, draining or slow storage nodes.
     fn node_problems(&self) -> Vec<Problem> {
         let diverged_members =
             self.metadata_troubled.iter().filter(|node| node.differs).count() as u64;

@@ -31,7 +31,7 @@ pub struct ObservedHosts<'o> {
     pub storage: &'o [StorageNodeInfo],
     /// The gateways.
     pub gateways: &'o [GatewayInfo],
-    /// The nodes that the services of machines have described.
+    /// The nodes that each machine's service has reported running.
     pub described: &'o DescribedNodes,
     /// The hosts whose service is running and has reported recently.
     pub responding: &'o BTreeSet<String>,
@@ -39,7 +39,7 @@ pub struct ObservedHosts<'o> {
     pub awaited: &'o BTreeMap<NodeId, Duration>,
 }
 
-/// The result of [`ObservedHosts::problems`].
+/// The failed hosts, disks and gateways of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostProblems {
     /// The problems, with at most [`TROUBLED_NODES_MAX`] for hosts and disks together.
@@ -52,6 +52,7 @@ impl ObservedHosts<'_> {
     /// Finds failed hosts, disks and gateways, except those in maintenance.
     #[must_use]
     pub fn problems(&self) -> HostProblems {
+        // Group the storage nodes, one per disk, by zone, rack and host name.
         let mut hosts: BTreeMap<[&str; 3], Vec<&StorageNodeInfo>> = BTreeMap::new();
         for node in self.storage {
             hosts.entry(node.location.names()).or_default().push(node);

@@ -42,7 +42,9 @@ pub fn member_host(member: NodeAddress, storage: &[(IpAddr, &str)]) -> String {
     host_at(member.address.ip(), storage)
 }
 
-/// Like [`member_host`], for any IP address.
+/// Returns the host name of the storage nodes at `address`.
+///
+/// Falls back to the address as text if there are none, or if their host names differ.
 pub(super) fn host_at(address: IpAddr, storage: &[(IpAddr, &str)]) -> String {
     let mut hosts = storage.iter().filter(|(other, _)| *other == address).map(|(_, host)| *host);
     if let Some(first) = hosts.next()

@@ -29,7 +29,7 @@ impl MirrorStatus {
         self.mirror.as_ref()?.target()
     }
 
-    /// Returns how far a target is behind its source, or `None` if this is no target.
+    /// Returns how far a mirror target is behind its source, or `None` if this is not a target.
     #[must_use]
     pub fn lag(&self) -> Option<Duration> {
         Some(self.target()?.lag(self.now))

@@ -39,7 +39,7 @@ fn document(name: &str) -> String {
 }
 
 /// Returns the summary of a healthy cluster that is one day old.
-fn sound() -> ClusterSummary {
+fn healthy_summary() -> ClusterSummary {
     static SAMPLE: LazyLock<ClusterSummary> = LazyLock::new(|| Catalog::default().sample().value);
 
     let mut summary = SAMPLE.clone();
@@ -60,6 +60,7 @@ fn sound() -> ClusterSummary {
     }
 }
 
+/// Each problem kind has a unique name, and either a `Problem` or a monitoring alarm reports it.
 #[test]
 fn each_kind_has_its_own_name_and_can_be_found() {
     let names: BTreeSet<&str> = ProblemKind::ALL.iter().map(|kind| kind.name()).collect();
@@ -84,6 +85,7 @@ fn the_manual_lists_each_kind_with_its_severity() {
     }
 }
 
+/// A refusal that the cluster's condition causes names the health problems that explain it.
 #[test]
 fn every_refusal_that_can_last_belongs_to_a_problem() {
     let buckets = variants::<BucketRefusal>().into_iter().map(Refusal::from);
@@ -112,6 +114,7 @@ fn every_refusal_that_can_last_belongs_to_a_problem() {
     }
 }
 
+/// Whenever repair or the freeing of space can be stuck, a health problem reports the reason.
 #[test]
 fn every_wait_that_can_last_belongs_to_a_problem() {
     let draining = Catalog::default().sample::<crate::wire::metadata::UnhealthyNode>().value;
@@ -121,7 +124,7 @@ fn every_wait_that_can_last_belongs_to_a_problem() {
         // A chunk waits because it lacks replicas, or because a replica is on a draining node.
         for is_drain in [false, true] {
             let is_lost = reason.problems() == [ProblemKind::ChunksUnavailable];
-            let mut summary = sound();
+            let mut summary = healthy_summary();
             summary.repair.held_back.insert(reason, 1);
             summary.repair.chunks_unavailable = is_lost.into();
             summary.repair.chunks_below = (is_lost || !is_drain).into();
@@ -193,7 +196,7 @@ fn a_client_of_the_first_release_can_decode_all_problems_and_gets_the_same_verdi
         catalog.lines().filter(|line| line.starts_with("type Problem::")).count();
 
     for problem in all_problems() {
-        let summary = ClusterSummary { problems: vec![problem.clone()], ..sound() };
+        let summary = ClusterSummary { problems: vec![problem.clone()], ..healthy_summary() };
         assert_eq!(summary.clone().limited_to(FormatLevel::NEWEST), summary);
 
         // The first encoded byte is the index of the variant.
@@ -221,10 +224,12 @@ fn a_client_of_the_first_release_can_decode_all_problems_and_gets_the_same_verdi
 fn only_a_new_cluster_is_healthy_without_a_recent_backup() {
     let problems = |minutes: u64, backup_age_ms| {
         let cluster_time = ClusterTime(minutes * 60_000);
-        ClusterSummary { backups: 0, backup_age_ms, cluster_time, ..sound() }.diagnosed().problems
+        ClusterSummary { backups: 0, backup_age_ms, cluster_time, ..healthy_summary() }
+            .diagnosed()
+            .problems
     };
 
-    assert_eq!(sound().diagnosed().problems, []);
+    assert_eq!(healthy_summary().diagnosed().problems, []);
     assert_eq!(problems(1, None), []);
     assert_eq!(problems(3, None), [Problem::NoRecentBackup]);
     assert_eq!(problems(4320, Some(72 * 3_600_000)), [Problem::NoRecentBackup]);
@@ -298,6 +303,7 @@ fn a_majority_on_one_host_is_a_problem_if_there_are_enough_hosts() {
 }
 
 #[test]
+// Metadata nodes 1, 2 and 3 run on the hosts oak, elm and ash.
 fn a_maintenance_must_leave_a_majority_that_works_and_has_space() {
     let mut members = members(&[1, 2, 3]);
     let mut storage = storage(&[(1, "oak"), (2, "elm"), (2, "elm"), (3, "ash")]);
@@ -308,6 +314,7 @@ fn a_maintenance_must_leave_a_majority_that_works_and_has_space() {
         BTreeSet::new()
     );
 
+    // The last argument of `find_member_risk` lists the metadata nodes with nearly full disks.
     let one_left = Majority { left: 1, needed: 2 };
     assert_eq!(find_member_risk(&elm, &[], &members, &storage, &[]), None);
     assert_eq!(find_member_risk(&elm, &[], &members, &storage, &[NodeId(2)]), None);

@@ -53,7 +53,10 @@ struct CurrentAbsence {
 }
 
 impl HostAbsences {
-    /// Updates the absences from the state of all storage nodes. Call this about once per second.
+    /// Updates which silent disks repair should wait for, because their host seems to be rebooting.
+    ///
+    /// `disks` are all storage nodes, and `delay` is the longest wait. Call this about once per
+    /// second.
     pub fn update(&mut self, mut disks: Vec<DiskPresence>, delay: Duration, now: Duration) {
         disks.sort_by_key(|disk| disk.host);
         let mut previous_hosts = std::mem::take(self).hosts;
@@ -78,9 +81,13 @@ impl HostAbsences {
 }
 
 impl Absences {
-    /// Updates the absences of one host, and returns what is left of the delay.
+    /// Tracks one host's downtime, and returns how much longer repair should wait for the host.
+    ///
+    /// The current absence and other recent ones are subtracted from `delay`.
     fn update(&mut self, disks: &[DiskPresence], delay: Duration, now: Duration) -> Duration {
         let is_silent = |disk: &DiskPresence| matches!(disk.health, Health::Suspect | Health::Dead);
+        // With only one disk, silence could be a disk failure, unless the host announced a
+        // shutdown.
         let is_offline = disks.iter().all(is_silent) && (disks.len() > 1 || disks[0].is_stopping);
         if is_offline {
             // Await only suspect disks. A disk that is already dead was lost before this absence.
@@ -125,7 +132,9 @@ mod tests {
         with(absences, minute, health, |disk| disk)
     }
 
-    /// Like `at`, but passes each disk through `change` first.
+    /// Reports one host's disks at `minute`, after applying `change` to each.
+    ///
+    /// Returns how many minutes of the 10-minute repair delay remain for each disk.
     fn with<const N: usize>(
         absences: &mut HostAbsences,
         minute: u64,
@@ -153,17 +162,26 @@ mod tests {
 
     #[test]
     fn disks_are_awaited_until_the_last_has_returned_and_absences_add_up() {
+        // `at` takes the minute and each disk's health, and returns what is left of a 10-minute
+        // wait.
         let absences = &mut HostAbsences::default();
         assert_eq!(at(absences, 0, [Suspect, Suspect]), [Some(10); 2]);
         assert_eq!(at(absences, 3, [Alive, Dead]), [None, Some(7)]);
         assert_eq!(at(absences, 4, [Alive, Alive]), [None; 2]);
+
+        // The first absence used up 4 of the 10 minutes.
         assert_eq!(at(absences, 30, [Suspect, Suspect]), [Some(6); 2]);
         assert_eq!(at(absences, 36, [Dead, Dead]), [None; 2]);
         assert_eq!(at(absences, 200, [Dead, Dead]), [None; 2]);
+
+        // An hour after the host returns, its absences are forgotten.
         at(absences, 201, [Alive, Alive]);
         assert_eq!(at(absences, 262, [Suspect, Suspect]), [Some(10); 2]);
     }
 
+    /// Repair waits for a single silent disk only if its host announced a shutdown.
+    ///
+    /// The helpers return each disk's remaining wait in minutes.
     #[test]
     fn one_silent_disk_is_awaited_only_after_an_announcement() {
         assert_eq!(at(&mut HostAbsences::default(), 0, [Suspect, Alive]), [None; 2]);
@@ -174,6 +192,8 @@ mod tests {
 
     #[test]
     fn a_disk_that_has_failed_or_was_dead_before_is_not_awaited() {
+        // The helpers take the minute and each disk's health, and return what is left of a
+        // 10-minute wait.
         let absences = &mut HostAbsences::default();
         assert_eq!(at(absences, 0, [Dead, Suspect, Suspect]), [None, Some(10), Some(10)]);
         let failed =

@@ -25,11 +25,11 @@ pub const FREED_PARTS_PER_ENTRY_MAX: usize = 256;
 /// An entry may exceed this to finish the parts of one upload.
 pub const INDEXED_REFERENCES_PER_ENTRY: usize = 512;
 
-/// Maximum number of rows that a page of an object listing skips as not being objects.
+/// Maximum number of non-object rows that an object listing skips for one page.
 pub const PASSED_KEYS_MAX: usize = 4096;
-/// Maximum number of versions and uploads that one step of the lifecycle checks.
+/// Maximum number of versions and uploads that are checked against S3 lifecycle rules in one step.
 pub const LIFECYCLE_PAGE_MAX: u32 = 200;
-/// The pause between two passes of the lifecycle through all buckets, in milliseconds.
+/// Pause between two passes that apply the S3 lifecycle rules of all buckets, in milliseconds.
 pub const LIFECYCLE_PAUSE_MS: u64 = 10 * 60 * 1000;
 
 /// The length of the id of an access key, in bytes.
@@ -38,7 +38,7 @@ pub const ACCESS_KEY_ID_BYTES: RangeInclusive<usize> = 3..=128;
 pub const ACCESS_SECRET_BYTES: RangeInclusive<usize> = 8..=128;
 /// Maximum number of access keys of one user.
 pub const ACCESS_KEYS_PER_USER_MAX: usize = 100;
-/// Maximum age of a gateway's change when it reaches the leader, in milliseconds.
+/// Maximum age of an S3 gateway's write request when it reaches the leader, in milliseconds.
 ///
 /// The age counts from when the gateway last saw that its client was still waiting.
 pub const AWAITED_CHANGE_AGE_MAX_MS: u64 = 5 * 1000;

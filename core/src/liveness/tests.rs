@@ -19,7 +19,8 @@ fn load(available_bytes: u64) -> StorageLoad {
 
 /// Records a heartbeat at second `at`.
 ///
-/// It reports its incarnation as the free space, so that a test can see which heartbeat counted.
+/// The heartbeat's free space is set to `incarnation`, so tests can see which heartbeat was
+/// accepted.
 fn heartbeat(tracker: &mut HealthTracker, node: u64, incarnation: u64, at: u64) {
     tracker.record_heartbeat(
         NodeId(node),
@@ -42,6 +43,7 @@ fn silent_seconds(tracker: &HealthTracker, at: u64) -> Option<u64> {
 #[test]
 fn a_silent_node_becomes_suspect_and_then_dead() {
     let mut tracker = tracker();
+    // Node 1 sends its last heartbeat at second 5. It is suspect 10 s later, and dead after 30 s.
     heartbeat(&mut tracker, 1, 1, 5);
 
     let expected = [Health::Alive, Health::Alive, Health::Suspect, Health::Suspect, Health::Dead];
@@ -78,6 +80,7 @@ fn a_pause_of_the_leader_is_not_counted_as_silence() {
     assert_eq!(health(&tracker, [4, 5, 24, 25].map(|at| pause_end + at)), expected);
 }
 
+/// With short failure timeouts, even a 3 s pause of the leader does not count as a node's silence.
 #[test]
 fn where_windows_are_short_a_short_pause_of_the_leader_is_not_counted_either() {
     let short = ClusterSettings {
@@ -88,6 +91,7 @@ fn where_windows_are_short_a_short_pause_of_the_leader_is_not_counted_either() {
     let mut tracker = HealthTracker::new(short, START);
     heartbeat(&mut tracker, 1, 1, 1);
 
+    // `advance` returns the length of the pause, if it detects one.
     assert_eq!(
         tracker.advance(seconds(2)),
         None,
@@ -97,6 +101,8 @@ fn where_windows_are_short_a_short_pause_of_the_leader_is_not_counted_either() {
     assert_eq!(silent_seconds(&tracker, 5), Some(1));
 }
 
+/// A new leader waits 30 s before it declares nodes dead, and a 40 s pause does not count towards
+/// that.
 #[test]
 fn a_leader_does_not_listen_while_it_is_paused() {
     let mut tracker = tracker();
@@ -121,6 +127,7 @@ fn a_heartbeat_revives_a_dead_node() {
     heartbeat(&mut tracker, 1, 1, 0);
     assert_eq!(health(&tracker, [60]), [Health::Dead]);
 
+    // Node 1 returns at second 60, as incarnation 2.
     heartbeat(&mut tracker, 1, 2, 60);
     assert_eq!((health(&tracker, [60]), tracker.load(NODE)), ([Health::Alive], Some(load(2))));
 }
@@ -128,6 +135,7 @@ fn a_heartbeat_revives_a_dead_node() {
 #[test]
 fn a_heartbeat_of_an_older_incarnation_does_not_count() {
     let mut tracker = tracker();
+    // Node 1 reports as incarnation 2 at second 0, then as incarnation 1 at second 20.
     heartbeat(&mut tracker, 1, 2, 0);
     heartbeat(&mut tracker, 1, 1, 20);
     assert_eq!((health(&tracker, [20]), tracker.load(NODE)), ([Health::Suspect], Some(load(2))));
@@ -139,11 +147,14 @@ fn a_heartbeat_of_an_older_incarnation_does_not_count() {
 #[test]
 fn heartbeats_out_of_order_do_not_turn_time_back() {
     let mut tracker = tracker();
+    // Node 1's heartbeat from second 8 is recorded before the one from second 2.
     heartbeat(&mut tracker, 1, 1, 8);
     heartbeat(&mut tracker, 1, 1, 2);
     assert_eq!(silent_seconds(&tracker, 9), Some(1));
 }
 
+/// New chunks go to live nodes with free space. A node that has sent no heartbeat yet (node 3) also
+/// qualifies, but only in the first 10 s after an election.
 #[test]
 fn live_nodes_are_candidates_and_unknown_ones_only_under_a_new_leader() {
     let mut tracker = tracker();
@@ -277,6 +288,8 @@ fn no_node_is_dead_before_a_leader_has_listened_for_the_whole_window() {
     assert!(tracker.has_listened(seconds(30)));
 }
 
+/// Shorter failure timeouts take effect only after 10 s, when all live nodes have learned the new
+/// heartbeat interval.
 #[test]
 fn shorter_windows_count_once_every_live_node_must_know_its_new_interval() {
     let mut tracker = tracker();

@@ -55,7 +55,7 @@ pub struct Access<'v> {
     pub(super) view: &'v dyn StateReader,
     requester: Requester,
     /// False for a client that predates snapshots, and could not list them completely.
-    knows_snapshots: bool,
+    supports_snapshots: bool,
 }
 
 /// Returns the user whose rights a caller has. Fails if its access key is revoked.
@@ -64,6 +64,7 @@ pub(super) fn user_of(view: &dyn StateReader, caller: &Caller) -> Result<String,
         Caller::Signed { signer: Signer::Anonymous, .. } => Ok(NOBODY.to_owned()),
         Caller::Signed { signer: Signer::Key(id, salt), .. } => {
             let key = access_key::usable(view, id)?.info;
+            // The salt tells this key apart from an earlier key with the same id.
             if key.salt == *salt {
                 Ok(key.user)
             } else {
@@ -105,14 +106,14 @@ impl<'v> Access<'v> {
     }
 
     fn with(view: &'v dyn StateReader, requester: Requester) -> Access<'v> {
-        Access { view, requester, knows_snapshots: true }
+        Access { view, requester, supports_snapshots: true }
     }
 
     /// Returns this access for a client whose build supports format levels only up to `level`.
     #[must_use]
     pub fn up_to(&self, level: FormatLevel) -> Access<'v> {
         Access {
-            knows_snapshots: level >= FormatLevel::SECOND,
+            supports_snapshots: level >= FormatLevel::SECOND,
             ..Access::with(self.view, self.requester.clone())
         }
     }
@@ -145,6 +146,7 @@ impl<'v> Access<'v> {
 
     /// Returns true for administrators, hosts and members of the observers group.
     fn is_observer(&self) -> bool {
+        // A host's user name has the form `host/<name>`.
         let is_host =
             self.requester.user.split_once('/').is_some_and(|(role, _)| role == Role::Host.word());
         self.requester.is_privileged || self.requester.groups.contains(OBSERVERS) || is_host
@@ -175,7 +177,7 @@ impl<'v> Access<'v> {
             }
             FileTarget::Inode(id) | FileTarget::Revision(Revision { inode: id, .. }) => {
                 // Do not reveal that the inode exists to a caller who cannot see it.
-                if permit.rights.is_empty() && !self.is_on_the_way(target)? {
+                if permit.rights.is_empty() && !self.leads_to_grant(target)? {
                     return Err(Refusal::NotFound.into());
                 }
                 Err(self.requester.lacks(missing_right, self.shown_name(*id, permit)?).into())
@@ -196,7 +198,7 @@ impl<'v> Access<'v> {
         }
     }
 
-    /// Like [`Access::require_above`], for any target.
+    /// Checks that the caller has `right` in the parent directory of a path or inode.
     ///
     /// The root has no parent, so only an administrator passes the check for it.
     pub(super) fn require_on_parent(
@@ -213,7 +215,7 @@ impl<'v> Access<'v> {
             FileTarget::Inode(id) | FileTarget::Revision(Revision { inode: id, .. }) => *id,
         };
 
-        self.look_at(target)?.ok_or(Refusal::NotFound)?;
+        self.check_visible(target)?.ok_or(Refusal::NotFound)?;
         match inodes::get(self.view, id)?.as_ref().and_then(|record| record.first_link()) {
             Some(link) => self.require(&FileTarget::Inode(link.directory), right),
             None if id == InodeId::ROOT => Err(Refusal::NotPermitted.into()),
@@ -326,7 +328,9 @@ impl<'v> Access<'v> {
         }
     }
 
-    /// Chooses the refusal for [`Access::deny`]. Fails if the state cannot be read.
+    /// Chooses the refusal for a caller who lacks `right` on the path `name` below `start`.
+    ///
+    /// Fails if the state cannot be read.
     fn denial(&self, start: InodeId, name: &[u8], right: Right) -> Result<Refusal, MetadataError> {
         let name = NameBytes::from(name);
         let permit = self.permit(&FileTarget::Inode(start))?;
@@ -335,7 +339,7 @@ impl<'v> Access<'v> {
         }
 
         // Do not reveal that `start` exists to a caller who cannot see it.
-        if permit.rights.is_empty() && !self.ways()?.contains(start) {
+        if permit.rights.is_empty() && !self.grant_paths()?.contains(start) {
             return Ok(Refusal::DirectoryGone);
         }
 
@@ -347,7 +351,7 @@ impl<'v> Access<'v> {
     fn shown_name(&self, id: InodeId, permit: Permit) -> Result<NameBytes, StateError> {
         match inodes::get(self.view, id)? {
             Some(record) if permit.shows_name || id == InodeId::ROOT => {
-                description::whole_name_of(self.view, id, &record)
+                description::path_bytes_of(self.view, id, &record)
             }
             _ => Ok((&FileName::of_nameless(id)).into()),
         }

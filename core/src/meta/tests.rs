@@ -227,7 +227,7 @@ impl Machine {
         Machine::at_level(FormatLevel::NEWEST, nodes)
     }
 
-    /// Like [`Machine::with_nodes`], at a format level.
+    /// Creates a cluster at the given format level, with storage nodes 1 to `nodes`.
     pub fn at_level(level: FormatLevel, nodes: u64) -> Machine {
         let mut machine = Machine { user: ADMIN, ..Machine::default() };
         let settings = ClusterSettings::default();
@@ -281,7 +281,7 @@ impl Machine {
         entry.check_size().unwrap();
         let change = apply(&self.state, &entry).unwrap();
 
-        // A refused entry must have the same effect as a tick.
+        // A refused entry must change no more than a `Tick`, which only advances the time.
         if change.outcome.is_err() {
             let tick = Entry::new(entry.time, self.leadership, Caller::Cluster, Tick);
             assert_eq!(
@@ -307,7 +307,7 @@ impl Machine {
             .map(|outcome| C::outcome(outcome).expect("the outcome of this command"))
     }
 
-    /// Returns the key of a request that is first tried now.
+    /// Returns an idempotency key with the id `request`, for a request whose first attempt is now.
     pub fn key(&self, request: u128) -> RequestKey {
         RequestKey {
             operation: self.operation,
@@ -333,12 +333,14 @@ impl Machine {
 
     /// Reclaims space until no expired item remains.
     pub fn reclaim_all(&mut self) {
+        // The command returns true as long as it finds work.
         while self
             .apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() })
             .unwrap()
         {}
     }
 
+    /// Registers a storage node. `boot` identifies its process start, and `store` its data on disk.
     pub fn register(&mut self, node: u64, boot: u128, store: u128) -> Result<Incarnation, Refusal> {
         let address = SocketAddr::from(([10, 0, 0, 1], 7000));
         self.apply(RegisterNode {
@@ -358,7 +360,7 @@ impl Machine {
     }
 
     /// Returns the number of rows in a table.
-    pub fn rows_of(&self, table: u8) -> usize {
+    pub fn row_count(&self, table: u8) -> usize {
         self.state.pairs.keys().filter(|key| key[0] == table).count()
     }
 
@@ -403,6 +405,7 @@ pub fn file_time(now: u64) -> FileTime {
     WallTime(START.0 + now).into()
 }
 
+/// Builds an idempotency key from a request id and the cluster time of the first attempt.
 pub fn request_key(request: u128, first_tried_ms: u64) -> RequestKey {
     let time = file_time(first_tried_ms);
     let operation = OperationId::default();
@@ -427,12 +430,12 @@ pub fn create_request(nonce: u128, text: &str) -> CreateBlob {
     }
 }
 
-/// Like [`create_request`] for an upload that may replace a file.
+/// Builds a request that opens an upload to create or replace the file named `text`.
 pub fn replace_request(nonce: u128, text: &str) -> CreateBlob {
     CreateBlob { target: UploadTarget::Replace(path(text)), ..create_request(nonce, text) }
 }
 
-/// Like [`create_request`] for an append.
+/// Builds a request that opens an upload to append to the file named `text`.
 pub fn append_request(nonce: u128, text: &str) -> CreateBlob {
     CreateBlob {
         target: UploadTarget::Append(path(text)),
@@ -441,7 +444,7 @@ pub fn append_request(nonce: u128, text: &str) -> CreateBlob {
     }
 }
 
-/// Builds a request to resume the upload of [`create_request`] from a source of `size` bytes.
+/// Builds a request to resume the upload of a new file named `text`, which has `size` bytes.
 pub fn resume_request(nonce: u128, text: &str, size: u64) -> TakeOverUpload {
     let CreateBlob { nonce, target, chunk_size, replication, .. } = create_request(nonce, text);
     TakeOverUpload {
@@ -455,7 +458,7 @@ pub fn resume_request(nonce: u128, text: &str, size: u64) -> TakeOverUpload {
     }
 }
 
-/// Like [`resume_request`] for an upload that may replace a file.
+/// Builds a request to resume an upload of `size` bytes that may replace the file named `text`.
 pub fn resume_over(nonce: u128, text: &str, size: u64) -> TakeOverUpload {
     TakeOverUpload {
         target: UploadTarget::Replace(path(text)),
@@ -463,6 +466,7 @@ pub fn resume_over(nonce: u128, text: &str, size: u64) -> TakeOverUpload {
     }
 }
 
+/// Builds a request to place one group of an upload's chunks. `epoch` numbers that placement.
 pub fn allocate_request(blob: BlobNumber, nonce: u128, group: u32, epoch: u32) -> AllocateGroup {
     let nonce = UploadNonce(nonce);
     let group = GroupIndex(group);
@@ -470,7 +474,7 @@ pub fn allocate_request(blob: BlobNumber, nonce: u128, group: u32, epoch: u32) -
     AllocateGroup { blob, nonce, group, epoch, excluded: vec![], reports: vec![] }
 }
 
-pub fn finished(
+pub fn finished_upload(
     blob: BlobNumber,
     nonce: u128,
     size: u64,
@@ -479,6 +483,7 @@ pub fn finished(
     FinishedUpload { blob, nonce: UploadNonce(nonce), size, reports }
 }
 
+/// Builds a client's report of the chunks that it stored in one placement (`epoch`) of a group.
 pub fn report(group: u32, epoch: u32, chunks: Vec<ChunkReport>) -> GroupReport {
     GroupReport { group: GroupIndex(group), epoch: Epoch(epoch), chunks }
 }

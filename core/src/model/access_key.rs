@@ -112,8 +112,8 @@ pub enum Signer {
     Anonymous,
     /// The access key with this id and [`AccessKeyInfo::salt`].
     ///
-    /// A revoked id can be imported again. The salt ensures that an old secret in a gateway's cache
-    /// does not work then.
+    /// The salt distinguishes keys that reuse an id. If a revoked id is imported again, a gateway
+    /// that has cached the old secret cannot act as the new key.
     Key(AccessKeyId, u64),
 }
 
@@ -170,9 +170,9 @@ impl fmt::Debug for KeySecret {
 
 /// Restores the master secret that the cluster had before a recovery.
 ///
-/// Keys derived from another secret stop working. Refused with
-/// [`NotFound`](crate::refusal::Refusal::NotFound) unless one of the first keys was derived from
-/// this secret.
+/// Keys derived from another secret stop working. As a sanity check, at least one key on the first
+/// page of access keys must have been derived from this secret. Otherwise the request fails with
+/// [`NotFound`](crate::refusal::Refusal::NotFound).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportKeySecret {
     /// The exported secret.

@@ -86,6 +86,7 @@ impl Acl {
     /// Parses the value of an extended attribute. Returns `None` if it is not a valid ACL.
     #[must_use]
     pub fn decode(value: &[u8]) -> Option<Acl> {
+        // The version is followed by 8-byte entries, with no bytes left over.
         let (entries, []) = value.strip_prefix(&ACL_VERSION.to_le_bytes())?.as_chunks::<8>() else {
             return None;
         };
@@ -200,7 +201,7 @@ impl Acl {
 
     /// Stores this ACL as the access ACL of a file or directory.
     ///
-    /// An ACL without a mask is stored only as the mode.
+    /// An ACL without a mask has no named users or groups, so the mode alone represents it.
     pub fn assign(&self, attributes: &mut FileAttributes, extended: &mut ExtendedAttributes) {
         attributes.mode = Some(with_permissions(attributes.mode, self.safe_permissions()));
         match self.mask {
@@ -248,6 +249,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    /// Generates ACLs with a mask, up to two named users and up to two named groups.
     fn lists() -> impl Strategy<Value = Acl> {
         let named =
             || proptest::collection::btree_map(1..4_u32, 0..8_u16, 0..3).prop_map(Vec::from_iter);
@@ -289,6 +291,7 @@ mod tests {
             groups in proptest::collection::vec(0..4_u32, 0..3),
         ) {
             let safe = acl.safe_permissions();
+            // Members of the owning group (id 0) get the group bits, and the rest the other bits.
             let by_mode = if groups.contains(&0) { safe >> 3 & 7 } else { safe & 7 };
 
             prop_assert!(allows(&acl, user, &groups, by_mode));
@@ -298,7 +301,8 @@ mod tests {
 
     #[test]
     fn only_the_lists_that_linux_accepts_are_valid() {
-        // The attribute after `setfacl -m u:1000:rw` on a file with the mode 0640.
+        // The entries after `setfacl -m u:1000:rw` on a file with the mode 0640: owner, user 1000,
+        // owning group, mask and other.
         let entries: [[u8; 8]; 5] = [
             [1, 0, 6, 0, 255, 255, 255, 255],
             [2, 0, 6, 0, 232, 3, 0, 0],
@@ -306,6 +310,7 @@ mod tests {
             [16, 0, 6, 0, 255, 255, 255, 255],
             [32, 0, 0, 0, 255, 255, 255, 255],
         ];
+        // Encodes an ACL: the format version, then the entries with the given indexes.
         let value = |order: &[usize]| {
             [vec![2, 0, 0, 0], order.iter().flat_map(|at| entries[*at]).collect()].concat()
         };
@@ -317,9 +322,11 @@ mod tests {
         );
         assert_eq!(acl.encode(), value(&[0, 1, 2, 3, 4]));
 
+        // The cases: no mask, wrong order, repeated owner, no entry for others, and no entries.
         for invalid in [&[0, 1, 2, 4][..], &[1, 0, 2, 3, 4], &[0, 0, 2, 4], &[0, 2], &[]] {
             assert_eq!(Acl::decode(&value(invalid)), None, "{invalid:?}");
         }
+        // A trailing byte is invalid too.
         assert_eq!(Acl::decode(&[value(&[0, 2, 4]), vec![0]].concat()), None);
     }
 }

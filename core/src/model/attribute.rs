@@ -186,7 +186,7 @@ impl ExtendedAttributes {
         self.0.iter().map(|(name, value)| name.len() + value.len() + LENGTH_FIELDS_BYTES).sum()
     }
 
-    /// Sets or removes one attribute. Unlike [`ExtendedChange::apply`], ignores the mode.
+    /// Sets or removes one attribute. Does not update the file mode if the attribute is an ACL.
     pub(crate) fn change(&mut self, ExtendedChange { name, value }: &ExtendedChange) {
         match value {
             Some(value) => self.0.insert(name.clone(), value.clone()),
@@ -197,7 +197,7 @@ impl ExtendedAttributes {
 
 /// Changes the attributes of a file or directory.
 ///
-/// An implicit directory becomes explicit, so it stays when it is empty.
+/// A directory that was created implicitly is no longer removed when it becomes empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetAttributes {
     /// The file or directory.
@@ -208,7 +208,7 @@ pub struct SetAttributes {
     pub extended: Option<ExtendedChange>,
 }
 
-/// Like [`SetAttributes`], but can change only the user id or only the group id.
+/// Changes a file's user id, group id or both, as chown(2) does, along with other attributes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeOwner {
     /// The file or directory.

@@ -138,7 +138,7 @@ impl RetentionPeriod {
     }
 }
 
-/// The settings of a bucket that few requests need.
+/// A bucket's lifecycle rules, CORS rules, tags and policy, which most requests do not need.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketSettings {
     /// The rules that expire objects and uploads.
@@ -249,7 +249,7 @@ pub struct CreateBucket {
     pub name: BucketName,
     /// The owner; the caller if absent. Only an administrator can name another user.
     pub owner: Option<String>,
-    /// True to turn an existing directory into the bucket, which needs `manage` on it.
+    /// True to turn an existing directory into the bucket. Needs the `manage` right on it.
     pub adopts: bool,
     /// True if the bucket gets versioning and object lock.
     pub has_locking: bool,
@@ -257,7 +257,7 @@ pub struct CreateBucket {
     pub acl: BucketAcl,
 }
 
-/// Removes a bucket, and aborts its multipart uploads. Needs `manage` on it.
+/// Removes a bucket, and aborts its multipart uploads. Needs the `manage` right on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveBucket {
     /// The directory of the bucket.
@@ -269,7 +269,9 @@ pub struct RemoveBucket {
     pub keeps_files: bool,
 }
 
-/// Changes one setting of a bucket. Needs `manage` on it. Returns the grants that have changed.
+/// Changes one setting of a bucket, and returns the grants that changed as a result.
+///
+/// Needs the `manage` right on the bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeBucket {
     /// The directory of the bucket.
@@ -420,8 +422,7 @@ pub enum BucketRefusal {
     /// The delete marker for one key of a batch would exceed the quota.
     #[error("the quota has no room for a delete marker")]
     NoSpace,
-    /// The name is [`HOMES`](super::HOMES), or was in use for something that the caller did not
-    /// own.
+    /// The name is reserved: it is [`HOMES`](super::HOMES), or another owner used it before.
     #[error(
         "this name is reserved, because others have used it or will; choose another, or ask an \
          admin to create the bucket"

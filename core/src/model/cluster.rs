@@ -39,7 +39,7 @@ impl NodeMode {
         }
     }
 
-    /// Returns true if the node stays in the cluster, so that it can get new chunks.
+    /// Returns true if the node is neither draining nor removed, so it can get new chunks.
     #[must_use]
     pub fn stays(self) -> bool {
         matches!(self, NodeMode::Active | NodeMode::Maintenance { .. })
@@ -68,9 +68,9 @@ pub struct SetNodeMode {
 
 /// Records that metadata nodes and gateways may be offline for maintenance.
 ///
-/// The record prevents another maintenance from breaking the majority, and mutes the alarm for a
-/// gateway. It does not affect Raft. The reply lists all metadata nodes that are now in
-/// maintenance.
+/// The record is used to refuse further maintenance that would leave the metadata nodes without a
+/// majority, and to mute the alarm for an offline gateway. It does not affect Raft. The reply lists
+/// all metadata nodes that are now in maintenance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExcuseMembers {
     /// The metadata nodes and gateways.

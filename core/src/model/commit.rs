@@ -101,8 +101,8 @@ pub struct NewInode {
     pub attributes: FileAttributes,
     /// The replication factor.
     ///
-    /// Defaults to the upload's or the directory's factor, but to no less than the base's. A caller
-    /// without `manage` can only choose the directory's factor.
+    /// Defaults to the factor of the upload or the directory, raised to that of the commit's base
+    /// revision if necessary. A caller without the `manage` right must use the directory's factor.
     pub replication: Option<u8>,
 }
 
@@ -124,7 +124,7 @@ pub enum Expect {
 /// How a commit combines its bytes with the target's existing contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommitMode {
-    /// The target gets a new version, which consists of the base overlaid with the ranges.
+    /// Replaces the whole contents with the base revision, overlaid with the commit's ranges.
     Replace,
     /// The ranges overwrite parts of the file.
     ///
@@ -147,10 +147,9 @@ pub struct Committed {
     pub file: FileInfo,
     /// The revision that this inode had before; absent if it is new.
     pub previous: Option<Revision>,
-    /// Ranges with so many extents that the caller should merge them.
+    /// File ranges that are so fragmented that the caller should merge their extents.
     ///
-    /// Only a few commits report each range, so that several clients rarely merge it at the same
-    /// time.
+    /// A range is reported only occasionally, so that clients rarely merge it at the same time.
     pub crowded: Vec<FileSpan>,
     /// The version and the digests, if the target is an object or a part.
     pub object: Option<StoredObject>,
@@ -224,12 +223,14 @@ impl<U> Commit<U> {
     /// Returns a commit that copies a file's contents and attributes to a new file.
     #[must_use]
     pub fn copy(source: &FileInfo, to: FilePath, expect: Expect) -> Commit<U> {
-        let whole =
+        // With the source as the base revision and no changed ranges, all bytes come from the
+        // source.
+        let replacement =
             Commit::whole(CommitTarget::Path(to, source.attributes.into()), expect, source.size);
-        Commit { base: Some(source.revision()), ranges: Vec::new(), ..whole }
+        Commit { base: Some(source.revision()), ranges: Vec::new(), ..replacement }
     }
 
-    /// Returns true if a range takes its bytes from the base.
+    /// Returns true if any changed range is copied from the base revision.
     #[must_use]
     pub fn copies_ranges(&self) -> bool {
         self.ranges.iter().any(|range| matches!(range.source, RangeSource::Base(_)))

@@ -11,21 +11,21 @@ use serde::{Deserialize, Serialize};
 pub enum CredentialId {
     /// The key of a user, node or host.
     Key(KeyId),
-    /// An issuer.
+    /// An intermediate certificate authority of the cluster.
     Issuer(KeyId),
     /// An invitation.
     Invitation(KeyId),
     /// An access key.
     AccessKey(AccessKeyId),
-    /// Rights of a user or group on a directory. Each right has its own origin.
+    /// Rights of a user or group on a directory. The cluster records who granted each right.
     Grant(InodeId, Principal, Rights),
 }
 
 /// The creator of a credential.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Maker {
-    /// The credential is from before format level 2, or the cluster did not know it before its
-    /// first use.
+    /// The creator was not recorded: the credential predates format level 2, or the cluster first
+    /// saw it when it was used.
     #[default]
     Unknown,
     /// The recovery key certified the credential.

@@ -70,7 +70,7 @@ pub struct DirectoryInfo {
     pub inode: InodeId,
     /// The parent directory. For the root and for a directory in the trash, this is the root.
     pub parent: InodeId,
-    /// The name of the directory as in [`FileInfo::name`], without a slash at the end.
+    /// The directory's path without a trailing slash, as requested or relative to the listing.
     pub name: FileName,
     /// Number of files and directories directly in the directory.
     pub entries: u64,
@@ -88,12 +88,12 @@ pub struct DirectoryInfo {
     pub extended: ExtendedAttributes,
     /// The number of the snapshot that contains the directory, if any.
     ///
-    /// [`CommitNumber::NOW`] marks the directory that lists a root's snapshots.
+    /// The value is [`CommitNumber::NOW`] for the virtual `.snapshots` directory itself.
     pub snapshot: Added<2, Option<CommitNumber>>,
 }
 
 impl DirectoryInfo {
-    /// Like [`ListEntry::in_snapshot`] for the directory that contains this one.
+    /// Returns the parent directory's inode id and snapshot number, if it is in a snapshot.
     #[must_use]
     pub fn parent_in_snapshot(&self) -> Option<Revision> {
         let snapshot = (*self.snapshot)?;
@@ -101,8 +101,8 @@ impl DirectoryInfo {
             return None;
         }
 
-        // A snapshot's top directory shares its inode id with its parent, which lists the
-        // snapshots.
+        // A snapshot's top directory has the same inode id as its parent, the virtual `.snapshots`
+        // directory. The number `NOW` identifies that parent.
         let commit = if self.parent == self.inode { CommitNumber::NOW } else { snapshot };
         Some(Revision { inode: self.parent, commit })
     }
@@ -151,6 +151,7 @@ impl ListEntry {
     pub fn bytes(&self) -> usize {
         match self {
             ListEntry::File(info) => info.name.as_bytes().len() + info.extended.bytes(),
+            // A directory's name has one more byte, for the trailing slash.
             ListEntry::Directory(info) => info.name.as_bytes().len() + 1 + info.extended.bytes(),
         }
     }

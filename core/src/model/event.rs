@@ -147,7 +147,7 @@ pub enum Decision {
         /// Number of entries that the metadata lacked.
         entries: u64,
     },
-    /// A session that had locks or held files ended.
+    /// A client session ended while it had file locks or kept deleted files open.
     SessionEnded {
         /// The session.
         session: SessionId,
@@ -298,8 +298,8 @@ pub enum Decision {
         key: KeyId,
         /// Number of new nodes.
         nodes: u32,
-        /// The id of the invitation; absent if a host added disks, or the recovery key had
-        /// certified the key.
+        /// The invitation that was used. Absent if an existing host added disks, or if the key was
+        /// certified with the cluster's recovery key.
         invitation: Option<KeyId>,
     },
     /// A host was removed, and its keys were revoked.
@@ -329,15 +329,15 @@ pub enum Decision {
         /// Their total size.
         bytes: u64,
     },
-    /// An administrator abandoned a reference whose bytes are lost.
+    /// An administrator accepted the loss of a file, version or upload whose data is gone.
     ReferenceAbandoned {
         /// The name of the administrator.
         by: String,
-        /// The reference's inode and path.
+        /// The inode and path of the lost item.
         place: EventPlace,
-        /// The kind of reference.
+        /// The kind of item that was lost, such as a file or an older version.
         role: super::ReferenceRole,
-        /// Number of further references that were abandoned right afterwards.
+        /// Number of further lost items that the administrator abandoned right afterwards.
         others: u64,
     },
     /// An administrator made the cluster accept a key that it did not know.
@@ -407,7 +407,7 @@ pub enum StartKind {
 }
 
 impl Decision {
-    /// Returns the path in the decision, so that the caller can hide it from a reader.
+    /// Returns the path that the event mentions, so that it can be hidden from unauthorized users.
     pub fn place_mut(&mut self) -> Option<&mut EventPlace> {
         match self {
             Decision::GrantChanged { change: ChangedGrant { place, .. }, .. }
@@ -461,7 +461,7 @@ impl Decision {
         true
     }
 
-    /// Returns the lowest format level whose builds can decode the decision.
+    /// Returns the format level that introduced this kind of event. Older builds cannot decode it.
     #[must_use]
     pub fn level(&self) -> FormatLevel {
         match self {

@@ -122,6 +122,7 @@ impl KeyHolder {
     /// Returns the name of the holder, if it is a node or gateway.
     #[must_use]
     pub fn node(&self) -> Option<NodeName> {
+        // Only the roles of nodes and gateways form a valid node name, so parsing fails for others.
         format!("{}-{}", self.role, self.name).parse().ok()
     }
 }
@@ -209,7 +210,10 @@ pub enum JoinRefusal {
     #[error("this key is in use for another node or user")]
     KeyInUse,
     /// The sender's clock differs from the leader's by this much.
-    #[error("the clocks of this machine and of the cluster differ by {} minutes", .0.as_secs() / 60)]
+    #[error(
+        "the clocks of this machine and of the cluster differ by {} minutes",
+        .0.as_secs() / 60
+    )]
     ClockDiffers(Duration),
     /// An external authority issues the cluster's certificates.
     #[error("this cluster signs no certificates: they come from an authority outside")]
@@ -223,7 +227,7 @@ pub enum JoinRefusal {
     /// The current issuer cannot be revoked.
     #[error("the cluster signs with this key; `dfs-cli certs rotate` replaces it")]
     IssuerInUse,
-    /// The cluster has not certified this key, or a recovery has lost the record.
+    /// The cluster never certified this key, or its record was lost in a metadata recovery.
     #[error(
         "the cluster does not know this key; a user needs a new invitation, and a machine \
          `dfs-cli certs renew --recovery-key FILE`"

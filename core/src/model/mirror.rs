@@ -16,29 +16,29 @@ use std::time::Duration;
 /// The name of the snapshot that a target takes when it completes a round.
 pub const LATEST_SNAPSHOT: &str = "latest";
 
-/// The mirroring state of a snapshot root.
+/// The mirroring state of a directory that is the source or the target of a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mirror {
     /// Whether the root is a source or a target.
     pub role: MirrorRole,
     /// True after a metadata recovery, until an administrator sets or confirms the role.
     ///
-    /// The sites may have swapped roles since the backup, so the root is read-only and paused
-    /// meanwhile.
+    /// Source and target may have swapped roles since the backup. So until then, the directory is
+    /// read-only and mirroring is paused.
     pub is_unconfirmed: bool,
 }
 
-/// Whether a root is the source or the target of a mirror.
+/// Whether a directory is the source or the target of a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::large_enum_variant, reason = "few roots have a role")]
 pub enum MirrorRole {
-    /// Other clusters copy the root.
+    /// Other clusters copy this directory.
     Source(SourceRole),
-    /// The root is a copy. Only the session that runs a round can change it.
+    /// The directory is a read-only copy. Only the session that runs the mirror can change it.
     Target(TargetRole),
 }
 
-/// The state of a source.
+/// The state of a mirror's source directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceRole {
     /// The users that may take snapshots for their mirrors.
@@ -47,14 +47,14 @@ pub struct SourceRole {
     pub is_demoted: bool,
 }
 
-/// The state of a target.
+/// The state of a mirror's target directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TargetRole {
     /// The directory that the target copies.
     pub source: MirrorSource,
-    /// The user of this cluster that runs the rounds.
+    /// The user of this cluster that the mirror runs as.
     pub user: String,
-    /// True if no new round may begin.
+    /// True if mirroring is paused, so that no new snapshot may be copied.
     pub is_paused: bool,
     /// How often and how fast the target copies.
     pub pace: MirrorPace,
@@ -62,7 +62,7 @@ pub struct TargetRole {
     pub added: ClusterTime,
     /// The result of the latest verification against the source. A resync clears it.
     pub verified: Option<MirrorVerdict>,
-    /// The last complete round. While no round is open, the tree equals its snapshot.
+    /// The last snapshot that was copied completely. Between rounds, the tree equals it.
     pub checkpoint: Option<MirrorCheckpoint>,
     /// The round in progress, if any.
     pub round: Option<MirrorRound>,
@@ -77,7 +77,7 @@ pub struct MirrorPace {
     pub bytes_per_second_max: Option<NonZeroU64>,
 }
 
-/// The result of comparing a checkpoint with its source.
+/// The result of comparing a mirror's last copied snapshot with the original at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorVerdict {
     /// When the result was recorded.
@@ -86,7 +86,7 @@ pub struct MirrorVerdict {
     pub differences: u64,
 }
 
-/// Identifies a source.
+/// Identifies the directory that a mirror copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorSource {
     /// The source cluster.
@@ -98,28 +98,28 @@ pub struct MirrorSource {
 /// The source snapshot that a round copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorGoal {
-    /// The snapshot's id. The target's checkpoint gets the same id.
+    /// The snapshot's id. Its copy at the target gets the same id.
     pub id: SnapshotId,
     /// When the snapshot was taken, by the source's clock.
     pub time: WallTime,
-    /// True if the source was demoted before the snapshot was taken.
+    /// True if the source was made read-only for a switchover before the snapshot was taken.
     ///
     /// The snapshot then has the final state of the source.
     pub is_last: bool,
 }
 
-/// A mirror round in progress.
+/// A mirror round in progress. Each round copies one snapshot of the source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorRound {
     /// The snapshot that the round copies.
     ///
-    /// If this is the checkpoint's goal, the round rolls the tree back to the checkpoint.
+    /// If this is the last completely copied snapshot, the round rolls the tree back to it.
     pub goal: MirrorGoal,
-    /// When the goal was first recorded.
+    /// When the mirror first began to copy this snapshot.
     pub began: ClusterTime,
     /// The only session that can change the tree.
     pub session: Option<SessionId>,
-    /// Files with this commit number or a higher one were written for this goal.
+    /// Files with this commit number or a higher one were written while copying this snapshot.
     pub first_commit: CommitNumber,
     /// The directories whose quotas the round has exceeded. They are checked again at its end.
     pub overdrawn: BTreeSet<InodeId>,
@@ -128,7 +128,7 @@ pub struct MirrorRound {
 /// How the next round of a target starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoundStart {
-    /// Finish the open round, which has this goal.
+    /// Finish the interrupted round, which copies this snapshot.
     Resume(MirrorGoal),
     /// Roll back to the checkpoint, and then copy a new snapshot.
     Restore,
@@ -141,7 +141,7 @@ pub enum RoundStart {
 pub struct MirrorCheckpoint {
     /// The source snapshot that the round copied.
     pub goal: MirrorGoal,
-    /// When the round's goal was first recorded. The mirror's lag is measured from here.
+    /// When the round began to copy its snapshot. The mirror's lag is measured from here.
     pub began: ClusterTime,
     /// The number of the snapshot [`LATEST_SNAPSHOT`].
     pub number: CommitNumber,
@@ -182,15 +182,15 @@ pub enum MirrorChange {
     Demote,
     /// Makes a target or a demoted source writable.
     Promote {
-        /// If false, the directory must be a target whose checkpoint is the last state of its
-        /// source.
+        /// If false, the directory must be a mirror target that has copied the final snapshot of
+        /// its demoted source.
         is_forced: bool,
     },
     /// Confirms the role after a recovery.
     Confirm,
-    /// Turns the directory back into an ordinary snapshot root.
+    /// Ends the directory's role in the mirror.
     ///
-    /// Its files and snapshots stay. Like a promotion, this disables a target's user.
+    /// Its files and snapshots stay. At a target, the user that ran the mirror is disabled.
     Remove,
 }
 
@@ -199,9 +199,9 @@ pub enum MirrorChange {
 pub struct NewTarget {
     /// The directory to copy.
     pub source: MirrorSource,
-    /// See [`TargetRole::user`]. It needs the rights `list`, `read` and `write`.
+    /// The user that the mirror runs as. It needs the rights `list`, `read` and `write`.
     pub user: String,
-    /// See [`TargetRole::pace`].
+    /// How often and how fast the mirror copies.
     pub pace: MirrorPace,
     /// If true, the directory gets [`NewTarget::SCHEDULE`] unless it has a schedule.
     pub needs_schedule: bool,
@@ -239,18 +239,19 @@ pub struct AdvanceMirror {
 /// running it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RoundStep {
-    /// Begins a round, or resumes the open round if it has this goal.
+    /// Begins to copy the snapshot `goal`, or resumes the open round if it copies that snapshot.
     ///
-    /// An open round without a base can also switch to a new goal.
+    /// An open round can switch to another snapshot only if it compares both trees in full.
     Begin {
-        /// The id of [`TargetRole::base`] that the caller saw before it chose the goal.
+        /// The id of the last snapshot common to both sites, as the caller saw it when it chose
+        /// `goal`.
         from: Option<SnapshotId>,
         /// The source snapshot to copy.
         goal: MirrorGoal,
     },
-    /// Abandons the open round's goal. The round then rolls back to the checkpoint.
+    /// Stops copying the current snapshot, and rolls back to the last completely copied one.
     Restore,
-    /// Reports that the tree equals the goal, and takes the snapshot [`LATEST_SNAPSHOT`].
+    /// Reports that the source snapshot is fully copied, and takes [`LATEST_SNAPSHOT`] locally.
     Complete,
     /// Records that this many names differ between the checkpoint and its source.
     Verified(u64),
@@ -324,16 +325,16 @@ pub enum MirrorRefusal {
 }
 
 impl Mirror {
-    /// Returns the target state, or `None` if the root is a source.
+    /// Returns the mirror target's state, or `None` if the directory is a source.
     #[must_use]
     pub fn target(&self) -> Option<&TargetRole> {
         if let MirrorRole::Target(target) = &self.role { Some(target) } else { None }
     }
 
-    /// Returns the target state, if the root may run rounds.
+    /// Returns the mirror target's state, if it may copy from its source now.
     ///
     /// # Errors
-    /// Fails if the root is not a target, is unconfirmed, or is paused.
+    /// Fails if the directory is not a target, is paused, or awaits confirmation after a recovery.
     pub fn runnable_target(&self) -> Result<&TargetRole, MirrorRefusal> {
         let target = self.target().ok_or(MirrorRefusal::NotTarget)?;
         if self.is_unconfirmed {
@@ -346,16 +347,17 @@ impl Mirror {
         Ok(target)
     }
 
-    /// Returns the open round's session, which may write to the otherwise read-only root.
+    /// Returns the session that is copying into this mirror target. Only it may write there.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
         self.target()?.round.as_ref()?.session
     }
 
-    /// Checks that programs can change the files of the root.
+    /// Checks that the directory's role in the mirror allows ordinary writes.
     ///
     /// # Errors
-    /// Fails if the root is unconfirmed, a target, or a demoted source.
+    /// Fails if the directory is a target or a demoted source, or awaits confirmation after a
+    /// recovery.
     pub fn check_writable(&self) -> Result<(), MirrorRefusal> {
         if self.is_unconfirmed {
             return Err(MirrorRefusal::Unconfirmed);
@@ -397,19 +399,21 @@ impl TargetRole {
         if self.round.is_none() { Ok(checkpoint) } else { Err(MirrorRefusal::RoundOpen) }
     }
 
-    /// Returns the checkpoint if the next round can start from it.
+    /// Returns the last copied snapshot, if the next round can copy incrementally from it.
     #[must_use]
     pub fn base(&self) -> Option<MirrorCheckpoint> {
         self.checkpoint.filter(|checkpoint| checkpoint.is_common)
     }
 
-    /// Returns the age of the checkpoint, or of the target if it has none.
+    /// Returns how far the mirror is behind its source.
+    ///
+    /// This is the time since the last completed round began, or else since the mirror was added.
     #[must_use]
     pub fn lag(&self, now: ClusterTime) -> Duration {
         now.since(self.checkpoint.map_or(self.added, |checkpoint| checkpoint.began))
     }
 
-    /// Decides how the next round starts.
+    /// Decides whether the mirror resumes an interrupted round, rolls it back, or starts anew.
     ///
     /// `source_has` returns true if the source still has the given snapshot.
     #[must_use]
@@ -418,13 +422,14 @@ impl TargetRole {
             None => RoundStart::Fresh,
             Some(_) if self.is_restoring() => RoundStart::Restore,
             Some(round) if source_has(round.goal.id) => RoundStart::Resume(round.goal),
+            // The source deleted the half-copied snapshot, so roll back to the last common one.
             Some(_) if self.base().is_some() => RoundStart::Restore,
-            // Without a base, a round compares the whole tree, so it can switch to a new goal.
+            // Without a common snapshot, a round compares the whole tree, so no rollback is needed.
             Some(_) => RoundStart::Fresh,
         }
     }
 
-    /// Returns true if the open round restores the checkpoint.
+    /// Returns true if the open round rolls the tree back to the last completely copied snapshot.
     #[must_use]
     pub fn is_restoring(&self) -> bool {
         let (Some(round), Some(checkpoint)) = (&self.round, &self.checkpoint) else { return false };

@@ -126,9 +126,11 @@ pub struct MultipartId(pub u64);
 /// present.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Etag {
-    /// The MD5 of the contents, the MD5 of the parts' digests, or a digest of the revision.
+    /// The MD5 of the contents or of the parts' digests; if unknown, a hash of the revision id.
     pub digest: [u8; 16],
-    /// The number of parts; zero for a digest of the revision, and absent for the MD5 of the bytes.
+    /// The number of parts of a multipart object.
+    ///
+    /// Absent if `digest` is the MD5 of the contents, and zero if it is a hash of the revision id.
     pub parts: Option<u16>,
 }
 
@@ -264,7 +266,7 @@ pub struct Digests {
 /// The S3 retention mode, which decides whether a retention can end early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RetentionMode {
-    /// A caller with `manage` can explicitly bypass the retention.
+    /// A caller with the `manage` right can explicitly bypass the retention.
     Governance,
     /// No user can end the retention early.
     Compliance,
@@ -434,7 +436,7 @@ pub struct ChangeObject {
 
 /// A change to the metadata of an object version.
 ///
-/// Every change needs `write`. Weakening a lock also needs `manage`.
+/// Every change needs the `write` right. Weakening an object lock also needs `manage`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ObjectChange {
     /// Replaces all tags.
@@ -530,6 +532,7 @@ mod tests {
             assert_eq!(version.to_string().parse(), Ok(version));
         }
 
+        // An upload id must consist of exactly 16 hexadecimal digits.
         assert!(
             ["", "1", "+000000000000001", "00000000000000001"]
                 .iter()

@@ -29,7 +29,7 @@ pub enum Parents {
 }
 
 impl FilePath {
-    /// Returns the path of a name in a directory, as a mount uses it.
+    /// Returns a path relative to `start`, whose parent directory must already exist.
     #[must_use]
     pub fn in_directory(start: InodeId, name: FileName) -> FilePath {
         FilePath { start, name, parents: Parents::Existing }

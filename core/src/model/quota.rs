@@ -19,9 +19,9 @@ pub struct Quota {
 /// What a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QuotaKind {
-    /// See [`Quota::bytes`].
+    /// The total size of the files below the directory.
     Bytes,
-    /// See [`Quota::files`].
+    /// The number of files and directories below the directory.
     Files,
 }
 

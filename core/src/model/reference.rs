@@ -12,7 +12,7 @@ use crate::name::FileName;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The kinds of references.
+/// The kinds of items that can reference a blob, and so prevent it from being freed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ReferenceKind {
     /// A file with a name.
@@ -33,7 +33,7 @@ pub enum ReferenceKind {
     Snapshot,
 }
 
-/// How the bytes of a reference count against the quotas above it.
+/// How the data of a file, version or upload counts against its directories' quotas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuotaEffect {
     /// The bytes count as used.
@@ -102,10 +102,10 @@ impl ReferenceKind {
         }
     }
 
-    /// Returns true if [`SetReferenceCopies`] applies to this kind of reference.
+    /// Returns true if [`SetReferenceCopies`] can change the replication factor of this kind.
     ///
-    /// Displaced bytes use their file's replication factor, a held file has no directory to inherit
-    /// one from, and an upload's client chooses its own.
+    /// The exceptions: overwritten (`Displaced`) bytes use their file's factor, a deleted but open
+    /// (`Held`) file has no directory to inherit one from, and an upload's client chooses its own.
     #[must_use]
     pub fn follows_replication(self) -> bool {
         match self {
@@ -132,7 +132,7 @@ pub enum ReferenceRole {
     Held(SessionId),
     /// A file in the trash.
     Trash,
-    /// Displaced bytes.
+    /// Overwritten bytes, which stay for a short time so that readers can finish.
     Displaced,
     /// An open upload.
     Upload,
@@ -173,12 +173,14 @@ impl ReferenceRole {
     }
 }
 
-/// Identifies a reference. A version keeps its id when its kind changes.
+/// Identifies an item that references blobs, such as a file version or an open upload.
+///
+/// A file version keeps its id when it moves, for example to the trash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ReferenceId {
     /// The version of a file that this commit created.
     Version(InodeId, CommitNumber),
-    /// The blobs that only the displaced extents of this file version use.
+    /// The overwritten bytes of this file version that are still kept for readers.
     Displaced(InodeId, CommitNumber),
     /// The open upload of this blob.
     Upload(BlobNumber),
@@ -187,7 +189,7 @@ pub enum ReferenceId {
 }
 
 impl ReferenceId {
-    /// Returns the file, unless this is an upload.
+    /// Returns the file's inode id as clients see it, or `None` for an upload.
     #[must_use]
     pub fn inode(self) -> Option<InodeId> {
         match self {
@@ -198,7 +200,7 @@ impl ReferenceId {
     }
 }
 
-/// A reference with its name and role, as users see it.
+/// A file, version or upload that references a blob, described for users.
 ///
 /// It is shown as `vault/db (version 000000000000002a)`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -219,7 +221,7 @@ impl fmt::Display for BlobReference {
     }
 }
 
-/// Changes the replication factor of a reference.
+/// Changes the replication factor of a file, version or other item that references blobs.
 ///
 /// Refused with `NotFound` unless [`ReferenceKind::follows_replication`] is true.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -230,21 +232,21 @@ pub struct SetReferenceCopies {
     pub copies: Option<u8>,
 }
 
-/// Abandons a reference whose bytes are lost.
+/// Accepts the loss of a file, version or upload whose data is gone.
 ///
-/// The reference then raises no alarm, and no drain waits for it.
+/// The item then no longer raises an alarm or blocks the draining of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GiveUp {
     /// The reference.
     pub reference: ReferenceId,
-    /// A group of the reference in which a chunk has no replica. The cluster verifies this.
+    /// Evidence of the loss, which the cluster verifies: a chunk group with an unavailable chunk.
     pub lost: (BlobNumber, GroupIndex),
 }
 
 /// The result of [`GiveUp`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReferenceFate {
-    /// Nothing changed: each chunk has a replica on a node that is not dead, or is in maintenance.
+    /// Nothing changed, because every chunk has a replica on a live node or one in maintenance.
     NotLost,
     /// The file or version is in the trash now.
     Deleted,
@@ -252,7 +254,7 @@ pub enum ReferenceFate {
     Discarded,
     /// An object lock protects the version, so it stays with its remaining chunks.
     Locked,
-    /// The reference had no name, and expires at its usual time.
+    /// The lost item already had no name, and is left to expire at its usual time.
     Expires,
     /// The file stays in its snapshots with its remaining chunks.
     InSnapshot,
@@ -276,6 +278,7 @@ mod tests {
 
     #[test]
     fn the_list_has_every_kind() {
+        // Find all variants by decoding every one-byte enum tag.
         let kinds: Vec<ReferenceKind> =
             (0..u8::MAX / 2).filter_map(|number| decode(&[number]).ok()).collect();
         assert_eq!(kinds, ReferenceKind::ALL);

@@ -52,10 +52,10 @@ pub struct CopyOrder {
     pub target: NodeId,
     /// The target's incarnation. The replica counts only if the node has not restarted since.
     pub incarnation: Incarnation,
-    /// How many times the target had been permitted to delete surplus replicas.
+    /// The target's counter of permissions to delete surplus replicas, when the order was issued.
     ///
-    /// The new replica counts only if this number is unchanged, because the node may otherwise have
-    /// deleted it too.
+    /// If the counter has changed since, the new replica is ignored, because the node may have
+    /// deleted it as surplus.
     pub drops: u32,
     /// The node whose lost replica the new one replaces, if any.
     pub replaces: Option<NodeId>,
@@ -83,7 +83,7 @@ pub enum CopyReason {
 }
 
 impl CopyReason {
-    /// Returns true if the chunk already has enough replicas, so one is deleted afterwards.
+    /// Returns true if the copy only relocates a replica, so an old one is deleted afterwards.
     #[must_use]
     pub fn is_move(self) -> bool {
         matches!(self, CopyReason::Misplaced | CopyReason::Rebalance)
@@ -91,14 +91,14 @@ impl CopyReason {
 }
 
 impl OrderMark {
-    /// The mark of a receipt without an order, such as a report of a damaged replica.
+    /// The fencing token in a report that no order asked for, such as one of a damaged replica.
     pub const NONE: OrderMark = OrderMark { term: 0, index: 0 };
 }
 
 /// Reports the result of an order, or a damaged replica that the node found on its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
-    /// The order's mark, or [`OrderMark::NONE`] if there was no order.
+    /// The order's fencing token, or [`OrderMark::NONE`] if there was no order.
     pub mark: OrderMark,
     /// The id of the chunk that was copied or checked.
     pub chunk: ChunkId,

@@ -24,7 +24,7 @@ pub struct Replication {
 /// The result of [`SetReplication`] in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangedReplication {
-    /// The file or directory, with a full path that the caller may not know.
+    /// The file or directory with its full path, which the caller may have no right to see.
     pub place: EventPlace,
     /// The replication factor before the change.
     pub before: u8,

@@ -16,7 +16,7 @@ pub enum Revoked {
     Key(KeyId),
     /// All certificates of this metadata node, while it is not a member of the cluster.
     Member(NodeId),
-    /// All certificates from issuers that were created before this history began.
+    /// All certificates from issuers that were created before the given metadata recovery.
     ///
     /// These issuers cannot be revoked by key id, because a recovery may have lost the ids.
     IssuersBefore(History),
@@ -40,7 +40,7 @@ pub enum Revoked {
 }
 
 impl Revoked {
-    /// Returns the lowest format level whose builds can decode the entry.
+    /// Returns the format level that introduced this kind of entry. Older builds cannot decode it.
     #[must_use]
     pub fn level(&self) -> FormatLevel {
         match self {

@@ -67,7 +67,7 @@ pub struct OpenSession {
     pub label: String,
 }
 
-/// Ends a session and releases its claims.
+/// Ends a session, and releases its locks and the deleted files that it keeps open.
 ///
 /// Does nothing if it has ended. Only its user and administrators can do this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,7 +76,7 @@ pub struct EndSession {
     pub session: SessionId,
 }
 
-/// Replaces a session's claim on a file, unless a lock conflicts with another session.
+/// Replaces a session's claim (its locks) on a file, unless another session's lock conflicts.
 ///
 /// The client resolves conflicts within its own session.
 ///
@@ -87,7 +87,7 @@ pub struct EndSession {
 pub struct SetClaim {
     /// The session.
     pub session: SessionId,
-    /// The file. It need not be stored yet.
+    /// The file. It may be a new file that has not been committed yet.
     pub inode: InodeId,
     /// The sequence number, which increases within the file's [slot](SetClaim::slot).
     ///
@@ -95,14 +95,14 @@ pub struct SetClaim {
     pub number: u64,
     /// All locks of the session on the file.
     ///
-    /// Empty if it only holds the file, and absent to release the file.
+    /// An empty list only keeps the file from being freed. `None` releases the file.
     pub locks: Option<Vec<Lock>>,
 }
 
 impl SetClaim {
-    /// Returns the slot of the requests about a file.
+    /// Maps a file to one of its session's request slots, as in NFS 4.1.
     ///
-    /// A client has one request at a time in each slot.
+    /// Each slot has its own sequence numbers, and at most one request in flight.
     #[must_use]
     pub fn slot(inode: InodeId) -> usize {
         (inode.0 % SESSION_SLOTS as u64) as usize

@@ -14,7 +14,7 @@ use std::fmt;
 use std::time::Duration;
 use time::OffsetDateTime;
 
-/// The name below a root under which its snapshots can be read. It is never listed.
+/// The hidden subdirectory in which a directory's snapshots can be read.
 pub const SNAPSHOTS_DIRECTORY: &str = ".snapshots";
 /// The built-in group whose members can snapshot the directories that they manage.
 pub const SNAPSHOTTERS: &str = "snapshotters";
@@ -87,7 +87,7 @@ pub enum SnapshotTier {
     Monthly,
 }
 
-/// Marks a directory as a root, and checks that a batch of its hard links stay inside it.
+/// Prepares a directory for snapshots: checks that a batch of its hard links stay inside it.
 ///
 /// Only a directory that contains hard links needs this, before its first snapshot or schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,7 +103,7 @@ pub enum RootReadiness {
     Checking,
     /// The directory can get snapshots.
     Ready,
-    /// The directory cannot be a root, because these files have hard links outside it.
+    /// The directory cannot have snapshots, because these files have hard links outside it.
     ///
     /// The list may be incomplete.
     CrossingLinks(Vec<FileName>),
@@ -182,7 +182,12 @@ pub enum SnapshotRefusal {
     NotSnapshotter,
     #[error("only an administrator can delete a snapshot that somebody else has taken")]
     NotOwn,
-    #[error("the directory has too many snapshots: {USER_SNAPSHOTS_MAX} for a user, {} for users together, {} beside those of its schedule; delete some", SNAPSHOTS_MAX / 4, SNAPSHOTS_MAX / 2)]
+    #[error(
+        "the directory has too many snapshots: {USER_SNAPSHOTS_MAX} for a user, {} for users \
+         together, {} beside those of its schedule; delete some",
+        SNAPSHOTS_MAX / 4,
+        SNAPSHOTS_MAX / 2
+    )]
     TooMany,
     #[error("a schedule can keep at most {SCHEDULED_SNAPSHOTS_MAX} snapshots")]
     ScheduleTooLong,
@@ -314,6 +319,8 @@ impl SnapshotSchedule {
     /// neither an outage nor a clock jump expires snapshots early.
     #[must_use]
     pub fn expired(self, times: &[WallTime]) -> Vec<usize> {
+        // Each tier (hourly, daily and so on) keeps the first snapshot of its latest `count`
+        // periods.
         let mut kept_indexes = BTreeSet::new();
         for (tier, count) in self.tiers() {
             let is_first_of_period = |index: &usize| {

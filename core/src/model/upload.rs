@@ -20,7 +20,7 @@ pub enum UploadTarget {
     Append(FilePath),
     /// An existing file.
     Inode(InodeId),
-    /// A new file without a name, as in [`CommitTarget::Nameless`](super::CommitTarget::Nameless).
+    /// A new file without a name, which gets the rights and quotas of the given directory.
     Nameless(InodeId),
 }
 
@@ -48,7 +48,9 @@ pub struct ChunkReport {
     pub checksum: Digest,
     /// The assigned storage nodes that have a durable replica of the chunk.
     pub holders: Vec<NodeId>,
-    /// The proofs of these nodes, in the same order. The leader checks and removes them.
+    /// Each holder's signed proof that it stored the chunk, in the order of `holders`.
+    ///
+    /// The leader verifies the proofs and then removes them.
     pub proofs: Vec<CopyProof>,
 }
 

@@ -23,7 +23,7 @@ pub struct UserSettings {
     pub is_mirror: bool,
 }
 
-/// Like [`AddUser`], but also applies settings.
+/// Adds a user with initial settings.
 ///
 /// If the settings have an owner, a newly created home gets that owner and the mode 0700.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -116,6 +116,7 @@ fn too_few_candidates_are_refused() {
 
 #[test]
 fn a_placement_spans_the_hosts_of_the_quorum_or_is_refused() {
+    // Nodes 1 and 2 share one host, and nodes 3 and 4 another.
     let on_host = |node: u64| PlacementCandidate {
         domains: Domains([0, 0, node.div_ceil(2)]),
         ..candidate(node, 9)
@@ -232,6 +233,8 @@ fn a_slow_node_is_chosen_less_often_but_still_sometimes() {
     assert!(quick > 5 * slow, "{quick}");
 }
 
+/// Within one time slice, small chunks get the same primary. Over time, the healthy nodes take
+/// equal turns.
 #[test]
 fn small_chunks_share_a_primary_for_a_short_time_and_healthy_nodes_take_turns() {
     let slow = PlacementCandidate { slow: true, ..candidate(4, 100) };

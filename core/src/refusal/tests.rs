@@ -10,6 +10,7 @@ fn a_known_refusal_arrives_as_it_was_sent() {
     assert_eq!(Refusal::from_peer(&[]), None);
 }
 
+/// A refusal from a newer release keeps its retry flag and its text, without control characters.
 #[test]
 fn an_unknown_refusal_has_its_class_and_a_text_that_is_safe_to_print() {
     for is_retryable in [false, true] {

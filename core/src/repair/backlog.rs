@@ -35,9 +35,9 @@ pub struct GroupNeeds {
     pub chunks_below: u32,
     /// Number of chunks in the group without a live replica.
     pub chunks_unavailable: u32,
-    /// Number of chunks in the group that are confined to one host.
+    /// Number of chunks in the group that have all their replicas on one host.
     pub chunks_confined: u32,
-    /// The chunks of `chunks_below`, by their number of live replicas.
+    /// A histogram of the under-replicated chunks, by their number of live replicas.
     pub lacking: LackingChunks,
     /// Number of missing replicas of the group's chunks.
     pub copies_missing: u32,
@@ -71,6 +71,7 @@ impl GroupNeeds {
     /// Counts a chunk of `length` bytes that has too few live replicas.
     fn add_degraded_chunk(&mut self, length: u32, live_replicas: u32, missing_replicas: u32) {
         self.chunks_below += 1;
+        // `lacking` is a histogram, indexed by the number of live replicas.
         if let Some(chunks) = self.lacking.0.get_mut(live_replicas as usize) {
             *chunks += 1;
         }
@@ -94,6 +95,7 @@ impl GroupNeeds {
 
     /// Returns the group's urgency. `stuck` is true if planning found no source or target.
     fn rank(&self, stuck: bool) -> Urgency {
+        // `fewest_live` is `None` if no readable chunk needs a new replica.
         match self.fewest_live {
             Some(live) if !stuck => Urgency::Repairable { live, removed: self.removed },
             None if self.unverified => Urgency::Unverified,
@@ -129,9 +131,9 @@ pub fn assess(group: &GroupFacts, nodes: &KnownNodes) -> GroupNeeds {
     }
 
     for chunk in &group.chunks {
-        let worth = group.live_worth(chunk, nodes);
-        let live_replicas = worth.copies;
-        let missing_replicas = worth.missing();
+        let redundancy = group.live_redundancy(chunk, nodes);
+        let live_replicas = redundancy.copies;
+        let missing_replicas = redundancy.missing();
         if live_replicas == 0 && removed {
             needs.removed_without_copy = true;
             continue;
@@ -160,6 +162,8 @@ fn assess_replicas(
     nodes: &KnownNodes,
     needs: &mut GroupNeeds,
 ) {
+    // A chunk needs a new replica if all its replicas share a host, or if too few are on nodes that
+    // are neither dead nor draining.
     if chunk.is_confined(group.replication, nodes) {
         needs.chunks_confined += 1;
         needs.lower_fewest_live(CONFINED_LIKE_LIVE);
@@ -169,7 +173,7 @@ fn assess_replicas(
         needs.lower_fewest_live(live_replicas);
     }
 
-    // Once one live replica of a visible chunk is verified, verify the others too.
+    // Repair verifies the replicas that it creates. Verify a repaired chunk's other replicas too.
     let live_copies = || chunk.copies.iter().filter(|copy| copy.is_live(nodes));
     let is_partly_verified =
         live_copies().any(|copy| copy.verified) && live_copies().any(|copy| !copy.verified);
@@ -186,28 +190,31 @@ fn assess_stripes(group: &GroupFacts, nodes: &KnownNodes, needs: &mut GroupNeeds
 
     for stripe in stripes {
         needs.unverified |= stripe.needs_checks(coding.stage, group.replication, nodes);
+        // New parity stays unverified until a second host has confirmed its checksums.
         needs.unverified |= coding.stage == CodingStage::Building && !coding.is_agreed();
         if coding.stage != CodingStage::Coded {
             continue;
         }
 
-        // A stripe's worth is its equivalent number of replicas, or zero if it is unreadable.
+        // A readable stripe needs repair unless its shards are spread widely enough over nodes that
+        // are neither dead nor draining. Zero equivalent replicas means unreadable.
         let limit = least_limit(nodes);
-        let worth = stripe.least_worth(nodes);
-        if worth > 0 && !limit.is_met(&stripe.holders(&staying(nodes))) {
-            needs.lower_fewest_live(worth);
+        let equivalent_replicas = stripe.min_equivalent_replicas(nodes);
+        if equivalent_replicas > 0 && !limit.is_met(&stripe.holders(&staying(nodes))) {
+            needs.lower_fewest_live(equivalent_replicas);
         }
 
         // Do not report the missing shards of a deleted file that cannot be rebuilt.
-        if worth == 0 && needs.removed {
+        if equivalent_replicas == 0 && needs.removed {
             continue;
         }
 
+        // Match each shard to a live node of its own. Shards without a match count as missing.
         let holders = limit.assign(&stripe.holders(&live(nodes)));
         for (shard, _) in stripe.shards.iter().zip(holders).filter(|(_, holder)| holder.is_none()) {
             needs.copies_missing += 1;
             needs.bytes_missing += u64::from(shard.length);
-            if worth > 0 {
+            if equivalent_replicas > 0 {
                 needs.bytes_to_copy += u64::from(shard.length);
             }
         }
@@ -272,8 +279,8 @@ impl BacklogEntry {
 
     /// Returns true if the repair can be planned now.
     ///
-    /// A group that waits for busy nodes is always due. Otherwise less urgent groups would get the
-    /// nodes as soon as they have finished a copy.
+    /// A group that only waits for busy nodes is always due. Otherwise less urgent groups would
+    /// take those nodes as soon as they become free.
     fn is_due(&self, now: Duration) -> bool {
         self.due <= now || self.waits.is_some_and(|(reason, _)| reason.is_busy())
     }
@@ -323,6 +330,7 @@ impl RepairBacklog {
 
     /// Returns true if a new group fits, after evicting a less urgent one if necessary.
     fn make_space_for(&mut self, newcomer: &BacklogEntry) -> bool {
+        // Some slots are reserved for unreadable groups, so that `status` can report them.
         let has_reserved_slot =
             newcomer.is_unreadable() && self.unreadable < REPAIR_BACKLOG_UNREADABLE_MIN;
         let exceeds_verify_limit = newcomer.rank() == Urgency::Unverified
@@ -397,6 +405,8 @@ impl RepairBacklog {
     }
 
     /// Records why a group's chunks still wait after planning, and when to plan it again.
+    ///
+    /// `waits` has the reason and the number of waiting chunks.
     pub fn planned(&mut self, id: GroupId, waits: Option<(WaitReason, u32)>, due: Duration) {
         let stuck = waits.is_some_and(|(reason, _)| reason.is_stuck());
         if let Some(entry) = self.take(id) {

@@ -26,21 +26,22 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Maximum number of moves in one wave.
+/// Maximum number of replica moves planned from one measurement of disk usage (a wave).
 const WAVE_MOVES_MAX: usize = 16_384;
 /// How long it takes until heartbeats reflect a finished move. This includes the pause between two
 /// scans.
 const SETTLE: Duration = Duration::from_secs(20);
-/// A wave ends at most this long after its last order, even if some of its moves are unfinished.
+/// A batch of moves (a wave) ends at most this long after its last order, even if unfinished.
 const SETTLE_MAX: Duration = Duration::from_secs(30 * 60);
 /// Minimum pause between two searches of all groups.
 const SEARCH_PAUSE: Duration = Duration::from_secs(60);
 /// The pause after a search that found nothing is this many times as long as the search.
 const PAUSE_SHARE: u32 = 9;
-/// Maximum number of pages of groups that are searched between two observations of the nodes.
+/// Maximum number of pages of chunk groups to scan between two calls of [`Balancer::observe`].
 const PAGES_MAX: u32 = 16;
-/// How long a node can save up unused budget. Orders arrive in bursts, because they travel with
-/// heartbeat replies.
+/// For how many milliseconds a node can accumulate unused rebalancing bandwidth.
+///
+/// Orders arrive in bursts, because they travel with heartbeat replies.
 const BURST_MS: i128 = 3_000;
 
 /// What rebalancing is doing.
@@ -138,11 +139,11 @@ struct RebalanceStart {
 pub struct Balancer {
     settings: ClusterSettings,
     serving: Vec<ServingNode>,
-    /// How full each node will be once all moves of this wave are done.
+    /// How full each node will be once the current batch of moves is done.
     fills: BTreeMap<NodeId, Fill>,
-    /// The moves of this wave, each with the node that is to lose its replica.
+    /// The current batch of moves: each chunk, with the node that is to lose its replica.
     wave: BTreeMap<ChunkId, NodeId>,
-    /// When heartbeats are expected to reflect all moves of this wave.
+    /// When the disk usage in heartbeats is expected to reflect the current batch of moves.
     settled_at: Duration,
     search: Option<Search>,
     next_search: Duration,
@@ -163,7 +164,10 @@ pub struct Balancer {
 }
 
 impl Balancer {
-    /// Updates budgets, wave and search from the nodes' state. Call this about once per second.
+    /// Updates the balancer from the nodes' current state. Call this about once per second.
+    ///
+    /// Refills the bandwidth budgets, ends the current batch of moves (the wave) when it is done,
+    /// and starts or stops the search for replicas to move.
     pub fn observe(
         &mut self,
         nodes: &KnownNodes,
@@ -171,6 +175,7 @@ impl Balancer {
         leases: &OrderLeases,
         now: Duration,
     ) {
+        // If the nodes or settings changed, discard the pending deletions and search again.
         let nodes_in_service = || nodes.iter().filter(|(_, facts)| facts.is_in_service());
         let serving: Vec<_> = nodes_in_service()
             .map(|(node, facts)| ServingNode {
@@ -212,6 +217,8 @@ impl Balancer {
             self.fills.entry(*node).or_insert(Fill::of(facts));
         }
 
+        // Stop searching if rebalancing is off or pointless. Otherwise start a search when one is
+        // due.
         if bytes_per_s == 0 || !self.may_need_moves() {
             self.search = None;
             self.next_search = now;
@@ -225,11 +232,13 @@ impl Balancer {
 
     /// Returns false if the nodes' domains and disk usage rule out any useful move.
     fn may_need_moves(&self) -> bool {
-        // Placement matters only if there are several domains of a kind, and some nodes share one.
+        // Replicas can be misplaced only if there are several zones (or racks, or hosts), and some
+        // nodes share one.
         let domains: Vec<Domains> = self.serving.iter().map(|node| node.domains).collect();
         let can_be_misplaced =
             Domains::count(&domains).iter().any(|count| (2..domains.len()).contains(count));
 
+        // Find the node that would be emptiest after receiving the smallest worthwhile amount.
         let fills = || self.fills.values().copied();
         let min_bytes = self.settings.rebalance_min_mib << 20;
         let emptiest = fills().min_by_key(|fill| {
@@ -252,11 +261,12 @@ impl Balancer {
         Some(GroupScan { range: ScanRange::All, after: search.after.clone(), number: 0 })
     }
 
-    /// Returns true if some node has budget left, and the wave is not full.
+    /// Returns true if some node has bandwidth left, and the current batch of moves is not full.
     fn may_move(&self) -> bool {
         self.budgets.values().any(|budget| *budget > 0) && self.wave.len() < WAVE_MOVES_MAX
     }
 
+    /// Returns true if the node has rebalancing bandwidth left.
     fn has_budget(&self, node: NodeId) -> bool {
         self.budgets.get(&node).is_some_and(|budget| *budget > 0)
     }
@@ -280,6 +290,7 @@ impl Balancer {
             .iter()
             .filter(|group| group.purpose != FileStatus::Gone && !group.group.is_parity())
         {
+            // Move an erasure-coded group shard by shard, but not while its parity is being built.
             if let Some(facts) =
                 group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving)
             {
@@ -319,6 +330,7 @@ impl Balancer {
             }
         }
 
+        // A search that moved replicas must be repeated, because further moves may now be useful.
         search.is_stale |= !orders.is_empty();
         if must_wait {
             self.pages_left = 0;
@@ -335,13 +347,13 @@ impl Balancer {
         if next.is_some() {
             self.search = Some(Search { after: next, ..search });
         } else if !search.is_stale {
-            // The search found nothing to move.
+            // The search found nothing to move. Pause in proportion to how long it took.
             self.next_search =
                 now + SEARCH_PAUSE.max(now.saturating_sub(search.began) * PAUSE_SHARE);
             self.moving_since = None;
         } else if self.wave.is_empty() {
-            // Repeat a stale search at once. If a wave is in progress, `observe` repeats it after
-            // the wave.
+            // Replicas or nodes changed during the search, so repeat it now. If moves are still in
+            // progress, `observe` repeats it once they are done.
             self.search = Some(Search { began: now, ..Search::default() });
         }
     }
@@ -371,6 +383,7 @@ impl Balancer {
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
     ) -> Result<(NodeId, OrderTask), WaitReason> {
+        // Each shard must have exactly one replica, and none may be moving already.
         for shard in &stripe.shards {
             self.check_may_move(shard, 1, view, leases)?;
         }
@@ -380,8 +393,9 @@ impl Balancer {
 
         let least = least_limit(view.nodes);
         let strictest = strictest_limit(view.nodes);
-        // Also reject a move that is worse by the strictest limit. Deletion applies that limit, so
-        // it would remove the new replica, and the move would repeat forever.
+        // All shards must fit within the minimum spread limit, and no fewer than before within the
+        // strictest one. Deletion applies the strictest limit, so it would otherwise remove the new
+        // replica, and the move would repeat forever.
         let is_safe = |before: &[Domains], after: &[Domains]| {
             least.shards_on(after.iter().copied()) == after.len()
                 && strictest.shards_on(after.iter().copied())
@@ -392,7 +406,10 @@ impl Balancer {
         self.order_move(best.ok_or(WaitReason::NoTarget)?, view, leases)
     }
 
-    /// Checks that another move is allowed, and that the chunk has exactly its replicas.
+    /// Checks that the cluster can afford another move, and that the chunk is in a stable state.
+    ///
+    /// Moves may use a quarter of the limit on concurrent copies. The chunk must have exactly
+    /// `replication` replicas in service, and no copy in progress.
     fn check_may_move(
         &self,
         chunk: &ChunkFacts,
@@ -409,7 +426,7 @@ impl Balancer {
         if is_settled { Ok(()) } else { Err(WaitReason::UnderWay) }
     }
 
-    /// Orders the copy for a move, adds it to the wave, and charges both nodes' budgets.
+    /// Orders the copy for a move, records the move, and charges both nodes' bandwidth budgets.
     fn order_move(
         &mut self,
         Move { chunk, from, to, reason }: Move<'_>,
@@ -436,6 +453,7 @@ impl Balancer {
         let destination = Destination { target: to, replaces: None, reason };
         let order = order_copy(chunk, chunk.live(view.nodes), sender, destination, view, leases)?;
 
+        // Update the projected disk usage, so that later moves take this one into account.
         let bytes = size_on_disk(chunk.length);
         self.fills.entry(from).and_modify(|fill| fill.used = fill.used.saturating_sub(bytes));
         self.fills.entry(to).and_modify(|fill| fill.used = fill.used.saturating_add(bytes));
@@ -538,7 +556,7 @@ impl Balancer {
     ///
     /// All replicas of a chunk must be verified first. Unreachable replicas are deleted first, then
     /// the replicas that share the most failure domains with others, then the ones on the fullest
-    /// nodes. A replica that the spread over failure domains needs is never chosen.
+    /// nodes. A replica is never chosen if the others would span too few failure domains.
     pub fn choose_surplus(&mut self, group: &GroupFacts, view: &ClusterView<'_>) {
         if let Some(facts) = group.coding() {
             for stripe in &facts.stripes {
@@ -548,6 +566,7 @@ impl Balancer {
 
         for chunk in group.chunks.iter().filter(|chunk| group.has_surplus(chunk, view.nodes)) {
             let mut holders: Vec<_> = chunk.in_service(view.nodes).collect();
+            // If the surplus comes from a move, the current batch of moves is not finished yet.
             let moved_from = self.wave.get(&chunk.chunk).copied();
             if moved_from.is_some() {
                 self.settled_at = view.now + SETTLE;
@@ -575,7 +594,7 @@ impl Balancer {
                     )
                 });
                 let Some((worst, _)) = holders.pop() else { break };
-                self.list_surplus(chunk, worst.node, view);
+                self.queue_surplus_deletion(chunk, worst.node, view);
             }
         }
     }
@@ -597,12 +616,13 @@ impl Balancer {
             {
                 for shard in stripe.shards.iter().filter(|shard| shard.is_parity()) {
                     for (copy, _) in shard.in_service(view.nodes) {
-                        self.list_surplus(shard, copy.node, view);
+                        self.queue_surplus_deletion(shard, copy.node, view);
                     }
                 }
             }
             CodingStage::Building | CodingStage::Leaving => {}
             CodingStage::Coded => {
+                // If a shard is being moved, the current batch of moves is not finished yet.
                 if stripe.shards.iter().any(|shard| self.wave.contains_key(&shard.chunk)) {
                     self.settled_at = view.now + SETTLE;
                 }
@@ -612,7 +632,7 @@ impl Balancer {
                     for (copy, _) in
                         shard.in_service(view.nodes).filter(|(copy, _)| copy.node != holder.node)
                     {
-                        self.list_surplus(shard, copy.node, view);
+                        self.queue_surplus_deletion(shard, copy.node, view);
                     }
                 }
             }
@@ -647,11 +667,13 @@ impl Balancer {
             });
         }
 
+        // Match each shard to one holder. The result is `None` if any shard is left without one.
         strictest_limit(view.nodes).assign(&holders).into_iter().collect()
     }
 
     /// Queues the replica of `chunk` on `node` for deletion, unless the node's queue is full.
-    fn list_surplus(&mut self, chunk: &ChunkFacts, node: NodeId, view: &ClusterView<'_>) {
+    fn queue_surplus_deletion(&mut self, chunk: &ChunkFacts, node: NodeId, view: &ClusterView<'_>) {
+        // Move no replicas to the node for three heartbeats, which gives it time to delete.
         self.deleting.insert(node, view.now + 3 * self.settings.heartbeat_interval());
 
         let queue = self.surplus.entry(node).or_default();
@@ -660,7 +682,9 @@ impl Balancer {
         }
     }
 
-    /// Charges a conversion of `bytes` bytes to a node's budget. Returns false if it has to wait.
+    /// Charges a node's bandwidth budget for a conversion to or from erasure coding.
+    ///
+    /// Returns false if the budget is used up, so that the conversion has to wait.
     ///
     /// Conversions also wait while any node is deleting, because the leader does not permit
     /// deletions on a node that receives replicas.

@@ -32,18 +32,18 @@ use std::time::Duration;
 const SEARCH_PAUSE: Duration = Duration::from_secs(10);
 /// The pause after a search that found nothing is this many times as long as the search.
 const PAUSE_SHARE: u32 = 9;
-/// Maximum number of pages that are searched between two observations of the nodes.
+/// Maximum number of pages of chunk groups to scan between two calls of [`Converter::observe`].
 const PAGES_MAX: u32 = 16;
-/// Maximum length of [`Converter::marks`].
+/// Maximum number of samples of earlier metadata states that the converter keeps.
 const MARKS_MAX: usize = 256;
-/// How many marks are recorded in a period of `erasure_after_ms`.
+/// How many samples of the metadata's state are taken in a period of `erasure_after_ms`.
 const MARKS_PER_AGE: u64 = 64;
-/// Minimum time between two marks.
+/// Minimum time between two samples of the metadata's state.
 const MARK_INTERVAL_MS_MIN: u64 = 1000;
-/// Maximum time between two marks.
+/// Maximum time between two samples of the metadata's state.
 const MARK_INTERVAL_MS_MAX: u64 = 24 * 60 * 60 * 1000;
-/// Maximum number of steps that wait to be logged. Further steps are dropped, and a later scan
-/// finds them again.
+/// Maximum number of conversion steps that wait for the Raft log. Further steps are dropped, and a
+/// later scan finds them again.
 const STEPS_MAX: usize = 16 * CODING_STEPS_MAX;
 /// How long a node is reported as a problem after it computed a shard differently from another
 /// node.
@@ -62,7 +62,7 @@ pub struct CodingProgress {
     pub totals: CodingTotals,
     /// True if the settings enable erasure coding.
     pub is_coding: bool,
-    /// See [`may_code`](crate::meta::may_code).
+    /// True if erasure coding is enabled and no outdated client prevents it.
     pub may_code: bool,
 }
 
@@ -83,12 +83,12 @@ pub struct Converter {
     latest: CodingProgress,
     /// Samples of earlier states, oldest first. They show how old a blob is, and which parity a
     /// backup contains.
-    marks: VecDeque<CodingProgress>,
+    samples: VecDeque<CodingProgress>,
     /// All parity with an epoch below this one is recorded in a metadata backup.
     backed_up_before: Option<Epoch>,
     /// The highest parity epoch seen in a group at the stage `Building`.
     newest_parity: Option<Epoch>,
-    /// True if the nodes that stay in the cluster can hold a stripe.
+    /// True if the cluster has enough disks for a stripe, not counting draining ones.
     has_disks: bool,
     /// True if the nodes that have free space now can hold a stripe.
     has_space: bool,
@@ -96,18 +96,19 @@ pub struct Converter {
     next_search: Duration,
     /// How many more pages may be searched before the next call of [`Converter::observe`].
     pages_left: u32,
-    /// The steps that wait to be logged.
+    /// Each group's next conversion step, waiting to be proposed to the Raft log.
     steps: BTreeMap<GroupId, CodingStep>,
     /// The nodes that disagreed about the bytes of a shard, each with the time of its latest
     /// dispute.
     disputants: BTreeMap<NodeId, Duration>,
-    /// The disputed groups whose encoders [`Converter::review`] has not looked up yet.
+    /// The groups with a shard checksum mismatch, until [`Converter::review`] looks up their
+    /// encoder.
     disputed: BTreeSet<GroupId>,
     now: Duration,
 }
 
 impl Converter {
-    /// Records the state of the nodes. Call this about once per second.
+    /// Updates the converter, and starts or stops its search for groups. Call this every second.
     ///
     /// `backed_up` is the index of the last log entry that a metadata backup contains.
     pub fn observe(
@@ -123,8 +124,10 @@ impl Converter {
             self.next_search = now;
         }
 
-        let has_backup = |mark: &&CodingProgress| Some(mark.applied) <= backed_up;
-        let backup_epoch = self.marks.iter().rfind(has_backup).map(|mark| parity_epoch(mark.time));
+        // Find the newest sample that the backup covers. Parity from before it is backed up.
+        let has_backup = |sample: &&CodingProgress| Some(sample.applied) <= backed_up;
+        let backup_epoch =
+            self.samples.iter().rfind(has_backup).map(|sample| parity_epoch(sample.time));
         self.backed_up_before = self.backed_up_before.max(backup_epoch);
 
         if settings.is_coding() {
@@ -152,13 +155,13 @@ impl Converter {
         }
     }
 
-    /// Records the latest state of the metadata.
+    /// Records the latest state of the metadata, and periodically keeps it as a sample.
     pub fn note(&mut self, state: CodingProgress) {
         let interval_ms = (self.settings.erasure_after_ms / MARKS_PER_AGE)
             .clamp(MARK_INTERVAL_MS_MIN, MARK_INTERVAL_MS_MAX);
-        if self.marks.back().is_none_or(|last| state.time.0 >= last.time.0 + interval_ms) {
-            self.marks.push_back(state);
-            self.marks.drain(..self.marks.len().saturating_sub(MARKS_MAX));
+        if self.samples.back().is_none_or(|last| state.time.0 >= last.time.0 + interval_ms) {
+            self.samples.push_back(state);
+            self.samples.drain(..self.samples.len().saturating_sub(MARKS_MAX));
         }
 
         self.latest = state;
@@ -169,7 +172,9 @@ impl Converter {
         self.settings.is_coding() && self.latest.may_code && self.has_space
     }
 
-    /// Returns true if any group has parity, or may have received it since the latest state.
+    /// Returns true if any chunk group may have parity.
+    ///
+    /// Always true while erasure coding is enabled, because the recorded totals may be out of date.
     #[must_use]
     pub fn has_parity(&self) -> bool {
         self.settings.is_coding() || self.latest.totals.has_parity()
@@ -186,6 +191,8 @@ impl Converter {
     /// Returns the problems to report: the first obstacle to conversion, and disputed parity.
     #[must_use]
     pub fn problems(&self) -> Vec<Problem> {
+        // Count coding as on only if both the settings and the latest metadata state say so. When
+        // it is off, coded groups remain to be converted back.
         let is_on = self.settings.is_coding() && self.latest.is_coding;
         let has_work = is_on || (!self.settings.is_coding() && self.latest.totals.coded_bytes > 0);
         let obstacles = [
@@ -241,12 +248,12 @@ impl Converter {
         let Some(mut search) = self.search.take() else { return Vec::new() };
 
         // Only blobs older than `erasure_after_ms` are encoded. Blob numbers grow over time, so a
-        // mark of that age gives the boundary.
-        let is_old = |mark: &&CodingProgress| {
-            view.time.0.saturating_sub(mark.time.0) >= self.settings.erasure_after_ms
+        // sample of that age gives the boundary.
+        let is_old = |sample: &&CodingProgress| {
+            view.time.0.saturating_sub(sample.time.0) >= self.settings.erasure_after_ms
         };
         let first_young_blob =
-            self.marks.iter().chain([&self.latest]).rfind(is_old).map(|mark| mark.next_blob);
+            self.samples.iter().chain([&self.latest]).rfind(is_old).map(|sample| sample.next_blob);
 
         let mut orders = Vec::new();
         let mut must_wait = false;
@@ -256,6 +263,7 @@ impl Converter {
                 continue;
             }
 
+            // Encode old, healthy groups. If coding is off, return coded groups to replication.
             match &group.parity {
                 ParityFacts::Possible(shape)
                     if self.may_begin()
@@ -285,6 +293,7 @@ impl Converter {
         } else if next.is_some() {
             self.search = Some(Search { after: next, ..search });
         } else {
+            // The search is complete. If it found nothing, pause in proportion to how long it took.
             let elapsed = if search.has_found {
                 Duration::ZERO
             } else {
@@ -302,15 +311,18 @@ impl Converter {
         }
     }
 
-    /// Queues the next step of a group's conversion, if the group is ready for it.
+    /// Queues the next step of a group's erasure coding conversion, if the group is ready for it.
+    ///
+    /// `Complete` switches the group to parity, `Leave` starts its return to replication, and
+    /// `Finish` ends that return.
     pub fn review(&mut self, group: &GroupFacts, nodes: &KnownNodes) {
         let Some(CodingFacts { coding, stripes, .. }) = group.coding() else { return };
         if !group.is_stored() {
             return;
         }
 
-        // Report the encoder too. Until a second host has confirmed its parity, either node may be
-        // the wrong one.
+        // After a checksum mismatch, also report the node that first computed the parity. Until a
+        // second host has confirmed that parity, either node may be at fault.
         if self.disputed.remove(&(group.blob, group.group)) && !coding.is_agreed() {
             self.disputants.insert(coding.encoder, self.now);
         }
@@ -361,7 +373,7 @@ impl Converter {
     }
 }
 
-/// Returns true if a group is visible, and no chunk has missing or surplus replicas.
+/// Returns true if users can read the group's file, and no replica is missing or surplus.
 fn is_healthy(group: &GroupFacts, view: &ClusterView<'_>) -> bool {
     group.purpose == FileStatus::Visible
         && group
@@ -370,9 +382,10 @@ fn is_healthy(group: &GroupFacts, view: &ClusterView<'_>) -> bool {
             .all(|chunk| chunk.in_service(view.nodes).count() == usize::from(group.replication))
 }
 
-/// Charges one holder's budget for replicating a coded group again.
+/// Charges one holder's bandwidth budget for returning an erasure-coded group to replication.
 ///
-/// Returns false if the conversion has to wait.
+/// Returns false if the conversion has to wait. If no holder is in service, there is no node to
+/// charge, and the result is true.
 fn charge_replication(
     group: &GroupFacts,
     shape: GroupShape,
@@ -415,6 +428,7 @@ fn order_encoding(
     candidates.rotate_left(rotation as usize);
     candidates.sort_by_key(|node| encodings_on(*node));
 
+    // For each stripe, list where the encoder can read the data chunks.
     let sources_of = |stripe: Stripe| {
         let shards = group
             .chunks

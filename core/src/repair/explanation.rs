@@ -53,7 +53,7 @@ pub struct ChunkExplanation {
     /// All storage nodes, those with replicas first.
     pub nodes: Vec<(NodeVerdict, NodeId)>,
     /// The chunk's stripe, if it has parity. `replication` and `live` then count
-    /// [equivalent replicas](super::ChunkWorth).
+    /// [equivalent replicas](super::ChunkRedundancy).
     pub stripe: Added<2, Option<ExplainedStripe>>,
 }
 
@@ -114,11 +114,11 @@ pub fn explain(
         margin: group.margin(chunk, &live(view.nodes)),
         shards: shard_holders(stripe, view.nodes),
     });
-    let worth = group.live_worth(chunk, view.nodes);
+    let redundancy = group.live_redundancy(chunk, view.nodes);
     Some(ChunkExplanation {
         chunk: chunk.chunk,
-        replication: worth.wanted as u8,
-        live: worth.copies,
+        replication: redundancy.wanted as u8,
+        live: redundancy.copies,
         waits,
         is_misplaced: is_misplaced(group, chunk, view.nodes),
         nodes: node_verdicts(chunk, waits, view, leases),
@@ -134,15 +134,18 @@ fn worst_chunk<'g>(
     let data_groups = groups.iter().filter(|group| !group.group.is_parity());
     let chunks = data_groups.flat_map(|group| group.chunks.iter().map(move |chunk| (group, chunk)));
 
+    // Compare live replicas first, then replicas on nodes that are not draining. On a tie, a chunk
+    // that survives only through parity is worse, and then a misplaced one.
     chunks.min_by_key(|(group, chunk)| {
-        let worth = group.live_worth(chunk, nodes);
-        let live_replicas = worth.copies.min(worth.wanted);
-        let staying_replicas = group.worth(chunk, &staying(nodes)).copies.min(worth.wanted);
+        let redundancy = group.live_redundancy(chunk, nodes);
+        let live_replicas = redundancy.copies.min(redundancy.wanted);
+        let staying_replicas = group.worth(chunk, &staying(nodes)).copies.min(redundancy.wanted);
         let has_replica = chunk.live(nodes) > 0;
         (live_replicas, staying_replicas, has_replica, Reverse(is_misplaced(group, chunk, nodes)))
     })
 }
 
+/// Returns true if a chunk without parity could be spread better over failure domains.
 fn is_misplaced(group: &GroupFacts, chunk: &ChunkFacts, nodes: &KnownNodes) -> bool {
     group.coding().is_none() && chunk.is_misplaced(nodes)
 }
@@ -172,8 +175,8 @@ fn node_verdicts(
         .map(|(node, facts)| (node_verdict(chunk, *node, facts, view, leases), *node))
         .collect();
 
-    // Only the nodes in the best failure domains remain `Free`. If the chunk is waiting for another
-    // host, none does.
+    // Of the nodes that could take a replica, mark those outside the best failure domains as
+    // `SameDomain`. If the chunk is waiting for another host, mark them all.
     let awaits_host = matches!(wait, Some(WaitReason::HostAwaited | WaitReason::HostsTooFull));
     let free_nodes = verdicts.iter().filter(|(verdict, _)| *verdict == NodeVerdict::Free);
     let least_overlap = free_nodes.map(|(_, node)| overlap(*node)).min();

@@ -82,7 +82,7 @@ struct VerifyLease {
     incarnation: Incarnation,
     bytes: u64,
     until: Duration,
-    /// See [`CopyLease::settled`].
+    /// True once the order's result is recorded. The next round of planning then ends the lease.
     settled: bool,
 }
 
@@ -239,9 +239,9 @@ impl OrderLeases {
         self.copies.insert((chunk, target), lease);
     }
 
-    /// Like [`OrderLeases::grant_copy`], for a shard that `source` rebuilds.
+    /// Grants a lease for an order in which `source` rebuilds a shard from the rest of its stripe.
     ///
-    /// The source's workload grows by all the shards that it has to read.
+    /// The source's workload counts all [`DATA_SHARDS`] shards that it has to read, not just one.
     pub fn grant_rebuild(
         &mut self,
         chunk: ChunkId,
@@ -391,7 +391,7 @@ impl OrderLeases {
             }
         }
 
-        // A receipt without a copy belongs to a verify order.
+        // A receipt without copy details is the result of a verify order.
         let Some(copy) = copy else {
             if let Some(lease) = self.verifies.get_mut(&(chunk, node)) {
                 lease.settled = true;
@@ -474,6 +474,7 @@ impl OrderLeases {
     /// Removes a copy's lease, and subtracts it from the workloads of both nodes.
     fn end_copy(&mut self, chunk: ChunkId, target: NodeId) {
         let Some(lease) = self.copies.remove(&(chunk, target)) else { return };
+        // The copy may still be running until the lease would have expired.
         self.unknown_until = self.unknown_until.max(lease.until);
 
         self.reduce_workload(lease.source.node, |workload| {

@@ -28,8 +28,8 @@ pub struct OrderOutbox {
 /// The repair orders that wait for one node.
 #[derive(Clone, Debug)]
 struct NodeOrders {
-    /// The highest mark of these orders. All of them are sent with it, because nodes refuse a mark
-    /// below one they have seen.
+    /// The highest fencing token of these orders. All of them are sent with it, because nodes
+    /// refuse a token below one they have seen.
     mark: OrderMark,
     /// The orders, oldest first.
     orders: Vec<QueuedOrder>,
@@ -49,6 +49,7 @@ impl OrderOutbox {
     pub fn put(&mut self, node: NodeId, order: Order, now: Duration) {
         let Order { mark, task, .. } = order;
         let queue = self.nodes.entry(node).or_insert(NodeOrders { mark, orders: Vec::new() });
+        // Keep the highest fencing token (`mark`), because the node refuses lower ones.
         queue.mark = queue.mark.max(mark);
 
         // The new order replaces an earlier one for the same work.
@@ -83,6 +84,7 @@ impl OrderOutbox {
                 return false;
             }
 
+            // The reply may be lost, so keep the order and resend it a limited number of times.
             orders.push(Order { mark: queue.mark, task: entry.task.clone(), token: None });
             entry.due = now + RESEND_DELAY;
             entry.hand_outs += 1;

@@ -204,7 +204,7 @@ struct Priority {
 enum Need<'g> {
     /// A chunk lacks replicas.
     Copies(ChunkNeed<'g>),
-    /// Some shards of a stripe may lack a disk of their own.
+    /// An erasure-coded stripe may have shards that are missing or share a disk.
     Disks(StripeNeed<'g>),
 }
 
@@ -212,7 +212,9 @@ enum Need<'g> {
 struct ChunkNeed<'g> {
     group: &'g GroupFacts,
     chunk: &'g ChunkFacts,
-    /// The number of live replicas, or its equivalent for a confined chunk or a chunk with parity.
+    /// The number of live replicas, which sets the urgency.
+    ///
+    /// A chunk with parity, or with all replicas on one host, has the equivalent number here.
     live: u32,
     /// True if only one replica is missing. Only then may the new replica replace one on a draining
     /// node.
@@ -246,6 +248,7 @@ pub fn plan(
         }
     }
 
+    // Verify replicas only once the leader knows which nodes are dead.
     if view.listened {
         for (group, _) in groups {
             verify_stripes(group, view, leases, &mut plan);
@@ -279,6 +282,7 @@ fn find_needs<'g>(
             }
         }
 
+        // Add the stripes of a group with parity, unless it is returning to replication.
         let Some(facts) = group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving)
         else {
             continue;
@@ -288,7 +292,7 @@ fn find_needs<'g>(
             // Rank a stripe by its last shard, so that a stripe that is being built sorts after its
             // data chunks.
             let Some(last_shard) = stripe.shards.last() else { continue };
-            let live_replicas = group.live_worth(last_shard, view.nodes).copies;
+            let live_replicas = group.live_redundancy(last_shard, view.nodes).copies;
             if live_replicas > 0 || !is_removed {
                 let priority = Priority { live_replicas, is_removed, chunk: last_shard.chunk };
                 needs.push((
@@ -332,6 +336,7 @@ fn verify_replicated_chunks(
     leases: &mut OrderLeases,
     plan: &mut RepairPlan,
 ) {
+    // Skip a group with parity, unless it is returning to replication.
     if group.coding().is_some_and(|facts| facts.coding.stage != CodingStage::Leaving) {
         return;
     }
@@ -342,6 +347,7 @@ fn verify_replicated_chunks(
         // chunk.
         let was_repaired =
             chunk.copies.iter().any(|copy| copy.verified && copy.is_live(view.nodes));
+        // A last replica that was reported as bad gets one more check.
         let may_be_readable = chunk.copies.iter().any(|copy| copy.bad == Some(BadCopy::Unchecked));
         if may_be_readable || (was_repaired && is_visible) || group.has_surplus(chunk, view.nodes) {
             verify(chunk, view, leases, &mut plan.orders);
@@ -352,7 +358,8 @@ fn verify_replicated_chunks(
 /// Works out how many replicas a chunk is missing, and whether they have to wait.
 ///
 /// Returns `None` if there is nothing to repair. Limits on concurrent copies are checked later.
-/// `hosts` is the number of hosts that stay in the cluster.
+/// `since` is when the group was first found to need repair, and `hosts` is the number of hosts
+/// that are not leaving the cluster.
 fn chunk_need<'g>(
     group: &'g GroupFacts,
     chunk: &'g ChunkFacts,
@@ -361,10 +368,11 @@ fn chunk_need<'g>(
     view: &ClusterView<'_>,
     leases: &OrderLeases,
 ) -> Option<ChunkNeed<'g>> {
-    let live = group.live_worth(chunk, view.nodes).copies;
+    let live = group.live_redundancy(chunk, view.nodes).copies;
     let missing =
         u32::from(group.replication).saturating_sub(chunk.count(|copy| copy.stays(view.nodes)));
     let is_removed = group.purpose == FileStatus::Removed;
+    // A chunk with all its replicas on one host needs one more, on another host.
     let only_spreads = missing == 0 && chunk.is_confined(group.replication, view.nodes);
     let missing = missing.max(only_spreads.into());
     if missing == 0 || (is_removed && live == 0) {
@@ -392,6 +400,7 @@ fn chunk_need<'g>(
         .saturating_sub(returning_replicas)
         .saturating_sub(u32::try_from(in_progress).unwrap_or(u32::MAX));
 
+    // Find the first reason to wait, if there is one.
     let wait = if !view.listened {
         Some(WaitReason::Listening)
     } else if only_spreads {
@@ -582,9 +591,9 @@ fn can_read(
 
 /// Chooses the node that receives a new replica.
 ///
-/// The node is in the best failure domain, even if the chunk has to wait for it. Only a chunk with
-/// a single replica does not wait. Nodes with more free space are more likely. The choice is
-/// pseudorandom and depends on the chunk, so that a new leader tends to choose the same node.
+/// The node is in the best failure domain, even if all nodes there are busy and the chunk has to
+/// wait. Only a chunk with a single replica accepts a worse domain instead. The choice is weighted
+/// by free space and seeded by the chunk id, so that a new leader tends to choose the same node.
 fn choose_target(
     chunk: &ChunkFacts,
     temporary_replicas: TemporaryReplicaRule,
@@ -615,6 +624,7 @@ fn choose_target(
             continue;
         }
 
+        // A temporary replica shares a host with another replica because no other host is usable.
         let is_temporary_replica = temporary_replicas.applies(facts, &used_domains);
         if is_temporary_replica {
             if let Some(reason) = temporary_replicas_wait {

@@ -30,8 +30,7 @@ pub enum ScanRange {
     Needing(RecordedNeed),
     /// All groups.
     All,
-    /// The search for chunks that are confined to one host. It reads all groups, because no index
-    /// has these chunks.
+    /// All groups, in search of chunks that have all replicas on one host. No index lists those.
     Confined,
 }
 
@@ -70,23 +69,23 @@ pub struct ScanSchedule {
     pages: u64,
     /// The hosts at the last call of [`ScanSchedule::observe_layout`].
     layout: HostLayout,
-    /// True if a confined chunk was read since the scan of [`ScanRange::Confined`] last began.
+    /// True if the current search has found a chunk with all its replicas on one host.
     found_confined: bool,
-    /// True if the previous audit found a file with a replication of one.
+    /// True if the previous scan of all groups found a file with a replication factor of one.
     found_single_in_last_audit: bool,
-    /// True if the running audit has found a file with a replication of one.
+    /// True if the running scan of all groups has found a file with a replication factor of one.
     found_single_in_this_audit: bool,
 }
 
 /// The progress of one scan. A scan starts over when it reaches its end.
 #[derive(Clone, Debug, Default)]
 struct ScanProgress {
-    /// See [`GroupScan::number`].
+    /// How many times the scan was restarted. Pages from before a restart are ignored.
     number: u64,
     after: Option<ScanCursor>,
     /// When the next page is due.
     due: Duration,
-    /// The value of [`ScanSchedule::pages`] after the last page of this scan.
+    /// The total page count when this scan last ran. The scan with the lowest value goes next.
     turn: u64,
     /// When the scan last reached its end.
     ended: Option<Duration>,
@@ -136,6 +135,7 @@ impl ScanSchedule {
             self.scans.entry(ScanRange::OnNode(*node)).or_default();
         }
 
+        // A node's generation changes when its data directory is replaced.
         let has_lost_store = self.generations.iter().any(|(node, generation)| {
             nodes.get(node).is_none_or(|node| node.generation != *generation)
         });
@@ -151,7 +151,7 @@ impl ScanSchedule {
         self.scans.insert(range, ScanProgress { number, ..ScanProgress::default() });
     }
 
-    /// Restarts the search for confined chunks if the new layout may have confined any.
+    /// Restarts the search for chunks with all replicas on one host, if `layout` may cause any.
     pub fn observe_layout(&mut self, layout: HostLayout) {
         if layout.may_have_confined(&self.layout) {
             self.restart(ScanRange::Confined);
@@ -159,8 +159,9 @@ impl ScanSchedule {
         self.layout = layout;
     }
 
-    /// Records what a group needs. Call this for the groups of a page before
-    /// [`ScanSchedule::read`].
+    /// Notes whether a scanned group is unreplicated, or has chunks confined to one host.
+    ///
+    /// Call this for each group of a page before [`ScanSchedule::read`].
     pub fn note(&mut self, group: &GroupFacts, needs: &GroupNeeds) {
         self.found_single_in_this_audit |= group.replication == 1 && group.is_stored();
 
@@ -172,10 +173,10 @@ impl ScanSchedule {
         }
     }
 
-    /// Makes the search for confined chunks due now, unless repair already has enough of them.
+    /// Makes the search for chunks with all replicas on one host (confined chunks) due now.
     ///
-    /// The first pass of the search is always due. Returns true if the caller should read the next
-    /// page without a pause.
+    /// After the search's first pass, does nothing while the backlog is full or still has such
+    /// chunks. Returns true if the caller should read the next page without a pause.
     pub fn hurry_confined(&mut self, backlog: &RepairBacklog) -> bool {
         let is_idle = backlog.confined() == 0 && !backlog.is_full();
         let Some(search) = self.scans.get_mut(&ScanRange::Confined) else { return false };
@@ -249,7 +250,8 @@ impl ScanSchedule {
             return;
         }
 
-        // The pass is complete. The search for confined chunks stops after a pass that found none.
+        // The pass is complete. The search for single-host chunks stops after a pass that found
+        // none.
         progress.ended = Some(now);
         if page.range == ScanRange::All {
             self.found_single_in_last_audit = std::mem::take(&mut self.found_single_in_this_audit);
@@ -258,13 +260,14 @@ impl ScanSchedule {
         }
     }
 
-    /// Returns the time since which every scan for missing replicas has completed a pass.
+    /// Returns when the scans for missing replicas last completed: the oldest of their end times.
     ///
     /// Returns `None` if a scan is still in its first pass, because this leader is new, or a node
     /// has just died or replaced its data directory.
     #[must_use]
     pub fn swept(&self) -> Option<Duration> {
         let scans = self.scans.iter().filter(|(range, _)| range.finds_losses());
+        // `None` sorts first, so one unfinished scan makes the result `None`.
         scans.map(|(_, progress)| progress.ended).min().flatten()
     }
 }

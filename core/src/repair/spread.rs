@@ -13,7 +13,7 @@ use crate::id::NodeId;
 use crate::location::{DomainKind, Domains};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A confined chunk is repaired as urgently as a chunk with this many live replicas.
+/// A chunk with all replicas on one host is as urgent as one with this many live replicas.
 ///
 /// It survives the loss of a disk, but not the loss of its host.
 pub(super) const CONFINED_LIKE_LIVE: u32 = 2;
@@ -37,12 +37,12 @@ impl ChunkFacts {
     }
 }
 
-/// The assignment of storage nodes to hosts, which decides whether chunks can be confined.
+/// The assignment of storage nodes to hosts, used to detect when replicas may share a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostLayout {
     nodes: BTreeMap<NodeId, NodeHost>,
-    /// The cluster setting `write_domains_max`. While it is low, uploads can create confined
-    /// chunks.
+    /// The cluster setting `write_domains_max`. While it is low, uploads can put all replicas of a
+    /// chunk on one host.
     write_domains_max: u64,
 }
 
@@ -76,7 +76,7 @@ impl HostLayout {
         staying_hosts.len() > 1 && all_hosts.len() < self.nodes.len()
     }
 
-    /// Returns true if the change from the layout `before` may have confined more chunks.
+    /// Returns true if the change from `before` may have left chunks with all replicas on one host.
     #[must_use]
     pub fn may_have_confined(&self, before: &HostLayout) -> bool {
         let has_moved = |(node, new): (&NodeId, &NodeHost)| {
@@ -93,11 +93,11 @@ impl HostLayout {
 /// What the leader knows about the chunks that a single failure would make unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpreadSummary {
-    /// Number of confined chunks in the backlog.
+    /// Number of chunks in the repair backlog that have all their replicas on one host.
     pub confined: u64,
-    /// True if a complete search found no confined chunk, and no layout change can have confined
-    /// one since.
+    /// True if a complete search found no chunk with all replicas on one host, and no later change
+    /// of hosts can have created one.
     pub is_checked: bool,
-    /// True if the running or the previous audit found a file with a replication of one.
+    /// True if the current or previous full scan found a file with a replication factor of one.
     pub has_single_copies: bool,
 }

@@ -45,7 +45,7 @@ pub struct StripeFacts {
 
 /// The redundancy of a chunk, expressed as a number of replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ChunkWorth {
+pub struct ChunkRedundancy {
     /// The number of replicas that the chunk has.
     ///
     /// For a shard, this is the number of replicas that would survive as many disk failures as its
@@ -60,7 +60,7 @@ pub struct ChunkWorth {
 /// `None`.
 pub(super) type Usable<'u> = &'u dyn Fn(NodeId) -> Option<Domains>;
 
-impl ChunkWorth {
+impl ChunkRedundancy {
     /// Returns the number of missing replicas.
     #[must_use]
     pub fn missing(self) -> u32 {
@@ -137,7 +137,7 @@ impl StripeFacts {
     }
 
     /// Returns the lowest number of disks whose loss makes one of the data chunks unreadable.
-    pub(super) fn least_worth(&self, nodes: &KnownNodes) -> u32 {
+    pub(super) fn min_equivalent_replicas(&self, nodes: &KnownNodes) -> u32 {
         let holders = self.holders(&live(nodes));
         let failures_to_lose = |index| margin(&holders, index).map_or(0, |margin| margin.disks + 1);
         (0..self.data().count()).map(failures_to_lose).min().unwrap_or(0)
@@ -169,8 +169,8 @@ impl StripeFacts {
 
     /// Returns true if each shard has a disk of its own, and some shards have extra replicas.
     ///
-    /// Deleting the extra replicas must preserve the [`strictest_limit`].
-    pub(super) fn has_further_copies(&self, nodes: &KnownNodes) -> bool {
+    /// Extra replicas may be deleted only if the rest still meet the [`strictest_limit`].
+    pub(super) fn has_extra_replicas(&self, nodes: &KnownNodes) -> bool {
         self.shards.iter().any(|shard| shard.in_service(nodes).nth(1).is_some())
             && least_limit(nodes).is_met(&self.holders(&in_service(nodes)))
     }
@@ -185,8 +185,12 @@ impl StripeFacts {
         let has_copy = |shard: &ChunkFacts| shard.in_service(nodes).next().is_some();
 
         match stage {
+            // Each shard needs a verified replica, spread widely enough.
             CodingStage::Building => !strictest_limit(nodes).is_met(&self.verified_holders(nodes)),
-            CodingStage::Coded => self.has_further_copies(nodes),
+            // Extra replicas remain to be deleted.
+            CodingStage::Coded => self.has_extra_replicas(nodes),
+            // The data is replicated again, but is not all verified, or parity remains to be
+            // deleted.
             CodingStage::Leaving => {
                 self.has_copies(replication, nodes, |_| true)
                     && (!self.has_copies(replication, nodes, |copy| copy.verified)
@@ -221,13 +225,15 @@ impl GroupFacts {
 
     /// Returns the redundancy of a chunk, counting only replicas on `usable` nodes.
     ///
-    /// A parity chunk counts like the worst data chunk of its stripe.
+    /// With erasure coding, the result is the number of replicas that would survive as many disk
+    /// failures; a healthy stripe equals [`LIKE_COPIES`] replicas. A parity chunk counts like the
+    /// worst data chunk of its stripe.
     #[must_use]
-    pub fn worth(&self, chunk: &ChunkFacts, usable: Usable<'_>) -> ChunkWorth {
+    pub fn worth(&self, chunk: &ChunkFacts, usable: Usable<'_>) -> ChunkRedundancy {
         // Without parity, just count the replicas. That is cheaper than `margin`, and this code
         // runs for every chunk in the cluster.
         let copies = chunk.count(|copy| copy.counts && usable(copy.node).is_some());
-        let without_parity = ChunkWorth { copies, wanted: self.replication.into() };
+        let without_parity = ChunkRedundancy { copies, wanted: self.replication.into() };
         let Some(facts) = self.coding() else { return without_parity };
         let Some((stripe, _)) = facts.stripe_of(chunk.chunk) else { return without_parity };
         if chunk.is_parity() {
@@ -249,18 +255,18 @@ impl GroupFacts {
         };
         let goal = u32::from(if self.is_coded() { LIKE_COPIES } else { self.replication });
         if is_healthy {
-            return ChunkWorth { copies: goal, wanted: goal };
+            return ChunkRedundancy { copies: goal, wanted: goal };
         }
 
-        // Cap a degraded chunk's worth below the goal, but not at zero, which would mean
-        // unreadable.
+        // Report a degraded chunk as below its goal. The cap is at least one, because zero would
+        // mean unreadable.
         let equivalent_replicas = self.margin(chunk, usable).map_or(0, |margin| margin.disks + 1);
-        ChunkWorth { copies: equivalent_replicas.min(goal.max(2) - 1), wanted: goal }
+        ChunkRedundancy { copies: equivalent_replicas.min(goal.max(2) - 1), wanted: goal }
     }
 
-    /// Like [`GroupFacts::worth`], counting the live replicas.
+    /// Returns a chunk's redundancy in equivalent replicas, ignoring replicas on dead nodes.
     #[must_use]
-    pub fn live_worth(&self, chunk: &ChunkFacts, nodes: &KnownNodes) -> ChunkWorth {
+    pub fn live_redundancy(&self, chunk: &ChunkFacts, nodes: &KnownNodes) -> ChunkRedundancy {
         self.worth(chunk, &live(nodes))
     }
 }
@@ -288,7 +294,7 @@ pub(super) fn in_service(nodes: &KnownNodes) -> impl Fn(NodeId) -> Option<Domain
     nodes_where(nodes, NodeFacts::is_in_service)
 }
 
-/// Returns the spread limit that every stripe must meet.
+/// Returns the minimum spread over failure domains that every stripe's shards must have.
 ///
 /// Dead nodes are included, because their zones may come back.
 pub(super) fn least_limit(nodes: &KnownNodes) -> SpreadLimit {
@@ -303,7 +309,9 @@ pub(super) fn with_space(nodes: &KnownNodes) -> impl Iterator<Item = Domains> {
     nodes.values().filter(has_space).map(|node| node.domains)
 }
 
-/// Returns the spread limit that a stripe must still meet after a replica is deleted.
+/// Returns the widest spread of shards that the nodes with free space allow.
+///
+/// A replica of a shard may be deleted only if its stripe still meets this limit afterwards.
 pub(super) fn strictest_limit(nodes: &KnownNodes) -> SpreadLimit {
     least_limit(nodes).strictest_on(with_space(nodes))
 }
@@ -311,5 +319,6 @@ pub(super) fn strictest_limit(nodes: &KnownNodes) -> SpreadLimit {
 /// Returns true if six hosts have free space, so that each shard needs a host of its own.
 #[must_use]
 pub fn needs_six_hosts(nodes: &KnownNodes) -> bool {
+    // The two limits differ only in that the strictest one may require a host per shard.
     strictest_limit(nodes) != least_limit(nodes)
 }

@@ -31,7 +31,7 @@ use std::time::Duration;
 /// Maximum number of holders that an order lists for one shard.
 const HOLDERS_MAX: usize = 3;
 
-/// A stripe that is being built, or is coded.
+/// An erasure-coded stripe, or one whose parity is being built, that may need new replicas.
 pub(super) struct StripeNeed<'g> {
     pub stripe: &'g StripeFacts,
     pub coding: Coding,
@@ -59,10 +59,9 @@ impl StripeNeed<'_> {
     /// Adds an order or a reason to wait to `plan` for each shard that lacks a disk of its own.
     pub fn plan(&self, view: &ClusterView<'_>, leases: &mut OrderLeases, plan: &mut RepairPlan) {
         let is_building = self.coding.stage == CodingStage::Building;
-        // A coded stripe gets the strictest limit only once it has extra replicas. This way the
-        // balancer starts to spread it, within the rebalancing budget, and repair only finishes the
-        // job.
-        let is_spreading = is_building || self.stripe.has_further_copies(view.nodes);
+        // Aim for one host per shard (the strictest limit) only while the stripe is being built or
+        // has extra replicas. Otherwise the balancer spreads it, within its bandwidth budget.
+        let is_spreading = is_building || self.stripe.has_extra_replicas(view.nodes);
         let limit =
             if is_spreading { strictest_limit(view.nodes) } else { least_limit(view.nodes) };
 
@@ -87,17 +86,19 @@ impl StripeNeed<'_> {
                 Some(node) if is_live_on(node) && is_confirmed => continue,
                 _ if !view.listened => Err(WaitReason::Listening),
                 Some(node) if is_under_way(node) => Err(WaitReason::UnderWay),
-                // This parity was found after a recovery, and is not confirmed. Order another host
-                // to compute it.
+                // This parity shard was found on a disk after a recovery, and no second host has
+                // confirmed it. Order another host to recompute it.
                 Some(target) if !is_confirmed => {
                     let destination =
                         Destination { target, replaces: None, reason: CopyReason::TooFew };
                     self.send(shard, destination, view, leases)
                 }
+                // The assigned holder is offline, but expected back after a reboot or maintenance.
                 Some(node) if view.nodes.get(&node).is_some_and(|facts| facts.is_awaited) => {
                     Err(WaitReason::HostAway)
                 }
                 Some(_) => Err(WaitReason::Maintenance),
+                // The shard can be neither copied nor rebuilt.
                 None if margin(&live_holders, index).is_none() => {
                     let is_bad = shard.copies.iter().any(|copy| copy.bad.is_some());
                     Err(if is_bad { WaitReason::LastCopyBad } else { WaitReason::NoCopyLeft })
@@ -117,7 +118,7 @@ impl StripeNeed<'_> {
         }
     }
 
-    /// Sends an unassigned shard to a new disk, and records that disk in `layout`.
+    /// Sends a shard that lacks a disk of its own to a new disk, and records that in `layout`.
     ///
     /// `is_move` is true if the shard has a live replica, and only needs a better failure domain.
     fn place_shard(
@@ -137,8 +138,8 @@ impl StripeNeed<'_> {
         } else {
             replica_to_replace(shard, view, leases)
         };
-        // A temporary replica leaves the lost replica on record, so that a new leader still finds
-        // the stripe.
+        // If the new disk is only a stopgap, keep the lost replica in the metadata, so that a new
+        // leader still sees that the stripe needs repair.
         let replaces = if is_temporary { None } else { replaces };
         let order =
             self.send(shard, Destination { target: holder.node, replaces, reason }, view, leases)?;
@@ -152,8 +153,9 @@ impl StripeNeed<'_> {
 
     /// Returns for each shard the nodes that have it or will have it, best first.
     ///
-    /// The order is: holders that stay, targets of running orders, and offline holders that are
-    /// expected back. Offline holders are left out if a coded stripe has lost any shard for good.
+    /// The order is: live holders that are not draining, targets of running orders, and offline
+    /// holders that are expected back. Offline holders are left out if a coded stripe has lost any
+    /// shard for good.
     fn expected_holders(&self, view: &ClusterView<'_>, leases: &OrderLeases) -> Vec<Vec<Holder>> {
         let is_offline = |copy: &CopyFacts| copy.returns(view.nodes) || copy.is_awaited(view.nodes);
         let has_copy = |shard: &ChunkFacts| {
@@ -177,7 +179,10 @@ impl StripeNeed<'_> {
         self.stripe.shards.iter().map(holders_of).collect()
     }
 
-    /// Chooses the node that receives an unassigned shard.
+    /// Chooses the node that receives a shard that lacks a disk of its own.
+    ///
+    /// If no node meets the stripe's spread over failure domains, the shard may get a temporary
+    /// replica next to other shards.
     fn choose_target(
         &self,
         index: usize,
@@ -287,7 +292,7 @@ impl StripeNeed<'_> {
         match choose_source(shard, view, leases) {
             Ok(source) if may_copy => order_copy(
                 shard,
-                self.stripe.least_worth(view.nodes),
+                self.stripe.min_equivalent_replicas(view.nodes),
                 source,
                 destination,
                 view,
@@ -334,7 +339,7 @@ pub(super) fn order_rebuild(
     let ChunkFacts { chunk, epoch, checksum, length, .. } = *shard;
     leases.grant_rebuild(chunk, epoch, rebuilder, &copy, length.into(), view.now);
 
-    let is_urgent = stripe.least_worth(view.nodes) < 2;
+    let is_urgent = stripe.min_equivalent_replicas(view.nodes) < 2;
     let task = OrderTask::Rebuild {
         chunk,
         epoch,
@@ -356,7 +361,7 @@ fn choose_rebuilder(
     view: &ClusterView<'_>,
     leases: &OrderLeases,
 ) -> Result<NodeProcess, WaitReason> {
-    // The encoder's host cannot confirm its own parity.
+    // New parity must be confirmed by a host other than the one that first computed it.
     let host = |node: &NodeFacts| DomainKind::Host.of(node.domains);
     let excluded_host =
         if is_confirmed(shard, coding) { None } else { view.nodes.get(&coding.encoder).map(host) };

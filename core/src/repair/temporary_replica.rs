@@ -18,7 +18,7 @@ use std::time::Duration;
 pub(super) struct TemporaryReplicaRule {
     /// The number of replicas that the chunk should have.
     pub replication: u8,
-    /// The number of hosts that stay in the cluster, dead ones included.
+    /// The number of hosts that are not leaving the cluster, dead ones included.
     pub hosts: usize,
     /// How long the chunk has been waiting for repair.
     pub waited: Duration,
@@ -28,20 +28,21 @@ pub(super) struct TemporaryReplicaRule {
 }
 
 impl TemporaryReplicaRule {
-    /// Returns true if a replica on `node` would be a temporary replica.
+    /// Returns true if a replica on `node` would share a host only because no other is usable.
     ///
-    /// `used_domains` are the domains of the replicas that stay or are being made.
+    /// `used_domains` are the failure domains of the chunk's remaining and pending replicas.
     pub fn applies(self, node: &NodeFacts, used_domains: &[Domains]) -> bool {
         is_temporary_replica(node.domains, used_domains, self.replication.into(), self.hosts)
     }
 
-    /// Returns why `chunk` cannot get a temporary replica now, or `None` if it can.
+    /// Returns why `chunk` cannot get a second replica on one host now, or `None` if it can.
     pub fn wait(
         self,
         chunk: &ChunkFacts,
         used_domains: &[Domains],
         nodes: &KnownNodes,
     ) -> Option<WaitReason> {
+        // A chunk that only needs another host gains nothing from this.
         if self.only_spreads {
             return Some(WaitReason::NoTarget);
         }
@@ -58,6 +59,7 @@ impl TemporaryReplicaRule {
             return Some(WaitReason::NoTarget);
         }
 
+        // With two or more replicas, first give the missing host some time to return.
         let can_wait = used_domains.len().max(chunk.live(nodes) as usize) >= 2;
         (can_wait && self.waited < Duration::from_millis(STAND_IN_DELAY_MS))
             .then_some(WaitReason::HostAwaited)

@@ -40,7 +40,7 @@ fn with_health(health: Health) -> NodeFacts {
     NodeFacts { health, ..alive() }
 }
 
-/// Returns nodes with these facts and the ids 1, 2 and so on.
+/// Numbers these nodes from 1, and returns them by id.
 fn nodes(facts: &[NodeFacts]) -> KnownNodes {
     (1..).map(NodeId).zip(facts.iter().copied()).collect()
 }

@@ -26,7 +26,11 @@ pub enum InvalidSettingChange {
         key: String,
     },
     /// The value is not valid for this setting.
-    #[error("{key} cannot be {value:?}; write {}, from {}", value_syntax(.key), .key.setting().bounds())]
+    #[error(
+        "{key} cannot be {value:?}; write {}, from {}",
+        value_syntax(.key),
+        .key.setting().bounds()
+    )]
     Value {
         /// The setting to change.
         key: SettingKey,

@@ -33,27 +33,27 @@ pub enum SettingKey {
     ScrubPeriodMs,
     /// The share of time for repair while clients are active: [`ClusterSettings::repair_share`].
     RepairShare,
-    /// See [`ClusterSettings::rebalance_mib_per_s`].
+    /// Each disk's bandwidth for rebalancing: [`ClusterSettings::rebalance_mib_per_s`].
     RebalanceMibPerS,
-    /// See [`ClusterSettings::rebalance_min_mib`].
+    /// The smallest imbalance worth correcting: [`ClusterSettings::rebalance_min_mib`].
     RebalanceMinMib,
-    /// See [`ClusterSettings::drain_after_errors`].
+    /// The disk errors per day that start a drain: [`ClusterSettings::drain_after_errors`].
     DrainAfterErrors,
-    /// See [`ClusterSettings::write_domains_max`].
+    /// The most failure domains that a write must span: [`ClusterSettings::write_domains_max`].
     WriteDomainsMax,
-    /// See [`ClusterSettings::session_lease_ms`].
+    /// The lease of a mount's session: [`ClusterSettings::session_lease_ms`].
     SessionLeaseMs,
-    /// See [`ClusterSettings::host_repair_delay_ms`].
+    /// How long repair waits for a rebooting host: [`ClusterSettings::host_repair_delay_ms`].
     HostRepairDelayMs,
-    /// See [`ClusterSettings::purge_after_ms`].
+    /// The delay before users may purge a deleted file: [`ClusterSettings::purge_after_ms`].
     PurgeAfterMs,
-    /// See [`ClusterSettings::erasure`].
+    /// Whether erasure coding is on: [`ClusterSettings::erasure`].
     Erasure,
-    /// See [`ClusterSettings::erasure_after_ms`].
+    /// The age at which data is erasure-coded: [`ClusterSettings::erasure_after_ms`].
     ErasureAfterMs,
-    /// See [`ClusterSettings::erasure_despite_old_clients`].
+    /// Whether to erasure-code data even though old clients cannot read it.
     ErasureDespiteOldClients,
-    /// See [`ClusterSettings::trial_note_max`]. This variant must remain the last.
+    /// A setting that only upgrade tests use. This variant must remain the last.
     TrialNoteMax,
 }
 
@@ -460,6 +460,7 @@ impl TryFrom<Vec<(u16, u64)>> for ClusterSettings {
     fn try_from(list: Vec<(u16, u64)>) -> Result<ClusterSettings, InvalidSettings> {
         let mut settings = ClusterSettings::default();
         for (number, value) in list {
+            // Ignore unknown settings, which come from a newer build.
             if let Some(setting) = ALL_SETTINGS.get(usize::from(number)) {
                 settings.set(setting.key, value)?;
             }

@@ -104,6 +104,7 @@ fn several_changes_are_judged_together() {
     );
 }
 
+/// While a change spreads to the nodes, each timeout is the longer of its old and new values.
 #[test]
 fn a_change_applies_the_longer_time_outs_until_nodes_know_it() {
     let old = ClusterSettings { dead_after_ms: 20_000, ..ClusterSettings::default() };
@@ -113,6 +114,7 @@ fn a_change_applies_the_longer_time_outs_until_nodes_know_it() {
         change("dead_after_ms=1min"),
     ]);
 
+    // The old `suspect_after_ms` is the default of 10 s.
     let lenient = new.as_ref().unwrap().lenient(&old);
     assert_eq!((lenient.suspect_after_ms, lenient.dead_after_ms), (10_000, 60_000));
     assert_eq!(lenient.heartbeat_interval_ms, 1_000);
@@ -170,6 +172,7 @@ fn a_quorum_is_a_majority() {
     assert_eq!([1, 2, 3, 4, 5].map(write_quorum), [1, 2, 2, 3, 3]);
 }
 
+/// Decoding another build's settings uses defaults for missing keys, and skips unknown keys.
 #[test]
 fn a_list_from_another_build_has_defaults_for_absent_settings_and_loses_unknown_ones() {
     use crate::wire::{decode, encode};

@@ -94,7 +94,7 @@ pub struct Heartbeat {
     pub is_deleting: bool,
     /// The index of the last Raft log entry in the node's newest metadata backup.
     ///
-    /// Only backups of the current history count. Absent if this process has stored none.
+    /// Only backups since the last metadata recovery count. Absent if this process has stored none.
     pub backup: Option<u64>,
 }
 
@@ -152,8 +152,8 @@ pub struct HeartbeatReply {
     pub cluster_time: ClusterTime,
     /// The committed log position. The node saves it, and sends it with later requests.
     pub position: SignedPosition,
-    /// Changes when an operator discards the chunks of other histories. The node then takes an
-    /// inventory.
+    /// Changes when an operator discards the chunks orphaned by a metadata recovery. The node then
+    /// compares its disk with the metadata.
     pub discarded_before: BlobNumber,
     /// The metadata nodes of the cluster.
     pub members: Vec<NodeAddress>,
@@ -180,12 +180,12 @@ pub struct HeartbeatReply {
     /// The length of the revocation list. The node requests the entries that it lacks with
     /// [`FetchRevocations`].
     pub revocations: u64,
-    /// See [`Registered::level`].
+    /// The cluster's format level. The node saves the level in its data directory before using it.
     pub level: FormatLevel,
     /// True if some chunks have no usable replica.
     ///
-    /// A node that was offline then takes an inventory, because it may still have replicas that
-    /// repair has replaced.
+    /// A node that was offline then compares its disk with the metadata, because it may still hold
+    /// replicas that the metadata no longer records.
     pub lacks_chunks: crate::format::Added<2, bool>,
 }
 
@@ -268,7 +268,7 @@ pub struct CheckInventory {
     pub is_last: bool,
 }
 
-/// The reply to an inventory.
+/// The differences between a page of a storage node's chunks and the metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckedInventory {
     /// The indexes in `records` of the chunks that no file can ever use. The node deletes them.
@@ -282,16 +282,17 @@ pub struct CheckedInventory {
     pub unverified: Vec<u32>,
     /// The replicas that the metadata counts on this node, but that are not in `records`.
     pub missing: Vec<InventoryRecord>,
-    /// The indexes in `records` of the chunks that may belong to files of another history of the
-    /// metadata. They are kept.
+    /// The indexes in `records` of the chunks that may belong to files lost in a metadata recovery.
+    /// They are kept.
     pub unknown: Vec<u32>,
     /// True if a later inventory may find more to delete.
     ///
     /// Either the leader could not look for surplus replicas, or some chunks may belong to small
     /// files that are not committed yet.
     pub is_partial: bool,
-    /// The value of [`CopyOrder::drops`] to use when the node reports replicas that it found on its
-    /// own disk.
+    /// How many times the node has been permitted to delete surplus replicas.
+    ///
+    /// The node repeats this in [`CopyOrder::drops`] when it reports replicas found on its disk.
     pub drops: u32,
 }
 
@@ -300,8 +301,9 @@ pub struct CheckedInventory {
 pub struct CheckWrites {
     /// The chunks, at most [`INVENTORY_PAGE_MAX`](crate::limit::INVENTORY_PAGE_MAX).
     pub records: Vec<InventoryRecord>,
-    /// See [`Heartbeat::deleted_before`]. If a listed chunk belongs to such a blob, it arrived
-    /// after the blob was deleted.
+    /// The position in the list of freed blobs up to which the node has deleted them.
+    ///
+    /// If a listed chunk belongs to such a blob, it arrived after the blob was deleted.
     pub deleted_before: u64,
 }
 
@@ -330,14 +332,14 @@ pub struct DropCopies {
 pub struct DroppedCopies {
     /// The indexes in [`DropCopies::records`].
     pub dropped: Vec<u32>,
-    /// The new value of [`CheckedInventory::drops`].
+    /// How many times the node has now been permitted to delete surplus replicas.
     pub drops: u32,
 }
 
 /// Work that the leader gives to a storage node, in the reply to a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
-    /// Shows how recent the order is. Storage nodes refuse outdated orders.
+    /// The order's fencing token. Storage nodes refuse orders with an outdated one.
     pub mark: OrderMark,
     /// The work that the storage node has to do.
     pub task: OrderTask,
@@ -379,7 +381,7 @@ pub enum OrderTask {
     },
     /// Rebuild a shard from the rest of its stripe, and send it to another storage node.
     ///
-    /// The shard is sent as for [`OrderTask::Copy`]. Added in format level 2.
+    /// Added in format level 2.
     Rebuild {
         /// The id of the shard to rebuild.
         chunk: ChunkId,
@@ -438,6 +440,7 @@ impl OrderTask {
         match self {
             OrderTask::Copy { chunk, epoch, copy, .. }
             | OrderTask::Rebuild { chunk, epoch, copy, .. } => (*chunk, *epoch, Some(*copy)),
+            // An order to compute parity has no epoch, so use a placeholder.
             OrderTask::Encode { chunk, .. } => (*chunk, Epoch(0), None),
             OrderTask::Verify { chunk, epoch, .. } => (*chunk, *epoch, None),
         }

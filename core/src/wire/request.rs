@@ -137,7 +137,7 @@ crate::requests! {
         108 list_holders    ListHolders              => Vec<(KeyId, KeyHolder)> [Admin]      Admin;
         109 remove_host     Once<RemoveHost>         => ()                [Admin, Host]      Admin;
         110 revoke_issuers  RevokeIssuers            => Vec<KeyId>        [Admin]            Admin;
-        // `set_note` works only at the trial format level. Releases contain it, so its number must
+        // `set_note` exists only to test upgrades. Released builds contain it, so its number must
         // not be reused.
         111 set_note        Once<SetNote>            => u64               [Admin, Metadata]  Admin;
         112 list_keepers    ListReferences           => ReferencePage     [Client, Metadata] List;
@@ -347,8 +347,10 @@ macro_rules! requests {
 mod tests {
     use super::*;
 
+    /// An unknown request is named `other`, and permitted to every role that uses its service.
     #[test]
     fn an_unknown_request_is_permitted_to_the_users_of_its_service_and_has_no_name_of_its_own() {
+        // No request has the number 250. Metadata nodes do not use the chunk service.
         assert_eq!((CHUNKS.name(ReadChunk::METHOD), CHUNKS.name(250)), ("read_chunk", "other"));
         assert_eq!(
             [Role::Client, Role::Storage, Role::Metadata].map(|role| CHUNKS.permits(role, 250)),

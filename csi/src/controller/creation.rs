@@ -63,7 +63,7 @@ impl Controller {
         request: CreateVolume,
     ) -> Result<CreatedVolume, Status> {
         let volume = NewVolume::of(&request)?;
-        let _turn = self.running.begin(&volume.directory)?;
+        let _guard = self.running.try_lock(&volume.directory)?;
         let client = self.secret.client()?;
 
         if client.tree().find(volume.directory.clone()).await?.is_none() {
@@ -185,14 +185,14 @@ impl NewVolume {
         Ok(NewVolume { parent, name, directory, quota, copies, source_id, source })
     }
 
-    /// Returns the name prefix of this volume's drafts.
+    /// Returns the name prefix of the draft directories in which this volume is built.
     ///
     /// It cannot match a volume, because volume names never contain a plus sign.
     fn draft_prefix(&self) -> NameBytes {
         NameBytes::concat(&[&self.parent.prefix(), b".new+", self.name.as_bytes(), b"+"])
     }
 
-    /// Builds the volume in a new draft and renames it, unless another attempt was faster.
+    /// Builds the volume in a new draft directory, and then renames it to its final name.
     async fn build(&self, client: &Client, world: &World) -> Result<(), Status> {
         let tree = client.tree();
         let attributes = FileAttributes::from(world.wall_clock.now());
@@ -218,11 +218,12 @@ impl NewVolume {
             }
         }
 
-        let mark = ExtendedChange {
+        let source_attribute = ExtendedChange {
             name: SOURCE_ATTRIBUTE.to_owned(),
             value: Some(self.source_id.clone().into()),
         };
-        tree.set_attributes(draft.clone(), AttributeChange::default(), Some(mark)).await?;
+        tree.set_attributes(draft.clone(), AttributeChange::default(), Some(source_attribute))
+            .await?;
         tree.set_quota(draft.clone(), self.quota).await?;
         if self.copies.is_some() {
             tree.set_replication(draft.clone(), self.copies).await?;
@@ -235,6 +236,7 @@ impl NewVolume {
         }
 
         match tree.move_name(draft.clone(), self.directory.clone()).await {
+            // Another attempt created the volume first, which counts as success.
             Err(_) if tree.find(self.directory.clone()).await?.is_some() => Ok(()),
             outcome => Ok(outcome.map(drop)?),
         }
@@ -269,6 +271,8 @@ impl NewVolume {
             return Err(Code::OUT_OF_RANGE.because(message));
         }
 
+        // A rollback with a destination restores the snapshot there, and leaves the source
+        // unchanged.
         let request =
             RollbackRequest { snapshot: source.name.clone(), part: None, to: Some(draft.clone()) };
         let report = source.volume.snapshots(client).roll_back(&request, &|| ()).await?;
@@ -300,7 +304,7 @@ impl NewVolume {
         }
     }
 
-    /// Deletes the drafts of all attempts to create this volume.
+    /// Deletes the draft directories left by all attempts to create this volume.
     async fn delete_drafts(&self, client: &Client) -> Result<(), Status> {
         let request = ListLevel {
             start: InodeId::ROOT,

@@ -115,7 +115,9 @@ struct SeriesPaths {
     area: String,
 }
 
-/// Plots a series in a square of 1,000 units, which spans `window` and the values to `axis_end`.
+/// Converts a series to SVG paths in a 1000 × 1000 view box.
+///
+/// The x axis covers the last `window` of time, and the y axis runs from zero to `axis_end`.
 fn paths(series: &Series, window: Duration, axis_end: u64) -> SeriesPaths {
     let to_coordinates = |&(age, value): &(Duration, Option<u64>)| {
         let x = 1000.0 * (1.0 - age.div_duration_f64(window));
@@ -152,6 +154,7 @@ mod tests {
 
     #[test]
     fn axes_end_at_round_numbers() {
+        // Returns the labels at the top and in the middle of an axis that must reach `value`.
         let shown = |unit: Unit, value| [1, 2].map(|part| unit.show(unit.axis_end(value) / part));
         assert_eq!(shown(Unit::BytesPerSecond, 0), ["1 KiB/s", "512 B/s"]);
         assert_eq!(shown(Unit::BytesPerSecond, 130 << 20), ["200 MiB/s", "100 MiB/s"]);
@@ -162,14 +165,14 @@ mod tests {
 
     #[test]
     fn a_line_has_a_gap_where_values_are_absent() {
+        // Each point is (age in seconds, value). The first is outside the window, and is not drawn.
         let points = [(200, Some(1)), (100, Some(0)), (75, Some(4)), (50, None), (0, Some(2))];
         let series = Series {
             label: "",
             points: points.map(|(age, value)| (Duration::from_secs(age), value)).into(),
         };
-        assert_eq!(
-            paths(&series, Duration::from_secs(100), 4).line,
-            "M0.0 1000L250.0 0h0M1000.0 500h0"
-        );
+        let window = Duration::from_secs(100);
+        let axis_end = 4;
+        assert_eq!(paths(&series, window, axis_end).line, "M0.0 1000L250.0 0h0M1000.0 500h0");
     }
 }

@@ -50,7 +50,8 @@ pub fn option(key: &str, name: &[u8]) -> String {
 /// Quotes bytes for the shell: POSIX.1-2024, sections 2.2.2 and 2.2.4.
 pub fn quoted(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_./@:+,".contains(byte);
-    // Escape all other characters: they may be invisible, or change the direction of the text.
+    // Characters that fail this test are escaped: they may be invisible, or change the text's
+    // direction.
     let is_visible =
         |letter: char| letter == ' ' || letter.is_ascii_graphic() || letter.is_alphanumeric();
 

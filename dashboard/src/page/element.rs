@@ -102,17 +102,17 @@ pub fn rounded(duration: Duration) -> String {
 }
 
 /// Formats a number in groups of three digits, such as `12,345`.
-pub fn grouped(number: u64) -> String {
+pub fn with_commas(number: u64) -> String {
     if number < 1000 {
         number.to_string()
     } else {
-        format!("{},{:03}", grouped(number / 1000), number % 1000)
+        format!("{},{:03}", with_commas(number / 1000), number % 1000)
     }
 }
 
 /// Formats a number with its noun, such as `12,345 files`.
 pub fn counted(number: u64, one: &str, many: &str) -> String {
-    format!("{} {}", grouped(number), if number == 1 { one } else { many })
+    format!("{} {}", with_commas(number), if number == 1 { one } else { many })
 }
 
 /// Returns a path's ancestor directories, outermost first.

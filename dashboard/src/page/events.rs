@@ -24,7 +24,7 @@ pub fn page(context: Context<'_>, before: Option<u64>) -> Markup {
     html! {
         div.title { h1 { "Events" } p { "What the cluster and its operators have decided, and why." } }
         (context.outage_notice())
-        (context.aged(card("Newest first", "Times are in UTC", body)))
+        (context.grey_if_stale(card("Newest first", "Times are in UTC", body)))
     }
 }
 
@@ -45,6 +45,7 @@ pub fn list<'a>(events: impl IntoIterator<Item = &'a (u64, Event)>) -> Markup {
     }
 }
 
+/// Returns the colour of an event's badge.
 fn tone(decision: &Decision) -> Tone {
     match decision {
         Decision::HealthChanged { change, .. } => match change.to {

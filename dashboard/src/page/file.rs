@@ -2,7 +2,7 @@
 
 use super::Context;
 use super::command::{actions, advice, capitalised, option};
-use super::element::{card, counted, empty, facts, grouped, node_link, pager, table, time};
+use super::element::{card, counted, empty, facts, node_link, pager, table, time, with_commas};
 use super::nodes::storage_badge;
 use super::tone::Tone;
 use crate::chunk_map::{ChunkMap, MappedChunk};
@@ -67,8 +67,8 @@ fn is_live(context: Context<'_>, node: NodeId) -> bool {
 
 /// Counts a chunk's replicas on live nodes.
 ///
-/// An erasure-coded chunk counts as the number of replicas that would survive as many failures, up
-/// to `replication`.
+/// An erasure-coded chunk that can survive N more failures counts as N + 1 replicas, but at most
+/// `replication`.
 fn count_live_replicas(context: Context<'_>, chunk: &MappedChunk, replication: usize) -> usize {
     let Some(group) = &chunk.coded else {
         return chunk.holders.iter().filter(|node| is_live(context, **node)).count();
@@ -205,7 +205,7 @@ fn explanation(context: Context<'_>, chunk: &ChunkExplanation) -> Markup {
     let body = html! {
         (facts(summary))
         (table("Nodes", &headings, rows))
-        @if omitted_nodes > 0 { p.soft { "And " (grouped(omitted_nodes)) " more." } }
+        @if omitted_nodes > 0 { p.soft { "And " (with_commas(omitted_nodes)) " more." } }
     };
     card("Why", "No chunk above is in a worse state than this one", body)
 }

@@ -2,7 +2,9 @@
 
 use super::Context;
 use super::command::{command, option};
-use super::element::{card, counted, empty, grouped, name, pager, parents, rounded, table, time};
+use super::element::{
+    card, counted, empty, name, pager, parents, rounded, table, time, with_commas,
+};
 use super::tone::{Icon, Tone};
 use crate::route::Route;
 use dfs_core::name::{FileName, NameBytes};
@@ -26,7 +28,7 @@ pub fn title(route: &Route) -> String {
     match route {
         Route::AtRisk => "Files at risk".to_owned(),
         Route::Trash { .. } => "Trash".to_owned(),
-        Route::Roots => "Snapshots".to_owned(),
+        Route::SnapshotRoots => "Snapshots".to_owned(),
         Route::Snapshots { name: None } => "Snapshots of all files".to_owned(),
         Route::Snapshots { name: Some(name) } => {
             format!("Snapshots of {}", NameBytes::from(name.base()))
@@ -41,14 +43,14 @@ pub fn heading(context: Context<'_>, route: &Route) -> Markup {
     let current_list = match route {
         Route::AtRisk => Route::AtRisk,
         Route::Trash { .. } => Route::TRASH,
-        Route::Roots | Route::Snapshots { .. } => Route::Roots,
+        Route::SnapshotRoots | Route::Snapshots { .. } => Route::SnapshotRoots,
         _ => Route::ROOT,
     };
 
     let files_at_risk =
         context.observation.report.as_ref().map_or(0, |report| report.summary.repair.files_below);
     let at_risk = if files_at_risk > 0 {
-        format!("At risk ({})", grouped(files_at_risk))
+        format!("At risk ({})", with_commas(files_at_risk))
     } else {
         "At risk".to_owned()
     };
@@ -57,7 +59,7 @@ pub fn heading(context: Context<'_>, route: &Route) -> Markup {
         ("Browse", Route::ROOT),
         (at_risk.as_str(), Route::AtRisk),
         ("Trash", Route::TRASH),
-        ("Snapshots", Route::Roots),
+        ("Snapshots", Route::SnapshotRoots),
     ];
     let is_shown = |link: &Route| context.observation.is_observer || *link != Route::AtRisk;
 
@@ -147,11 +149,12 @@ pub fn at_risk(context: Context<'_>) -> Markup {
     let Some(report) = &context.observation.report else { return html! {} };
     let Some(degraded) = &report.degraded else {
         return context
-            .aged(html! { div.card { (empty("Not known yet", "The leader is searching for missing copies.")) } });
+            .grey_if_stale(html! { div.card { (empty("Not known yet", "The leader is searching for missing copies.")) } });
     };
     if degraded.files.is_empty() && !degraded.more {
         let explanation = "Each chunk has all its copies on nodes that are not dead.";
-        return context.aged(html! { div.card { (empty("No file is at risk", explanation)) } });
+        return context
+            .grey_if_stale(html! { div.card { (empty("No file is at risk", explanation)) } });
     }
 
     let rows = html! {
@@ -162,7 +165,8 @@ pub fn at_risk(context: Context<'_>) -> Markup {
                 td.wide {
                     @let has_no_page = file.reference.as_ref().is_some_and(|reference| reference.name != file.name);
                     @match file.kind {
-                        // Do not link an older version, a part or a held file: they have no page.
+                        // Do not link older versions, multipart upload parts or deleted open files:
+                        // they have no page.
                         _ if has_no_page => span.entry { (Icon::FILE) span { (label) } },
                         FileKind::Named => a.entry href=(Route::file(file.name.clone())) { (Icon::FILE) (label) },
                         FileKind::Upload => span.entry { (Icon::FILE) span { (label) " " small { "being uploaded" } } },
@@ -170,8 +174,9 @@ pub fn at_risk(context: Context<'_>) -> Markup {
                     }
                 }
                 td { (Tone::of_copies(live_replicas, file.copies).badge(format_args!("{live_replicas} of {}", file.copies))) }
-                td.number.optional { (grouped(file.lacking.total())) }
-                td.number.optional { (grouped(file.lacking.0[0])) }
+                td.number.optional { (with_commas(file.lacking.total())) }
+                // `lacking` counts chunks by their number of live replicas. Index 0 means none.
+                td.number.optional { (with_commas(file.lacking.0[0])) }
             }
         }
     };
@@ -186,7 +191,7 @@ pub fn at_risk(context: Context<'_>) -> Markup {
         (table("Files at risk", &headings, rows))
         @if degraded.more { p { "More files lack copies. To list all: " (command("dfs-cli fsck")) } }
     };
-    context.aged(card("Files that lack copies", "Those with the fewest come first", body))
+    context.grey_if_stale(card("Files that lack copies", "Those with the fewest come first", body))
 }
 
 /// Renders one page of the trash, with the command that restores each item.
@@ -242,7 +247,9 @@ fn restoring_command(item: &DeletedFile) -> String {
         (ListEntry::File(file), RemovalReason::Deleted) if file.links == 0 => {
             format!("--id {}", file.inode)
         }
+        // The file still has other hard links, so restore it by the deleted name.
         (ListEntry::File(file), RemovalReason::Deleted) => option("name", file.name.as_bytes()),
+        // Newer contents have taken the name, so restore the old ones as `NAME.restored`.
         (ListEntry::File(file), RemovalReason::Replaced | RemovalReason::Overwritten) => {
             format!(
                 "--id {} {}",

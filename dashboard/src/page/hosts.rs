@@ -39,6 +39,7 @@ pub fn list(nodes: &ClusterNodes) -> Markup {
     html! { @if !hosts.is_empty() { (card("Hosts", hosts.len().to_string(), table("Hosts", &headings, rows))) } }
 }
 
+/// Renders a host's table row: its disks, their combined usage, its metadata nodes and gateways.
 fn row(name: &str, host: &Host<'_>) -> Markup {
     let sum = |bytes: fn(StorageLoad) -> u64| {
         host.disks.iter().filter_map(|disk| disk.load).map(bytes).sum()

@@ -1,7 +1,7 @@
 //! The page of one node: the leader's view of it, its own report, and its events.
 
 use super::command::{actions, advice, capitalised};
-use super::element::{card, counted, empty, facts, grouped, rounded};
+use super::element::{card, counted, empty, facts, rounded, with_commas};
 use super::nodes::{certificate, fill, lag, member_badge, storage_badge};
 use super::tone::Tone;
 use super::{Context, events};
@@ -58,7 +58,7 @@ pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -
         }
         (context.outage_notice())
         div.grid {
-            (context.aged(card("State", "As the leader knows it", state.unwrap_or_else(|| empty("Unknown", "")))))
+            (context.grey_if_stale(card("State", "As the leader knows it", state.unwrap_or_else(|| empty("Unknown", "")))))
             (card("Process", "As the node reports it", process))
             (card("Supervision tree", "A failed actor is restarted", tree))
             (card("Commands", "", commands(name, storage)))
@@ -67,7 +67,7 @@ pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -
     }
 }
 
-/// Returns true if a decision concerns this node.
+/// Returns true if an event from the cluster's event log concerns the node `name`.
 fn is_about(decision: &Decision, name: NodeName) -> bool {
     match *decision {
         Decision::LeaderElected { leader: node, .. }
@@ -89,7 +89,7 @@ fn storage_facts(node: &StorageNodeInfo) -> Markup {
         let pending = counted(load.pending_copies, "copy", "copies");
         rows.extend([
             ("Fill", fill(load)),
-            ("Chunks", html! { (grouped(load.chunk_count)) ", using " (ByteCount(load.chunk_bytes)) }),
+            ("Chunks", html! { (with_commas(load.chunk_count)) ", using " (ByteCount(load.chunk_bytes)) }),
             ("Disk", html! { (ByteCount(load.available_bytes)) " free of " (ByteCount(load.capacity_bytes)) }),
             (
                 "Disk errors",
@@ -107,7 +107,7 @@ fn storage_facts(node: &StorageNodeInfo) -> Markup {
 fn member_facts(context: Context<'_>, node: &MetadataNodeInfo) -> Markup {
     let mut rows = vec![
         ("Term", html! { (node.term) }),
-        ("Log index", html! { (node.matched.map_or("unknown".to_owned(), grouped)) }),
+        ("Log index", html! { (node.matched.map_or("unknown".to_owned(), with_commas)) }),
         ("Vote", html! { @if node.votes { "yes" } @else { "not until it has caught up" } }),
     ];
     if !node.leads {

@@ -1,7 +1,7 @@
 //! All nodes: the Raft members, the hosts, and the storage nodes by zone and host.
 
 use super::Context;
-use super::element::{card, counted, empty, grouped, node_link, percent, space_bar, table};
+use super::element::{card, counted, empty, node_link, percent, space_bar, table, with_commas};
 use super::tone::Tone;
 use crate::route::Route;
 use dfs_client::diagnosis::EXPIRY_WARNING;
@@ -17,6 +17,7 @@ use maud::{Markup, html};
 /// A table with more rows than this gets a list of its unhealthy nodes above it.
 const LONG_TABLE_ROWS: usize = 20;
 
+/// Renders the nodes page: the metadata nodes, the hosts and the storage nodes.
 pub fn page(context: Context<'_>) -> Markup {
     let nodes = context.observation.report.as_ref().map(|report| &report.nodes);
     html! {
@@ -24,7 +25,7 @@ pub fn page(context: Context<'_>) -> Markup {
         (members(context))
         (context.outage_notice())
         @if let Some(nodes) = nodes {
-            (context.aged(html! { (super::hosts::list(nodes)) (storage_nodes(&nodes.storage, context.now)) }))
+            (context.grey_if_stale(html! { (super::hosts::list(nodes)) (storage_nodes(&nodes.storage, context.now)) }))
         }
     }
 }
@@ -49,7 +50,7 @@ pub fn members(context: Context<'_>) -> Markup {
                 }
                 td.number { @if let Some(info) = info { (lag(context, info)) } @else { (unknown()) } }
                 td.number.optional[observation.has_leader] {
-                    @if let Some(index) = index { (grouped(index)) } @else { (unknown()) }
+                    @if let Some(index) = index { (with_commas(index)) } @else { (unknown()) }
                 }
                 td.minor { (member.address) }
                 td.optional {

@@ -38,7 +38,7 @@ pub fn entry(home: &str) -> Markup {
 }
 
 /// Renders the page for a browser that has neither a valid token nor a session.
-pub fn stranger() -> Markup {
+pub fn unauthenticated() -> Markup {
     let body = html! {
         div { "Each link to the dashboard works once. The terminal in which it runs shows a new one. To start it:" }
         (command("dfs-cli dashboard"))

@@ -2,7 +2,7 @@
 
 use super::chart::{Series, Unit, chart};
 use super::command::{advice, capitalised, command};
-use super::element::{bar, card, counted, grouped, node_link, space_bar, table};
+use super::element::{bar, card, counted, node_link, space_bar, table, with_commas};
 use super::tone::Tone;
 use super::{Context, events, nodes, repair};
 use crate::growth::Forecast;
@@ -19,12 +19,13 @@ use maud::{Markup, html};
 /// Number of events on the page.
 const EVENTS_SHOWN: usize = 6;
 
+/// Renders the cluster's health and statistics. Without a leader, also lists the metadata nodes.
 pub fn page(context: Context<'_>) -> Markup {
     let observation = context.observation;
     html! {
         (verdict(&observation.diagnosis))
         @if !observation.has_leader { (nodes::members(context)) (context.outage_notice()) }
-        @if let Some(report) = &observation.report { (context.aged(figures(context, report))) }
+        @if let Some(report) = &observation.report { (context.grey_if_stale(figures(context, report))) }
     }
 }
 
@@ -119,7 +120,7 @@ fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Markup {
         (ByteCount(summary.file_bytes)) " in files" br;
         a href=(Route::TRASH) { (ByteCount(summary.restorable_bytes)) " in the trash" }
         @if *summary.snapshot_bytes > 0 {
-            br; a href=(Route::Roots) { (ByteCount(*summary.snapshot_bytes)) " in snapshots" }
+            br; a href=(Route::SnapshotRoots) { (ByteCount(*summary.snapshot_bytes)) " in snapshots" }
         }
     };
 
@@ -135,7 +136,7 @@ fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Markup {
         } @else {
             (tile("Usable space", html! { (ByteCount(free)) " " small { "free" } }, space_bar(used, total), space_note))
         }
-        (tile("Files", html! { (grouped(summary.files)) }, html! {}, files_note))
+        (tile("Files", html! { (with_commas(summary.files)) }, html! {}, files_note))
         (node_count_tile("Storage nodes alive", summary.storage_alive, summary.storage_nodes, storage_note))
         (node_count_tile("Metadata nodes up", summary.metadata_responding, summary.metadata_nodes, leader_note))
     }

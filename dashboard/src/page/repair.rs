@@ -1,7 +1,7 @@
 //! The overview's cards about chunk redundancy and the progress of repair.
 
 use super::command::advice;
-use super::element::{bar, card, counted, facts, grouped, rounded, time_of_day};
+use super::element::{bar, card, counted, facts, rounded, time_of_day, with_commas};
 use super::tone::Tone;
 use crate::observation::LeaderReport;
 use crate::route::Route;
@@ -19,12 +19,12 @@ pub fn copies(summary: &ClusterSummary) -> Markup {
         html! {
             @if chunks > 0 { (tone.badge(label)) } @else { span.unmarked { (label) } }
             (bar(chunks, total_chunks, tone))
-            span.number.soft[chunks == 0] { (grouped(chunks)) }
+            span.number.soft[chunks == 0] { (with_commas(chunks)) }
         }
     };
 
-    // The first row has the chunks that are not known to lack replicas. They count as complete only
-    // once the leader has searched all chunks.
+    // The first row counts the chunks that are not known to lack replicas. Label them as fully
+    // replicated only if the leader has finished scanning all chunks.
     let other_chunks = total_chunks.saturating_sub(repair.lacking.total());
     let is_search_complete = repair.swept.is_some() && !repair.more;
     let first_row = if is_search_complete {
@@ -41,7 +41,8 @@ pub fn copies(summary: &ClusterSummary) -> Markup {
             } else {
                 counted(replicas as u64, "copy", "copies")
             };
-            // All these chunks lack replicas, so compare with a replication that none reaches.
+            // Pass `u8::MAX` as the required count, so that none of these rows is coloured as
+            // healthy.
             rows.push(row(&label, chunks, Tone::of_copies(replicas, u8::MAX)));
         }
     }
@@ -59,6 +60,8 @@ fn state_badge(report: &LeaderReport) -> Markup {
     let summary = &report.summary;
     let repair = &summary.repair;
 
+    // `chunks_below` counts under-replicated chunks. `swept` is `None` until the leader finishes
+    // its first scan.
     match (repair.chunks_below, repair.eta) {
         (0, _) if repair.swept.is_none() => Tone::Muted.badge("Searching for missing copies"),
         (0, _) if repair.copies_under_way + summary.pending_copies > 0 => {

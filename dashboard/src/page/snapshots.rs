@@ -4,7 +4,7 @@
 
 use super::Context;
 use super::command::{actions, command, quoted};
-use super::element::{card, counted, empty, grouped, name, table, time};
+use super::element::{card, counted, empty, name, table, time, with_commas};
 use super::tone::Icon;
 use crate::route::Route;
 use dfs_core::name::{FileName, NameBytes};
@@ -76,7 +76,7 @@ pub fn list(directory: Option<&FileName>, snapshots: &[SnapshotInfo]) -> Markup 
                         | SnapshotAuthor::Mirror(user) => (user),
                     }
                 }
-                td.number.optional { (grouped(info.files)) }
+                td.number.optional { (with_commas(info.files)) }
                 td.number { (ByteCount(info.bytes)) }
             }
         }

@@ -153,7 +153,7 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
     let map =
         ChunkMap { file, bytes: 0..1 << 30, chunks: (0..256).map(chunk).collect(), worst: None };
     let node_page =
-        |name: &str| (Route::Node(name.parse().unwrap()), Subject::Node(Box::new(report(name))));
+        |name: &str| (Route::Node(name.parse().unwrap()), PageData::Node(Box::new(report(name))));
 
     let usage = |stored_bytes| Usage {
         unnamed: None.into(),
@@ -205,15 +205,15 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
     };
 
     let file_pages = [
-        (Route::Roots, Subject::Roots(vec![root; 1000])),
-        (Route::Snapshots { name: Some(path.clone()) }, Subject::Snapshots(vec![snapshot])),
-        (Route::Usage { name: Some(path.clone()) }, Subject::Usage(usage)),
+        (Route::SnapshotRoots, PageData::SnapshotRoots(vec![root; 1000])),
+        (Route::Snapshots { name: Some(path.clone()) }, PageData::Snapshots(vec![snapshot])),
+        (Route::Usage { name: Some(path.clone()) }, PageData::Usage(usage)),
         (
             Route::directory(path.clone()),
-            Subject::Directory(EntryPage { entries, more: true, ..EntryPage::default() }),
+            PageData::Directory(EntryPage { entries, more: true, ..EntryPage::default() }),
         ),
-        (Route::file(path), Subject::File(Box::new(map))),
-        (Route::TRASH, Subject::Trash(trash)),
+        (Route::file(path), PageData::File(Box::new(map))),
+        (Route::TRASH, PageData::Trash(trash)),
     ];
     let node_pages = ["storage-1", "storage-2", "storage-3", "metadata-2"].map(node_page);
 
@@ -241,6 +241,7 @@ fn no_name_of_a_file_or_zone_becomes_markup() {
 
     for (route, lookup) in pages(name) {
         let html = html_of(&observation, &route, lookup.as_ref());
+        // The only script is the page's own.
         assert_eq!(html.matches("<script").count(), 1, "{route}: {html}");
         assert!(
             !html.contains(" style="),
@@ -262,8 +263,9 @@ fn hosts_are_shown_with_their_disks_and_gateways_and_the_overview_says_when_the_
     }
 }
 
-/// `cli` tests that the listed commands are valid. Checking them here would build the whole
-/// program.
+/// `commands.txt` lists exactly the commands that the dashboard suggests.
+///
+/// The `cli` crate tests that they parse. Doing that here would build the whole program.
 #[test]
 fn every_command_to_copy_is_listed() {
     let observation = observation(3, "-a");
@@ -297,6 +299,7 @@ fn without_a_leader_every_page_shows_its_last_data_with_their_age() {
     }
 }
 
+/// A user without the right to observe the cluster sees files, but nothing about nodes.
 #[test]
 fn a_user_who_is_no_observer_sees_only_its_files() {
     let user_view = Observation {
@@ -306,7 +309,7 @@ fn a_user_who_is_no_observer_sees_only_its_files() {
         ..observation(3, "a")
     };
     let details =
-        Lookup { at: NOW, subject: Ok(Subject::FileDetails(Box::new(file_info("a/a", 1)))) };
+        Lookup { at: NOW, subject: Ok(PageData::FileDetails(Box::new(file_info("a/a", 1)))) };
     let other_pages =
         pages("a").into_iter().filter(|(route, _)| !matches!(route, Route::File { .. }));
 
@@ -319,7 +322,7 @@ fn a_user_who_is_no_observer_sees_only_its_files() {
                 | Route::File { .. }
                 | Route::Trash { .. }
                 | Route::Usage { .. }
-                | Route::Roots
+                | Route::SnapshotRoots
                 | Route::Snapshots { .. }
         );
 

@@ -18,7 +18,7 @@ pub enum Tone {
 }
 
 impl Tone {
-    /// Returns the tone of a chunk that has `live_replicas`, and should have `replication`.
+    /// Rates a chunk: critical without live replicas, and a warning with fewer than `replication`.
     pub fn of_copies(live_replicas: usize, replication: u8) -> Tone {
         match live_replicas {
             0 => Tone::Critical,

@@ -64,7 +64,7 @@ fn worst_ratio(row: &[f64], side: f64) -> f64 {
 mod tests {
     use super::*;
 
-    /// Uses the example from the paper.
+    /// Checks the tiles' areas and shapes, with the example from the paper *Squarified Treemaps*.
     #[test]
     fn tiles_fill_the_rectangle_in_proportion_and_are_not_thin() {
         let weights = [6, 6, 4, 3, 2, 2, 1];

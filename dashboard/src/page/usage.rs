@@ -1,7 +1,9 @@
 //! The usage page: a treemap and a table of one directory's subdirectories, and the fullest quotas.
 
 use super::command::command;
-use super::element::{banner, bar, card, counted, empty, grouped, name, parents, percent, table};
+use super::element::{
+    banner, bar, card, counted, empty, name, parents, percent, table, with_commas,
+};
 use super::tone::{Icon, Tone};
 use super::treemap::{Tile, tiles};
 use crate::route::Route;
@@ -44,10 +46,11 @@ pub fn heading(directory: Option<&FileName>) -> Markup {
     }
 }
 
+/// Renders a directory's largest subdirectories and its quotas, and warns of nearly full ones.
 pub fn page(map: &UsageMap) -> Markup {
     let nearly_full = map.quotas.iter().filter(|info| info.is_nearly_full()).count() as u64;
 
-    // The map holds only the fullest quotas. If all of them are nearly full, there may be more.
+    // Only the fullest quotas were fetched. If all of them are nearly full, others may be too.
     let qualifier =
         if nearly_full == map.quotas.len() as u64 && nearly_full > 1 { "At least " } else { "" };
     let warning = html! { b { (qualifier) (counted(nearly_full, "quota is", "quotas are")) " nearly full." } };
@@ -79,7 +82,7 @@ fn directories(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
                 th.wide scope="row" { a.entry href=(link(directory)) { (Icon::DIRECTORY) (name(base(directory))) } }
                 td.number { (ByteCount(usage.stored_bytes)) }
                 td.optional { (share(usage.stored_bytes, total.stored_bytes)) }
-                td.number.optional { (grouped(usage.files)) }
+                td.number.optional { (with_commas(usage.files)) }
                 td.minor.soft { @if usage.quota != Quota::default() { (usage.quota) } }
             }
         }
@@ -111,7 +114,7 @@ fn picture(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
     let mut parts: Vec<_> =
         largest.iter().map(|(directory, usage)| (Some(directory), usage.stored_bytes)).collect();
 
-    // Insert the rest as an unnamed part, keeping the parts in descending order.
+    // Add one unnamed part for all remaining bytes, keeping the parts in descending order.
     let rest =
         parts.iter().fold(total.stored_bytes, |rest, (_, bytes)| rest.saturating_sub(*bytes));
     parts.insert(parts.partition_point(|(_, bytes)| *bytes >= rest), (None, rest));
@@ -168,8 +171,8 @@ fn quotas(quotas: &[QuotaInfo]) -> Markup {
                     @if let Some(limit) = info.quota.bytes { small { " of " (ByteCount(limit)) } }
                 }
                 td.number.optional {
-                    (grouped(info.used.files))
-                    @if let Some(limit) = info.quota.files { small { " of " (grouped(limit)) } }
+                    (with_commas(info.used.files))
+                    @if let Some(limit) = info.quota.files { small { " of " (with_commas(limit)) } }
                 }
                 td.number.minor { (ByteCount(info.reserved.bytes)) }
             }

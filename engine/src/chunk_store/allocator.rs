@@ -21,12 +21,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::time::Instant;
 
 const SPARE_PATH: &str = "SPARE";
-/// Bytes that `SPARE` holds beyond the size of a backup, for the index and for metadata growth.
+/// Bytes that the space-reserving file `SPARE` holds beyond the size of a metadata backup, for
+/// index writes and metadata growth.
 const EXTRA_BYTES: u64 = 4 * INDEX_SPACE_BYTES;
-/// `SPARE` takes at most `1 / CAPACITY_PART` of the file system.
+/// The space-reserving file `SPARE` takes at most `1 / CAPACITY_PART` of the file system.
 const CAPACITY_PART: u64 = 4;
-/// Bytes that `SPARE` leaves free when it grows, so that it does not take back the space that was
-/// just released for a deletion.
+/// Bytes that the space-reserving file `SPARE` leaves free when it grows, so that it does not take
+/// back the space that was just released for a deletion.
 const LEFT_FREE_BYTES: u64 = 2 * INDEX_SPACE_BYTES;
 /// Extra bytes to release, to cover the file system's rounding and its own metadata.
 const MARGIN_BYTES: u64 = 256 * 1024;
@@ -64,8 +65,11 @@ impl Allocator {
         }
     }
 
-    /// Refreshes the cached free space. If `refill_spare` is true, extends `SPARE` first.
+    /// Refreshes the cached amount of free disk space.
+    ///
+    /// If `refill_spare` is true, first extends the file `SPARE`, which reserves space for backups.
     pub fn refresh_space(&self, now: Instant, refill_spare: bool) {
+        // Count this call as running, so that the hang detector notices if the disk blocks it.
         let _unfinished = self.space_checks.enter();
         if refill_spare && let Err(error) = self.refill_spare() {
             tracing::debug!(%error, "cannot hold space for the next backup; trying again later");
@@ -82,10 +86,11 @@ impl Allocator {
         self.spare_bytes.store(target_bytes, Ordering::Relaxed);
     }
 
-    /// Ensures that the disk has free space for an index write, trimming the tail if necessary.
+    /// Ensures that the disk has free space for an index write.
     ///
-    /// Fails with [`StoreError::Full`] if that is not enough. Callers check this first because a
-    /// failed index write would stop the store.
+    /// If necessary, releases the space preallocated at the end of the last segment. Fails with
+    /// [`StoreError::Full`] if that is not enough. Callers check this first because a failed index
+    /// write would stop the store.
     pub fn make_space_for_index(&self) -> Result<(), StoreError> {
         let has_space = || {
             let space = self.disk.space().map_err(|error| StoreError::of_write(&error))?;
@@ -100,7 +105,9 @@ impl Allocator {
         if has_space()? { Ok(()) } else { Err(StoreError::Full) }
     }
 
-    /// Like [`Allocator::make_space_for_index`], but also shrinks `SPARE` if necessary.
+    /// Ensures that the disk has free space for the index write that deletes chunks.
+    ///
+    /// As a last resort, shrinks the file `SPARE`, which reserves space for this purpose.
     pub fn make_space_for_deletion(&self) -> Result<(), StoreError> {
         self.make_space_for_index().or_else(|_| {
             release_for_index(&*self.disk).map_err(|error| StoreError::of_write(&error))?;
@@ -110,7 +117,7 @@ impl Allocator {
 
     /// Frees disk space for the next `bytes` of a metadata backup.
     ///
-    /// Leaves enough space for a deletion. Blocks the thread.
+    /// Keeps enough space for the index writes that deleting chunks needs. Blocks the thread.
     ///
     /// # Errors
     /// [`io::ErrorKind::StorageFull`], or another error of the disk.
@@ -121,7 +128,8 @@ impl Allocator {
             return Ok(());
         }
 
-        // Give back the tail's preallocated space first, and take the rest from `SPARE`.
+        // Release the last segment's preallocated space first. Take the rest from the file `SPARE`,
+        // which reserves space for this purpose.
         self.tail.lock().trim();
         if disk.space()?.available_bytes + spare_length(disk)? < needed_bytes {
             return Err(io::ErrorKind::StorageFull.into());
@@ -130,9 +138,9 @@ impl Allocator {
         release_until_free(disk, bytes + MARGIN_BYTES)
     }
 
-    /// Extends `SPARE` towards its target size, as far as the disk allows.
+    /// Extends the space-reserving file `SPARE` towards its target size, as far as the disk allows.
     ///
-    /// The bytes that are still missing are withheld from new chunks.
+    /// Any shortfall is deducted from the free space that new chunks may use.
     fn refill_spare(&self) -> io::Result<()> {
         let capacity_bytes = self.space.for_chunks().capacity_bytes;
         let target_bytes =
@@ -154,7 +162,7 @@ impl Allocator {
     }
 }
 
-/// Shrinks the file `SPARE` if the disk has too little free space for the chunk index.
+/// Shrinks the space-reserving file `SPARE` if the disk is too full for a write to the chunk index.
 ///
 /// # Errors
 /// The disk has failed.
@@ -162,7 +170,7 @@ pub fn release_for_index(disk: &dyn Disk) -> io::Result<()> {
     release_until_free(disk, INDEX_SPACE_BYTES + MARGIN_BYTES)
 }
 
-/// Shrinks `SPARE` until the disk has `bytes` free, or the file is empty.
+/// Shrinks the space-reserving file `SPARE` until the disk has `bytes` free, or the file is empty.
 fn release_until_free(disk: &dyn Disk, bytes: u64) -> io::Result<()> {
     let shortfall = bytes.saturating_sub(disk.space()?.available_bytes);
     let spare_bytes = spare_length(disk)?;

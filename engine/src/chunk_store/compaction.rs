@@ -47,9 +47,11 @@ pub async fn compact(workers: Weak<WriteWorkers>) -> Infallible {
 
     loop {
         sleep(INTERVAL).await;
+        // If the store was dropped, wait to be aborted: this task must never return.
         let Some(workers) = workers.upgrade() else { return pending().await };
         let stored = &workers.stored;
 
+        // Find out once whether the file system can punch holes into files.
         if !has_probed {
             let job_records = stored.clone();
             let probe = scope_blocking(&stored.scope, move || {
@@ -58,6 +60,7 @@ pub async fn compact(workers: Weak<WriteWorkers>) -> Infallible {
             has_probed = probe.await.is_ok();
         }
 
+        // Compact only if it cannot (`keeps_holes`), because deleted records then still use space.
         if stored.segments.keeps_holes()
             && let Err(error) = compact_next(&workers, &mut stuck).await
         {
@@ -68,7 +71,8 @@ pub async fn compact(workers: Weak<WriteWorkers>) -> Infallible {
 
 /// Moves the records out of the least used segment, if they fill less than half of it.
 ///
-/// Returns false if there is no such segment. Fails if the disk has no free space for the records.
+/// Returns false if there is no such segment. A segment that cannot be emptied is added to `stuck`,
+/// so that later calls skip it. Fails if the disk has no free space for the records.
 pub async fn compact_next(
     workers: &Arc<WriteWorkers>,
     stuck: &mut StuckSegments,
@@ -122,7 +126,7 @@ pub async fn compact_next(
     Ok(true)
 }
 
-/// Moves a record by copying it to the tail. The new record replaces the old one.
+/// Copies a record (a stored chunk) to the end of the last segment. The copy replaces the original.
 async fn move_record(
     workers: &Arc<WriteWorkers>,
     record: &IndexedRecord,
@@ -176,7 +180,8 @@ fn is_mostly_unused(used: u64, length: u64) -> bool {
 
 /// Returns the segment with the fewest used bytes among those that are less than half used.
 ///
-/// Skips `stuck` segments, and segments that may have unfinished records. Blocks the thread.
+/// Skips `stuck` segments, which compaction failed to empty, until their usage changes. Also skips
+/// segments that may have writes in progress. Blocks the thread.
 fn least_used_segment(
     stored: &StoredRecords,
     stuck: &StuckSegments,

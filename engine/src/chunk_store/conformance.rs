@@ -68,7 +68,7 @@ const SIZES: [u32; 15] = [
     // The amount that a writer buffers, and that one read returns.
     DISK_PIECE_BYTES as u32,
     DISK_PIECE_BYTES as u32 + 1,
-    // Just below and above two such pieces.
+    // Just below and above the size of two full reads.
     2 * READ_BYTES_MAX - 1,
     2 * READ_BYTES_MAX + 1,
     2 * 1024 * 1024,
@@ -113,6 +113,7 @@ pub async fn run(mut make: impl FnMut(InitialData) -> Place) {
     close(store).await;
     let store = assert_unchanged(open(make(InitialData::Same)).await).await;
 
+    // Add one more chunk, with a number that no test above uses.
     put(&store, chunk(90), Epoch(1), &content(90, 5000)).await.unwrap();
     let load = store.load();
     close(store).await;
@@ -249,7 +250,7 @@ async fn close(store: ChunkStore) {
     timeout(RELEASE_TIME_MAX, release).await.expect("a dropped store releases its index");
 }
 
-/// Returns the stored checksum if the store answers a write with [`BeginWrite::Held`].
+/// Tries to begin a write, and returns the stored checksum if the store already has the chunk.
 async fn held(store: &ChunkStore, chunk: ChunkId, epoch: Epoch, length: u32) -> Option<Digest> {
     match store.begin_write(chunk, epoch, length).await {
         Ok(BeginWrite::Held { checksum, .. }) => Some(checksum),
@@ -289,6 +290,7 @@ async fn chunks_of_any_size_are_read_as_they_were_written(store: &ChunkStore) {
         );
     }
 
+    // Each record adds less than 12 KiB for its header, trailer and padding.
     let load = store.load();
     assert_eq!(load.chunk_count, SIZES.len() as u64);
     let bytes: u64 = SIZES.iter().map(|size| u64::from(*size)).sum();
@@ -296,7 +298,9 @@ async fn chunks_of_any_size_are_read_as_they_were_written(store: &ChunkStore) {
     assert_eq!((load.writes, load.reads), (0, 0));
 }
 
+/// A second write of a stored chunk returns the stored checksum instead of overwriting it.
 async fn a_record_is_never_replaced(store: &ChunkStore) {
+    // Two different payloads of 70,000 bytes for chunk 20.
     let first = content(20, 70_000);
     let other = content(21, 70_000);
     put(store, chunk(20), Epoch(1), &first).await.unwrap();
@@ -315,6 +319,7 @@ async fn a_record_is_never_replaced(store: &ChunkStore) {
 }
 
 async fn a_chunk_has_one_writer_at_a_time(store: &ChunkStore) {
+    // Begin a 10-byte write of chunk 24, and leave it open.
     let first = writer(store, chunk(24), 10).await;
     assert_eq!(
         store.begin_write(chunk(24), Epoch(1), 10).await.err(),
@@ -342,6 +347,7 @@ async fn an_abandoned_write_leaves_nothing(store: &ChunkStore) {
     assert_eq!(get(store, chunk(28), Epoch(1)).await.unwrap(), bytes);
 }
 
+/// A write fails if its length is invalid, or if the payload or checksums do not match that length.
 async fn what_does_not_fit_is_refused(store: &ChunkStore) {
     let count_before = store.load().chunk_count;
     for length in [0, u32::MAX] {
@@ -355,6 +361,7 @@ async fn what_does_not_fit_is_refused(store: &ChunkStore) {
     let sums = ChunkSums::of(&bytes);
     let payload = Bytes::copy_from_slice(&bytes);
 
+    // Announce 999 and then 1,001 bytes for the payload of 1,000 bytes.
     let mut too_many = writer(store, chunk(32), 999).await;
     assert_eq!(too_many.write(payload.clone()).await, Err(StoreError::WrongLength));
     assert_eq!(too_many.seal(&sums).await, Err(StoreError::WrongLength));
@@ -377,6 +384,7 @@ async fn what_does_not_fit_is_refused(store: &ChunkStore) {
     assert_eq!(store.load().chunk_count, count_before);
 }
 
+/// Sixteen chunks of different sizes are written concurrently, and each reads back intact.
 async fn writers_do_not_mix(store: &ChunkStore) {
     let scope = Scope::current().unwrap_or_else(|| store.stored.scope.clone());
     let tasks: Vec<_> = (40..56)
@@ -399,6 +407,7 @@ async fn writers_do_not_mix(store: &ChunkStore) {
 }
 
 async fn reads_return_the_requested_range(store: &ChunkStore) {
+    // Read the largest chunk that an earlier step wrote. It has just over 64 blocks.
     let number = SIZES.len() as u64 - 1;
     let size = SIZES[SIZES.len() - 1];
     let bytes = content(number, size);
@@ -406,6 +415,8 @@ async fn reads_return_the_requested_range(store: &ChunkStore) {
     assert_eq!(store.load().reads, 1);
 
     let last_block = size / BLOCK_BYTES * BLOCK_BYTES;
+
+    // The ranges are in blocks. A read stops at the chunk's end or after `READ_BYTES_MAX`.
     for (from, end) in [
         (0, 1),
         (1, 4),
@@ -428,8 +439,9 @@ async fn reads_return_the_requested_range(store: &ChunkStore) {
     assert!(reader.read(last_block + BLOCK_BYTES, u32::MAX).await.unwrap().is_empty());
 }
 
+/// `ChunkStore::held` lists only the fully written chunks of the given blob, group and epoch.
 async fn held_chunks_of_a_group_are_listed(store: &ChunkStore) {
-    // The last three sizes belong to the same file.
+    // An earlier step wrote chunks 12 to 14 in epoch 1. They are in group 0 of the same blob.
     let blob = chunk(12).blob;
     let expected: Vec<HeldChunk> = (12..15)
         .map(|number| {
@@ -439,6 +451,7 @@ async fn held_chunks_of_a_group_are_listed(store: &ChunkStore) {
         })
         .collect();
 
+    // A chunk that is still being written is not listed.
     let unsealed = writer(store, ChunkId { blob, index: ChunkIndex(9) }, 10).await;
     assert_eq!(store.held(blob, GroupIndex(0), Epoch(1)).await.unwrap(), expected);
 
@@ -456,6 +469,8 @@ async fn a_store_belongs_to_one_cluster(store: &ChunkStore) {
         cluster: ClusterId(cluster).into(),
         key: StoreKey([key; 32]),
     };
+
+    // Rejoining cluster 5 with a new key is allowed, but joining cluster 6 is not.
     store.join(membership(5, 1)).await.unwrap();
     store.join(membership(5, 2)).await.unwrap();
 
@@ -466,6 +481,7 @@ async fn a_store_belongs_to_one_cluster(store: &ChunkStore) {
     );
 }
 
+/// Writing chunk 90, which the caller has already stored, returns its stored checksum.
 async fn a_held_chunk_is_not_written_again(store: &ChunkStore) {
     let bytes = content(90, 5000);
     assert_eq!(

@@ -25,7 +25,8 @@ pub struct DamagedRecords {
     records: Mutex<BTreeMap<RecordKey, u64>>,
     /// Missing or truncated segments, whose lost records count as damaged.
     ///
-    /// There can be too many of these records for the list, so the inventory reports them instead.
+    /// There can be too many such records to list here. They are reported instead when the node
+    /// compares its disk with the metadata.
     pub(super) short_segments: ShortSegments,
     pub(super) reports: ReportOutbox,
 }

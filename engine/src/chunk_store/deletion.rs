@@ -59,12 +59,15 @@ impl BlobDeletion {
         self.resume_after.is_none() && self.blobs.as_slice().is_empty()
     }
 
-    /// Looks up the next records to delete. Blocks the thread.
+    /// Looks up the next batch of records to delete, and locks writers out of their blobs.
+    ///
+    /// Fails if one of these blobs is being written. Blocks the thread.
     pub fn next(&mut self, stored: &StoredRecords) -> Result<ClaimedRecords, StoreError> {
         let mut records = Vec::new();
         let mut blocked_blobs = Vec::new();
 
         for _ in 0..BLOBS_AT_ONCE {
+            // Continue the blob in which the previous batch ended, or else take the next one.
             let after = self.resume_after.take();
             let Some(blob) = after.map(|after| after.chunk.blob).or_else(|| self.blobs.next())
             else {
@@ -93,7 +96,7 @@ pub struct ClaimedRecords {
 }
 
 impl ClaimedRecords {
-    /// Looks up the records with these keys, and claims them.
+    /// Looks up the records with these keys, and locks them against writers.
     ///
     /// Skips records that do not exist or are being written. Blocks the thread.
     pub fn find(stored: &StoredRecords, keys: &[RecordKey]) -> Result<ClaimedRecords, StoreError> {
@@ -135,7 +138,8 @@ impl ClaimedRecords {
         stored.allocator.make_space_for_deletion()?;
         let mut holes = std::mem::take(&mut *stored.open_holes.lock());
 
-        // Remove the records from the index first. This turns them into holes.
+        // Remove the records from the index first. They become holes: deleted records whose disk
+        // space is not freed yet.
         let totals_before = *stored.totals.lock();
         let mut totals = totals_before;
         if !records.is_empty() {

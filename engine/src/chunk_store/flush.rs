@@ -52,7 +52,7 @@ pub struct WriteWorkers {
 pub struct Sealed {
     pub region: Region,
     pub claim: WriteClaim,
-    /// The last piece, which contains the trailer.
+    /// The record's last buffer, which is still to be written and contains the trailer.
     pub last: Piece,
     pub header: Header,
     /// The damaged record of the same chunk that this record replaces, if there is one.
@@ -63,7 +63,8 @@ pub struct Sealed {
 }
 
 impl Sealed {
-    /// Releases the record's region and claim, and then reports `outcome` to the writer.
+    /// Releases the record's segment region and write lock, and then reports `outcome` to the
+    /// writer.
     fn complete(self, outcome: Result<(), StoreError>) {
         drop(self.region);
         drop(self.claim);
@@ -84,7 +85,7 @@ impl WriteWorkers {
         }
     }
 
-    /// Writes pieces of records one after the other, starting at `offset`. Blocks the thread.
+    /// Writes the buffers `pieces` contiguously into a segment file at `offset`. Blocks the thread.
     pub fn write(
         &self,
         segment: &Segment,
@@ -96,6 +97,7 @@ impl WriteWorkers {
         }
 
         segment.file.write_at(offset, pieces).map_err(|error| {
+            // `EIO` stops the whole store. Other errors, such as a full disk, fail only this write.
             if is_unreadable(&error) {
                 return self.stored.health.fail(&error, "write a chunk");
             }
@@ -104,7 +106,7 @@ impl WriteWorkers {
         })
     }
 
-    /// Queues a record for the next flush.
+    /// Queues a record for the next group commit, which reports the outcome to the record's writer.
     pub fn enqueue(self: &Arc<Self>, sealed: Sealed) {
         let workers = self.clone();
         self.sealed.add(sealed, async move |batch| {
@@ -116,7 +118,9 @@ impl WriteWorkers {
         });
     }
 
-    /// Writes the records' last pieces and flushes them. Returns each record with its outcome.
+    /// Writes each record's final buffer, and makes the whole batch durable.
+    ///
+    /// Returns each record with its outcome.
     fn write_and_flush(&self, mut batch: Vec<Sealed>) -> Vec<(Sealed, Result<(), StoreError>)> {
         // Sort by position, so that adjacent small pieces can share one write.
         batch.sort_by_key(|sealed| sealed.header.position);
@@ -155,6 +159,8 @@ impl WriteWorkers {
             self.sync(batch).map_err(|error| self.stored.health.fail(&error, "make chunks durable"))
         };
         if sync_result.is_err() {
+            // Otherwise a restart could find the records in the page cache, and take them as
+            // durable.
             for sealed in batch {
                 sealed.invalidate();
             }
@@ -215,7 +221,9 @@ impl WriteWorkers {
 }
 
 impl Sealed {
-    /// Returns true if the last pieces of two records are adjacent, and too small for direct IO.
+    /// Returns true if the final buffers of two records can be written with one system call.
+    ///
+    /// They must be adjacent in the same segment, and both too small for direct IO.
     fn shares_write_with(&self, next: &Sealed) -> bool {
         self.region.segment.number == next.region.segment.number
             && self.last.offset + self.last.buffer.len() as u64 == next.last.offset
@@ -254,26 +262,30 @@ pub struct Region {
 }
 
 impl Region {
-    /// Returns the region of the record that has this header.
+    /// Returns a guard for the part of `segment` that is reserved for the record with this header.
+    ///
+    /// It counts as abandoned, and is freed on drop, until [`Region::keep`] is called.
     pub fn new(workers: Arc<WriteWorkers>, segment: Arc<Segment>, header: &Header) -> Region {
         let offset = header.position.offset;
         let length = header.layout.record_length;
         Region { workers, segment, offset, length, is_abandoned: true }
     }
 
-    /// Keeps the region, because it contains a complete record.
+    /// Prevents the region's disk space from being freed on drop, because its record is complete.
     pub fn keep(&mut self) {
         self.is_abandoned = false;
     }
 }
 
 impl Drop for Region {
+    /// Frees the disk space that was reserved for a record, if its write was abandoned.
     fn drop(&mut self) {
         if !self.is_abandoned {
             return;
         }
 
-        // Count the region towards the next checkpoint, which saves a restart from scanning it.
+        // Add the region to the bytes that trigger the next index checkpoint. After that
+        // checkpoint, a restart no longer scans it.
         self.workers.stored.unsaved_bytes.fetch_add(self.length, Ordering::AcqRel);
 
         let workers = self.workers.clone();

@@ -37,8 +37,9 @@ impl WatchedJobs {
     }
 }
 
-/// Background task of a chunk store: keeps
-/// [`StoreHealth::hangs`](super::health::StoreHealth::hangs) up to date.
+/// Periodically checks whether disk jobs still finish, and marks the disk as hanging if not.
+///
+/// This task never returns. Once the store is dropped, it waits to be aborted.
 pub async fn watch(workers: Weak<WriteWorkers>) -> Infallible {
     let Some(gauges) = workers.upgrade().map(|workers| job_gauges(&workers)) else {
         return pending().await;

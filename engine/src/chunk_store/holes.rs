@@ -6,9 +6,9 @@ use super::segment::Segments;
 use std::collections::BTreeMap;
 use std::io;
 
-/// Frees the space of deleted or replaced records, and removes them from the list of holes.
+/// Frees the disk space of `holes`, which are records that were deleted or replaced.
 ///
-/// Returns the holes that could not be freed.
+/// Removes the freed holes from the index's list, and returns those that could not be freed.
 ///
 /// # Errors
 /// An fdatasync or the index has failed.
@@ -41,7 +41,11 @@ pub fn close_holes(
 
         match result {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(%error, ?position, "cannot free the space of deleted chunks; trying again later");
+                tracing::warn!(
+                    %error,
+                    ?position,
+                    "cannot free the space of deleted chunks; trying again later"
+                );
                 open_holes.extend(run);
             }
             // A missing segment file has no space left to free.
@@ -65,7 +69,7 @@ fn end(record: &IndexedRecord) -> Position {
     Position { offset: position.offset + record.location.layout.record_length, ..position }
 }
 
-/// Returns the header that marks the record of `hole` as invalid.
+/// Returns the header that marks a deleted record, `hole`, as invalid in its segment file.
 fn dead_header(owner: Owner, hole: &IndexedRecord) -> Header {
     let super::index::Location { position, layout, sequence, .. } = hole.location;
     Header { state: State::Dead, owner, key: hole.key, layout, position, sequence }

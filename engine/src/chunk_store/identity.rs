@@ -45,7 +45,7 @@ pub struct StoreMembership {
 /// The content of the file `STORE`, which identifies the chunk store in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The store's id and secret mark, which every record of the store repeats.
+    /// The store's id and a secret random number. Every record repeats them to prove its origin.
     pub owner: Owner,
     /// The cluster that the chunk store belongs to, or `None` if the store has not joined one.
     pub membership: Option<StoreMembership>,
@@ -79,7 +79,11 @@ impl Identity {
         for path in [PATH, COPY_PATH] {
             let content = read(disk, path);
             if let Err(error) = &content {
-                tracing::error!(path, %error, "a file that identifies the store is damaged, and is written again");
+                tracing::error!(
+                    path,
+                    %error,
+                    "a file that identifies the store is damaged, and is written again"
+                );
             }
 
             let is_current = matches!(content, Ok(Some(identity)) if identity == *self);
@@ -100,6 +104,7 @@ impl Identity {
         disk.sync_directory("")
     }
 
+    /// Encodes the content of the file `STORE`: fields at fixed byte offsets, followed by a CRC.
     fn encode(&self) -> [u8; BYTES] {
         let mut bytes = [0; BYTES];
         let mut put = |at: usize, field: &[u8]| bytes[at..at + field.len()].copy_from_slice(field);
@@ -120,6 +125,7 @@ impl Identity {
         bytes
     }
 
+    /// Parses the file `STORE`. Returns `None` if its length, magic, CRC or version is wrong.
     fn decode(bytes: &[u8]) -> Option<Identity> {
         let is_valid = bytes.len() == BYTES
             && bytes[..8] == MAGIC
@@ -156,6 +162,7 @@ fn read(disk: &dyn Disk, path: &str) -> io::Result<Option<Identity>> {
     let length = try_read(&*file, 0, &mut bytes)?.ok_or_else(unreadable)?;
     let bytes = &bytes[..length];
 
+    // Every format version starts with 8 bytes of magic and a 4-byte version number.
     let has_other_version = length >= 12 && bytes[..8] == MAGIC && u32_at(bytes, 8) != VERSION;
     if has_other_version {
         return Err(io::ErrorKind::Unsupported.into());
@@ -191,6 +198,7 @@ mod tests {
             prop_assert_eq!(Identity::decode(&identity.encode()), Some(identity));
         }
 
+        /// Decoding rejects random bytes without panicking.
         #[test]
         fn arbitrary_bytes_are_no_identity(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
             prop_assert_eq!(Identity::decode(&bytes), None);

@@ -156,9 +156,10 @@ impl ChunkIndex {
         ChunkIndex { newest: last.ok().map(|last| Mutex::new(NewestRecords::new(last))), ..self }
     }
 
-    /// Like [`ChunkIndex::get`], but uses only the cache. Returns `None` on a cache miss.
+    /// Looks up a record's location in memory, without disk access.
     ///
-    /// The result may be outdated while the record is being written or deleted.
+    /// Returns `None` on a cache miss, and `Some(None)` if the record is known not to exist. The
+    /// result may be outdated while the record is being written or deleted.
     pub fn get_cached(&self, key: &RecordKey) -> Option<Option<Location>> {
         self.newest.as_ref()?.lock().get(key)
     }
@@ -218,7 +219,8 @@ impl ChunkIndex {
         last.map(|(key, _)| decode_key(&key)).transpose()
     }
 
-    /// Returns the key that was saved with [`ChunkIndex::save_scrubbed`].
+    /// Returns the key of the last scrubbed record, or `None` if scrubbing starts from the
+    /// beginning.
     pub fn scrubbed(&self) -> Result<Option<RecordKey>, KeyValueError> {
         self.pairs
             .get(&SCRUBBED_KEY)?
@@ -236,8 +238,9 @@ impl ChunkIndex {
 
     /// Atomically adds records to the index and sets its totals.
     ///
-    /// `replaced` lists the earlier records of the same chunks, which become holes. The changes
-    /// survive a process crash, but not a power failure.
+    /// `replaced` lists the earlier records of the same chunks. They are added to the holes: the
+    /// records whose space is still to be freed. The changes survive a process crash, but not a
+    /// power failure.
     pub fn commit(
         &self,
         records: impl IntoIterator<Item = (RecordKey, Location)>,
@@ -256,7 +259,7 @@ impl ChunkIndex {
         }
 
         put_holes(&mut batch, replaced);
-        self.put_uses(&mut batch, uses)?;
+        self.put_segment_usage(&mut batch, uses)?;
         put_totals(&mut batch, totals);
         self.pairs.commit(batch, Durability::Buffered)?;
 
@@ -268,16 +271,17 @@ impl ChunkIndex {
         Ok(())
     }
 
-    /// Adds holes for unusable records that recovery found, and that were never in the index.
+    /// Lists unusable records that recovery found, so that their disk space will be freed.
     pub fn add_holes(&self, holes: &[IndexedRecord]) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
         put_holes(&mut batch, holes);
         self.pairs.commit(batch, Durability::Buffered)
     }
 
-    /// Atomically turns records into holes and sets the totals.
+    /// Atomically removes records from the index and sets the totals.
     ///
-    /// The changes survive a power failure.
+    /// The records are added to the holes: the records whose space is still to be freed. The
+    /// changes survive a power failure.
     pub fn remove(&self, records: &[IndexedRecord], totals: &Totals) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
         let mut uses = UseChanges::default();
@@ -287,7 +291,7 @@ impl ChunkIndex {
         }
 
         put_holes(&mut batch, records);
-        self.put_uses(&mut batch, uses)?;
+        self.put_segment_usage(&mut batch, uses)?;
         put_totals(&mut batch, totals);
         self.pairs.commit(batch, Durability::Synced)?;
 
@@ -309,7 +313,7 @@ impl ChunkIndex {
         pairs.iter().map(|(_, value)| decode_hole(value)).collect()
     }
 
-    /// Removes holes from the list, after their space was freed.
+    /// Removes the entries of deleted records (`holes`) once their disk space has been freed.
     pub fn forget(&self, holes: &[IndexedRecord]) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
         for hole in holes {
@@ -318,7 +322,8 @@ impl ChunkIndex {
         self.pairs.commit(batch, Durability::Buffered)
     }
 
-    /// Returns the number that was saved with [`ChunkIndex::save_freed`], or zero.
+    /// Returns this store's position in the cluster's list of blobs to delete, or zero if none is
+    /// saved.
     pub fn freed(&self) -> Result<u64, KeyValueError> {
         match self.pairs.get(&FREED_KEY)? {
             None => Ok(0),
@@ -327,7 +332,8 @@ impl ChunkIndex {
         }
     }
 
-    /// Saves how far this store has worked through the metadata's list of freed blobs.
+    /// Saves that this store has processed the cluster's list of blobs to delete up to entry
+    /// `before`.
     ///
     /// A power failure can restore an earlier number.
     pub fn save_freed(&self, before: u64) -> Result<(), KeyValueError> {
@@ -336,7 +342,7 @@ impl ChunkIndex {
         self.pairs.commit(batch, Durability::Buffered)
     }
 
-    /// Returns the position that was saved with [`ChunkIndex::save_log_position`], if any.
+    /// Returns the newest position in the metadata's Raft log that this store has saved, if any.
     pub fn log_position(&self) -> Result<Option<SignedPosition>, KeyValueError> {
         self.pairs
             .get(&LOG_POSITION_KEY)?
@@ -344,7 +350,8 @@ impl ChunkIndex {
             .transpose()
     }
 
-    /// Durably saves the newest known position of the metadata.
+    /// Durably saves the newest committed position in the metadata's Raft log that this node has
+    /// seen.
     pub fn save_log_position(&self, position: SignedPosition) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
         batch.put(LOG_POSITION_KEY, encoding::encode(&position));
@@ -442,6 +449,7 @@ fn put_totals(batch: &mut Batch, totals: &Totals) {
     );
 }
 
+/// Adds a row to `batch` for each hole: a removed record whose disk space is still to be freed.
 fn put_holes(batch: &mut Batch, holes: &[IndexedRecord]) {
     for hole in holes {
         batch.put(
@@ -451,20 +459,23 @@ fn put_holes(batch: &mut Batch, holes: &[IndexedRecord]) {
     }
 }
 
-/// Returns a hole's key in the hole table. It uses the position, which is unique to the record.
+/// Returns the key under which a removed record is listed until its disk space is freed.
+///
+/// The key contains the record's position, which is unique.
 fn hole_key(hole: &IndexedRecord) -> Vec<u8> {
     let Position { segment, offset } = hole.location.position;
     [&[HOLE_TABLE][..], &segment.to_be_bytes(), &offset.to_be_bytes()].concat()
 }
 
+/// Decodes the entry of a removed record whose space is still to be freed: its key and location.
 fn decode_hole(value: &[u8]) -> Result<IndexedRecord, KeyValueError> {
     let (key, location) = value.split_at_checked(KEY_BYTES).ok_or_else(damaged)?;
     Ok(IndexedRecord { key: decode_key(key)?, location: decode_location(location)? })
 }
 
-/// Encodes the key as big endian, so that records are ordered by file, random number, chunk and
-/// epoch.
+/// Encodes a record's key in big-endian order, so that records sort by blob, chunk and epoch.
 fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
+    // The first byte keeps the table's prefix. All others are overwritten.
     let mut bytes = [RECORD_TABLE; KEY_BYTES];
     bytes[1..9].copy_from_slice(&key.chunk.blob.number.0.to_be_bytes());
     bytes[9..17].copy_from_slice(&key.chunk.blob.random.to_be_bytes());
@@ -473,6 +484,7 @@ fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
     bytes
 }
 
+/// Decodes a record's key: a one-byte table prefix, then the blob id, chunk index and epoch.
 fn decode_key(bytes: &[u8]) -> Result<RecordKey, KeyValueError> {
     let bytes: [u8; KEY_BYTES] = bytes.try_into().map_err(|_| damaged())?;
     let read_u64 = |at| u64::from_be_bytes(array_at(&bytes, at));

@@ -25,7 +25,7 @@ const WINDOW_BYTES: usize = 1024 * 1024;
 /// The chunk store and the cluster that a data directory belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreOwner {
-    /// The store's id and secret mark, which every record of the store repeats.
+    /// The store's id and a secret random number. Every record repeats them to prove its origin.
     pub owner: Owner,
     /// The cluster that the chunk store belongs to, or `None` if the store has not joined one.
     pub cluster: Option<ClusterIdentity>,
@@ -159,6 +159,8 @@ impl<'f> SegmentReader<'f> {
         verified_sums: &mut VerifiedSums,
     ) -> io::Result<Option<StoredRecord>> {
         let ExaminedItem::Region(header, condition) = self.scan.examine()? else { return Ok(None) };
+
+        // The scan checks only CRCs. A record is intact (`Whole`) only if its SHA-256 matches too.
         let condition = match condition {
             Condition::Whole(checksum) if self.matches_sha256(&header, verified_sums)? => {
                 RecordCondition::Whole(checksum)
@@ -178,8 +180,8 @@ impl<'f> SegmentReader<'f> {
 
     /// Returns true if the payload matches the SHA-256 checksums in the record's trailer.
     ///
-    /// If only the CRCs match, the stored bytes differ from the bytes that were verified on
-    /// arrival.
+    /// This detects payload that was corrupted before its CRCs were computed. The caller must have
+    /// checked the CRCs.
     fn matches_sha256(
         &self,
         header: &Header,
@@ -193,6 +195,7 @@ impl<'f> SegmentReader<'f> {
             return Ok(false);
         };
 
+        // Skip the hashing if another record with the same checksums was already verified.
         let checksum = trailer.sums.checksum();
         if verified_sums.0.get(&checksum) == Some(&trailer.sums) {
             return Ok(true);

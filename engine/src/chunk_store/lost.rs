@@ -62,7 +62,8 @@ impl ShortSegments {
         Ok(short_segments)
     }
 
-    /// Returns the number of lost records in each segment that has some.
+    /// Counts, for each missing or truncated segment, the indexed records that it no longer
+    /// contains.
     fn count_lost(&self, index: &ChunkIndex) -> Result<BTreeMap<u32, u64>, StoreError> {
         let mut lost_counts = BTreeMap::new();
         if self.is_empty() {
@@ -83,7 +84,7 @@ impl ShortSegments {
         Ok(lost_counts)
     }
 
-    /// Returns true if the record at this location is lost.
+    /// Returns true if the record's segment file is missing, or ends before the record does.
     pub fn has_lost(&self, location: &Location) -> bool {
         self.0.get(&location.position.segment).is_some_and(|length| *length < location.end())
     }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 /// After each batch, a deletion pauses this many times as long as the batch took.
 ///
-/// The pause leaves the disk to writers.
+/// The pause leaves disk bandwidth for writes.
 const PAUSE_FACTOR: u32 = 4;
 /// Maximum pause between two batches of a deletion.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -51,7 +51,8 @@ impl ChunkStore {
         self.stored.reads.intact.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Clears a chunk's damage mark after a good read. Returns true if the chunk was marked.
+    /// Removes a chunk from the damaged list after it was read intact. Returns true if it was
+    /// listed.
     #[must_use]
     pub fn found_intact(&self, key: &RecordKey) -> bool {
         self.stored.damaged.remove(key)
@@ -93,6 +94,7 @@ impl ChunkStore {
             counts += self.delete_claimed(records).await?;
             deletion = rest;
 
+            // Pause in proportion to the batch's duration, to leave disk bandwidth for writes.
             sleep(PAUSE_MAX.min(start.elapsed() * PAUSE_FACTOR)).await;
         }
 
@@ -116,7 +118,7 @@ impl ChunkStore {
         Ok(counts)
     }
 
-    /// Claims these chunks for [`ChunkStore::delete_claimed`].
+    /// Locks these chunks against writers, in preparation for [`ChunkStore::delete_claimed`].
     ///
     /// Skips chunks that do not exist or are being written. The claimed chunks cannot be written
     /// until the result is dropped.
@@ -251,8 +253,9 @@ impl ChunkStore {
         self.save(Allocator::make_space_for_index, move |index| index.save_scrubbed(last)).await
     }
 
-    /// Returns the newest position of the metadata that this store has saved. It is lost when the
-    /// index is rebuilt.
+    /// Returns the newest position in the metadata's Raft log that this store has saved.
+    ///
+    /// Rebuilding the index discards it.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
@@ -260,7 +263,8 @@ impl ChunkStore {
         self.look_up(|stored| stored.index.log_position()).await
     }
 
-    /// Durably saves the position that [`ChunkStore::log_position`] returns.
+    /// Durably saves the newest committed position in the metadata's Raft log that this node has
+    /// seen.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Full`], [`StoreError::Failed`].
@@ -282,7 +286,8 @@ impl ChunkStore {
         scope_blocking(&self.stored.scope, read).await
     }
 
-    /// Applies a small `change` to the index on the flush worker, if `make_space` succeeds.
+    /// Applies a small `change` to the index on the flush thread, after `make_space` has ensured
+    /// that the disk has space for it.
     async fn save(
         &self,
         make_space: fn(&Allocator) -> Result<(), StoreError>,
@@ -298,10 +303,10 @@ impl ChunkStore {
         self.workers.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
     }
 
-    /// Returns how far this store has worked through the metadata's list of freed blobs.
+    /// Returns this store's position in the cluster's numbered list of blobs to delete.
     ///
-    /// All blobs before this number are deleted. The number can go back after a power failure, or
-    /// when the index is rebuilt.
+    /// The store has deleted the blobs of all earlier entries. The position can move back after a
+    /// power failure, or when the index is rebuilt.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
@@ -309,7 +314,8 @@ impl ChunkStore {
         self.look_up(|stored| stored.index.freed()).await
     }
 
-    /// Saves the number that [`ChunkStore::freed`] returns.
+    /// Saves that this store has processed the cluster's list of blobs to delete up to entry
+    /// `before`.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].

@@ -31,6 +31,7 @@ impl NewestRecords {
         if self.covers(*key) { Some(self.records.get(key).copied()) } else { None }
     }
 
+    /// Returns true if `key` is in the cached range. If `after` is `None`, every key is.
     fn covers(&self, key: RecordKey) -> bool {
         Some(key) > self.after
     }
@@ -59,15 +60,19 @@ mod tests {
     use dfs_core::checksum::Digest;
     use dfs_core::id::Epoch;
 
+    /// An evicted record is a cache miss (`None`), and never reported as absent (`Some(None)`).
     #[test]
     fn a_record_is_never_said_to_be_absent_because_it_was_dropped_from_memory() {
         let key = |number: usize| RecordKey { chunk: chunk(number as u64), epoch: Epoch(1) };
         let position = Position { segment: 0, offset: 0 };
         let location =
             Location { position, layout: Layout::of(1), sequence: 0, checksum: Digest::of(b"") };
+
+        // The cache covers the keys above 10.
         let mut newest = NewestRecords::new(Some(key(10)));
         assert_eq!([10, 11].map(|number| newest.get(&key(number))), [None, Some(None)]);
 
+        // Overfill the cache by two, which evicts 12 and 13. Key 11 is then below the cached range.
         for number in (12..RECORDS_MAX + 14).chain([11]) {
             newest.insert(key(number), location);
         }

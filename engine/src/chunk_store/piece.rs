@@ -16,7 +16,9 @@ pub struct Piece {
 }
 
 impl Piece {
-    /// Begins the piece whose payload starts at byte `from` of the chunk.
+    /// Allocates the write buffer for the part of a record that starts at byte `from` of the chunk.
+    ///
+    /// The first buffer begins with the record's header. The last one has space for the trailer.
     pub fn new(header: &Header, from: u32) -> Piece {
         // These offsets are relative to the start of the record.
         let layout = header.layout;

@@ -19,7 +19,8 @@ use std::sync::atomic::Ordering;
 
 /// Chunks up to this size are read completely when they are opened, in a single disk read.
 const SMALL_BYTES_MAX: u32 = BLOCK_BYTES;
-/// Number of pieces that [`RecentReads`] tracks. They cover up to 16 GiB, and need 3 MB of memory.
+/// Number of chunk ranges that [`RecentReads`] tracks. They cover up to 16 GiB, and need 3 MB of
+/// memory.
 const RECENT_READS_MAX: usize = 32 * 1024;
 
 /// The recently read pieces, each identified by its record and its index in the chunk.
@@ -35,7 +36,7 @@ impl Default for RecentReads {
 }
 
 impl RecentReads {
-    /// Records a read at the offset `from`. Returns true if the same piece was read recently.
+    /// Records a read of a chunk at offset `from`. Returns true if that part was read recently.
     fn is_repeated(&self, key: RecordKey, from: u32) -> bool {
         let mut pieces = self.0.lock();
         let piece = (key, from / DISK_PIECE_BYTES as u32);
@@ -143,6 +144,8 @@ impl ChunkReader {
         if read_length == 0 {
             return Ok(Bytes::new());
         }
+
+        // A chunk of at most one block was read and verified when it was opened.
         if let Some(payload) = &self.record.small_payload {
             return Ok(payload.clone());
         }
@@ -238,7 +241,10 @@ impl Record {
         (offset, vec![0; payload_bytes as usize + layout.trailer_bytes()])
     }
 
-    /// Verifies and decodes the bytes of [`Record::first_read`]. The error names the damaged part.
+    /// Verifies and decodes `bytes`: a record's trailer, preceded by the payload if the chunk is
+    /// small.
+    ///
+    /// A small chunk is a single block with one CRC. The error names the damaged part.
     fn decode(
         key: RecordKey,
         segment: Arc<Segment>,
@@ -268,7 +274,13 @@ impl Record {
             if stored.is_deleted(&self.key) {
                 return StoreError::Missing;
             }
-            tracing::error!(key = %self.key, position = ?self.location.position, from, why, "a chunk is damaged");
+            tracing::error!(
+                key = %self.key,
+                position = ?self.location.position,
+                from,
+                why,
+                "a chunk is damaged"
+            );
             StoreError::Damaged
         };
 
@@ -276,6 +288,8 @@ impl Record {
             + u64::from(self.location.layout.payload_offset)
             + u64::from(from);
         let file = &self.segment.file;
+
+        // A large read bypasses the page cache to save a copy, unless this range was read recently.
         let bypass_cache =
             buffer.len() >= DIRECT_BYTES_MIN && !stored.recent_reads.is_repeated(self.key, from);
         let result = if bypass_cache {

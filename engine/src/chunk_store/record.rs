@@ -73,8 +73,8 @@ const TRAILER_MAGIC: [u8; 8] = *b"DFS-END\n";
 pub struct RecordKey {
     /// The chunk that the record contains.
     pub chunk: ChunkId,
-    /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an
-    /// epoch.
+    /// The version of the chunk's placement when it was written. It rises whenever the chunk is
+    /// assigned to other storage nodes.
     pub epoch: Epoch,
 }
 
@@ -158,6 +158,7 @@ impl Layout {
     }
 }
 
+/// Returns the size of a record's trailer, which holds checksums for each block of the payload.
 fn trailer_bytes(payload_length: u32) -> usize {
     TRAILER_FIXED_BYTES + block_count(payload_length) * TRAILER_BLOCK_BYTES
 }
@@ -180,7 +181,7 @@ pub struct Header {
 }
 
 impl Header {
-    /// Encodes the header of a record.
+    /// Encodes the header of a record. The byte offsets are listed at the top of this module.
     #[must_use]
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
@@ -244,7 +245,8 @@ impl Header {
 
     /// Returns the format version of the header in `bytes`, if this build does not support it.
     ///
-    /// Only an intact header that the store `owner` wrote counts.
+    /// Returns `None` if the version is supported, or if `bytes` is not an intact header written by
+    /// the store `owner`.
     #[must_use]
     pub fn unknown_version(bytes: &[u8], owner: &Owner) -> Option<u16> {
         let bytes = bytes.get(..HEADER_BYTES).filter(|bytes| bytes[..8] == HEADER_MAGIC)?;
@@ -303,6 +305,7 @@ impl Trailer {
         let starts = (0..bytes.len().saturating_sub(TRAILER_FIXED_BYTES))
             .filter(|offset| bytes[*offset..].starts_with(&TRAILER_MAGIC));
         starts.filter_map(|offset| {
+            // The payload length follows the 8-byte magic, and determines the trailer's size.
             let payload_length = u32_at(bytes, offset + 8);
             if payload_length > CHUNK_BYTES_MAX {
                 return None;
@@ -324,6 +327,7 @@ impl Trailer {
             return None;
         }
 
+        // The byte offsets of the fields are listed at the top of this module.
         let (content, crc) = bytes.split_at(bytes.len() - 4);
         let is_valid = content[..8] == TRAILER_MAGIC
             && crc32c(content) == u32_at(crc, 0)

@@ -67,6 +67,7 @@ pub struct ReadCounters {
 }
 
 impl StoredRecords {
+    /// Builds the chunk store's shared state from the result of its startup recovery.
     pub fn new(
         scope: Scope,
         disk: Arc<dyn Disk>,
@@ -96,7 +97,7 @@ impl StoredRecords {
         }
     }
 
-    /// Returns the durable chunks of a group, in ascending order.
+    /// Returns the chunks of a placement group that this store holds durably, in ascending order.
     ///
     /// Omits chunks that are known to be damaged. Blocks the thread.
     pub fn held(
@@ -149,7 +150,10 @@ impl StoredRecords {
         self.reads.damaged.fetch_add(u64::from(is_new), Ordering::Relaxed);
     }
 
-    /// Frees the space of deleted or replaced records. The next deletion retries any that fail.
+    /// Frees the disk space of `holes`, which are deleted or replaced records.
+    ///
+    /// Records that cannot be freed now are kept in `open_holes`, and the next deletion retries
+    /// them.
     pub fn close_holes(&self, holes: Vec<IndexedRecord>) -> Result<(), StoreError> {
         let remaining_holes = close_holes(&self.segments, &self.index, self.owner, holes)
             .map_err(|error| self.health.fail(&error, "free the space of deleted chunks"))?;
@@ -164,7 +168,8 @@ impl StoredRecords {
         self.may_have_empty_segments.store(true, Ordering::Release);
     }
 
-    /// Returns the position before which all writes have finished. A checkpoint can go there.
+    /// Returns the position before which all writes have finished, the latest safe index
+    /// checkpoint.
     pub fn settled(&self) -> Position {
         let tail = self.allocator.tail.lock();
         let end = tail.position();
@@ -190,8 +195,9 @@ impl StoredRecords {
             .and_then(|()| self.segments.sync_names(last_segment.iter()))
             .map_err(|error| self.health.fail(&error, "sync a segment"))?;
 
-        // Saving the new checkpoint makes only the previous one durable, so remove empty segments
-        // only up to that one.
+        // `save_checkpoint` syncs the index and then writes the new checkpoint without a sync. Only
+        // the previous checkpoint is therefore durable, so remove empty segments only up to that
+        // one.
         let save_result = self.index.checkpoint().and_then(|previous| {
             self.index.save_checkpoint(checkpoint)?;
             self.remove_empty_segments(previous.map_or(0, |previous| previous.segment))
@@ -232,7 +238,7 @@ impl StoredRecords {
         });
         for number in numbers.into_iter().filter(|number| !used_segments.contains(number)) {
             if number >= checkpoint {
-                // Try again after a later checkpoint.
+                // Recovery may still expect this segment. Remove it after a later checkpoint.
                 self.may_have_empty_segments.store(true, Ordering::Release);
             } else if let Err(error) = self.segments.remove(number) {
                 tracing::warn!(%error, segment = number, "cannot remove an empty segment");
@@ -247,6 +253,7 @@ impl StoredRecords {
     /// finished all other work.
     pub fn finish(&self) {
         if self.save_checkpoint().is_ok() {
+            // Release the last segment's preallocated space.
             self.allocator.tail.lock().trim();
         }
         self.lock.lock().take();

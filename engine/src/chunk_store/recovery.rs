@@ -85,7 +85,7 @@ impl From<KeyValueError> for StoreError {
 pub fn recover(
     scope: &Scope,
     disk: &Arc<dyn Disk>,
-    pairs: Arc<dyn KeyValue>,
+    index_store: Arc<dyn KeyValue>,
     new_owner: Owner,
     reports: ReportOutbox,
 ) -> Result<Recovered, StoreError> {
@@ -102,7 +102,7 @@ pub fn recover(
 
     let segment_numbers = Segments::numbers(&**disk)?;
     let identity = load_identity(&**disk, new_owner, segment_numbers.is_empty())?;
-    let index = ChunkIndex::new(identity.owner.store, pairs);
+    let index = ChunkIndex::new(identity.owner.store, index_store);
     let checkpoint = checkpoint_or_clear(&**disk, &index, &segment_numbers)?;
     let has_index = checkpoint.is_some();
     let scan_start = checkpoint.unwrap_or(Position { segment: 0, offset: 0 });
@@ -144,6 +144,8 @@ pub fn recover(
 
     let Recovery { totals, mut damaged, .. } = recovery;
     damaged.short_segments = ShortSegments::find(&**disk, &index)?;
+    // An index rebuilt from the segments cannot show which chunks have vanished. That matters only
+    // if the store has joined a cluster.
     let was_rebuilt = !has_index && identity.membership.is_some();
     let may_have_lost = !damaged.short_segments.is_empty() || was_rebuilt;
 
@@ -194,17 +196,17 @@ fn load_identity(
 fn checkpoint_or_clear(
     disk: &dyn Disk,
     index: &ChunkIndex,
-    numbers: &[u32],
+    segment_numbers: &[u32],
 ) -> Result<Option<Position>, StoreError> {
     if let Some(checkpoint) = index.checkpoint()?
-        && checkpoint_fits(disk, checkpoint, numbers)?
+        && checkpoint_fits(disk, checkpoint, segment_numbers)?
     {
         return Ok(Some(checkpoint));
     }
 
-    if !numbers.is_empty() {
+    if !segment_numbers.is_empty() {
         tracing::warn!(
-            segments = numbers.len(),
+            segments = segment_numbers.len(),
             "the chunk index is missing and is rebuilt from the segments"
         );
     }
@@ -212,14 +214,19 @@ fn checkpoint_or_clear(
     Ok(None)
 }
 
-/// Returns true if the checkpoint's position lies within the segment files.
+/// Returns true if the index's checkpoint lies within the existing segment files.
 ///
-/// If it does not, the index was built from other files.
-fn checkpoint_fits(disk: &dyn Disk, checkpoint: Position, numbers: &[u32]) -> io::Result<bool> {
+/// If it does not, the index was built from other files. A checkpoint at offset 0 always fits,
+/// because its segment may not have been created yet.
+fn checkpoint_fits(
+    disk: &dyn Disk,
+    checkpoint: Position,
+    segment_numbers: &[u32],
+) -> io::Result<bool> {
     if checkpoint.offset == 0 {
         return Ok(true);
     }
-    if !numbers.contains(&checkpoint.segment) {
+    if !segment_numbers.contains(&checkpoint.segment) {
         return Ok(false);
     }
 
@@ -227,7 +234,7 @@ fn checkpoint_fits(disk: &dyn Disk, checkpoint: Position, numbers: &[u32]) -> io
     Ok(length.next_multiple_of(PAGE_BYTES) >= checkpoint.offset)
 }
 
-/// Logs an error of a segment file, and converts it.
+/// Logs an IO error at `position` of a segment file, and converts it to a [`StoreError`].
 fn segment_error(position: Position, error: &io::Error) -> StoreError {
     let path = segment::path(position.segment);
     let offset = position.offset;
@@ -257,8 +264,8 @@ impl SkippedRange {
 struct Recovery<'r> {
     index: &'r ChunkIndex,
     segments: &'r Segments,
-    /// Whether the index was valid. It then lacks only records that were written shortly before a
-    /// crash.
+    /// True if the index was valid at startup. A valid index lacks only the records that were
+    /// written shortly before a crash.
     has_index: bool,
     /// The positions of deleted records whose space could not be freed.
     deleted: BTreeSet<Position>,
@@ -276,7 +283,9 @@ struct Recovery<'r> {
 }
 
 impl Recovery<'_> {
-    /// Scans one segment from the position `from`, and handles each record in it.
+    /// Scans one segment from the position `from`, and adds its valid records to the index.
+    ///
+    /// The log message counts deleted, invalidated and broken records as `holes`.
     fn scan_segment(
         &mut self,
         scope: &Scope,
@@ -312,7 +321,12 @@ impl Recovery<'_> {
                     if defect == Defect::Unreadable {
                         check_disk(disk, header.position)?;
                         let offset = header.position.offset;
-                        tracing::error!(path, offset, chunk = %header.key, "the disk cannot read a chunk");
+                        tracing::error!(
+                            path,
+                            offset,
+                            chunk = %header.key,
+                            "the disk cannot read a chunk"
+                        );
                     }
                     self.handle_broken(&**file, owner, &header, defect)?;
                 }
@@ -334,7 +348,8 @@ impl Recovery<'_> {
         }
     }
 
-    /// Handles the ranges between records that a finished scan has collected.
+    /// Handles the gaps that a finished scan found between records: unreadable ranges, stray data
+    /// and zeros.
     fn handle_gaps(
         &mut self,
         disk: &dyn Disk,
@@ -357,8 +372,9 @@ impl Recovery<'_> {
             self.index.keep(segment.number, bytes)?;
         }
 
-        // A stray trailer belongs to a record that lost its header. User data can imitate a
-        // trailer, but that is harmless: only chunks that the store lacks are reported.
+        // A trailer outside any record means that the record's header was lost, so report the chunk
+        // as damaged. User data can imitate a trailer, but that is harmless: chunks that are in the
+        // index are not reported.
         for Trailer { key, sequence, sums, .. } in scan.stray_trailers()? {
             self.index.keep(segment.number, u64::from(sums.length))?;
             if self.look_up(&key)?.is_none() {
@@ -424,7 +440,9 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Protects an unusable record's segment from removal. An indexed record already does that.
+    /// Prevents the segment that contains an unusable record from being removed as empty.
+    ///
+    /// Does nothing for an indexed record, because its index entry already protects the segment.
     fn keep(&self, header: &Header, is_indexed: bool) -> Result<(), StoreError> {
         if !is_indexed {
             self.index.keep(header.position.segment, header.layout.record_length)?;
@@ -456,6 +474,7 @@ impl Recovery<'_> {
     /// Queues an unusable record, so that its space is freed after the scan.
     fn discard(&mut self, header: &Header) {
         let Header { key, position, layout, sequence, .. } = *header;
+        // The checksum is a placeholder, because the record is only going to be freed.
         let location = Location { position, layout, sequence, checksum: Digest([0; 32]) };
         self.unusable.push(IndexedRecord { key, location });
     }
@@ -490,7 +509,7 @@ impl Recovery<'_> {
         })
     }
 
-    /// Writes the collected records and holes to the index.
+    /// Adds the batched valid records to the index, and lists the obsolete ones there to be freed.
     fn commit(&mut self) -> Result<(), StoreError> {
         self.index.add_holes(&std::mem::take(&mut self.unusable))?;
         let replaced = std::mem::take(&mut self.replaced);

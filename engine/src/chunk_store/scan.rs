@@ -95,7 +95,7 @@ pub struct Scan<'s> {
     skipped: Vec<Range<u64>>,
     /// Ranges outside of records that contain non-zero bytes.
     strays: Vec<Range<u64>>,
-    /// The search reads page by page up to this offset, because reading a whole window failed.
+    /// Up to this offset, the scan reads one page at a time, because a larger read has failed.
     single_pages_until: u64,
     buffer: Vec<u8>,
 }
@@ -174,7 +174,8 @@ impl<'s> Scan<'s> {
         &self.skipped
     }
 
-    /// Returns the trailers outside of records, whose headers are damaged or unreadable.
+    /// Returns the trailers found between records. They belong to records whose header is damaged
+    /// or unreadable.
     ///
     /// A user's payload can imitate a trailer, because trailers do not contain the secret number of
     /// the store.
@@ -228,7 +229,8 @@ impl<'s> Scan<'s> {
 
     /// Advances to the next page that starts with a valid header, and returns that header.
     ///
-    /// Returns `None` at the end of the file.
+    /// Records each page that it passes as all zeros, stray data or unreadable. Returns `None` at
+    /// the end of the file.
     fn search(&mut self) -> io::Result<Option<Header>> {
         while self.at.offset < self.length {
             let mut window = WINDOW_BYTES;
@@ -279,7 +281,7 @@ impl<'s> Scan<'s> {
         Ok(None)
     }
 
-    /// Determines why a record has no valid trailer. All zeros mean that it was never written.
+    /// Determines why a record has no valid trailer. A trailer of all zeros was never written.
     fn defect_of_trailer(&self, header: &Header) -> io::Result<Defect> {
         let mut bytes = vec![0; header.layout.trailer_bytes()];
         let trailer_offset = header.position.offset + header.layout.trailer_offset();
@@ -331,9 +333,10 @@ impl<'s> Scan<'s> {
     }
 }
 
-/// Like [`Header::decode`], but an unknown format version is an error.
+/// Decodes a record header. Returns `None` if `bytes` does not start with a valid one.
 ///
-/// Otherwise the store would treat the record as garbage and overwrite it.
+/// An unknown format version is an error, because the store would otherwise treat the record as
+/// garbage and overwrite it.
 fn decode_header(bytes: &[u8], owner: &Owner, position: Position) -> io::Result<Option<Header>> {
     let Some(version) = Header::unknown_version(bytes, owner) else {
         return Ok(Header::decode(bytes, owner, position));

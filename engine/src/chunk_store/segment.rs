@@ -121,13 +121,17 @@ impl Segments {
     /// Frees a range that contains no chunk. A failure only wastes space, so it is just logged.
     pub fn free(&self, segment: &Segment, range: Range<u64>) {
         if let Err(error) = self.deallocate(segment, range) {
-            tracing::warn!(%error, segment = segment.number, "cannot free the space of an unfinished chunk");
+            tracing::warn!(
+                %error,
+                segment = segment.number,
+                "cannot free the space of an unfinished chunk"
+            );
         }
     }
 
-    /// Tests whether the file system can free parts of a file. Changes no data.
+    /// Tests whether the file system can punch holes, by punching one beyond the end of a segment.
     ///
-    /// [`Segments::keeps_holes`] returns the result.
+    /// Changes no data. Afterwards, [`Segments::keeps_holes`] returns true if the test failed.
     pub fn probe_holes(&self) -> io::Result<()> {
         if let Some(number) = Segments::numbers(&*self.disk)?.first() {
             let segment = self.get(*number)?;

@@ -26,7 +26,8 @@ const FRESH_FOR: Duration = Duration::from_secs(1);
 /// Tracks how many bytes of the file system are free for chunks.
 pub struct Space {
     reserve_bytes: Option<u64>,
-    /// Bytes by which the file `SPARE` is below its target size. They are added to the reserve.
+    /// Bytes that the file `SPARE`, which sets aside disk space for emergencies, still has to grow.
+    /// New chunks must leave them free.
     spare_shortfall: AtomicU64,
     reading: Mutex<Reading>,
 }
@@ -51,7 +52,8 @@ impl Space {
         Space { reserve_bytes, spare_shortfall: AtomicU64::new(0), reading: Mutex::default() }
     }
 
-    /// Keeps `bytes` free in addition to the reserve, so that the file `SPARE` can grow.
+    /// Keeps another `bytes` free, so that the emergency space file `SPARE` can grow to its full
+    /// size.
     pub fn set_spare_shortfall(&self, bytes: u64) {
         self.spare_shortfall.store(bytes, Ordering::Relaxed);
     }
@@ -97,12 +99,17 @@ impl Space {
         has_space
     }
 
-    /// Returns true if [`Space::take`] would succeed.
+    /// Returns true if a record of `bytes` fits. Compaction (`is_move`) may use part of the
+    /// reserve.
     #[must_use]
     pub fn has_space(&self, bytes: u64, is_move: bool) -> bool {
         self.has_space_in(&self.reading.lock(), bytes, is_move)
     }
 
+    /// Returns true if a record of `bytes` fits into the free space of `reading`.
+    ///
+    /// A new record must leave the whole reserve free. A record that compaction moves (`is_move`)
+    /// may use part of it.
     fn has_space_in(&self, reading: &Reading, bytes: u64, is_move: bool) -> bool {
         let reserve = self.reserve(reading.capacity);
         let headroom = if is_move { (reserve / 2).min(COMPACTION_HEADROOM_BYTES) } else { reserve };

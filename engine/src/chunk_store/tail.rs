@@ -46,7 +46,7 @@ impl Tail {
         }
     }
 
-    /// Returns the last segment, if this store has begun one.
+    /// Returns the segment that receives new records, or `None` if the next record will create one.
     #[must_use]
     pub fn segment(&self) -> Option<Arc<Segment>> {
         self.current.as_ref().map(|current| current.segment.clone())
@@ -118,6 +118,7 @@ impl ActiveSegment {
     /// Preallocates the file in large steps, until it has at least `needed_bytes`.
     fn grow(&mut self, needed_bytes: u64, segment_bytes: u64) -> io::Result<()> {
         while self.allocated < needed_bytes {
+            // Aim for the full segment size, but grow by at most `GROWTH_BYTES_MAX` at a time.
             let step_min = (needed_bytes - self.allocated).min(GROWTH_BYTES_MAX);
             let step =
                 segment_bytes.saturating_sub(self.allocated).clamp(step_min, GROWTH_BYTES_MAX);

@@ -29,6 +29,7 @@ fn place_in(directory: &std::path::Path, index: &Machine, world: &World) -> Plac
     Place { disk, ..index.place(world) }
 }
 
+/// Runs the conformance suite with real segment files and a simulated index.
 #[tokio::test]
 async fn a_store_in_a_real_directory_keeps_its_promises() {
     let world = World::production("test");
@@ -44,6 +45,7 @@ async fn a_store_in_a_real_directory_keeps_its_promises() {
     .await;
 }
 
+/// Runs the conformance suite with real segment files and the Fjall index.
 #[tokio::test]
 async fn a_store_with_the_production_index_keeps_its_promises() {
     let world = World::production("test");
@@ -62,6 +64,7 @@ async fn a_store_with_the_production_index_keeps_its_promises() {
     .await;
 }
 
+/// Runs the conformance suite with a simulated disk and index.
 #[tokio::test]
 async fn a_store_on_a_machine_keeps_its_promises() {
     let world = World::production("test");
@@ -76,6 +79,7 @@ async fn a_store_on_a_machine_keeps_its_promises() {
     .await;
 }
 
+/// `begin_write` can allocate space for a new chunk at once, without waiting for a worker thread.
 #[tokio::test]
 async fn a_new_chunk_gets_its_region_without_another_thread() {
     let world = World::production("test");
@@ -136,6 +140,7 @@ async fn a_data_directory_belongs_to_one_process() {
     conformance::open(place_in(directory.path(), &Machine::new(), &world)).await;
 }
 
+/// A store whose identity file `STORE` is damaged or missing does not open or change its segments.
 #[tokio::test]
 async fn segments_without_an_identity_are_left_alone() {
     let world = World::production("test");
@@ -156,6 +161,7 @@ async fn segments_without_an_identity_are_left_alone() {
     assert_eq!(machine.with_file(&segment::path(0), |bytes| bytes.clone()), segment);
 }
 
+/// After a crash, recovery does not read the chunks that the last checkpoint covers.
 #[tokio::test]
 async fn a_start_reads_little_of_what_was_saved() {
     let world = World::production("test");

@@ -29,14 +29,14 @@ struct Entries {
 impl WriteClaims {
     /// Claims the record with this key for a writer.
     ///
-    /// Returns `None` if another writer has claimed it, or if the blob is blocked.
+    /// Returns `None` if another writer has claimed it, or if its blob is being deleted.
     #[must_use]
     pub fn claim(&self, key: RecordKey) -> Option<WriteClaim> {
         let mut entries = self.0.lock();
-        let is_claimed = !entries.blocked.contains(&key.chunk.blob) && entries.keys.insert(key);
+        let is_granted = !entries.blocked.contains(&key.chunk.blob) && entries.keys.insert(key);
         drop(entries);
 
-        if is_claimed { Some(WriteClaim { claims: self.clone(), key, region: None }) } else { None }
+        if is_granted { Some(WriteClaim { claims: self.clone(), key, region: None }) } else { None }
     }
 
     /// Returns the start of the first region that is being written, or `None` if there is none.
@@ -55,10 +55,10 @@ impl WriteClaims {
             RecordKey { chunk: ChunkId { blob, index: ChunkIndex(0) }, epoch: Epoch(0) };
         let has_writer =
             entries.keys.range(first_key..).next().is_some_and(|key| key.chunk.blob == blob);
-        let is_blocked = !has_writer && entries.blocked.insert(blob);
+        let is_newly_blocked = !has_writer && entries.blocked.insert(blob);
         drop(entries);
 
-        if is_blocked { Some(BlockedBlob { claims: self.clone(), blob }) } else { None }
+        if is_newly_blocked { Some(BlockedBlob { claims: self.clone(), blob }) } else { None }
     }
 
     /// Returns the number of records that are being written.

@@ -60,7 +60,8 @@ impl ChunkWriter {
         let key = claim.key();
         let _unfinished = workers.starting_writes.enter();
 
-        // The claim was made before this lookup, so the index has the record of any earlier writer.
+        // We already hold the exclusive claim to this key, so any earlier writer has finished and
+        // its record is in the index.
         let old_location =
             stored.index.get(&key).map_err(|error| stored.health.fail(&error, "read the index"))?;
         if let Some(location) = old_location {
@@ -96,10 +97,11 @@ impl ChunkWriter {
         ChunkWriter::reserve_in(workers, tail, claim, length, replaces, is_move)
     }
 
-    /// The fast path of [`ChunkWriter::begin`], which never blocks.
+    /// Tries to create a writer for a chunk without blocking the thread.
     ///
-    /// It works only if the chunk is known to be new and its region needs no disk access. Otherwise
-    /// it gives the claim back.
+    /// This works only if the index's cache shows that the chunk is new, and reserving its region
+    /// needs no disk access. Otherwise the outer `Err` returns the claim, for use with the blocking
+    /// [`ChunkWriter::begin`].
     pub(super) fn try_begin(
         workers: &Arc<WriteWorkers>,
         claim: WriteClaim,
@@ -120,8 +122,10 @@ impl ChunkWriter {
         Ok(ChunkWriter::reserve_in(workers, tail, claim, length, None, false))
     }
 
-    /// Like [`ChunkWriter::reserve`], with the locked tail. Blocks the thread if the tail has to
-    /// grow.
+    /// Reserves a region at the end of the last segment (`tail`), and returns a writer for it.
+    ///
+    /// `replaces` is the old record that the new one replaces, and `is_move` is true if compaction
+    /// is moving it. Blocks the thread if the segment file has to grow.
     fn reserve_in(
         workers: &Arc<WriteWorkers>,
         mut tail: MutexGuard<'_, Tail>,
@@ -170,12 +174,13 @@ impl ChunkWriter {
         self.write_and_inspect(&bytes, |_| {}).await
     }
 
-    /// Like [`write`](Self::write), but also passes all payload to `inspect`, in order.
+    /// Appends `bytes` to the chunk, and passes the payload to `inspect` in order, for hashing.
     ///
     /// `inspect` gets two whole blocks at a time, because hashing many small pieces is slower.
     ///
     /// # Errors
-    /// The same as for [`write`](Self::write).
+    /// [`StoreError::WrongLength`] if the chunk gets more bytes than were announced, or a disk
+    /// error. The writer is unusable afterwards.
     pub async fn write_and_inspect(
         &mut self,
         mut bytes: &[u8],
@@ -210,7 +215,8 @@ impl ChunkWriter {
         Ok(())
     }
 
-    /// Passes a piece to the write worker, once the previous piece is written.
+    /// Hands a full buffer to the write worker, after waiting for the previous write and for a
+    /// permit.
     async fn post(&mut self, piece: Piece) -> Result<(), StoreError> {
         // Mark the writer as failed while it waits, because cancelling this call loses the piece.
         self.failure = Some(StoreError::Stopping);

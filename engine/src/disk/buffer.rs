@@ -24,7 +24,7 @@ const POOLED_MAX: usize = 64;
 /// The pooled buffers of this process that are not in use.
 static POOL: LazyLock<Mutex<Vec<&'static mut [u8]>>> = LazyLock::new(|| {
     let Ok(memory) = MmapMut::map_anon(POOLED_MAX * POOLED_BYTES) else { return Mutex::default() };
-    // Only a hint, so errors do not matter.
+    // Huge pages are only an optimisation, so ignore errors.
     let _ = memory.advise(Advice::HugePage);
     Mutex::new(Box::leak(Box::new(memory)).chunks_mut(POOLED_BYTES).collect())
 });
@@ -104,6 +104,7 @@ mod tests {
 
     #[test]
     fn large_buffers_are_aligned_also_when_the_pool_is_empty() {
+        // Request more buffers than the pool has, and one that is too large for the pool.
         let lengths =
             (0..POOLED_MAX + 2).map(|number| DIRECT_BYTES_MIN + number).chain([POOLED_BYTES + 1]);
         let buffers: Vec<_> = lengths.map(|length| (length, DiskBuffer::new(length))).collect();

@@ -65,13 +65,14 @@ impl DirectoryDisk {
         Ok(self.root.join(path))
     }
 
-    /// Opens a file, and creates it if it does not exist. `path` must have been checked.
+    /// Opens or creates a file. The caller must have checked that `path` stays in the data
+    /// directory.
     fn create(&self, path: &str) -> io::Result<File> {
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
         Ok(rustix::fs::openat(&self.root_handle, path, flags, Mode::RUSR | Mode::WUSR)?.into())
     }
 
-    /// Like [`DirectoryDisk::path`], but the empty path means the data directory itself.
+    /// Returns the full path of a subdirectory, or of the data directory itself if `path` is empty.
     fn directory(&self, path: &str) -> io::Result<PathBuf> {
         if path.is_empty() { Ok(self.root.clone()) } else { self.path(path) }
     }
@@ -172,7 +173,7 @@ struct DirectoryFile {
 
 impl DirectoryFile {
     fn new(file: File) -> DirectoryFile {
-        // Only the owner of a file may set this flag.
+        // Try to turn off access time updates. This fails unless the process owns the file.
         let updates_access_time = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME).is_err();
         DirectoryFile { file, direct: OnceLock::new(), updates_access_time }
     }
@@ -189,6 +190,7 @@ impl DirectoryFile {
         let open = || {
             let flags = OFlags::DIRECT
                 | if self.updates_access_time { OFlags::empty() } else { OFlags::NOATIME };
+            // Reopen the same file through /proc, to get a descriptor with its own flags.
             let path = format!("/proc/self/fd/{}", self.file.as_raw_fd());
             let direct = OpenOptions::new()
                 .read(true)
@@ -223,6 +225,7 @@ impl DiskFile for DirectoryFile {
     fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
         let length = buffer.len();
         let buffers = &mut [IoSliceMut::new(buffer)];
+        // A read that updates the access time could block on the file system's journal.
         !self.updates_access_time
             && rustix::io::preadv2(&self.file, buffers, offset, ReadWriteFlags::NOWAIT)
                 == Ok(length)
@@ -278,7 +281,7 @@ impl DiskFile for DirectoryFile {
     }
 
     fn drop_cached(&self, offset: u64, length: u64) {
-        // Only a hint, so errors do not matter.
+        // Eviction from the page cache is best effort, so ignore errors.
         let _ = rustix::fs::fadvise(&self.file, offset, NonZeroU64::new(length), Advice::DontNeed);
     }
 
@@ -325,6 +328,7 @@ mod tests {
         (directory, disk)
     }
 
+    /// After an unmount (simulated by a rename), no files are created in the empty mount point.
     #[test]
     fn nothing_is_created_in_a_directory_that_has_taken_the_place_of_the_disk() {
         let (directory, disk) = disk();
@@ -364,6 +368,7 @@ mod tests {
             *byte = (i / 7) as u8;
         }
 
+        // Reads a range both through the page cache and with direct IO, and checks that they agree.
         let read = |offset: usize, length: usize| {
             let mut bytes = vec![0; length];
             assert_eq!(file.read_at(offset as u64, &mut bytes).unwrap(), length);
@@ -383,6 +388,7 @@ mod tests {
             assert!(read(offset, length) == content[..length]);
         }
 
+        // The page after the last write still has the bytes of the second write.
         assert!(read(page + DIRECT_BYTES_MIN, page) == content[DIRECT_BYTES_MIN..][..page]);
         assert_eq!(file.length().unwrap(), content.len() as u64);
     }

@@ -43,7 +43,10 @@ struct ValueCache {
 }
 
 impl ValueCache {
-    /// Returns the cached value of `key`, unless it has changed after `commit`.
+    /// Returns the cached value of `key`, or `Some(None)` if the key is known not to exist.
+    ///
+    /// Returns `None` if the key is not cached, or may have changed after the commit numbered
+    /// `commit`.
     fn get(&self, key: &[u8], commit: u64) -> Option<Option<Vec<u8>>> {
         self.values
             .get(key)
@@ -147,7 +150,7 @@ impl KeyValue for CachedStore {
         let mut cache = self.cache.write();
         match result {
             Ok(()) => cache.ended = commit_number,
-            // The cache now has values that may never have been stored.
+            // The commit failed, so drop the cached values: some may never have been stored.
             Err(_) => cache.values.clear(),
         }
         result
@@ -208,16 +211,19 @@ mod tests {
         store.commit(Batch { changes: keys.iter().map(change).collect() }, Durability::Buffered)
     }
 
+    /// Reads the value of a one-byte key as a number.
     fn number(view: &dyn KeyValueView, key: u8) -> Option<u64> {
         view.get(&[key]).unwrap().map(|value| u64::from_be_bytes(value.try_into().unwrap()))
     }
 
+    /// A commit updates a cached key, so reading the key again does not touch the underlying store.
     #[test]
     fn a_value_is_read_from_the_store_once_also_if_it_changes() {
         let stores = MemoryStores::default();
         let store = CachedStore::new(stores.open("s").unwrap());
         assert_eq!(number(&store, 1), None);
 
+        // From now on, any read from the underlying store panics.
         stores.store("s").panics.store(true, Ordering::SeqCst);
         set(&store, &[1], Some(7)).unwrap();
         assert_eq!((number(&store, 1), number(&*store.snapshot(), 1)), (Some(7), Some(7)));
@@ -237,6 +243,7 @@ mod tests {
         assert_eq!(number(&store, 1), None);
     }
 
+    /// A snapshot taken during commits never sees half a batch, and includes every finished commit.
     #[test]
     fn a_snapshot_during_commits_has_whole_batches_and_all_that_have_ended() {
         let directory = tempfile::tempdir().unwrap();
@@ -249,6 +256,8 @@ mod tests {
                 for value in 1..=last {
                     set(&store, &[1, 2], Some(value)).unwrap();
                     ended.store(value, Ordering::SeqCst);
+                    // Evict key 1, key 2 or neither in turn, so that reads mix cache hits and
+                    // misses.
                     store.cache.write().values.remove(&vec![1 + (value % 3) as u8]);
                 }
             });
@@ -274,12 +283,13 @@ mod tests {
             let plain = MemoryStores::default().open("s").unwrap();
             let store = CachedStore::new(plain.clone());
             let mut snapshots = Vec::new();
-            for (written, value, read, which) in steps {
-                set(&store, &[written], value).unwrap();
+            for (write_key, value, read_key, snapshot_choice) in steps {
+                set(&store, &[write_key], value).unwrap();
                 snapshots.push((store.snapshot(), plain.snapshot()));
-                let (cached, expected) = &snapshots[which % snapshots.len()];
-                prop_assert_eq!(number(&**cached, read), number(&**expected, read));
-                prop_assert_eq!(number(&store, read), number(&*plain, read));
+
+                let (cached, expected) = &snapshots[snapshot_choice % snapshots.len()];
+                prop_assert_eq!(number(&**cached, read_key), number(&**expected, read_key));
+                prop_assert_eq!(number(&store, read_key), number(&*plain, read_key));
             }
         }
     }

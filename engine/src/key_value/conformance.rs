@@ -26,6 +26,7 @@ pub fn check(stores: &dyn KeyValueStores) {
     stores.remove(NAME).expect("a closed store can be removed");
 }
 
+/// Checks that stores can be listed, removed and set aside, and that their names can be reused.
 fn names_and_removal(stores: &dyn KeyValueStores) {
     assert_eq!(stores.names().expect("stores have names"), Vec::<String>::new());
 
@@ -54,6 +55,7 @@ fn names_and_removal(stores: &dyn KeyValueStores) {
     stores.remove("b").expect("a closed store can be removed");
 }
 
+/// Checks that `get` sees puts, overwrites and deletions.
 fn gets(store: &dyn KeyValue) {
     assert_eq!(get(store, b"key"), None);
 
@@ -69,6 +71,7 @@ fn gets(store: &dyn KeyValue) {
     assert_eq!(get(store, b"key"), None);
 }
 
+/// Checks that `scan` returns keys in order, and respects its bounds and its limit.
 fn ranges(store: &dyn KeyValue) {
     put(
         store,
@@ -105,6 +108,7 @@ fn ranges(store: &dyn KeyValue) {
     assert_eq!(keys(Included(b"c"), Included(b"c"), 10), all[2..3]);
 }
 
+/// Checks that `last` returns the highest key within the bounds.
 fn the_last_pair(store: &dyn KeyValue) {
     assert_eq!(store.last(Unbounded, Unbounded).expect("a store is readable"), None);
 
@@ -120,6 +124,7 @@ fn the_last_pair(store: &dyn KeyValue) {
     assert_eq!(last(Unbounded, Unbounded).as_deref(), Some(&b"b"[..]));
 }
 
+/// Checks that a batch applies all its changes, and that the last change of each key wins.
 fn atomic_batches(store: &dyn KeyValue) {
     put(store, &[(b"old", b"1")]);
 
@@ -145,6 +150,7 @@ fn atomic_batches(store: &dyn KeyValue) {
     store.commit(Batch::new(), Durability::Synced).expect("an empty batch is a batch");
 }
 
+/// Checks that later commits do not change a snapshot.
 fn snapshots(store: &dyn KeyValue) {
     put(store, &[(b"a", b"1"), (b"b", b"2")]);
     let before = store.snapshot();
@@ -169,6 +175,7 @@ fn snapshots(store: &dyn KeyValue) {
     );
 }
 
+/// Checks that all commits, synced or not, survive closing and reopening a store.
 fn reopening(stores: &dyn KeyValueStores) {
     let store = stores.open(NAME).expect("a store opens");
     put(&*store, &[(b"a", b"1"), (b"b", b"2")]);

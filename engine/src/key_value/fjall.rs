@@ -228,6 +228,7 @@ impl FullJournal {
             .collect()
     }
 
+    /// Opens a journal file and records where its data ends, to detect a later truncation.
     fn open(path: &Path) -> io::Result<FullJournal> {
         let file = fs::File::open(path)?;
         let end = written_end(&file)?;
@@ -361,6 +362,7 @@ struct FjallSnapshot {
 }
 
 impl FjallSnapshot {
+    /// Iterates over the pairs between the bounds. Empty ranges are not passed to fjall.
     fn pairs(
         &self,
         start: Bound<&[u8]>,
@@ -430,7 +432,7 @@ impl From<::fjall::Error> for KeyValueError {
                 }
             }
             ::fjall::Error::Locked => KeyValueError::Io(io::ErrorKind::ResourceBusy.into()),
-            // fjall does not report the original error.
+            // An earlier write has failed, but fjall does not report its error.
             ::fjall::Error::Poisoned => {
                 KeyValueError::Io(io::Error::other("the store has failed before"))
             }
@@ -494,6 +496,7 @@ mod tests {
         let mut pages = snapshot.into_pages();
         let mut pairs = pages.next().unwrap().unwrap();
 
+        // While the snapshot is being read, fill and flush 20 more write buffers.
         for value in 2..22 {
             write(0..3200, value);
             fjall.keyspace.rotate_memtable_and_wait().unwrap();
@@ -576,6 +579,7 @@ mod tests {
         let journal = journal.unwrap();
         journal.check().unwrap();
 
+        // Cut off the last byte of the oldest journal's data.
         let names = fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path());
         let oldest = names
             .filter(|path| path.extension().is_some_and(|extension| extension == "jnl"))
@@ -591,7 +595,8 @@ mod tests {
         let stores = FjallStores::new(directory.path());
         drop(stores.open("s").unwrap());
 
-        // Directories can be opened like files, but every read fails.
+        // Simulate an unreadable journal with a directory, which opens but fails every read.
+        // Journal 9 is the current one.
         fs::create_dir_all(directory.path().join("s.kv/1.jnl/file")).unwrap();
         fs::write(directory.path().join("s.kv/9.jnl"), "").unwrap();
         assert!(matches!(stores.open("s"), Err(KeyValueError::Damaged(_))));

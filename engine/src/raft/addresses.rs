@@ -15,10 +15,10 @@ use tokio::time::Instant;
 /// The leader sends several heartbeats in this time.
 const LOST_SILENCE_MIN: Duration = Duration::from_millis(250);
 
-/// The addresses at which metadata nodes have introduced themselves.
+/// The addresses that metadata nodes have announced to each other.
 ///
-/// They override the addresses in the list of members. That list can only be changed by a leader,
-/// who has to reach the members first.
+/// They override the addresses in the Raft membership. Only a leader can change the membership, and
+/// electing one requires that the members already reach each other.
 #[derive(Debug, Default)]
 pub(super) struct MemberAddresses(Mutex<KnownAddresses>);
 
@@ -29,7 +29,7 @@ struct KnownAddresses {
     own: BTreeMap<MemberId, SocketAddr>,
     /// The addresses that other nodes have reported. They may be outdated.
     reported: BTreeMap<NodeId, SocketAddr>,
-    /// Each node's latest introduction.
+    /// The latest introduction (status message) received from each node.
     latest: BTreeMap<NodeId, LatestIntroduction>,
 }
 
@@ -41,15 +41,16 @@ struct LatestIntroduction {
 }
 
 impl MemberAddresses {
-    /// Returns the address from a member's latest introduction.
+    /// Returns the address that a member last announced for itself.
     pub(super) fn get(&self, member: MemberId) -> Option<SocketAddr> {
         self.0.lock().own.get(&member).copied()
     }
 
-    /// Returns true if `member`'s node has lost that member's log.
+    /// Returns true if `member`'s node has lost its Raft log.
     ///
-    /// That is the case if the node introduced itself under another member id after the member's
-    /// last response to the leader. `silence` is the time since that response.
+    /// A node with a new log has a new member id. The log therefore counts as lost if the node
+    /// announced another id after `member` last responded to the leader. `silence` is the time
+    /// since that response, or `None` if there was none.
     ///
     /// A member that still responds has not lost its log, even if an old disk of the same node runs
     /// on another machine.
@@ -80,7 +81,7 @@ impl MemberAddresses {
         std::iter::once(best).chain(fallbacks).collect()
     }
 
-    /// Records the addresses in another node's introduction.
+    /// Records the addresses in a node's introduction: its own, and those it knows of other nodes.
     pub(super) fn learn(&self, introduction: &Introduction) {
         let mut addresses = self.0.lock();
 

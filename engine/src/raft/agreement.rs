@@ -111,6 +111,7 @@ fn outliers(digests: &BTreeMap<NodeId, Checkpoints>, voter_count: usize) -> BTre
 mod tests {
     use super::*;
 
+    /// Builds each node's checkpoints from its id and its `(log index, digest)` pairs.
     fn known(nodes: &[(u64, &[(u64, u64)])]) -> BTreeMap<NodeId, Checkpoints> {
         nodes
             .iter()
@@ -125,6 +126,7 @@ mod tests {
 
     #[test]
     fn the_node_that_differs_from_a_majority_is_found() {
+        // Each item is `(node id, [(log index, digest)])`. The cluster has three voters.
         assert_eq!(outlier_ids(&[(1, &[(64, 7)]), (2, &[(64, 7)]), (3, &[(64, 7)])]), []);
         assert_eq!(outlier_ids(&[(1, &[(64, 7)]), (2, &[(64, 8)]), (3, &[(64, 7)])]), [2]);
         assert_eq!(
@@ -136,13 +138,14 @@ mod tests {
             outlier_ids(&[(1, &[(64, 7), (128, 9)]), (2, &[(64, 7), (128, 9)]), (3, &[(64, 8)])]),
             [3]
         );
-        // A node that is behind is compared later.
+        // Node 1 has no digest for index 64, so no majority decides between nodes 2 and 3.
         assert_eq!(outlier_ids(&[(1, &[(128, 9)]), (2, &[(64, 7)]), (3, &[(64, 8)])]), []);
     }
 
     #[test]
     fn the_latest_digests_are_remembered() {
         let mut checkpoints = Checkpoints::new();
+        // Pass 40 checkpoints, 64 entries apart. Only the last 16 (from number 24 on) are kept.
         for index in 0..64 * 40 {
             remember(&mut checkpoints, index, index);
         }

@@ -71,7 +71,9 @@ pub(super) async fn read_page(
     }
 }
 
-/// Returns a page with the next frames of the snapshot file.
+/// Returns a backup page with the next frames of the snapshot file.
+///
+/// A read error ends the backup, and is reported to the state machine as possible snapshot damage.
 async fn snapshot_page(
     local: &LocalMember,
     file: SnapshotFile,
@@ -83,7 +85,7 @@ async fn snapshot_page(
         .blocking(move || file.read_frames(file.header + position.offset, PAGE_BYTES / 4))
         .await;
     let bytes = result.map_err(|_| Refusal::Stopping)?.map_err(|error| {
-        local.network.machine.suspect_snapshot(&error);
+        local.network.machine.request_snapshot_check(&error);
         Refusal::BackupGone
     })?;
 
@@ -105,7 +107,8 @@ async fn entries_page(
     let log = local.own().log.reader().ok_or(Refusal::Stopping)?;
     let result = log.read(position.next, position.end, PAGE_BYTES).await;
     let entries: Vec<LogEntry> = result.map_err(|error| {
-        local.network.machine.supersede_log(&error);
+        // If the log is damaged, ask for a snapshot that makes the damaged entries unnecessary.
+        local.network.machine.request_snapshot_after_log_error(&error);
         Refusal::BackupGone
     })?;
 
@@ -130,7 +133,7 @@ async fn entries_page(
     Ok(BackupPage { bytes, next: Some(BackupPosition { next, ..position }) })
 }
 
-/// Returns the last bytes of a backup file.
+/// Encodes a backup file's footer: the format level, the snapshot's length and the magic.
 pub(super) fn footer(level: FormatLevel, snapshot_bytes: u64) -> io::Result<Vec<u8>> {
     Ok([&encode_frame(LEVEL, &level.0.to_le_bytes())?[..], &snapshot_bytes.to_le_bytes(), &MAGIC]
         .concat())
@@ -214,7 +217,7 @@ pub struct BackupContent {
 }
 
 impl BackupContent {
-    /// Returns the highest number of a metadata node.
+    /// Returns the highest node id among the backup's metadata nodes, or 0 if there are none.
     #[must_use]
     pub fn last_member(&self) -> u64 {
         self.members.nodes().map(|(id, _)| id.node.0).max().unwrap_or(0)

@@ -33,7 +33,7 @@ impl ClusterClock {
         ClusterClock { start: Mutex::default(), random }
     }
 
-    /// Returns the id of this process's leadership in `term`.
+    /// Returns an id for this process's time as leader in `term`, unique among processes and terms.
     pub(super) fn leadership(&self, term: u64) -> LeadershipId {
         LeadershipId(self.random.wrapping_add(term))
     }
@@ -64,6 +64,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn cluster_time_advances_only_with_a_leader_and_never_goes_back() {
+        // `read` takes the leader's term and the time in the replicated state, in milliseconds.
         let clock = ClusterClock::new(0);
         assert_eq!(clock.read(1, ClusterTime(100)), ClusterTime(100));
 

@@ -46,7 +46,8 @@ versions! {
     StoredMembershipForm: 1;
     // A count or a digest.
     u64: 1;
-    // A page of a snapshot, its secret, and a page of entries in a backup.
+    // These three types encode a snapshot's page, a snapshot's secret, and a backup's page of
+    // entries.
     Pairs: 1;
     Option<Vec<u8>>: 1;
     Vec<Vec<u8>>: 1;
@@ -80,7 +81,7 @@ pub(super) fn encode<T: Stored + Serialize>(value: &T) -> Vec<u8> {
     encoding::encode_after(&[T::VERSION], value)
 }
 
-/// Returns the number of bytes that [`encode`] returns.
+/// Returns the encoded size of `value` in bytes, including the version byte.
 pub(super) fn size<T: Stored + Serialize>(value: &T) -> usize {
     size_of_val(&T::VERSION) + encoding::size(value)
 }
@@ -174,6 +175,7 @@ impl TryFrom<MembershipForm> for Membership {
     fn try_from(form: MembershipForm) -> Result<Self, CodecError> {
         let members: BTreeMap<MemberId, Member> =
             form.members.into_iter().map(|(id, address)| (id, Member { address })).collect();
+        // An uninitialised node has an empty membership, which needs no validation.
         if form.voters.is_empty() && members.is_empty() {
             return Ok(Membership::default());
         }
@@ -229,6 +231,7 @@ impl<'e> From<&'e LogEntry> for EntryForm<&'e Entry> {
             Payload::Normal(entry) if entry.level() == FormatLevel::FIRST => {
                 PayloadForm::Normal(entry)
             }
+            // Wrap commands that need a newer format level, so that they are encoded at that level.
             Payload::Normal(entry) => PayloadForm::SecondLevel(AtLevel(entry)),
             Payload::Membership(membership) => PayloadForm::Membership(membership.into()),
         };

@@ -44,9 +44,11 @@ const FLUSHES_PER_ELECTION: u32 = 6;
 const QUICK_ELECTIONS: u32 = 2;
 /// Limits how often the timeout doubles, so that the factor cannot overflow.
 const DOUBLINGS_MAX: u32 = 16;
-/// How long after a node's start candidates must match the longest reported log.
+/// For this long after a node starts, a candidate's log must be as up to date as any that a node
+/// has reported.
 ///
-/// That log's last entries may be committed, although no node remembers this after a crash.
+/// The last entries of such a log may be committed, even though no node remembers that after a
+/// crash.
 const PREFER_LONGEST_LOG_FOR: Duration = Duration::from_secs(3);
 /// Time without a leader after which a member logs why it does not stand for election.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(10);
@@ -72,8 +74,8 @@ struct ElectionState {
     preferred: Option<PreferredLog>,
 }
 
-/// The longest log that was reported while a node started. Candidates must match it for a short
-/// time.
+/// The end of the longest log reported during a node's startup. Until `expires_at`, candidates with
+/// a shorter log are rejected.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct PreferredLog {
     last: LogIdForm,
@@ -123,8 +125,10 @@ impl Elections {
         self.state.lock().last_event_at = Instant::now();
     }
 
-    /// Records that candidates need the entry `committed`, and for a short time also the entry
-    /// `preferred`.
+    /// Raises the bar for candidates, based on the log that another node has reported.
+    ///
+    /// From now on, a candidate's log must reach the entry `committed`. It must also reach the
+    /// possibly uncommitted entry `preferred`, but only for [`PREFER_LONGEST_LOG_FOR`].
     pub(super) fn require(&self, committed: Option<LogIdForm>, preferred: Option<LogIdForm>) {
         let mut state = self.state.lock();
         let now = Instant::now();
@@ -136,7 +140,10 @@ impl Elections {
         state.preferred = current.max(candidate);
     }
 
-    /// Returns true if a candidate whose log ends with `last` has all required entries.
+    /// Returns true if a candidate whose log ends with `last` is up to date enough to get a vote.
+    ///
+    /// Its log must reach the last entry reported as committed (`required`) and, shortly after a
+    /// node's startup, the end of the longest reported log (`preferred`).
     pub(super) fn accepts(&self, last: Option<LogIdForm>) -> bool {
         let state = self.state.lock();
         let preferred =
@@ -144,7 +151,8 @@ impl Elections {
         last >= state.required.max(preferred)
     }
 
-    /// Restarts the timer, because this member voted for a candidate or cannot be one.
+    /// Restarts the election timer, because this member granted a vote or may not stand for
+    /// election.
     pub(super) fn postpone(&self) {
         let mut state = self.state.lock();
         state.last_event = TimerEvent::Election;
@@ -207,7 +215,8 @@ impl Elections {
                 continue;
             }
 
-            // Do not stand for election if this member must not become the leader.
+            // A learner, or a member whose state has diverged from the others', must not become the
+            // leader.
             if !is_voter || machine.has_diverged() {
                 self.postpone();
                 continue;
@@ -248,8 +257,11 @@ fn timeout(flush_time: Duration, attempts: u32, random: u64) -> Duration {
 mod tests {
     use super::*;
 
+    /// The election timeout grows with the disk's flush time, and doubles after failed elections.
     #[test]
     fn the_timeout_follows_the_disk_and_doubles_without_a_result() {
+        // Arguments: the flush time in ms, the number of failed elections, and the jitter (0 is the
+        // least, 1000 the most). A jitter of 500 adds a third to the timeout.
         let ms = |flush, elections, random| {
             timeout(Duration::from_millis(flush), elections, random).as_millis()
         };

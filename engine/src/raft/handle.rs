@@ -96,7 +96,8 @@ impl RaftHandle {
         self.write_for(&Caller::Cluster, command)
     }
 
-    /// Like [`RaftHandle::write`], on behalf of a client.
+    /// Writes a command to the log with `caller`'s permissions, and returns its outcome once
+    /// applied.
     ///
     /// # Errors
     /// The errors of [`RaftHandle::write`].
@@ -109,7 +110,8 @@ impl RaftHandle {
             .map(|outcome| C::outcome(outcome?).ok_or(Refusal::Internal))
     }
 
-    /// Like [`RaftHandle::write_for`], for a command of any type.
+    /// Writes a command of any type to the log with `caller`'s permissions, and returns its
+    /// outcome.
     ///
     /// # Errors
     /// The errors of [`RaftHandle::write`].
@@ -120,8 +122,8 @@ impl RaftHandle {
     ) -> BoxFuture<'_, Result<Outcome, Refusal>> {
         let caller = caller.clone();
         Box::pin(async move {
-            // Check anonymous requests before they are appended, so that strangers cannot fill the
-            // log.
+            // Check the permissions of anonymous requests before appending them, so that
+            // unauthenticated clients cannot fill the log.
             if matches!(caller, Caller::Signed { signer: Signer::Anonymous, .. }) {
                 Box::pin(self.check_rights(caller.clone(), proposal.clone())).await?;
             }
@@ -189,7 +191,10 @@ impl RaftHandle {
         self.reader.read(Box::new(move |view| erase(read(view)))).map(restore)
     }
 
-    /// Like [`RaftHandle::read`], for a few records. Runs inline if they are all cached.
+    /// Reads a few records of the replicated state linearizably.
+    ///
+    /// `read` first runs inline against the cache. After a cache miss, it runs again on another
+    /// thread.
     ///
     /// # Errors
     /// The errors of [`RaftHandle::read`].
@@ -220,7 +225,10 @@ impl RaftHandle {
         self.local.read_local(read)
     }
 
-    /// Like [`RaftHandle::read_local`], for a few records. Runs inline if they are all cached.
+    /// Reads a few records of this node's state, which may be older than the leader's.
+    ///
+    /// `read` first runs inline against the cache. After a cache miss, it runs again on another
+    /// thread.
     ///
     /// # Errors
     /// The errors of [`RaftHandle::read_local`].
@@ -257,7 +265,8 @@ impl RaftHandle {
         self.local.network.machine.request_snapshot(index)
     }
 
-    /// Returns the position in the metadata's history, as of the last applied entry.
+    /// Returns how far the metadata's history of changes has advanced, as of the last applied
+    /// entry.
     #[must_use]
     pub fn history(&self) -> HistoryProgress {
         self.local.network.machine.history()
@@ -275,7 +284,8 @@ impl RaftHandle {
         self.local.clock.leadership(self.local.states.borrow().term)
     }
 
-    /// Checks that the metadata is not known to be an old copy.
+    /// Fails if the metadata is marked as outdated, because some node has seen changes that it
+    /// lacks.
     ///
     /// # Errors
     /// [`Refusal::RecoveryNeeded`].
@@ -283,7 +293,8 @@ impl RaftHandle {
         self.writer.check_history()
     }
 
-    /// Checks that this leader's history includes `position`, which `witness` saw committed.
+    /// Checks that this leader has all changes up to `position`, which the node `witness` saw
+    /// committed.
     ///
     /// If it does not, marks the metadata as outdated. The cluster then needs a recovery.
     ///
@@ -308,7 +319,8 @@ impl RaftHandle {
         self.introductions.check_space().await
     }
 
-    /// Like [`RaftHandle::check_space`], but relies on the members' last reports.
+    /// Returns true if the metadata nodes have space for new files, according to their last
+    /// reports.
     #[must_use]
     pub fn has_space(&self) -> bool {
         self.introductions.has_space()
@@ -485,7 +497,7 @@ impl RaftHandle {
         }
     }
 
-    /// Reads the clock of this leader.
+    /// Returns the current cluster time, with the id of the leadership whose clock measured it.
     ///
     /// # Errors
     /// [`Refusal::NotLeader`] or [`Refusal::Unavailable`] if this node does not lead.
@@ -502,7 +514,7 @@ impl RaftHandle {
 
     /// Returns true if this node is a voter in the last committed membership that it knows.
     ///
-    /// A node that lost its log cannot tell that it was a voter before.
+    /// A node that lost its log returns false until it is made a voter again.
     #[must_use]
     pub fn has_vote(&self) -> bool {
         votes(

@@ -40,10 +40,16 @@ pub enum InitialiseError {
     #[error(transparent)]
     Settings(#[from] InvalidSettings),
     /// A member did not respond in time. Retry on the same node.
-    #[error("{} did not respond; start all members, then initialise again on this node", NodeName::metadata(*.0))]
+    #[error(
+        "{} did not respond; start all members, then initialise again on this node",
+        NodeName::metadata(*.0)
+    )]
     NoResponse(NodeId),
     /// A member already belongs to a cluster.
-    #[error("{} belongs to a cluster already; check its address, and keep its data directory", NodeName::metadata(*.0))]
+    #[error(
+        "{} belongs to a cluster already; check its address, and keep its data directory",
+        NodeName::metadata(*.0)
+    )]
     MemberInUse(NodeId),
     /// Most members have lost their logs since an earlier attempt to initialise this cluster.
     ///
@@ -72,7 +78,8 @@ pub(super) struct Initialisation<'e> {
 }
 
 impl Initialisation<'_> {
-    /// Implements [`RaftHandle::initialise`](super::RaftHandle::initialise).
+    /// Creates a cluster of `members`: stores the membership, gets this node elected, and writes
+    /// the first entry.
     pub(super) async fn initialise(
         &self,
         members: BTreeMap<NodeId, SocketAddr>,
@@ -113,6 +120,7 @@ impl Initialisation<'_> {
 
         let level = self.local.network.machine.level().supported().newest;
         let command = Initialise { cluster, settings, secret, level };
+        // While this flag is set, any other member that wins the election hands over to this node.
         self.introductions.initialises.store(true, Ordering::Relaxed);
         let outcome = timeout(INITIALISE_WAIT, self.write_first(command)).await;
         self.introductions.initialises.store(false, Ordering::Relaxed);
@@ -143,7 +151,8 @@ impl Initialisation<'_> {
             match self.writer.write(Caller::Cluster, command.clone()).await {
                 Ok(_) => return Ok(()),
                 Err(refusal) if refusal.is_retryable() => sleep(WRITE_RETRY_PAUSE).await,
-                // The command is refused only if another cluster was created meanwhile.
+                // A permanent refusal means that another request has initialised the cluster
+                // meanwhile.
                 Err(_) => return Err(InitialiseError::AlreadyInitialised),
             }
         }

@@ -164,6 +164,7 @@ pub fn state_hash(view: &dyn KeyValueView) -> Result<Digest, KeyValueError> {
     let mut hasher = Sha256::new();
     for page in key_value::pages(view, Bound::Unbounded, Bound::Unbounded) {
         for part in page?.iter().flat_map(|(key, value)| [key, value]) {
+            // Prefix each key and value with its length, so that their boundaries are unambiguous.
             hasher.update((part.len() as u64).to_le_bytes());
             hasher.update(part);
         }

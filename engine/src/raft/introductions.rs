@@ -36,7 +36,8 @@ const RUNNING_TRIES: u32 = 2;
 /// Maximum time for a response to an introduction.
 const INTRODUCTION_WAIT: Duration = Duration::from_secs(1);
 
-/// Exchanges introductions with the other metadata nodes, and stores their reports.
+/// Exchanges introductions (identity, address and log progress) with the other metadata nodes, and
+/// stores what they report.
 pub(super) struct Introductions {
     local: Arc<LocalMember>,
     writer: Arc<LogWriter>,
@@ -92,7 +93,7 @@ impl Introductions {
         self.local.change_participation(&[Participation::Starting], Participation::Active);
     }
 
-    /// Introduces this node to all metadata nodes that it knows.
+    /// Exchanges introductions (identity, address and log progress) with all known metadata nodes.
     pub(super) async fn introduce_to_all(&self) {
         let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
         let other_members =
@@ -129,7 +130,7 @@ impl Introductions {
         None
     }
 
-    /// Implements [`RaftHandle::check_space`](super::RaftHandle::check_space).
+    /// Fails with [`Refusal::MetadataFull`] if the metadata nodes lack disk space for new files.
     pub(super) async fn check_space(&self) -> Result<(), Refusal> {
         if self.has_space() {
             return Ok(());
@@ -172,7 +173,10 @@ impl Introductions {
         if is_nearly_full != self.full_disks.contains(node) {
             self.full_disks.learn(node, is_nearly_full);
             if is_nearly_full {
-                tracing::error!(name: "disk_space", "the disk is nearly full; the metadata leader may refuse new files");
+                tracing::error!(
+                    name: "disk_space",
+                    "the disk is nearly full; the metadata leader may refuse new files"
+                );
             } else {
                 tracing::info!(name: "disk_space", "the disk has room again");
             }
@@ -187,19 +191,23 @@ impl Introductions {
         let is_same_cluster = own.cluster.is_some() && own.cluster == other.cluster;
         let is_comparable = is_same_cluster && own_state.index >= other_state.index;
 
-        // Skip a node that has the same log. If its state differs nevertheless, the comparison of
-        // digests detects that.
+        // Nodes that are known to have the same log applied the same entries. If their states still
+        // differ, the separate comparison of state digests detects it.
         if !is_comparable || own.shares_log_with(other) {
             return false;
         }
 
+        // The nodes diverge if the other's last applied position is not in this node's history. Try
+        // the cheap comparison before reading the state.
         let position = other_state.position;
         !own_state.position.covers(position)
             && self.local.read_local(move |view| meta::has_position(view, position)).await
                 == Ok(false)
     }
 
-    /// Acts on another node's introduction. `own` is this node's side of the same exchange.
+    /// Acts on the status that another node reported in its introduction.
+    ///
+    /// `own` is the introduction that this node sends in the same exchange.
     fn learn(&self, own: &Introduction, other: &Introduction) {
         // Stop if this build does not support the cluster's format level: it could not decode the
         // leader's entries.
@@ -236,8 +244,8 @@ impl Introductions {
             self.require_entries_of(own, other);
         }
 
-        // Ignore the disk and state of a process that is not a member. It may be a second process
-        // of a member's node.
+        // Record the free space and the state digests only of current members. Any other sender may
+        // be a duplicate process that runs under a member's node id.
         if self
             .local
             .raft()
@@ -252,7 +260,7 @@ impl Introductions {
         }
     }
 
-    /// Requires candidates to have the other node's committed entries.
+    /// Makes this node reject election candidates that lack the other node's committed entries.
     ///
     /// If either node is starting, candidates also need the other node's uncommitted entries for a
     /// short time.
@@ -277,12 +285,13 @@ impl Introductions {
 
     /// Processes another metadata node's introduction, and returns this node's own.
     pub(super) async fn answer_introduction(&self, introduction: &Introduction) -> Introduction {
+        // Measure again before reporting a full disk, because space may have been freed.
         if self.full_disks.contains(self.local.member().node) {
             self.refresh_own_space().await;
         }
 
-        // Build the response before learning the sender's address, so that it contains the previous
-        // one.
+        // Build the response before recording the sender's address. The response then lists the
+        // sender's previous address, where the sender checks for a duplicate of itself.
         let mut own = self.introduction();
         own.diverges = self.diverges_from(&own, introduction).await;
         self.learn(&own, introduction);
@@ -290,14 +299,14 @@ impl Introductions {
         // If this node won a new cluster's first election, hand over to the node that is
         // initialising the cluster.
         if introduction.initialises && self.local.is_leader() && !self.local.is_initialised() {
-            // If this fails, the other node introduces itself again.
+            // Ignore a failed transfer. It is retried when the other node introduces itself again.
             let _ = self.local.raft().trigger().transfer_leader(introduction.member).await;
         }
 
         own
     }
 
-    /// Builds this node's introduction.
+    /// Builds the status that this node reports to the others: its identity, address and progress.
     pub(super) fn introduction(&self) -> Introduction {
         let own = self.local.own();
         let membership = own.raft.metrics().borrow_watched().membership_config.clone();

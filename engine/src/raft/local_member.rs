@@ -99,7 +99,8 @@ impl LocalMember {
         Ok(local)
     }
 
-    /// Makes `own` the running instance, and spawns the tasks for its state and its elections.
+    /// Makes `own` the current openraft instance, and spawns the tasks that publish its state and
+    /// start elections.
     fn watch(&self, own: OwnMember) {
         *self.own.lock() = own.clone();
 
@@ -126,7 +127,9 @@ impl LocalMember {
         *self.tasks.lock() = Some(tasks);
     }
 
-    /// Stops the tasks of [`LocalMember::watch`], which would report a restart as a failure.
+    /// Stops the state and election tasks, and publishes that no leader is known.
+    ///
+    /// Called before openraft is restarted, because the state task would report that as a failure.
     fn stop_watching(&self) {
         let tasks = self.tasks.lock().take();
         drop(tasks);
@@ -196,6 +199,7 @@ impl LocalMember {
     pub(super) async fn look_up(&self, lookup: Lookup) -> Result<QueryOutput, Refusal> {
         let cached_result = lookup(&self.network.machine.view().cached());
         match cached_result {
+            // The cached view reports a cache miss as a state error.
             Err(MetadataError::State(_)) => {
                 self.run_query(Box::new(move |view| lookup(view))).await
             }
@@ -286,10 +290,11 @@ impl LocalMember {
         })
     }
 
-    /// Admits a request for the member `to`, and returns the instance that serves it.
+    /// Checks that this process can serve a request for the member `to`, and returns its openraft
+    /// instance.
     ///
-    /// Waits while this process is starting. Refuses the request if this process is another member,
-    /// or is not active.
+    /// Waits while this process is starting. Refuses the request if this process has another member
+    /// id, or is not taking part in Raft.
     pub(super) async fn admit(&self, to: MemberId) -> Result<OwnMember, Refusal> {
         if self.participation() == Participation::Starting {
             let mut changes = self.participation.subscribe();
@@ -310,7 +315,8 @@ impl LocalMember {
 
     /// Checks that the log still has `entry`, which it acknowledged to the leader of `term`.
     ///
-    /// A log without the entry is an older copy, and is abandoned.
+    /// If the entry is missing, the log must have been restored from an older copy. It is then
+    /// marked for replacement, and the request is refused.
     pub(super) fn check_acknowledged(
         &self,
         own: &OwnMember,
@@ -371,7 +377,7 @@ impl LocalMember {
         }
     }
 
-    /// Stops openraft, and waits until it has closed the log.
+    /// Stops openraft, waits until it has closed the log, and returns the stopped instance.
     async fn stop_raft(&self) -> OwnMember {
         let old = self.own();
         self.stop_watching();
@@ -388,7 +394,8 @@ impl LocalMember {
     /// Rolls the state back to a snapshot, and restarts openraft to apply the log from there.
     ///
     /// This node must already have applied the snapshot's last entry. The member id stays the same.
-    /// The state is left unchanged if the log may be purged beyond that entry.
+    /// The state is left unchanged if this node's own snapshot is newer, because the log may be
+    /// purged up to that one.
     pub(super) async fn replace_state(&self, snapshot: SnapshotFile) -> Result<(), RaftOpenError> {
         let _replacing = self.replacing.lock().await;
         let machine = &self.network.machine;
@@ -410,7 +417,9 @@ impl LocalMember {
         Ok(())
     }
 
-    /// Sets the log aside, and restarts openraft as a new member with the same state.
+    /// Moves the log's files away, and restarts openraft with an empty log and the same state.
+    ///
+    /// A member id includes its log's random number, so this node continues as a new member.
     pub(super) async fn replace_log(&self) -> Result<(), RaftOpenError> {
         let _replacing = self.replacing.lock().await;
         let old = self.stop_raft().await;

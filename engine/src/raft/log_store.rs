@@ -245,6 +245,7 @@ impl WeakLog {
     pub(super) fn extent(&self) -> Option<LogExtent> {
         let shared = self.0.upgrade()?;
         let state = shared.state();
+        // Purged and applied entries are committed too, even if the stored commit index lags.
         let committed = state.committed.max(state.purged).max(shared.applied).map(Into::into);
         Some(LogExtent {
             vote: state.vote.map(Into::into),
@@ -302,7 +303,7 @@ impl Shared {
         FlushedGroup { writes, outcome }
     }
 
-    /// Reports the outcome to Raft in the order of the writes, and starts the next group.
+    /// Reports a flush's outcome to Raft for each write in order, and starts the next flush.
     fn complete(self: &Arc<Self>, group: FlushedGroup) {
         let failure = group.outcome.as_ref().err().map(io::Error::kind);
         if let Err(error) = &group.outcome {
@@ -403,8 +404,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     /// Removes the entries after `after`, but refuses to remove committed entries.
     ///
-    /// Committed entries differ from the leader's only if this node belongs to another history of
-    /// the cluster. Replacing them would leave its state permanently wrong.
+    /// Committed entries can differ from the leader's only if the cluster's history has forked, for
+    /// example after a restore from an old copy. Replacing them would leave this node's state
+    /// permanently wrong.
     async fn truncate_after(&mut self, after: Option<LogId>) -> Result<(), io::Error> {
         let committed = self.0.state().committed.max(self.0.applied);
         if after < committed {

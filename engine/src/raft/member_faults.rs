@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long an introduction stays valid. A process without a leader repeats it much sooner.
+/// How long a node's reported status stays valid. A node without a leader reports much more often.
 const REPORT_VALID: Duration = Duration::from_secs(10);
 /// A lagging member counts as stalled after this many checks without progress.
 const STALLED_CHECKS: u32 = 10;
@@ -37,8 +37,8 @@ struct MemberReport {
 impl MemberReport {
     /// Returns true if the report has not expired.
     ///
-    /// A reported conflict never expires, because the leader still lacks the entries after the
-    /// reporting node stops.
+    /// A report that the leader lacks committed entries (`Conflicting`) never expires, because it
+    /// stays true after the reporting node stops.
     fn is_valid(&self) -> bool {
         self.received_at.elapsed() < REPORT_VALID
             || self.participation == Participation::Conflicting
@@ -76,7 +76,8 @@ impl MemberReports {
         conflicts.filter_map(|(member, report)| Some((member.node, report.position?))).collect()
     }
 
-    /// Returns the address of an extra process that runs as `node` but is not a member.
+    /// Returns the address of a duplicate process, which recently reported as `node` but is not
+    /// among `members`.
     pub(super) fn second_process(
         &self,
         node: NodeId,
@@ -126,7 +127,7 @@ impl MemberStalls {
         }
     }
 
-    /// Returns true if the member is stalled.
+    /// Returns true if the member lags and has stored no entry for [`STALLED_CHECKS`] checks.
     pub(super) fn contains(&self, member: &MemberView) -> bool {
         let stalls = self.0.lock();
         stalls
@@ -150,6 +151,8 @@ mod tests {
             matched: Some(matched),
             silence: None,
         };
+        // The leader's log ends at 100. `matched` gives the member's last stored index at each
+        // check.
         let is_stalled = |matched: fn(u64) -> u64| {
             let stalls = MemberStalls::default();
             let checks = u64::from(STALLED_CHECKS);

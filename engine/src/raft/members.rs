@@ -62,10 +62,11 @@ enum MemberStep {
     Move(MemberId, SocketAddr),
 }
 
-/// Plans the next step for each member that needs one.
+/// Plans the leader's next membership action for each member that needs one.
 ///
-/// A member has caught up once it has the entry at `last_index`. `reported_address` returns the
-/// address in a member's latest introduction.
+/// A node that lost its log returns as a second member, which replaces the first. A member has
+/// caught up once it has the entry at `last_index`. `reported_address` returns the address that a
+/// member last announced.
 fn plan_steps(
     members: &[MemberView],
     last_index: u64,
@@ -112,7 +113,8 @@ impl MemberUpdater {
         MemberUpdater { local, writer, introductions, stalls: MemberStalls::default() }
     }
 
-    /// Implements [`RaftHandle::watch_members`](super::RaftHandle::watch_members).
+    /// Runs the background loops for the membership, this node's log and disk, its snapshot, and
+    /// rebuilds of a diverged state.
     pub(super) async fn watch_members(&self) -> Infallible {
         let rebuilder =
             StateRebuilder { local: self.local.clone(), introductions: self.introductions.clone() };
@@ -138,7 +140,9 @@ impl MemberUpdater {
         self.add_without_vote(&introduction).await
     }
 
-    /// Implements [`RaftHandle::remove_member`](super::RaftHandle::remove_member).
+    /// Removes a metadata node from the cluster, if a majority of the remaining voters responds.
+    ///
+    /// `prepare` runs after all checks, just before the membership changes.
     pub(super) async fn remove_member(
         &self,
         node: NodeId,
@@ -192,7 +196,8 @@ impl MemberUpdater {
 
         prepare.await?;
 
-        // A node has several members while it replaces a lost log. Remove them all.
+        // A node that is replacing a lost log is listed once for each log. Remove all of these
+        // members.
         let (voters, learners): (Vec<_>, Vec<_>) =
             node_members.into_iter().partition(|member| member.votes);
         let ids = |members: Vec<MemberView>| -> BTreeSet<MemberId> {
@@ -236,7 +241,11 @@ impl MemberUpdater {
             }
             for step in self.next_steps(last_index) {
                 if let Err(refusal) = self.run_step(step).await {
-                    tracing::debug!(%refusal, ?step, "the metadata members were not changed; this is tried again");
+                    tracing::debug!(
+                        %refusal,
+                        ?step,
+                        "the metadata members were not changed; this is tried again"
+                    );
                 }
             }
 
@@ -274,7 +283,8 @@ impl MemberUpdater {
         result.map(drop).map_err(|error| refusal(&error))
     }
 
-    /// Replaces an outdated log, and watches the disk. Never returns.
+    /// Replaces this node's log when it is marked as outdated, and detects a hung disk and stalled
+    /// members.
     async fn watch_own_member(&self) -> Infallible {
         let mut changes = self.local.participation.subscribe();
         let mut was_overdue = false;
@@ -289,16 +299,17 @@ impl MemberUpdater {
                     self.local
                         .states
                         .send_modify(|state| state.running = Err(RaftFailure::Storage));
+                    // The failure is published, so wait here until the process exits.
                     return std::future::pending().await;
                 }
                 self.introductions.introduce_to_all().await;
             }
 
-            // Require two overdue checks in a row. After a pause of this whole process, a healthy
-            // flush looks overdue too.
+            // Treat the disk as hung only if a flush is overdue at two checks in a row. A healthy
+            // flush also looks overdue right after this whole process was paused.
             let is_overdue = self.local.own().log.is_overdue();
             if is_overdue && was_overdue {
-                self.step_aside().await;
+                self.withdraw_for_hung_disk().await;
             } else if !is_overdue
                 && self
                     .local
@@ -317,7 +328,7 @@ impl MemberUpdater {
     ///
     /// A leader first hands over to a member that has stored more entries. If there is none, it
     /// stays the leader, because it can still serve reads.
-    async fn step_aside(&self) {
+    async fn withdraw_for_hung_disk(&self) {
         let own = self.local.own();
 
         // Compare the terms too. While openraft waits to store a later term, it still reports this
@@ -339,7 +350,8 @@ impl MemberUpdater {
         if self.local.change_participation(&[Participation::Active], Participation::DiskHangs) {
             tracing::error!(
                 name: "disk_hangs",
-                "an fsync of the Raft log does not return; this node neither leads nor votes until its disk responds"
+                "an fsync of the Raft log does not return; this node neither leads nor votes \
+                 until its disk responds"
             );
         }
     }
@@ -347,8 +359,8 @@ impl MemberUpdater {
     /// Returns each metadata node's replication progress. Empty unless this node is the leader.
     pub(super) fn member_progress(&self) -> BTreeMap<NodeId, MemberProgress> {
         let mut members = if self.local.is_leader() { self.local.members() } else { Vec::new() };
-        // A node that lost its log has two members until the new one has caught up. Sort the new
-        // one, which has no vote, last, so that it overwrites the old one in the map.
+        // A node that lost its log is listed twice until it catches up: as the old voter and as a
+        // new learner. Sort learners last, so that the learner's entry wins in the map.
         members.sort_by_key(|member| !member.votes);
 
         let progress = |member: &MemberView| MemberProgress {
@@ -363,8 +375,8 @@ impl MemberUpdater {
 
     /// Marks the metadata as outdated if another member has changes that this leader lacks.
     ///
-    /// Continuing would create two histories with acknowledged files, and a recovery can keep only
-    /// one.
+    /// If the leader continued, the metadata would fork. Both branches would have acknowledged
+    /// files, and a recovery can keep only one.
     async fn confirm_conflicting_members(&self) {
         for (node, position) in self.introductions.reports.conflicting() {
             // Ignore refusals: permanent ones are already logged, and the next check retries
@@ -429,6 +441,7 @@ impl MemberUpdater {
             MemberStep::Complete => {
                 self.change_members(ChangeMembers::AddVoterIds(BTreeSet::new())).await?
             }
+            // Contact the silent member's node. If it has a new log, add it again as a learner.
             MemberStep::Ask(id) => {
                 let Some(member) = membership.get_node(&id).copied() else { return Ok(()) };
                 let Some(introduction) = self.introductions.find(id, member.address).await else {
@@ -444,6 +457,7 @@ impl MemberUpdater {
                     );
                 }
             }
+            // Promote the learner, and remove the voters that stand for the same node's lost logs.
             MemberStep::GiveVote(id) => {
                 let old_voters = membership
                     .voter_ids()
@@ -455,7 +469,11 @@ impl MemberUpdater {
                     ChangeMembers::RemoveVoters(old_voters),
                 ]))
                 .await?;
-                tracing::info!(name: "member_change", "{} has caught up and has a vote", NodeName::metadata(id.node));
+                tracing::info!(
+                    name: "member_change",
+                    "{} has caught up and has a vote",
+                    NodeName::metadata(id.node)
+                );
             }
             MemberStep::Remove(id) => {
                 self.change_members(ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await?
@@ -466,7 +484,12 @@ impl MemberUpdater {
                     Member { address },
                 )])))
                 .await?;
-                tracing::info!(name: "member_change", %address, "{} has a new address", NodeName::metadata(id.node));
+                tracing::info!(
+                    name: "member_change",
+                    %address,
+                    "{} has a new address",
+                    NodeName::metadata(id.node)
+                );
             }
         }
 
@@ -480,7 +503,7 @@ mod tests {
 
     const LAST: u64 = 1_000;
 
-    /// Returns a healthy voter that has caught up.
+    /// Returns a healthy voter that has caught up. `node` and `log` make up its member id.
     fn member(node: u64, log: u64) -> MemberView {
         let id = MemberId { node: NodeId(node), log };
         MemberView {
@@ -498,6 +521,7 @@ mod tests {
         ([10, 0, 0, 1], u16::try_from(7_000 + number).unwrap()).into()
     }
 
+    /// Node 2 loses log 20 and returns with log 21, which gets the vote once it has caught up.
     #[test]
     fn a_lost_log_is_replaced_by_the_new_one_of_its_node() {
         let lost = MemberView { responds: false, ..member(2, 20) };
@@ -512,6 +536,7 @@ mod tests {
         assert_eq!(next(&[lost, new]), [MemberStep::Ask(lost.id), MemberStep::GiveVote(new.id)]);
     }
 
+    /// Node 2 responds with its original log 20 again, so the silent learner for log 21 is removed.
     #[test]
     fn a_new_log_is_dropped_if_the_lost_one_returns() {
         let new = MemberView { votes: false, responds: false, ..member(2, 21) };
@@ -521,6 +546,7 @@ mod tests {
     #[test]
     fn the_address_of_a_moved_node_is_stored_once_it_responds() {
         let silent = MemberView { responds: false, ..member(2, 20) };
+        // Every member reports address 9. That is a move for node 2, but not for node 9.
         let moved = |_| Some(address(9));
 
         assert_eq!(plan_steps(&[silent], LAST, moved), [MemberStep::Ask(silent.id)]);

@@ -58,6 +58,7 @@ pub(super) struct RaftNetwork {
 type MetricsReceiver = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
 
 impl RaftNetwork {
+    /// Creates a client for the member `target`. If `heartbeat` is true, it sends only heartbeats.
     fn client(&self, target: MemberId, member: &Member, heartbeat: bool) -> MemberClient {
         let to =
             Destination { address: member.address, role: Role::Metadata, node: Some(target.node) };
@@ -78,7 +79,7 @@ impl RaftNetwork {
             let read_job =
                 self.scope.blocking(move || source.read_frames(offset, SNAPSHOT_CHUNK_BYTES));
             let chunk = read_job.await.map_err(io::Error::from).flatten().map_err(|error| {
-                self.machine.suspect_snapshot(&error);
+                self.machine.request_snapshot_check(&error);
                 StreamingError::Network(NetworkError::new(&error))
             })?;
             offset += chunk.len() as u64;
@@ -130,6 +131,7 @@ pub(super) struct MemberClient {
 }
 
 impl MemberClient {
+    /// Sends a request to the member's latest address, and waits up to `wait` for the reply.
     async fn call<R: Request>(
         &mut self,
         request: &R,
@@ -211,6 +213,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         Ok(StreamAppendResult::<TypeConfig>::from(answer).into())
     }
 
+    /// Sends append requests on a pipelined stream, or as single calls if they are heartbeats.
     fn stream_append<'s, S>(
         &'s mut self,
         requests: S,

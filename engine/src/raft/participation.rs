@@ -83,12 +83,15 @@ impl LogExtent {
                     .is_some_and(|last| last >= acknowledged && last.index >= acknowledged.index);
                 !is_logged && applied < Some(acknowledged.index)
             }
-            // The log has even forgotten this leader's term.
+            // The log's vote is older than the term in which it acknowledged the entry, so it has
+            // lost data.
             _ => true,
         }
     }
 
-    /// Returns true if a leader whose log contains `entries` must lack an entry committed here.
+    /// Returns true if the leader provably lacks an entry that is committed on this node.
+    ///
+    /// `entries` are the ids of some entries in the leader's log.
     ///
     /// openraft does not check this: it trusts that every leader has all committed entries.
     pub(super) fn contradicts(
@@ -118,7 +121,7 @@ impl LogExtent {
     }
 }
 
-/// Returns true if this process must abandon its log to another one that runs with a copy.
+/// Returns true if both processes run with copies of the same log, and `own` must stop using it.
 ///
 /// The process with the longer log wins, then the one that has finished starting, then the one with
 /// the lower address.
@@ -150,12 +153,15 @@ mod tests {
         VoteForm { term, committed: true, node: MemberId::from(node) }
     }
 
+    /// Returns a log that follows node 1 in term 3, ends at index 20, and is committed up to 18.
     fn log() -> LogExtent {
         LogExtent { vote: Some(leader(3, 1)), last: Some(id(3, 20)), committed: Some(id(3, 18)) }
     }
 
     #[test]
     fn a_log_that_lacks_an_acknowledged_entry_or_vote_has_forgotten() {
+        // The log is in term 3 and ends at index 20. The arguments are the last applied index, the
+        // leader's term, and the acknowledged entry as `id(term, index)`.
         assert!(!log().has_forgotten(Some(18), 3, id(3, 20)));
         assert!(log().has_forgotten(Some(18), 3, id(3, 21)));
         assert!(
@@ -168,6 +174,8 @@ mod tests {
 
     #[test]
     fn a_leader_without_a_committed_entry_contradicts_the_log() {
+        // The log follows node 1 in term 3, and has committed `id(3, 18)`. The helpers are
+        // `leader(term, node)` and `id(term, index)`.
         let contradicts = |leader, entry| log().contradicts(leader, [entry].into_iter());
 
         assert!(
@@ -194,6 +202,7 @@ mod tests {
         let active = Participation::Active;
         let starting = Participation::Starting;
 
+        // The longer log wins, then the process that has finished starting, then the lower port.
         for (winner, loser) in [
             (process(2, 21, starting), process(1, 20, active)),
             (process(2, 20, active), process(1, 20, starting)),

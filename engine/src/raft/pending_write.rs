@@ -23,8 +23,8 @@ use tokio::time::Instant;
 /// An entry that waits to be appended to the log.
 pub(super) struct QueuedWrite {
     pub(super) entry: Entry,
-    /// The change for the audit log. It travels with the write, because the caller may stop
-    /// waiting.
+    /// The record for the audit log. It is stored with the write, so that it is logged even if the
+    /// caller stops waiting.
     pub(super) audited: Option<AuditedChange>,
     pub(super) sender: ResultSender,
 }
@@ -90,6 +90,7 @@ pub(super) async fn propose(
 ) {
     let (entries, waiters): (Vec<Entry>, Vec<_>) =
         writes.into_iter().map(|write| (write.entry, (write.sender, write.audited))).unzip();
+    // An early return drops the remaining senders, so their callers get `Refusal::Stopping`.
     let Ok(mut results) = raft.client_write_many(entries).await else { return };
 
     for (sender, audited_change) in waiters {

@@ -27,7 +27,7 @@ pub(super) fn erase<T: Send + 'static>(
     }
 }
 
-/// Undoes [`erase`].
+/// Downcasts a type-erased query result to its original type `T`.
 pub(super) fn restore<T: 'static>(result: Result<QueryOutput, Refusal>) -> Result<T, Refusal> {
     Ok(*result?.downcast().expect("a query returns its own type"))
 }

@@ -34,21 +34,24 @@ use tokio::time::{Instant, timeout};
 
 /// Maximum time that a read waits for a quorum, and for the state to include the latest entries.
 const READ_WAIT: Duration = Duration::from_secs(1);
-/// The fast path gets this time plus twice its last latency. After that, all members are asked.
+/// The leader waits this long, plus twice the last latency, for a bare majority to confirm a read.
+/// After that, it asks all members.
 const FAST_PATH_GRACE: Duration = Duration::from_millis(2);
-/// Limit for the remembered latency, so that one pause does not delay the next fallback much.
+/// Cap on the remembered confirmation latency, so that one slow response barely delays the next
+/// fallback to all members.
 const LATENCY_MAX: Duration = Duration::from_millis(100);
 
 /// Receives the term in which this node was confirmed as the leader.
 type WaitingRead = oneshot::Sender<Result<u64, Refusal>>;
 
-/// The state that one confirmation of the leadership leaves for the next.
+/// State that is kept from one leadership confirmation to the next.
 #[derive(Default)]
 struct Confirmations {
     /// The last term in which this node, as leader, applied an entry of its own. 0 if there is
     /// none.
     term: AtomicU64,
-    /// Selects the members that the fast path asks. It advances whenever they are too slow.
+    /// The offset of the first voter that is asked to confirm a read. It advances when the chosen
+    /// voters are too slow.
     rotation: AtomicUsize,
     /// How long the fast path took last time, up to [`LATENCY_MAX`]. Zero if it failed.
     latency: Mutex<Duration>,
@@ -79,8 +82,8 @@ impl ConfirmedReader {
 
         let reader = self.clone();
         let (read, confirmation) = oneshot::channel();
-        // Join the next confirmation. One that is already running could miss a leader elected just
-        // before this call.
+        // Wait for the next round of confirmation. A round that is already running could miss a new
+        // leader that was elected just before this call.
         self.reads.add(read, async move |reads| {
             let result = reader.confirm_leadership().await;
             for read in reads {
@@ -99,13 +102,16 @@ impl ConfirmedReader {
 
     /// Confirms with a majority that this node still leads, and returns its term.
     async fn confirm_leadership(&self) -> Result<u64, Refusal> {
-        let Some(term) = self.settled_term() else { return Box::pin(self.ask_all()).await };
+        // The first read of a term must also wait until the earlier leaders' entries are applied.
+        let Some(term) = self.settled_term() else {
+            return Box::pin(self.confirm_with_read_index()).await;
+        };
 
         // Try the fast path first, which asks only as many members as a majority needs.
         let started_at = Instant::now();
         let latency = &self.confirmations.latency;
         let wait = FAST_PATH_GRACE + std::mem::take(&mut *latency.lock()) * 2;
-        let mut fast_path = pin!(self.ask_few(term));
+        let mut fast_path = pin!(self.confirm_with_bare_majority(term));
         let fast_result = timeout(wait, &mut fast_path).await;
 
         // Fall back to asking all members. If the fast path is merely slow, it may still finish
@@ -114,7 +120,8 @@ impl ConfirmedReader {
             tokio::select! {
                 biased;
                 true = fast_path, if fast_result.is_err() => {}
-                result = Box::pin(self.ask_all()) => {
+                result = Box::pin(self.confirm_with_read_index()) => {
+                    // Let the fast path try other members next time.
                     self.confirmations.rotation.fetch_add(1, Ordering::Relaxed);
                     return result;
                 }
@@ -125,14 +132,17 @@ impl ConfirmedReader {
         Ok(term)
     }
 
-    /// Returns true if a bare majority, including this node, has not voted after `term`.
+    /// Confirms this leader by asking just enough voters to form a majority with this node.
+    ///
+    /// Returns true if they all respond, and none has voted in a term later than `term`.
     ///
     /// Votes for other candidates in `term` do not matter, because a term has only one leader.
-    pub(super) async fn ask_few(&self, term: u64) -> bool {
+    pub(super) async fn confirm_with_bare_majority(&self, term: u64) -> bool {
         let current_membership =
             || self.local.raft().metrics().borrow_watched().membership_config.clone();
         let membership = current_membership();
-        // Leave a membership change, which has two sets of voters, to openraft.
+        // Give up during a membership change, which has two sets of voters. The caller then falls
+        // back to openraft.
         let [voters] = &membership.membership().get_joint_config()[..] else { return false };
         if !voters.contains(&self.local.member()) {
             return false;
@@ -175,7 +185,7 @@ impl ConfirmedReader {
     /// Confirms the leadership with openraft's read index, and returns the term.
     ///
     /// Also waits until all committed entries are applied.
-    async fn ask_all(&self) -> Result<u64, Refusal> {
+    async fn confirm_with_read_index(&self) -> Result<u64, Refusal> {
         let policy = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(READ_WAIT);
         match timeout(READ_WAIT, self.local.raft().ensure_linearizable(policy)).await {
             Err(_) => Err(Refusal::Unavailable),
@@ -194,12 +204,15 @@ impl ConfirmedReader {
         }
     }
 
-    /// Implements [`RaftHandle::read_index`](super::RaftHandle::read_index).
+    /// Waits until a quorum confirms this leader, so that its state includes all acknowledged
+    /// writes.
     pub(super) async fn read_index(self: &Arc<Self>) -> Result<(), Refusal> {
         self.confirmed_term().await.map(drop)
     }
 
-    /// Implements [`RaftHandle::settle`](super::RaftHandle::settle).
+    /// Waits until a newly elected leader has applied the entries of all earlier leaders.
+    ///
+    /// Returns at once if this node has already done so, or is not the leader.
     pub(super) async fn settle(self: &Arc<Self>) -> Result<(), Refusal> {
         let is_new_leader = self.local.is_leader() && self.settled_term().is_none();
         if is_new_leader { Box::pin(self.read_index()).await } else { Ok(()) }
@@ -219,7 +232,7 @@ impl ConfirmedReader {
         }))
     }
 
-    /// Like [`ConfirmedReader::read`], for a few records. Runs inline if they are all cached.
+    /// Reads a few records linearizably. Runs inline if they are all cached.
     pub(super) fn look_up(self: &Arc<Self>, lookup: Lookup) -> Reading<'_> {
         Box::pin(self.confirm(self.local.look_up(lookup)))
     }

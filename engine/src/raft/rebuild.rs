@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 const STEP_WAIT: Duration = Duration::from_secs(10);
 /// Maximum time for a metadata node to say which build it runs.
 const DESCRIBE_WITHIN: Duration = Duration::from_secs(1);
-/// Maximum time between two tries.
+/// Maximum time between two attempts to rebuild the state.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A node is no longer rebuilt after this many divergences. Its machine is probably defective.
 const KEPT_STATES_MAX: usize = 3;
@@ -90,7 +90,7 @@ impl StateRebuilder {
 
     /// Marks the state as diverged, and retries the rebuild until the state is replaced.
     ///
-    /// A snapshot that the leader sends by itself also ends the retries.
+    /// The retries also end if normal Raft replication installs a snapshot meanwhile.
     async fn rebuild(&self) {
         let machine = &self.local.network.machine;
         if let Err(error) = machine.mark_diverged().await {
@@ -101,12 +101,16 @@ impl StateRebuilder {
         let mut pause = CHECK_INTERVAL;
         let mut last_reason = None;
         while machine.has_diverged() {
+            // A leader must hand over first, because the new state is fetched from the leader.
             if self.hand_over().await {
                 pause = CHECK_INTERVAL;
             } else if let Err(reason) = self.try_rebuild(index_min).await {
                 // Log the reason only when it changes.
                 if last_reason.replace(reason) != Some(reason) {
-                    tracing::error!(name: "state_differs", "this node's metadata has diverged, so it does not lead: {reason}");
+                    tracing::error!(
+                        name: "state_differs",
+                        "this node's metadata has diverged, so it does not lead: {reason}"
+                    );
                 }
                 pause = PAUSE_MAX.min(pause + CHECK_INTERVAL);
             } else {
@@ -120,7 +124,9 @@ impl StateRebuilder {
         self.introductions.introduce_to_all().await;
     }
 
-    /// Tries to transfer the leadership to a healthy voter. Returns false if not the leader.
+    /// Tries to transfer the leadership to a healthy voter.
+    ///
+    /// Returns true if this node was the leader, whether or not the transfer succeeds.
     async fn hand_over(&self) -> bool {
         let members = self.local.members();
         let successor = members
@@ -135,18 +141,18 @@ impl StateRebuilder {
             let _ = self.local.raft().trigger().transfer_leader(successor.id).await;
         }
 
-        // Only the leader has a view of the members.
+        // The list of members is empty unless this node is the leader.
         !members.is_empty()
     }
 
     /// Fetches a snapshot from the leader, and replaces the state with it.
     ///
-    /// The snapshot must include the entry at `index_min`, so that the entry that went wrong is not
-    /// applied again.
+    /// The snapshot must include the entry at `index_min`, so that the entry that caused the
+    /// divergence is not applied again.
     async fn try_rebuild(&self, index_min: u64) -> Result<(), RebuildWait> {
         let network = &self.local.network;
         let machine = &self.local.network.machine;
-        if machine.kept_states().await.map_err(|_| RebuildWait::Disk)? >= KEPT_STATES_MAX {
+        if machine.count_saved_states().await.map_err(|_| RebuildWait::Disk)? >= KEPT_STATES_MAX {
             return Err(RebuildWait::TooOften);
         }
         self.check_builds().await?;
@@ -189,6 +195,7 @@ impl StateRebuilder {
         if let Err(error) = self.local.replace_state(file).await {
             tracing::error!(%error, "cannot continue with the state of the leader");
             self.local.states.send_modify(|state| state.running = Err(RaftFailure::Storage));
+            // The failure is published, so wait here until the process exits.
             return std::future::pending().await;
         }
 
@@ -196,6 +203,9 @@ impl StateRebuilder {
     }
 
     /// Checks that the responding peers form a majority, and all run this node's build.
+    ///
+    /// With different builds, the bug may be in the majority's build, so their state cannot be
+    /// trusted. If too few peers respond, the rebuild keeps waiting for a snapshot.
     async fn check_builds(&self) -> Result<(), RebuildWait> {
         let peers = &self.local.network.peers;
         let deadline = Instant::now() + DESCRIBE_WITHIN;

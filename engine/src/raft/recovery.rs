@@ -168,13 +168,15 @@ pub(super) fn is_interrupted(disk: &dyn Disk) -> io::Result<bool> {
     Ok(read_marker(disk)?.is_some())
 }
 
-/// Reads the marker file: [`OWN`], [`RESTORE`], or `None` if no recovery was interrupted.
+/// Returns the kind of the interrupted recovery ([`OWN`] or [`RESTORE`]), or `None` if there is
+/// none.
 fn read_marker(disk: &dyn Disk) -> io::Result<Option<u8>> {
     let file = match disk.open(MARKER, false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file?,
     };
 
+    // An empty marker file counts as `OWN`.
     let mut kind = [OWN];
     file.read_at(0, &mut kind)?;
     Ok(Some(kind[0]))
@@ -213,7 +215,7 @@ impl RecoverRaft<'_> {
             RecoverySource::Own => {
                 self.check_log(&machine, log.as_ref())?;
                 self.check_others(&members).await?;
-                self.mark(OWN).await?;
+                self.write_marker(OWN).await?;
                 self.replay(&machine, log).await?;
             }
             RecoverySource::Backup(file) => {
@@ -228,7 +230,7 @@ impl RecoverRaft<'_> {
                     })
                     .await?;
                 self.check_others(&content.members).await?;
-                self.mark(RESTORE).await?;
+                self.write_marker(RESTORE).await?;
                 self.restore(&machine, file.clone()).await?;
             }
         }
@@ -241,7 +243,7 @@ impl RecoverRaft<'_> {
         else {
             // Let the node start again, unless the replay applied entries: they may be uncommitted.
             if matches!(source, RecoverySource::Own) && machine.applied() == applied_before {
-                self.unmark().await?;
+                self.remove_marker().await?;
             }
             return Err(RecoveryError::Nothing);
         };
@@ -259,7 +261,7 @@ impl RecoverRaft<'_> {
             let disk = self.disk.clone();
             let stores = self.stores.clone();
             self.blocking(move || Ok(remove_metadata(&*disk, &*stores)?)).await?;
-            self.unmark().await?;
+            self.remove_marker().await?;
             return Err(RecoveryError::OtherCluster);
         }
 
@@ -283,7 +285,8 @@ impl RecoverRaft<'_> {
             hosts,
         };
 
-        // Begin a new history that is later than any that the storage nodes have seen.
+        // Each recovery starts a new history (generation) of the metadata. It must be later than
+        // any that the storage nodes have seen.
         if !matches!(source, RecoverySource::DryRun) {
             let storage_nodes: Vec<NodeRecord> =
                 storage_nodes.into_iter().filter(|node| node.mode != NodeMode::Removed).collect();
@@ -302,7 +305,9 @@ impl RecoverRaft<'_> {
         Ok(summary)
     }
 
-    /// Removes the remains of an interrupted restore. Only another restore may follow one.
+    /// Removes the partial metadata that an interrupted restore of a backup left behind.
+    ///
+    /// If there is such metadata, fails unless this recovery also restores a backup (`is_restore`).
     async fn undo_interrupted_restore(&self, is_restore: bool) -> Result<(), RecoveryError> {
         let disk = self.disk.clone();
         let stores = self.stores.clone();
@@ -333,7 +338,8 @@ impl RecoverRaft<'_> {
         self.blocking(move || Ok(ReadLog::salvage(&*disk).map_err(RaftOpenError::from)?)).await
     }
 
-    /// Checks that the log belongs to this node, and that no entry is missing after the state.
+    /// Checks that the log belongs to this node, and has not purged entries that are still
+    /// unapplied.
     fn check_log(
         &self,
         machine: &StateMachine,
@@ -395,7 +401,10 @@ impl RecoverRaft<'_> {
         if silent_nodes.is_empty() { Ok(()) } else { Err(RecoveryError::Silent(silent_nodes)) }
     }
 
-    /// Returns the history of each of these storage nodes that responds.
+    /// Asks storage nodes which history of the metadata they belong to. Each recovery starts a new
+    /// one.
+    ///
+    /// Omits nodes that do not respond or belong to another cluster.
     async fn histories_of(&self, nodes: &[NodeRecord], cluster: ClusterId) -> Vec<History> {
         let mut histories = Vec::new();
         for nodes in nodes.chunks(ASKED_AT_ONCE) {
@@ -464,6 +473,8 @@ impl RecoverRaft<'_> {
         let members =
             Membership::new(vec![BTreeSet::from([own_id])], members).map_err(io::Error::other)?;
 
+        // Skip far ahead in terms and indexes, so that the old members' entries cannot be mistaken
+        // for new ones.
         let term = (last.leader_id.term + SKIPPED_TERMS).max(history.number());
         let entry = log_id(term, last.index + SKIPPED_ENTRIES);
         let secret = TokenSecret(self.world.entropy.bytes());
@@ -487,11 +498,11 @@ impl RecoverRaft<'_> {
         )
         .await;
         log.map_err(RaftOpenError::from)?.save_vote(&Vote::new(term, own_id)).await?;
-        self.unmark().await
+        self.remove_marker().await
     }
 
-    /// Removes the marker file.
-    async fn unmark(&self) -> Result<(), RecoveryError> {
+    /// Removes the file that marks a recovery as in progress, so that the node can start again.
+    async fn remove_marker(&self) -> Result<(), RecoveryError> {
         let disk = self.disk.clone();
         self.blocking(move || {
             disk.remove(MARKER)?;
@@ -500,8 +511,11 @@ impl RecoverRaft<'_> {
         .await
     }
 
-    /// Creates the marker file. `kind` lets the next recovery clean up if this one is interrupted.
-    async fn mark(&self, kind: u8) -> Result<(), RecoveryError> {
+    /// Durably creates the file that marks a recovery as in progress.
+    ///
+    /// It contains `kind` ([`OWN`] or [`RESTORE`]), so that the next recovery can clean up if this
+    /// one is interrupted.
+    async fn write_marker(&self, kind: u8) -> Result<(), RecoveryError> {
         let disk = self.disk.clone();
         self.blocking(move || {
             open_directory(&*disk)?;

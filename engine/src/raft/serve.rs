@@ -61,7 +61,7 @@ impl RaftServer {
         RaftServer { local, introductions, incoming: IncomingSnapshots::default() }
     }
 
-    /// Implements [`RaftHandle::serve`](super::RaftHandle::serve).
+    /// Serves one Raft request from another metadata node.
     pub(super) async fn serve(&self, inbound: InboundRequest) {
         // Enter the node's scope, so that the tasks that openraft spawns belong to it. The box
         // halves this future's size.
@@ -169,7 +169,9 @@ impl RaftServer {
         }
     }
 
-    /// Returns this leader's snapshot if it is new enough. Otherwise starts one and refuses.
+    /// Returns this leader's snapshot if it includes the requested log entry.
+    ///
+    /// Otherwise starts writing a new snapshot and refuses, so that the requester retries later.
     fn snapshot_for(&self, fetch: &FetchSnapshot) -> Result<SnapshotFile, Refusal> {
         self.local.check_leads(&self.local.state())?;
 
@@ -181,7 +183,7 @@ impl RaftServer {
         machine.current_snapshot().map(|(_, file)| file).ok_or(Refusal::Unavailable)
     }
 
-    /// Checks that a request is for this member, and returns it with the running instance.
+    /// Checks that a request is for this member, and returns the openraft instance and the request.
     ///
     /// `receiver` extracts the member that the request is addressed to.
     async fn admit<R>(
@@ -196,7 +198,8 @@ impl RaftServer {
 
     /// Serves a request that has a single response.
     ///
-    /// Runs `handler` only if the request's `parties` are `peer` and this member.
+    /// `parties` extracts the sender and the receiver that the request names. `handler` runs only
+    /// if they are the authenticated `peer` and this member.
     async fn answer<R: Request>(
         &self,
         inbound: InboundRequest,
@@ -218,6 +221,7 @@ impl RaftServer {
         }
     }
 
+    /// Serves a candidate's vote request. Granting the vote restarts this member's election timer.
     async fn vote(&self, own: OwnMember, ask: AskVote) -> Result<VoteAnswer, Refusal> {
         self.check_candidate(&ask)?;
         let response = own.raft.vote(ask.into()).await.map_err(|_| Refusal::Stopping)?;
@@ -228,6 +232,7 @@ impl RaftServer {
         Ok(response.into())
     }
 
+    /// Tells a candidate whether this member would vote for it, without changing any state.
     async fn pre_vote(&self, own: OwnMember, ask: AskPreVote) -> Result<VoteAnswer, Refusal> {
         self.check_candidate(&ask.0)?;
         own.raft.pre_vote(ask.0.into()).await.map(VoteAnswer::from).map_err(|_| Refusal::Stopping)
@@ -240,13 +245,14 @@ impl RaftServer {
         if self.local.elections.accepts(ask.last) { Ok(()) } else { Err(Refusal::Unavailable) }
     }
 
-    /// Serves a heartbeat.
+    /// Serves a single append request, which the leader uses for heartbeats.
     async fn append(&self, own: OwnMember, append: Append) -> Result<AppendAnswer, Refusal> {
+        // In a heartbeat, `previous` is the last entry that this member has acknowledged.
         self.local.check_acknowledged(&own, append.vote.term, append.previous)?;
         let request: AppendEntriesRequest<TypeConfig> =
             append.try_into().map_err(|_| Refusal::Malformed)?;
         check_append(&self.local, &own, &request)?;
-        store_level(&self.local, &request).await?;
+        raise_format_level(&self.local, &request).await?;
 
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id);
@@ -284,7 +290,7 @@ impl RaftServer {
         let member = own.clone();
         let is_accepted = move |request: &_| {
             let leader_check = check_append(&local, &member, request);
-            let level_update = store_level(&local, request);
+            let level_update = raise_format_level(&local, request);
             async move { leader_check.is_ok() && level_update.await.is_ok() }
         };
 
@@ -300,7 +306,7 @@ impl RaftServer {
             }
         }
 
-        // The leader opens a new stream in any case, so a lost end marker does no harm.
+        // Ignore a failure to close the stream, because the leader opens a new one anyway.
         let _ = send.finish();
     }
 
@@ -325,8 +331,8 @@ impl RaftServer {
             file = incoming.receive(request.length, exchange) => file?,
         };
 
-        // Verify the file. A snapshot that is newer than the state replaces it, so it must include
-        // all applied entries.
+        // Verify the file. If the snapshot is newer than this node's state, also check that it
+        // includes everything applied here, because it will replace that state.
         let file_to_verify = file.clone();
         let applied = self.local.network.machine.applied_position();
         let verification = self.local.network.scope.blocking(move || -> io::Result<_> {
@@ -340,11 +346,17 @@ impl RaftServer {
             };
             Ok((meta, includes_own_state))
         });
-        let (meta, includes_own_state) = verification.await.map_err(|_| Refusal::Stopping)?.map_err(|error| {
-            tracing::warn!(%error, "the snapshot of the leader is damaged after it was written to this node's disk");
-            Refusal::ChecksumMismatch
-        })?;
+        let (meta, includes_own_state) =
+            verification.await.map_err(|_| Refusal::Stopping)?.map_err(|error| {
+                tracing::warn!(
+                    %error,
+                    "the snapshot of the leader is damaged after it was written to this node's disk"
+                );
+                Refusal::ChecksumMismatch
+            })?;
 
+        // If the leader lacks changes applied here, withdraw from Raft. `check_leader` then refuses
+        // the snapshot.
         if !includes_own_state {
             self.local.mark_conflicting();
         }
@@ -375,7 +387,7 @@ fn check_append(
 ///
 /// The leader proposed them after the cluster reached this level, but this node may not have
 /// applied that change yet.
-fn store_level(
+fn raise_format_level(
     local: &LocalMember,
     request: &AppendEntriesRequest<TypeConfig>,
 ) -> impl Future<Output = Result<(), Refusal>> + use<> {
@@ -407,7 +419,8 @@ fn store_level(
 
 /// Admits one incoming snapshot at a time, and cancels it when a newer one is announced.
 ///
-/// The earlier sender is probably gone, and waiting for its timeout would delay this metadata node.
+/// The earlier sender has probably failed, and waiting for its transfer to time out would delay
+/// this node.
 #[derive(Debug)]
 struct IncomingSnapshots {
     /// Has a single permit, which the running transfer holds.
@@ -526,7 +539,7 @@ impl Drop for IncomingFile {
     }
 }
 
-/// Returns the requests on a stream, up to the first one that is not from `leader`.
+/// Yields the append requests on a stream, until one is unreadable or not from `leader`.
 fn appends(
     receive: ReceiveHalf,
     leader: NodeId,
@@ -547,15 +560,15 @@ async fn reply<T: Serialize>(mut exchange: Exchange, answer: &T) {
     exchange.set_deadline(
         exchange.deadline().map_or(deadline_min, |deadline| deadline.max(deadline_min)),
     );
-    log_lost(exchange.reply(answer).await);
+    log_send_error(exchange.reply(answer).await);
 }
 
 async fn refuse(exchange: Exchange, refusal: Refusal) {
-    log_lost(exchange.refuse(refusal).await);
+    log_send_error(exchange.refuse(refusal).await);
 }
 
-/// Logs that a response could not be sent.
-fn log_lost(result: Result<(), CallError>) {
+/// Logs the error if a response could not be sent.
+fn log_send_error(result: Result<(), CallError>) {
     if let Err(error) = result {
         tracing::debug!(%error, "a response to a metadata node was lost");
     }

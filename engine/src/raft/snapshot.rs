@@ -53,8 +53,7 @@ pub(super) struct StatePosition {
     pub membership: StoredMembership,
     /// The total size of all applied log entries since the start of the cluster, in bytes.
     pub log_bytes: u64,
-    /// The digest of the changes that all applied log entries have made. See
-    /// [`agreement`](super::agreement).
+    /// A running digest of all applied changes, which nodes compare to detect diverged states.
     pub digest: u64,
 }
 
@@ -105,7 +104,8 @@ pub(super) struct SnapshotWriter {
 impl SnapshotWriter {
     /// Creates or overwrites the snapshot file at `path`, and writes its secret and header.
     ///
-    /// `secret` is the value of [`SECRET_KEY`], which the pages must not contain.
+    /// `secret` is the metadata nodes' shared secret ([`SECRET_KEY`]). It has its own frame so that
+    /// backups can omit it, and must not appear in the pages.
     pub(super) fn create(
         disk: &dyn Disk,
         path: &str,
@@ -168,8 +168,8 @@ impl SnapshotFile {
         match snapshot.frame_at(0) {
             Ok(Frame { kind: SECRET, end, .. }) => snapshot.header = end,
             Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
-            // The file has no secret: it comes from a backup, or is damaged. Damage shows when the
-            // header is read.
+            // The file does not start with the secret's frame, so it comes from a backup or is
+            // damaged. Reading the header detects damage later.
             Ok(_) | Err(_) => {}
         }
 
@@ -192,7 +192,10 @@ impl SnapshotFile {
         })
     }
 
-    /// Returns the value of [`SECRET_KEY`], or `None` if the snapshot comes from a backup.
+    /// Reads the metadata nodes' shared secret, which is stored before the header.
+    ///
+    /// Returns `None` for a snapshot from a backup, which omits the secret and starts with the
+    /// header.
     pub(super) fn secret(&self) -> io::Result<Option<Vec<u8>>> {
         if self.header == 0 { Ok(None) } else { Ok(codec::decode(&self.frame_at(0)?.payload)?) }
     }
@@ -243,7 +246,8 @@ impl SnapshotFile {
         Ok(bytes)
     }
 
-    /// Reads and verifies whole frames from `offset` on, until `bytes_min` or the file's end.
+    /// Returns verified, encoded frames from `offset` on, until they total `bytes_min` or the file
+    /// ends.
     pub(super) fn read_frames(&self, offset: u64, bytes_min: usize) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         let mut offset = offset;
@@ -319,6 +323,7 @@ pub(super) fn encode_frame(kind: u8, payload: &[u8]) -> io::Result<Vec<u8>> {
     Ok([&frame_header(kind, payload)?, payload].concat())
 }
 
+/// Encodes a frame's header: the payload's length, the checksum and the kind.
 fn frame_header(kind: u8, payload: &[u8]) -> io::Result<[u8; FRAME_HEADER_BYTES]> {
     let length = u32::try_from(payload.len()).ok().filter(|length| *length <= FRAME_BYTES_MAX);
     let length = length.ok_or_else(|| io::Error::from(io::ErrorKind::FileTooLarge))?;
@@ -334,7 +339,9 @@ fn checksum(kind: u8, payload: &[u8]) -> u32 {
     crc32c_append(crc32c(&[kind]), payload)
 }
 
-/// Splits a metadata state into pages for `visit`, without the secret and the engine's keys.
+/// Calls `visit` with each page of key-value pairs that belongs in a snapshot.
+///
+/// Omits the cluster's secret and the Raft engine's own keys, which a snapshot stores separately.
 pub(super) fn state_pages(
     view: Arc<dyn KeyValueView>,
     mut visit: impl FnMut(&Pairs) -> io::Result<()>,

@@ -123,6 +123,7 @@ impl From<&Fatal<TypeConfig>> for RaftFailure {
 fn nodes_of(membership: &StoredMembership) -> Vec<NodeAddress> {
     let mut nodes: Vec<NodeAddress> =
         membership.nodes().filter_map(|(id, _)| address_of(membership, *id)).collect();
+    // A node that is replacing a lost log appears twice in the membership.
     nodes.dedup_by_key(|address| address.node);
     nodes
 }
@@ -162,8 +163,8 @@ pub(super) async fn watch_raft(
             state.running = Err(machine.failure().unwrap_or(RaftFailure::Stopped));
         }
 
-        // Report no leader while this member is withdrawn. openraft then receives no messages or
-        // waits for the disk, so its metrics are stale.
+        // Report no leader while this member takes no part in Raft. Its metrics are then stale,
+        // because openraft receives no messages or is blocked on the disk.
         if !participation.borrow_and_update().is_usable() {
             state.is_leader = false;
             state.leader = None;
@@ -192,7 +193,7 @@ pub(super) async fn watch_raft(
     }
 }
 
-/// Waits until `metrics` and `server` agree on their common values.
+/// Waits until openraft's two metrics channels agree on the role, leader, vote and membership.
 ///
 /// openraft updates `server` first. Both may change again meanwhile, so they are compared after
 /// each change. Returns false if Raft has stopped.

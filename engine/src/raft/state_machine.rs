@@ -66,9 +66,10 @@ const MEMBERSHIP_KEY: [u8; 1] = [0xF1];
 ///
 /// It is the last key written to a new store, so its presence shows that the store is complete.
 const LOG_BYTES_KEY: [u8; 1] = [0xF2];
-/// The key that stores the digest of all applied changes. See [`agreement`].
+/// The key that stores the digest of all applied changes, which nodes compare to detect divergence.
 const DIGEST_KEY: [u8; 1] = [0xF3];
-/// A batch of entries ends once it can change this many files or chunks.
+/// A batch of entries is applied as soon as its commands may change this many files or chunks in
+/// total.
 ///
 /// Batches are kept small because reads wait for them.
 const BATCH_CHANGES: usize = 64;
@@ -80,7 +81,7 @@ pub(super) struct StateSummary {
     pub applied: Option<u64>,
     /// The total size of all applied log entries since the start of the cluster, in bytes.
     pub log_bytes: u64,
-    /// The digest of the changes that all applied log entries have made. See [`agreement`].
+    /// A running digest of all applied changes, which nodes compare to detect diverged states.
     pub digest: u64,
     /// The cluster time, a replicated clock.
     pub time: ClusterTime,
@@ -137,7 +138,7 @@ pub(super) struct StateStore {
     pub(super) store: Arc<dyn KeyValue>,
 }
 
-/// The newest snapshot file, which was read back completely.
+/// The newest snapshot file. It was verified by reading it back.
 #[derive(Clone)]
 struct CurrentSnapshot {
     position: StatePosition,
@@ -178,7 +179,8 @@ impl StateMachine {
         self.0.summary.borrow().revocations
     }
 
-    /// Returns the current position in the metadata's history.
+    /// Returns how far the metadata's history of changes has advanced, as of the last applied
+    /// entry.
     pub(super) fn history(&self) -> HistoryProgress {
         self.0.summary.borrow().history
     }
@@ -202,8 +204,7 @@ impl StateMachine {
     /// Takes a snapshot if the state is ahead of the log, which ends at index `last`.
     ///
     /// This happens if the log lost its end in a failed fsync. openraft then purges the log up to
-    /// the last applied entry, and the snapshot ensures that the state never falls back behind that
-    /// entry.
+    /// the last applied entry, so a snapshot is needed to restore the state up to that entry.
     pub(super) async fn snapshot_if_ahead_of_log(&self, last: Option<u64>) -> io::Result<()> {
         if last >= self.applied() {
             return Ok(());
@@ -359,6 +360,7 @@ fn apply(
     // Apply the entries to an in-memory overlay, so that each sees the changes of the earlier ones.
     for entry in entries {
         answers.push(match &entry.payload {
+            // Entries without a command return `Tick` as an empty outcome.
             Payload::Blank => Ok(Outcome::Tick(())),
             Payload::Normal(command) => {
                 // Catching a panic is safe, because the overlay is not used afterwards.
@@ -444,6 +446,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok((position.last, position.membership))
     }
 
+    /// Applies committed entries in batches of about [`BATCH_CHANGES`] changes each.
     async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>>
@@ -470,7 +473,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     /// Returns a builder if a snapshot is forced or due.
     ///
-    /// openraft asks after every `snapshot_entries` entries, which is usually too early.
+    /// openraft asks after every `snapshot_entries` entries, but a snapshot is due only once the
+    /// log has grown by the size of the previous one.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let (log_bytes, snapshot_bytes) = match &*self.0.snapshot.lock() {
             Some(snapshot) => (snapshot.position.log_bytes, snapshot.file.length),
@@ -534,7 +538,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             // Make the state durable first, because openraft may purge the log up to the snapshot.
             state.store.persist().map_err(io::Error::other)?;
             let (path, snapshot) = write_snapshot(&machine, view)?;
-            machine.keep_snapshot(&path, snapshot)
+            machine.make_snapshot_current(&path, snapshot)
         });
         let snapshot = job.await??;
 

@@ -265,6 +265,7 @@ fn bytes(raft: &RaftHandle) -> Vec<(Vec<u8>, Vec<u8>)> {
     raft.view().scan(Bound::Unbounded, Bound::Unbounded, usize::MAX).unwrap()
 }
 
+/// Returns a command that registers storage node `node`. Tests use it as a countable write.
 fn register(node: u64) -> RegisterNode {
     let number = u128::from(node);
     RegisterNode {
@@ -394,6 +395,7 @@ async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
     cluster.wait_for_equal_states().await;
 }
 
+/// Identical concurrent writes share one log entry. A later repetition gets its own.
 #[tokio::test]
 async fn a_request_that_is_repeated_while_it_is_written_gets_the_result_of_the_same_entry() {
     let cluster = Cluster::start(1).await;
@@ -478,6 +480,7 @@ async fn a_single_node_on_fjall_keeps_everything_over_a_restart() {
     }
 }
 
+/// A panic while applying stops Raft and names the entry. A restart applies the entry again.
 #[tokio::test]
 async fn a_panic_while_applying_is_told_apart_and_ends_raft() {
     let cluster = Cluster::start(1).await;
@@ -536,6 +539,7 @@ async fn a_disk_that_fails_ends_raft() {
     assert_eq!(within(raft.failed()).await, RaftFailure::Storage);
 }
 
+/// A vote request on behalf of metadata node 2 is refused from any other role or node.
 #[tokio::test]
 async fn only_metadata_nodes_speak_raft_and_only_for_themselves() {
     let cluster = Cluster::start(1).await;

@@ -54,6 +54,7 @@ impl StateView {
         CachedView(self)
     }
 
+    /// Returns the underlying key-value snapshot. Fails if the engine had already shut down.
     fn view(&self) -> Result<&dyn KeyValueView, KeyValueError> {
         let snapshot =
             self.snapshot.as_ref().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;

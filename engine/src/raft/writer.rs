@@ -57,7 +57,8 @@ impl LogWriter {
         C::outcome(self.write_proposal(caller, command.into()).await?).ok_or(Refusal::Internal)
     }
 
-    /// Like [`LogWriter::write`], for a command of any type.
+    /// Writes a command of any type to the replicated log, and returns its outcome once it is
+    /// applied.
     pub(super) async fn write_proposal(
         &self,
         caller: Caller,
@@ -97,7 +98,9 @@ impl LogWriter {
         self.result_of(write).await
     }
 
-    /// Implements [`RaftHandle::key_user`](super::RaftHandle::key_user).
+    /// Returns the user whose access key signed a request, for the audit log.
+    ///
+    /// Returns `None` for other callers, and if this node does not know the key.
     pub(super) async fn key_user(&self, caller: &Caller) -> Option<String> {
         if !matches!(caller, Caller::Signed { signer: Signer::Key(..), .. }) {
             return None;
@@ -151,13 +154,17 @@ impl LogWriter {
         }
     }
 
-    /// Checks that the metadata is not known to be an old copy.
+    /// Fails if the metadata is marked as outdated, because some node has seen changes that it
+    /// lacks.
     pub(super) fn check_history(&self) -> Result<(), Refusal> {
         let is_outdated = self.local.network.machine.history().outdated_by.is_some();
         if is_outdated { Err(Refusal::RecoveryNeeded) } else { Ok(()) }
     }
 
-    /// Implements [`RaftHandle::confirm_position`](super::RaftHandle::confirm_position).
+    /// Checks that this leader has all changes up to `position`, which the node `witness` saw
+    /// committed.
+    ///
+    /// If it does not, marks the metadata as outdated. The cluster then needs a recovery.
     pub(super) async fn confirm_position(
         &self,
         witness: NodeName,

@@ -14,11 +14,11 @@ pub(super) const HARMLESS_PARAMETERS: Names = &["x-id"];
 
 /// The headers that the gateway can safely ignore.
 pub(super) const HARMLESS_HEADERS: Names = &[
-    // These describe the client, or trace a request through a proxy.
+    // Headers that describe the client, or trace a request through a proxy.
     "x-amz-api-version",
     "x-amz-cf-id",
     "x-amz-user-agent",
-    // These only allow optional additions to the response.
+    // Headers that only allow optional additions to the response.
     "x-amz-checksum-mode",
     "x-amz-te",
     // The gateway has neither billing nor session tokens.
@@ -36,7 +36,7 @@ pub(super) const PROTOCOL_HEADERS: Names =
 pub(super) const GUARDED_HEADERS: Names =
     &["content-range", "if-match", "if-modified-since", "if-none-match", "if-unmodified-since"];
 
-/// The fields that sign a form.
+/// The fields of a POST form that carry its signature.
 pub(super) const SIGNED_FORM_FIELDS: Names =
     &["x-amz-algorithm", "x-amz-credential", "x-amz-signature"];
 
@@ -175,7 +175,7 @@ const fn changes(
 #[rustfmt::skip]
 pub(super) const OPERATIONS: &[Operation] = &[
     changes("PutObject", &[], &[ACL, CHECKSUM, CHUNKED, DIRECTIVES, ETAG_CONDITION, PROPERTIES], Object),
-    // The fields of its form are checked like the headers of PutObject.
+    // PostObject lists no headers, because its form fields are checked against PutObject's list.
     changes("PostObject", &[], &[], Form),
     changes("CopyObject", &[], &[
         ACL, DIRECTIVES, ETAG_CONDITION, PROPERTIES, SOURCE, SOURCE_CONDITION, &["x-amz-checksum-algorithm"],
@@ -206,7 +206,8 @@ pub(super) const OPERATIONS: &[Operation] = &[
     changes("DeleteBucket", &[], &[], Nothing),
     changes("PutBucketAcl", &["acl"], &[ACL, CHECKSUM, GRANT_WRITE], Xml(ACL_XML)),
     changes("PutBucketCors", &["cors"], &[CHECKSUM], Xml(CORS_XML)),
-    // The minimum size for transitions can be ignored, because transitions are refused.
+    // Ignore the header for the minimum object size of storage class transitions, because rules
+    // with transitions are refused anyway.
     changes("PutBucketLifecycleConfiguration", &["lifecycle"], &[
         CHECKSUM, &["x-amz-transition-default-minimum-object-size"],
     ], Xml(LIFECYCLE_XML)),
@@ -214,7 +215,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     changes("PutBucketPolicy", &["policy"], &[CHECKSUM, &["x-amz-confirm-remove-self-bucket-access"]], Json),
     changes("PutBucketTagging", &["tagging"], &[CHECKSUM], Xml(TAGGING_XML)),
     changes("PutBucketVersioning", &["versioning"], &[CHECKSUM], Xml(VERSIONING_XML)),
-    // Enabling object lock needs no token here.
+    // Accept and ignore the token header: this gateway enables object lock without a token.
     changes("PutObjectLockConfiguration", &["object-lock"], &[
         CHECKSUM, &["x-amz-bucket-object-lock-token"],
     ], Xml(LOCKING_XML)),

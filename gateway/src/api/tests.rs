@@ -170,6 +170,9 @@ fn botocore_model() -> Option<Vec<ModelOperation>> {
     Some(serde_json::from_slice(&output.stdout).unwrap())
 }
 
+/// Each operation in botocore's model is routed correctly, and each of its request members is
+/// either accepted or listed in [`REFUSED`].
+///
 /// If a newer botocore fails this test, add its new member to [`OPERATIONS`] or [`REFUSED`].
 #[tokio::test]
 async fn each_operation_of_botocore_runs_as_itself_with_what_is_listed_or_is_refused() {
@@ -208,6 +211,7 @@ async fn each_operation_of_botocore_runs_as_itself_with_what_is_listed_or_is_ref
     assert_eq!(served_names, OPERATIONS.iter().map(|operation| operation.name).collect());
 }
 
+/// `OPERATIONS` and `IMPLEMENTED` name the same operations, and agree on which take an XML body.
 #[test]
 fn the_list_has_the_implemented_operations_and_each_document_reaches_its_operation() {
     let listed =
@@ -220,6 +224,8 @@ fn the_list_has_the_implemented_operations_and_each_document_reaches_its_operati
     assert_eq!(listed.collect::<BTreeSet<_>>(), implemented.collect());
 }
 
+/// Writes refuse unknown parameters and S3 headers. Reads ignore most, but not unknown
+/// subresources.
 #[test]
 fn every_change_refuses_an_unknown_parameter_or_header_and_every_read_an_unknown_subresource() {
     for operation in OPERATIONS {

@@ -38,7 +38,7 @@ pub(crate) struct Element {
     pub(super) children: &'static [Element],
 }
 
-/// Describes an [`Element`], as in `Tag [Key Value]`.
+/// Builds the schema of an XML element. `Tag [Key Value]` is a `Tag` with these two children.
 macro_rules! element {
     ($name:ident $([$($child:ident $([$($below:tt)+])?)+])?) => {
         Element { name: stringify!($name), children: &[$($(element!($child $([$($below)+])?)),+)?] }
@@ -69,6 +69,7 @@ impl XmlDocument {
                 Event::Decl(declaration) => check_encoding(&declaration, source)?,
                 Event::Comment(_) | Event::PI(_) => {}
                 Event::DocType(_) => return Err(malformed("a DOCTYPE is not supported")),
+                // The document is complete once its root element was opened and closed again.
                 Event::Eof if writer.root.is_none() && writer.open.is_empty() => {
                     return Ok(XmlDocument(writer.output));
                 }
@@ -210,12 +211,14 @@ mod tests {
 
     const RULE: &Element = &element!(Rule [Filter [Prefix] Grantee [ID] Days]);
 
+    /// Checks `source` against the test schema, and returns the normalized XML or the error code.
     fn read(source: &str) -> Result<String, S3ErrorCode> {
         XmlDocument::read(source.as_bytes(), RULE)
             .map(|document| document.0)
             .map_err(|error| error.code().clone())
     }
 
+    /// CDATA sections, character references and line endings are normalized to plain escaped text.
     #[test]
     fn every_way_to_write_a_text_gives_that_text() {
         for (written, text) in [
@@ -247,6 +250,8 @@ mod tests {
         }
     }
 
+    /// A document with unsupported or misplaced content is refused, instead of being partly
+    /// ignored.
     #[test]
     fn nothing_in_a_document_is_skipped() {
         for source in [

@@ -61,6 +61,8 @@ impl ExpectedDigests {
         let mut checksums = Vec::new();
         for (name, value) in headers {
             match name.as_str().strip_prefix(CHECKSUM_PREFIX) {
+                // Skip unrelated headers, and the three checksum headers that carry options, not a
+                // value.
                 None | Some("algorithm" | "mode" | "type") => {}
                 Some(name) => checksums
                     .push((parse_algorithm(name)?, StatedChecksum::InHeader(value.clone()))),
@@ -89,13 +91,16 @@ impl ExpectedDigests {
         Ok(ExpectedDigests { checksum, ..ExpectedDigests::without_checksum(headers)? })
     }
 
-    /// Like [`ExpectedDigests::of`], but ignores the `x-amz-checksum-*` headers.
+    /// Reads the expected MD5 and SHA-256 of a body from the request's headers.
+    ///
+    /// Ignores the `x-amz-checksum-*` headers.
     pub(crate) fn without_checksum(headers: &HeaderMap) -> S3Result<ExpectedDigests> {
         let md5 = headers.get("content-md5").map(|value| {
             let digest = STANDARD.decode(value).ok().and_then(|digest| digest.try_into().ok());
             digest.ok_or_else(|| s3_error!(InvalidDigest, "Content-MD5 is not an MD5 in Base64"))
         });
 
+        // Instead of a digest, this header can hold a keyword for an unsigned or chunked body.
         let sha256 = headers.get("x-amz-content-sha256").map(text);
         let sha256 =
             sha256.filter(|text| *text != "UNSIGNED-PAYLOAD" && !text.starts_with("STREAMING-"));
@@ -162,6 +167,7 @@ impl ExpectedDigests {
         hasher: Option<Hasher>,
         trailers: Option<&HeaderMap>,
     ) -> S3Result<Option<ObjectChecksum>> {
+        // The only trailer allowed is the checksum that the request announced.
         let expects_trailer = matches!(self.checksum, Some((_, StatedChecksum::InTrailer)));
         if trailers.map_or(0, HeaderMap::len) > usize::from(expects_trailer) {
             return Err(s3_error!(

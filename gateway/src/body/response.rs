@@ -17,6 +17,8 @@ use std::task::{Context, Poll, ready};
 ///
 /// It waits for the first piece, so an unreadable object still gets an S3 error response. If a
 /// later read fails, the server closes the connection before it has sent `Content-Length` bytes.
+///
+/// `revocation` is a task that completes if the access key is revoked, which aborts the download.
 pub(crate) async fn response_body(
     mut reader: FileReader,
     permit: TransferPermit,
@@ -50,6 +52,9 @@ impl AsRef<[u8]> for ReservedPiece {
 impl Stream for ObjectBytes {
     type Item = Result<Bytes, StdError>;
 
+    /// Returns the object's next bytes, or an error if the request's access key was revoked.
+    ///
+    /// Each piece keeps the download's memory reserved until the piece is dropped.
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if let Some(task) = &mut self.revocation
             && let Poll::Ready(outcome) = Pin::new(task).poll(cx)

@@ -69,6 +69,7 @@ impl ChunkFilter {
 
     /// Reads and checks a chunk header: `SIZE`, or `SIZE;chunk-signature=…` if signed.
     async fn begin_chunk(&mut self) -> S3Result<()> {
+        // Release the memory that was reserved for the previous chunk.
         self.memory = None;
 
         let line = self.reader.line(LINE_BYTES_MAX).await?;
@@ -82,6 +83,8 @@ impl ChunkFilter {
             return Err(incomplete());
         }
 
+        // A signed chunk is buffered until its signature is verified, so limit its size, and
+        // reserve memory for a large one.
         if self.is_signed && size > SIGNED_CHUNK_BYTES_MAX as u64 {
             return Err(s3_error!(
                 EntityTooLarge,

@@ -42,7 +42,7 @@ pub(crate) struct Form {
     extras: FormExtras,
 }
 
-/// The parts of a form that s3s does not pass on.
+/// The fields of a POST form that the s3s library drops, so the gateway parses them itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct FormExtras {
     /// The number of fields before the file.
@@ -56,7 +56,9 @@ struct FormExtras {
 }
 
 impl Form {
-    /// Reads the beginning of a form. The rest stays in `input`.
+    /// Reads and parses the fields of a POST form, up to the start of the uploaded file.
+    ///
+    /// The unread part of the body stays in `input`, to be streamed after authentication.
     pub(crate) async fn read(input: &Arc<RequestInput>, now: WallTime) -> S3Result<Form> {
         let mut reader = input.reader()?;
         let length = reader.length().ok_or_else(|| s3_error!(MissingContentLength))?;
@@ -74,6 +76,7 @@ impl Form {
 
         // Ignore an invalid policy here, because s3s reports it later.
         let policy = extras.policy.as_ref().and_then(|policy| PostPolicy::from_base64(policy).ok());
+        // Only a form with Signature Version 2 has a field named `signature`.
         if let Some(policy) = &policy
             && extras.has("signature")
         {
@@ -93,7 +96,8 @@ impl Form {
 
     /// Returns a copy of the form for s3s, with zeros in place of the file.
     ///
-    /// The placeholder is as short as the policy allows, and its pieces share one static buffer.
+    /// The s3s library reads a whole form into memory to check its signature and policy, so it
+    /// never gets the real file. The placeholder is as short as the policy allows.
     pub(crate) fn placeholder_body(&self) -> s3s::Body {
         static ZEROS: [u8; 32 * 1024] = [0; _];
 
@@ -184,7 +188,10 @@ impl FormFile {
         FormFile { form, reader: Some(reader), size: 0 }
     }
 
-    /// Returns the next bytes of the file, or an empty buffer at its end.
+    /// Returns the next bytes of a form's uploaded file, or an empty buffer at its end.
+    ///
+    /// The file ends at the multipart delimiter. Fails if the form's policy does not allow its
+    /// size.
     pub(super) async fn next(&mut self) -> S3Result<Bytes> {
         let Form { rest, delimiter, sizes, .. } = &mut self.form;
         let Some(reader) = &mut self.reader else { return Ok(Bytes::new()) };
@@ -248,6 +255,8 @@ fn parse_disposition(head: &str) -> Option<(&str, Option<&str>)> {
         }
     }
 
+    // Expect exactly one header of the form `form-data; name="…"`, optionally with
+    // `; filename="…"`.
     let [disposition] = dispositions[..] else { return None };
     match disposition.trim_ascii().split('"').collect::<Vec<_>>()[..] {
         ["form-data; name=", name, ""] => Some((name, None)),
@@ -298,6 +307,8 @@ impl FormExtras {
                         path.and_then(|path| path.rsplit(['/', '\\']).next()).map(str::to_owned);
                     return Some(FormExtras { count, file_name, ..extras });
                 }
+                // Refuse a value that contains the boundary, where another parser might split the
+                // form.
                 _ if value.contains(boundary) => return None,
                 "acl" => extras.acl = Some(value.to_owned()),
                 "tagging" => extras.tagging = Some(value.to_owned()),

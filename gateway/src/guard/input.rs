@@ -9,7 +9,7 @@ use super::{Form, Framing};
 use crate::api::{Element, XmlDocument};
 use crate::body::{ExpectedDigests, incomplete};
 use crate::context::Context;
-use crate::limit::{BUFFERED_RATE_MIN, DOCUMENT_BYTES_MAX, STALL};
+use crate::limit::{BUFFERED_RATE_MIN, DOCUMENT_BYTES_MAX, STALL_TIMEOUT};
 use crate::memory::TransferPermit;
 use bytes::Bytes;
 use dfs_transport::lock::Mutex;
@@ -45,7 +45,7 @@ struct InputState {
     /// Set when the request is admitted. Until then, s3s cannot read the body.
     usage: Option<(Context, BodyUse)>,
     /// The error that ended the body.
-    fault: Option<S3Error>,
+    read_error: Option<S3Error>,
     /// An XML body, once it has passed all checks.
     document: Option<XmlDocument>,
     /// The memory reserved for a document. It is held until the request ends.
@@ -78,7 +78,7 @@ impl RequestInput {
         })
     }
 
-    /// Allows reading, once the signature is checked and the operation is known.
+    /// Allows the request body to be read, once the signature is verified and the operation known.
     pub(crate) fn admit(&self, context: Context, usage: BodyUse) {
         self.state.lock().usage = Some((context, usage));
     }
@@ -104,8 +104,8 @@ impl RequestInput {
     }
 
     /// Takes the error that ended the body, if any.
-    pub(crate) fn take_fault(&self) -> Option<S3Error> {
-        self.state.lock().fault.take()
+    pub(crate) fn take_read_error(&self) -> Option<S3Error> {
+        self.state.lock().read_error.take()
     }
 
     /// Returns a body for s3s. It reads nothing from the connection until s3s polls it.
@@ -118,7 +118,7 @@ impl RequestInput {
         self.lazy_body(Framing::Form, Some(form), size)
     }
 
-    /// Returns a body that starts reading when first polled, and saves its error in `fault`.
+    /// Returns a body that starts reading when first polled, and saves its error in `read_error`.
     fn lazy_body(
         self: &Arc<Self>,
         framing: Framing,
@@ -130,8 +130,8 @@ impl RequestInput {
             match stream.next().await {
                 Ok(piece) if piece.is_empty() => Ok(None),
                 Ok(piece) => Ok(Some((piece, stream))),
-                Err(fault) => {
-                    stream.input.state.lock().fault = Some(fault);
+                Err(read_error) => {
+                    stream.input.state.lock().read_error = Some(read_error);
                     Err(io::Error::from(io::ErrorKind::InvalidData))
                 }
             }
@@ -151,7 +151,10 @@ impl RequestInput {
         Ok(InputReader { input: Arc::clone(self), body, rest })
     }
 
-    /// Starts reading the body in the way its operation needs. Fails unless it was admitted.
+    /// Starts reading the request body in the way that its operation needs.
+    ///
+    /// Objects and form uploads are streamed, and documents are read into memory. Fails with
+    /// `AccessDenied` if the request has not passed the access check yet.
     async fn begin(self: &Arc<Self>, framing: Framing, form: Option<Form>) -> S3Result<BodyFlow> {
         let (context, usage) =
             self.state.lock().usage.take().ok_or_else(|| s3_error!(AccessDenied))?;
@@ -193,10 +196,10 @@ impl RequestInput {
                 "the body may have {DOCUMENT_BYTES_MAX} bytes"
             ));
         }
-        let permit = context.reserve_whole(length * DOCUMENT_GROWTH).await?;
+        let permit = context.reserve_buffer(length * DOCUMENT_GROWTH).await?;
         self.state.lock().permit = Some(permit);
 
-        let bytes = reader.whole().await?;
+        let bytes = reader.read_all().await?;
         let mut hasher = digests.hasher();
         hasher.update(&bytes);
         digests.check(hasher, None)?;
@@ -268,6 +271,7 @@ impl Body for GuardedBody {
     type Data = Bytes;
     type Error = io::Error;
 
+    /// Returns the body's next bytes, and subtracts them from the remaining size, if that is known.
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut task::Context<'_>,
@@ -303,11 +307,13 @@ impl InputReader {
         self.input.length
     }
 
-    /// Returns the next 1 to `max` bytes, or an empty buffer at the end.
+    /// Returns the next 1 to `max` bytes of the body, or an empty buffer at its end.
+    ///
+    /// Reads from the connection only if no bytes are buffered, and fails if the client stalls.
     pub(super) async fn up_to(&mut self, max: usize) -> S3Result<Bytes> {
         while self.rest.is_empty() && !self.input.has_ended() {
             let next = poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx));
-            let frame = timeout(STALL, next).await.map_err(|_| too_slow())?;
+            let frame = timeout(STALL_TIMEOUT, next).await.map_err(|_| too_slow())?;
             let frame = frame.transpose().map_err(|_| incomplete())?;
 
             self.input
@@ -354,16 +360,16 @@ impl InputReader {
         Ok(line)
     }
 
-    /// Like [`InputReader::exactly`], but with a limit on the total time.
+    /// Reads exactly `length` bytes into memory, within a time limit that grows with `length`.
     ///
     /// The limit stops a slow client from holding the buffer's memory for long.
     pub(super) async fn buffer(&mut self, length: usize) -> S3Result<Bytes> {
-        let time_limit = STALL + Duration::from_secs(length as u64 / BUFFERED_RATE_MIN);
+        let time_limit = STALL_TIMEOUT + Duration::from_secs(length as u64 / BUFFERED_RATE_MIN);
         timeout(time_limit, self.exactly(length)).await.map_err(|_| too_slow())?
     }
 
     /// Reads the whole body. The caller has checked its length.
-    async fn whole(&mut self) -> S3Result<Bytes> {
+    async fn read_all(&mut self) -> S3Result<Bytes> {
         let bytes = self.buffer(self.length().unwrap_or(0) as usize).await?;
 
         // More bytes can follow only if the request has no `Content-Length`.

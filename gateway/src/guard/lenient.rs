@@ -27,18 +27,22 @@ const STORED_HEADERS: [&str; 6] = [
 const COPY_DATES: [&str; 2] =
     ["x-amz-copy-source-if-modified-since", "x-amz-copy-source-if-unmodified-since"];
 
-/// A request extension with the original values of stored headers that are hidden from s3s.
+/// The original values of object headers, such as `Expires`, that the s3s library cannot parse.
+///
+/// They bypass s3s as a request extension, and are stored with the object unchanged.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VerbatimHeaders(pub(crate) HeaderMap);
 
-/// A request extension that gives the second pass access to the first pass's trailers.
+/// The HTTP trailers of a request that was rewritten after its signature check.
+///
+/// The rewritten request carries them as an extension, so that its checksum can be verified.
 #[derive(Clone)]
 pub(crate) struct CheckedTrailers(pub(crate) Option<s3s::TrailingHeaders>);
 
-/// Converts stored headers and user metadata from Latin-1 to UTF-8.
+/// Converts the headers that are stored with an object from Latin-1 to UTF-8, where necessary.
 ///
-/// Python clients send Latin-1, but sign UTF-8. Returns the original values of the converted stored
-/// headers.
+/// Python clients send Latin-1, but sign UTF-8. Returns the original values of the converted
+/// headers, except for user metadata (`x-amz-meta-*`).
 pub(crate) fn transcode(headers: &mut HeaderMap) -> VerbatimHeaders {
     let mut originals = HeaderMap::new();
     for (name, value) in
@@ -63,7 +67,7 @@ pub(crate) fn transcode(headers: &mut HeaderMap) -> VerbatimHeaders {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VerbatimOverrides(pub(crate) HeaderMap);
 
-/// Returns true if s3s cannot parse a request as it is.
+/// Returns true if a request must be rewritten before the s3s library can parse it.
 pub(crate) fn is_needed(head: &Parts) -> bool {
     !header_fixes(head).is_empty() || !overrides(head).is_empty()
 }
@@ -85,7 +89,7 @@ fn overrides(head: &Parts) -> HeaderMap {
     Query::of(&head.uri).pairs().filter_map(to_header).collect()
 }
 
-/// How the second pass changes a header that s3s would refuse.
+/// How to correct a header that the s3s library would refuse.
 enum HeaderFix {
     Remove,
     Replace(HeaderValue),
@@ -100,7 +104,9 @@ fn header_fixes(head: &Parts) -> Vec<(HeaderName, HeaderFix)> {
         .collect()
 }
 
-/// Returns the fix for one header, or `None` to leave the header as it is.
+/// Returns how to correct a header that the s3s library cannot parse, or `None` to keep it.
+///
+/// `is_read` is true for GET and HEAD requests.
 fn header_fix(name: &HeaderName, value: &HeaderValue, is_read: bool) -> Option<HeaderFix> {
     let text = value.to_str().ok();
     let is_date =
@@ -110,6 +116,7 @@ fn header_fix(name: &HeaderName, value: &HeaderValue, is_read: bool) -> Option<H
     let is_date_condition = name == IF_MODIFIED_SINCE || name == IF_UNMODIFIED_SINCE;
 
     match name.as_str() {
+        // Hide these headers only from s3s. They are still stored with the object.
         "expires" if !is_date() => Some(HeaderFix::Remove),
         name if STORED_HEADERS.contains(&name) && text.is_none() => Some(HeaderFix::Remove),
         // A server may ignore a range, and must ignore an invalid date: RFC 9110, sections 14.2 and
@@ -143,11 +150,15 @@ fn normalize_date(text: &str) -> Option<HeaderValue> {
     http_date.try_into().ok()
 }
 
-/// Returns the request head for the second pass. `originals` is the result of [`transcode`].
+/// Rewrites an already authenticated request so that the s3s library can parse it.
+///
+/// The rewrite invalidates the signature, so that is removed. `originals` has the header values
+/// from before their conversion to UTF-8.
 pub(crate) fn without_signature(head: &Parts, originals: &VerbatimHeaders) -> Parts {
     let mut new_head = head.clone();
 
-    // Fix the headers. Keep the original values of stored headers, which the object gets.
+    // Correct the headers that s3s would refuse. If a header is to be stored with the object, save
+    // its original value.
     let mut verbatim = HeaderMap::new();
     for (name, fix) in header_fixes(head) {
         let old_value = match fix {
@@ -163,8 +174,8 @@ pub(crate) fn without_signature(head: &Parts, originals: &VerbatimHeaders) -> Pa
     new_head.headers.remove(http::header::AUTHORIZATION);
     new_head.extensions.insert(VerbatimHeaders(verbatim));
 
-    // Remove from the query the signature, the parameters that the guard copied into headers, and
-    // the non-ASCII overrides.
+    // Remove three kinds of query parameters: the signature, those already copied into headers, and
+    // `response-*` parameters with non-ASCII values.
     let overrides = overrides(head);
     let is_presigned = Query::of(&head.uri).is_presigned();
     let is_dropped = |name: &str| {
@@ -188,7 +199,9 @@ pub(crate) fn without_signature(head: &Parts, originals: &VerbatimHeaders) -> Pa
     new_head
 }
 
-/// An s3s route for the first pass, which captures the request after the signature check.
+/// A catch-all s3s route that captures a request instead of executing it.
+///
+/// It lets the gateway use s3s only to verify the signature.
 #[derive(Clone, Default)]
 pub(crate) struct SignatureCheck(Arc<Mutex<Option<S3Request<Body>>>>);
 
@@ -203,14 +216,17 @@ impl SignatureCheck {
 
 #[async_trait::async_trait]
 impl S3Route for SignatureCheck {
+    /// Matches every request, so that no S3 operation runs during the signature check.
     fn is_match(&self, _: &Method, _: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
         true
     }
 
+    /// Allows every request. Access is checked later, when the captured request is executed.
     async fn check_access(&self, _: &mut S3Request<Body>) -> S3Result<()> {
         Ok(())
     }
 
+    /// Saves the request, which has passed the signature check, and returns a dummy response.
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
         *self.0.lock() = Some(request);
         Ok(S3Response::new(Body::empty()))

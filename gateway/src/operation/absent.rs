@@ -11,6 +11,7 @@ use http::StatusCode;
 use s3s::{S3Request, S3Response, S3Result, dto};
 
 impl Operations {
+    /// Reports that bucket encryption is not configured. The gateway does not support it.
     pub(super) async fn get_bucket_encryption(
         &self,
         request: S3Request<dto::GetBucketEncryptionInput>,
@@ -24,6 +25,7 @@ impl Operations {
         .await
     }
 
+    /// Reports that no public access block is configured. The gateway does not support them.
     pub(super) async fn get_public_access_block(
         &self,
         request: S3Request<dto::GetPublicAccessBlockInput>,
@@ -37,6 +39,7 @@ impl Operations {
         .await
     }
 
+    /// Reports that no ownership controls are configured. The gateway does not support them.
     pub(super) async fn get_bucket_ownership_controls(
         &self,
         request: S3Request<dto::GetBucketOwnershipControlsInput>,
@@ -50,6 +53,7 @@ impl Operations {
         .await
     }
 
+    /// Reports that bucket replication is not configured. The gateway does not support it.
     pub(super) async fn get_bucket_replication(
         &self,
         request: S3Request<dto::GetBucketReplicationInput>,
@@ -63,6 +67,7 @@ impl Operations {
         .await
     }
 
+    /// Reports that website hosting is not configured. The gateway does not support it.
     pub(super) async fn get_bucket_website(
         &self,
         request: S3Request<dto::GetBucketWebsiteInput>,
@@ -76,66 +81,76 @@ impl Operations {
         .await
     }
 
+    /// Returns an empty configuration, because transfer acceleration is not supported.
     pub(super) async fn get_bucket_accelerate_configuration(
         &self,
         request: S3Request<dto::GetBucketAccelerateConfigurationInput>,
     ) -> S3Result<S3Response<dto::GetBucketAccelerateConfigurationOutput>> {
-        empty(Context::of(&request)?, &request.input.bucket).await
+        empty_response(Context::of(&request)?, &request.input.bucket).await
     }
 
+    /// Returns an empty configuration, because bucket logging is not supported.
     pub(super) async fn get_bucket_logging(
         &self,
         request: S3Request<dto::GetBucketLoggingInput>,
     ) -> S3Result<S3Response<dto::GetBucketLoggingOutput>> {
-        empty(Context::of(&request)?, &request.input.bucket).await
+        empty_response(Context::of(&request)?, &request.input.bucket).await
     }
 
+    /// Returns an empty configuration, because event notifications are not supported.
     pub(super) async fn get_bucket_notification_configuration(
         &self,
         request: S3Request<dto::GetBucketNotificationConfigurationInput>,
     ) -> S3Result<S3Response<dto::GetBucketNotificationConfigurationOutput>> {
-        empty(Context::of(&request)?, &request.input.bucket).await
+        empty_response(Context::of(&request)?, &request.input.bucket).await
     }
 
+    /// Checks access, but deletes nothing: bucket encryption can never be configured.
     pub(super) async fn delete_bucket_encryption(
         &self,
         request: S3Request<dto::DeleteBucketEncryptionInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketEncryptionOutput>> {
-        empty(Context::of(&request)?, &request.input.bucket).await
+        empty_response(Context::of(&request)?, &request.input.bucket).await
     }
 
+    /// Checks access, but deletes nothing: a public access block can never be configured.
     pub(super) async fn delete_public_access_block(
         &self,
         request: S3Request<dto::DeletePublicAccessBlockInput>,
     ) -> S3Result<S3Response<dto::DeletePublicAccessBlockOutput>> {
-        empty(Context::of(&request)?, &request.input.bucket).await
+        empty_response(Context::of(&request)?, &request.input.bucket).await
     }
 
+    /// Checks access, but deletes nothing: ownership controls can never be configured.
     pub(super) async fn delete_bucket_ownership_controls(
         &self,
         request: S3Request<dto::DeleteBucketOwnershipControlsInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketOwnershipControlsOutput>> {
-        empty(Context::of(&request)?, &request.input.bucket).await
+        empty_response(Context::of(&request)?, &request.input.bucket).await
     }
 
+    /// Checks access, but deletes nothing: bucket replication can never be configured.
     pub(super) async fn delete_bucket_replication(
         &self,
         request: S3Request<dto::DeleteBucketReplicationInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketReplicationOutput>> {
-        empty(Context::of(&request)?, &request.input.bucket).await
+        empty_response(Context::of(&request)?, &request.input.bucket).await
     }
 
+    /// Checks access, but deletes nothing: website hosting can never be configured.
     pub(super) async fn delete_bucket_website(
         &self,
         request: S3Request<dto::DeleteBucketWebsiteInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketWebsiteOutput>> {
-        empty(Context::of(&request)?, &request.input.bucket).await
+        empty_response(Context::of(&request)?, &request.input.bucket).await
     }
 
+    /// Always reports that the bucket's owner pays, because the gateway has no billing.
     pub(super) async fn get_bucket_request_payment(
         &self,
         request: S3Request<dto::GetBucketRequestPaymentInput>,
     ) -> S3Result<S3Response<dto::GetBucketRequestPaymentOutput>> {
+        // Fetch the details only to check that the bucket exists and the caller may manage it.
         Context::of(&request)?.bucket_details(&request.input.bucket).await?;
         let payer = Some(dto::Payer::from_static(dto::Payer::BUCKET_OWNER));
         Ok(S3Response::new(dto::GetBucketRequestPaymentOutput { payer }))
@@ -154,7 +169,7 @@ async fn not_configured<O>(
 }
 
 /// Checks that the signer may manage the bucket, then returns an empty response.
-async fn empty<O: Default>(context: Context, bucket: &str) -> S3Result<S3Response<O>> {
+async fn empty_response<O: Default>(context: Context, bucket: &str) -> S3Result<S3Response<O>> {
     context.bucket_details(bucket).await?;
     Ok(S3Response::new(O::default()))
 }

@@ -32,6 +32,7 @@ impl Operations {
         Ok(S3Response::new(dto::GetBucketAclOutput { grants, owner }))
     }
 
+    /// Replaces a bucket's ACL with the one in the request's XML body or in its headers.
     pub(super) async fn put_bucket_acl(
         &self,
         request: S3Request<dto::PutBucketAclInput>,
@@ -55,6 +56,7 @@ impl Operations {
         context.change_setting_of(&details.info, BucketChange::Acl(acl)).await
     }
 
+    /// Returns the bucket's ACL, because objects have no ACL of their own.
     pub(super) async fn get_object_acl(
         &self,
         request: S3Request<dto::GetObjectAclInput>,
@@ -75,6 +77,9 @@ impl Operations {
         Ok(S3Response::new(dto::GetObjectAclOutput { grants, owner, ..Default::default() }))
     }
 
+    /// Accepts an object ACL only if it matches the access that already applies.
+    ///
+    /// Nothing is stored, because objects have no ACL of their own.
     pub(super) async fn put_object_acl(
         &self,
         request: S3Request<dto::PutObjectAclInput>,
@@ -111,9 +116,9 @@ impl Operations {
 
 /// Refuses ACL headers for an object unless they match the access that already applies.
 ///
-/// A canned ACL must agree with the existing grants on whether the public can read the object.
-/// Grant headers must list all of the bucket's grants, which only a caller with `manage` may see.
-/// Without ACL headers, no request goes to the leader.
+/// Objects have no ACL of their own, so a different ACL could not take effect. A canned ACL must
+/// agree with the existing grants on who can read the object. Grant headers must list exactly the
+/// bucket's grants.
 pub(super) async fn check_object_acl(
     context: &Context,
     bucket: &str,
@@ -129,17 +134,17 @@ pub(super) async fn check_object_acl(
 
     let Some(canned) = headers.canned else { return Ok(()) };
     let FoundBucket { info, public, .. } = context.find_bucket(bucket).await?;
-    let anybody_reads = group_can_read(&public, ANONYMOUS)
+    let anonymous_can_read = group_can_read(&public, ANONYMOUS)
         || is_public(context, key::parse(info.directory, key)?).await?;
-    let users_read = group_can_read(&public, EVERYONE);
+    let all_users_can_read = group_can_read(&public, EVERYONE);
 
     let changes_nothing = match canned {
         ObjectCannedACL::PRIVATE
         | ObjectCannedACL::BUCKET_OWNER_READ
-        | ObjectCannedACL::BUCKET_OWNER_FULL_CONTROL => !anybody_reads && !users_read,
-        ObjectCannedACL::AUTHENTICATED_READ => users_read && !anybody_reads,
-        // In S3, `WRITE` on an object allows nothing.
-        ObjectCannedACL::PUBLIC_READ | ObjectCannedACL::PUBLIC_READ_WRITE => anybody_reads,
+        | ObjectCannedACL::BUCKET_OWNER_FULL_CONTROL => !anonymous_can_read && !all_users_can_read,
+        ObjectCannedACL::AUTHENTICATED_READ => all_users_can_read && !anonymous_can_read,
+        // Treat both public ACLs alike, because S3's `WRITE` permission has no effect on an object.
+        ObjectCannedACL::PUBLIC_READ | ObjectCannedACL::PUBLIC_READ_WRITE => anonymous_can_read,
         ObjectCannedACL::AWS_EXEC_READ => false,
         _ => return Err(s3_error!(InvalidArgument, "there is no canned ACL {canned:?}")),
     };

@@ -16,7 +16,7 @@ const ATTRIBUTES: [&str; 5] = [
     ObjectAttributes::STORAGE_CLASS,
 ];
 
-/// Marks the response for [`unquote_etag`].
+/// Marks a response whose XML body must have its ETag without quotes.
 #[derive(Clone, Copy)]
 struct BareEtag;
 
@@ -35,6 +35,7 @@ pub(crate) fn unquote_etag(response: &mut HttpResponse) {
 }
 
 impl Operations {
+    /// Returns the attributes of an object that the request names, such as its size or its parts.
     pub(super) async fn get_object_attributes(
         &self,
         request: S3Request<dto::GetObjectAttributesInput>,
@@ -86,7 +87,7 @@ impl Operations {
     }
 }
 
-/// Returns the page of parts that was requested with `range`.
+/// Lists the parts of a multipart object within `range`, with the fields for pagination.
 fn describe_parts(version: &OpenedVersion, range: PartRange) -> dto::GetObjectAttributesParts {
     let describe = |part: &PartInfo| {
         // Report a part's checksum only if the object has one too.

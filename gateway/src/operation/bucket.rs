@@ -24,6 +24,7 @@ const TAG_KEY_CHARACTERS_MAX: usize = 128;
 const TAG_VALUE_CHARACTERS_MAX: usize = 256;
 
 impl Operations {
+    /// Creates a bucket that belongs to the caller, with the requested ACL and object lock.
     pub(super) async fn create_bucket(
         &self,
         request: S3Request<dto::CreateBucketInput>,
@@ -68,6 +69,9 @@ impl Operations {
         }))
     }
 
+    /// Deletes an empty bucket and its directory.
+    ///
+    /// If a file that S3 cannot list prevents this, the error explains that.
     pub(super) async fn delete_bucket(
         &self,
         request: S3Request<dto::DeleteBucketInput>,
@@ -87,6 +91,7 @@ impl Operations {
         Ok(S3Response::new(dto::DeleteBucketOutput {}))
     }
 
+    /// Succeeds if the caller may list the bucket, or has a grant on a directory in it.
     pub(super) async fn head_bucket(
         &self,
         request: S3Request<dto::HeadBucketInput>,
@@ -103,6 +108,7 @@ impl Operations {
         }))
     }
 
+    /// Returns one page of buckets. An anonymous caller gets an empty list.
     pub(super) async fn list_buckets(
         &self,
         request: S3Request<dto::ListBucketsInput>,
@@ -160,6 +166,7 @@ impl Operations {
     ) -> S3Result<S3Response<dto::GetBucketLocationOutput>> {
         let context = Context::of(&request)?;
         context.find_bucket(&request.input.bucket).await?;
+        // S3 reports its original region, us-east-1, as an empty location.
         let location_constraint =
             (context.region() != FIRST_REGION).then(|| context.region().to_owned().into());
         Ok(S3Response::new(dto::GetBucketLocationOutput { location_constraint }))
@@ -252,7 +259,7 @@ impl Operations {
 /// Refuses a request for a bucket in another region.
 fn check_location(input: &dto::CreateBucketInput, region: &str) -> S3Result<()> {
     let Some(configuration) = &input.create_bucket_configuration else { return Ok(()) };
-    // s3cmd sends `US` by default.
+    // Accept `US` as a location too, because s3cmd sends it by default.
     if configuration
         .location_constraint
         .as_ref()
@@ -268,6 +275,7 @@ fn check_location(input: &dto::CreateBucketInput, region: &str) -> S3Result<()> 
 
 /// Returns true if an existing bucket has the ACL and the object lock that `request` asks for.
 fn is_as_requested(existing: BucketDetails, mut request: CreateBucket) -> bool {
+    // A bucket's ACL also gives its owner all rights, which the request need not list.
     request.acl.insert(Principal::User(existing.info.owner), Rights::ALL);
     existing.acl == request.acl && existing.info.locking.is_some() == request.has_locking
 }

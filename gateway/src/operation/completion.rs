@@ -21,6 +21,7 @@ use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 type PartDigest = [u8; 16];
 
 impl Operations {
+    /// Joins the uploaded parts into one object, and returns its ETag, checksum and version.
     pub(super) async fn complete_multipart_upload(
         &self,
         request: S3Request<CompleteMultipartUploadInput>,
@@ -86,8 +87,8 @@ async fn complete(
             verify_checksum(input, &digests)?;
             digests
         }
-        // This may be a retry of a completed upload. Continue, because the state machine then
-        // returns the original result.
+        // The upload no longer exists, but this may be a retry of the request that completed it.
+        // Continue, because the metadata leader then returns the original result.
         Err(error) if error.bucket_refusal() == Some(&BucketRefusal::NoSuchUpload) => {
             Digests { etag, checksum: None }
         }
@@ -127,7 +128,7 @@ fn parse_parts(listed_parts: &[CompletedPart]) -> S3Result<Vec<(u16, PartDigest)
     Ok(parts)
 }
 
-/// Returns the stored part, if it has the listed ETag and checksum.
+/// Finds an uploaded part by number, and checks it against the client's ETag and checksum.
 fn stored_part<'a>(
     page: &'a PartPage,
     listed_part: &CompletedPart,
@@ -181,7 +182,8 @@ fn checksum_kind(
 
     let Some((algorithm, text)) = object_checksums(input).next() else { return Ok(None) };
 
-    // A value without a `-PARTS` suffix implies a full-object checksum.
+    // A composite checksum ends with the part count, as in `-3`. Without that suffix, assume a
+    // full-object checksum.
     let implied_type = if text.contains('-') {
         None
     } else {

@@ -52,7 +52,9 @@ pub(super) fn failed() -> S3Error {
     error::of_bucket(BucketRefusal::ConditionFailed)
 }
 
-/// Returns the condition of a write.
+/// Converts `If-Match` and `If-None-Match` into a condition on an object's ETag.
+///
+/// Weak ETags count only for `If-None-Match`.
 pub(super) fn of_write(
     if_match: Option<&ETagCondition>,
     if_none_match: Option<&ETagCondition>,
@@ -64,7 +66,9 @@ pub(super) fn of_write(
     }
 }
 
-/// Like [`of_write`], for the operations whose headers s3s does not parse.
+/// Parses the raw `If-Match` and `If-None-Match` headers into a condition on an object's ETag.
+///
+/// Fails if one of them is malformed or repeated.
 pub(super) fn of_headers(headers: &HeaderMap) -> S3Result<ObjectCondition> {
     let parse = |name: HeaderName| {
         let mut values = headers.get_all(&name).iter();
@@ -109,6 +113,8 @@ mod tests {
 
     #[test]
     fn a_weak_etag_in_a_list_counts_only_for_if_none_match() {
+        // Two distinct ETags. The headers below mark the first as weak, and add the invalid ETag
+        // "other".
         let weak = Etag::EMPTY;
         let strong = Etag { parts: Some(2), ..Etag::EMPTY };
 

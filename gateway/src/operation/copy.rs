@@ -24,6 +24,9 @@ use s3s::dto::{self, CopySource, MetadataDirective, Range, TaggingDirective};
 use s3s::{S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
 
 impl Operations {
+    /// Copies an object, sharing the source's stored data where possible.
+    ///
+    /// The copy keeps the source's metadata and tags, unless the request replaces them.
     pub(super) async fn copy_object(
         &self,
         request: S3Request<dto::CopyObjectInput>,
@@ -65,8 +68,8 @@ impl Operations {
             ));
         }
 
-        // Make a copy to itself conditional on the source's ETag. Otherwise it could bring back
-        // bytes that another request replaces meanwhile.
+        // When an object is copied onto itself, require that its ETag is still the same. Otherwise
+        // the copy could undo a concurrent overwrite.
         let adds_etag_condition =
             is_to_itself && condition.if_match.is_none() && condition.if_none_match.is_none();
         if adds_etag_condition {
@@ -121,6 +124,7 @@ impl Operations {
         }))
     }
 
+    /// Copies an object, or a byte range of it, into one part of a multipart upload.
     pub(super) async fn upload_part_copy(
         &self,
         request: S3Request<dto::UploadPartCopyInput>,
@@ -186,6 +190,7 @@ async fn open_source(
         _ => error,
     })?;
 
+    // Where a GET would respond with "304 Not Modified", a copy fails its precondition.
     let is_modified =
         condition.is_modified(version.digests.etag, version.object.summary.modified)?;
     if is_modified { Ok(version) } else { Err(condition::failed()) }
@@ -296,6 +301,7 @@ async fn compute_digests(
     Ok(Digests { etag, checksum: Some(ObjectChecksum { kind, value: hasher.finish() }) })
 }
 
+/// Returns the chunk size of the source's file, or the default if the source is a directory.
 fn chunk_size(source: &OpenedVersion) -> ChunkSize {
     source.object.file.as_ref().map(|file| file.chunk_size).unwrap_or_default()
 }

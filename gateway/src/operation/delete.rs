@@ -15,6 +15,9 @@ const KEYS_MAX: usize = 1000;
 type Deletion = S3Result<Option<ObjectVersion>>;
 
 impl Operations {
+    /// Deletes an object or one of its versions, if the request's conditions hold.
+    ///
+    /// The response names the delete marker that this created or removed, if any.
     pub(super) async fn delete_object(
         &self,
         request: S3Request<dto::DeleteObjectInput>,
@@ -51,6 +54,9 @@ impl Operations {
         }))
     }
 
+    /// Deletes a batch of objects, and reports success or failure for each key.
+    ///
+    /// In quiet mode, the response lists only the failures.
     pub(super) async fn delete_objects(
         &self,
         request: S3Request<dto::DeleteObjectsInput>,
@@ -101,7 +107,10 @@ impl Operations {
     }
 }
 
-/// Deletes the valid objects, and returns a result for each object, in order.
+/// Deletes a batch of objects, and returns a result for each entry, in order.
+///
+/// An `Err` in `objects` is an entry that could not be parsed. `bypasses_governance` overrides
+/// object locks in governance mode.
 async fn delete_all(
     context: &Context,
     objects: Vec<S3Result<DeleteObject>>,
@@ -118,7 +127,7 @@ async fn delete_all(
     Ok(objects.into_iter().map(|object| object.and_then(&mut next_result)).collect())
 }
 
-/// Converts one entry of a DeleteObjects request.
+/// Parses one entry of a DeleteObjects request into its key, version and conditions.
 fn parse(bucket: InodeId, object: &ObjectIdentifier) -> S3Result<DeleteObject> {
     let if_match = object.e_tag.clone().map(|etag| match etag.value() {
         "*" => ETagCondition::Any,

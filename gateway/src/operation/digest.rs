@@ -24,7 +24,7 @@ macro_rules! with_checksum {
 }
 pub(super) use with_checksum;
 
-/// Returns the ETag.
+/// Returns the ETag of an object or a part, for an S3 response.
 pub(super) fn etag(digests: &Digests) -> ETag {
     ETag::Strong(digests.etag.to_string())
 }

@@ -6,7 +6,7 @@ use super::version::{self, Lookup, OpenedVersion};
 use super::{Operations, lock, multipart, property, tagging};
 use crate::context::Context;
 use crate::guard::lenient::VerbatimOverrides;
-use crate::limit::WATCHED_BYTES_MIN;
+use crate::limit::REVOCABLE_BYTES_MIN;
 use crate::{body, error};
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::{BucketRefusal, Digests, PartRange};
@@ -18,6 +18,7 @@ use s3s::dto::{self, ChecksumMode, GetObjectInput, GetObjectOutput};
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
 impl Operations {
+    /// Streams an object, or the requested range or part of it, with its stored headers.
     pub(super) async fn get_object(
         &self,
         request: S3Request<GetObjectInput>,
@@ -26,6 +27,7 @@ impl Operations {
         let input = &request.input;
         let overrides = verbatim_overrides(&request)?;
 
+        // Pass `true` to also fetch the chunk locations, which reading the bytes needs.
         let version = open(&context, input, true).await?;
         let selection = select(&version, input, &request.headers)?;
         let mut output = describe(&version, &selection, input);
@@ -36,6 +38,7 @@ impl Operations {
         Ok(S3Response::with_headers(output, headers))
     }
 
+    /// Returns the headers that GetObject would return, without reading the object's bytes.
     pub(super) async fn head_object(
         &self,
         request: S3Request<dto::HeadObjectInput>,
@@ -44,6 +47,7 @@ impl Operations {
         let context = Context::of(&request)?;
         let input = input_of_head(request.input);
 
+        // Pass `false` to skip fetching the chunk locations.
         let version = open(&context, &input, false).await?;
         let selection = select(&version, &input, &request.headers)?;
 
@@ -74,7 +78,7 @@ async fn stream_body(
     };
 
     // Abort a large download if its access key is revoked meanwhile.
-    let revocation = if span.length > WATCHED_BYTES_MIN {
+    let revocation = if span.length > REVOCABLE_BYTES_MIN {
         Some(
             context
                 .world()
@@ -123,12 +127,17 @@ fn check_overrides(context: &Context, input: &GetObjectInput) -> S3Result<()> {
 
 /// Opens the version that a request reads, and evaluates the request's conditions.
 ///
-/// If `locates` is true, this also fetches the chunk locations for reading the bytes.
-async fn open(context: &Context, input: &GetObjectInput, locates: bool) -> S3Result<OpenedVersion> {
+/// If `needs_locations` is true, this also fetches the chunk locations for reading the bytes. "304
+/// Not Modified" is returned as an error.
+async fn open(
+    context: &Context,
+    input: &GetObjectInput,
+    needs_locations: bool,
+) -> S3Result<OpenedVersion> {
     check_overrides(context, input)?;
 
     let mut lookup = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
-    lookup.locates = locates;
+    lookup.locates = needs_locations;
     if let Some(number) = input.part_number {
         if input.range.is_some() {
             return Err(s3_error!(
@@ -170,7 +179,10 @@ fn unsigned_override() -> S3Error {
     s3_error!(InvalidRequest, "only a signed request can set the headers of its response")
 }
 
-/// Returns the non-ASCII `response-*` overrides, which the guard hid from s3s.
+/// Returns the non-ASCII response headers that `response-*` query parameters ask for.
+///
+/// They arrive in a request extension, because the s3s library cannot handle them. Fails if an
+/// anonymous request has any.
 fn verbatim_overrides<T>(request: &S3Request<T>) -> S3Result<HeaderMap> {
     let overrides = request.extensions.get::<VerbatimOverrides>().cloned().unwrap_or_default().0;
     if overrides.is_empty() || Context::of(request)?.user().is_some() {
@@ -192,33 +204,34 @@ fn select<'a>(
 ) -> S3Result<Selection<'a>> {
     let object = &version.object;
     let size = version.object.summary.size;
-    let whole =
+    let whole_object =
         Selection { span: (0..size).into(), is_partial: false, digests: Some(&version.digests) };
 
     if let Some(number) = input.part_number {
+        // Only the requested part was fetched, so it is the first in the list if it exists.
         return match object.parts.first() {
             Some(part) => {
                 let span = FileSpan { offset: part.offset, length: part.size };
                 Ok(Selection { span, is_partial: part.size > 0, digests: Some(&part.digests) })
             }
             // An object that was not uploaded in parts counts as a single part.
-            None if number == 1 => Ok(Selection { is_partial: size > 0, ..whole }),
+            None if number == 1 => Ok(Selection { is_partial: size > 0, ..whole_object }),
             None => {
                 Err(error::of_bucket(BucketRefusal::InvalidPart(multipart::part_number(number)?)))
             }
         };
     }
 
-    let Some(range) = input.range else { return Ok(whole) };
+    let Some(range) = input.range else { return Ok(whole_object) };
 
     // Ignore the range unless `If-Range` is the current ETag (RFC 9110, section 13.1.5). A date
     // never matches, because an object can change twice in a second.
     if headers.get(IF_RANGE).is_some_and(|etag| *etag != quoted_etag(version)) {
-        return Ok(whole);
+        return Ok(whole_object);
     }
 
     match range.check(size) {
-        Ok(range) if range.is_empty() => Ok(whole),
+        Ok(range) if range.is_empty() => Ok(whole_object),
         Ok(range) => Ok(Selection { span: range.into(), is_partial: true, digests: None }),
         Err(_) => {
             let error =
@@ -250,7 +263,9 @@ fn stored_headers(version: &OpenedVersion, input: &GetObjectInput) -> HeaderMap 
     headers
 }
 
-/// Builds the response, except for its body and the [`stored_headers`].
+/// Builds the GetObject response for the selected bytes of an object.
+///
+/// The caller adds the body, and the headers stored with the object, such as `Cache-Control`.
 fn describe(
     version: &OpenedVersion,
     selection: &Selection<'_>,
@@ -267,7 +282,7 @@ fn describe(
     let (metadata, omitted_count) = property::metadata(&object.extended);
     let retention = object.lock.retention;
 
-    // Report a checksum only if the object has one, although a part can have one on its own.
+    // Report the checksum of the selected bytes only if the object as a whole has a checksum too.
     let wants_checksum =
         input.checksum_mode.as_ref().is_some_and(|mode| mode.as_str() == ChecksumMode::ENABLED);
     let checksum = match (&version.digests.checksum, selection.digests) {

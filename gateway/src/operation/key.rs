@@ -23,7 +23,9 @@ pub(super) fn parse_upload(bucket: InodeId, key: &str, id: &str) -> S3Result<Mul
     Ok(Multipart { key: parse(bucket, key)?, id })
 }
 
-/// Returns the version id for the response to a write, which omits the null version.
+/// Returns the version id for the response to a write.
+///
+/// Returns `None` for S3's "null" version, which objects get while versioning is not enabled.
 pub(super) fn new_version(version: Option<ObjectVersion>) -> Option<String> {
     version.filter(|version| *version != ObjectVersion::Null).map(|version| version.to_string())
 }

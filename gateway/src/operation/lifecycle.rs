@@ -129,7 +129,7 @@ fn parse(input: &dto::LifecycleRule) -> S3Result<LifecycleRule> {
     if let Some(expiration) = &input.noncurrent_version_expiration {
         rule.older_version_days = Some(parse_days(expiration.noncurrent_days)?);
         rule.older_versions_kept =
-            expiration.newer_noncurrent_versions.map(parse_kept).transpose()?;
+            expiration.newer_noncurrent_versions.map(parse_versions_kept).transpose()?;
     }
     if let Some(abort) = &input.abort_incomplete_multipart_upload {
         rule.multipart_days = Some(parse_days(abort.days_after_initiation)?);
@@ -221,6 +221,7 @@ fn parse_filter(rule: &dto::LifecycleRule) -> S3Result<ObjectFilter> {
     Ok(ObjectFilter { prefix, tags, larger_than, smaller_than, is_bare_prefix: false })
 }
 
+/// Counts the conditions of a lifecycle filter: its prefix, its tags and its size limits.
 fn count_conditions(conditions: &dto::LifecycleRuleAndOperator) -> usize {
     let sizes =
         conditions.object_size_greater_than.iter().chain(&conditions.object_size_less_than).count();
@@ -234,7 +235,7 @@ fn parse_days(days: Option<i32>) -> S3Result<u32> {
 }
 
 /// Parses `NewerNoncurrentVersions`, the number of older versions that a rule keeps.
-fn parse_kept(versions: i32) -> S3Result<u8> {
+fn parse_versions_kept(versions: i32) -> S3Result<u8> {
     let versions = u8::try_from(versions)
         .ok()
         .filter(|versions| (1..=OLDER_VERSIONS_KEPT_MAX).contains(versions));
@@ -260,7 +261,8 @@ fn show(rule: LifecycleRule) -> dto::LifecycleRule {
             Some(dto::LifecycleExpiration { date: Some(timestamp(date)), ..Default::default() })
         }
         None if has_other_action && !rule.removes_lone_markers => None,
-        // A rule needs an action, so without any other, show this one even if it is `false`.
+        // S3 requires at least one action per rule. If there is no other, report
+        // `ExpiredObjectDeleteMarker` even if it is `false`.
         None => Some(dto::LifecycleExpiration {
             expired_object_delete_marker: Some(rule.removes_lone_markers),
             ..Default::default()

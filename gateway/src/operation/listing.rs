@@ -24,6 +24,7 @@ const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'*');
 
 impl Operations {
+    /// Returns the page of a bucket's objects that follows the key `marker`, with their owner.
     pub(super) async fn list_objects(
         &self,
         request: S3Request<dto::ListObjectsInput>,
@@ -46,12 +47,13 @@ impl Operations {
             contents: Some(query.objects(&page, true)?),
             common_prefixes: query.common_prefixes(&page)?,
             delimiter: query.delimiter()?,
-            next_marker: query.encode_some(next_page_marker(&page, |object| &object.key))?,
+            next_marker: query.encode_optional(next_page_marker(&page, |object| &object.key))?,
             encoding_type: query.encoding,
             request_charged: None,
         }))
     }
 
+    /// Returns the page of a bucket's objects that follows the continuation token or `start_after`.
     pub(super) async fn list_objects_v2(
         &self,
         request: S3Request<dto::ListObjectsV2Input>,
@@ -86,12 +88,13 @@ impl Operations {
             contents: Some(query.objects(&page, input.fetch_owner == Some(true))?),
             common_prefixes: query.common_prefixes(&page)?,
             delimiter: query.delimiter()?,
-            start_after: query.encode_some(input.start_after.as_deref())?,
+            start_after: query.encode_optional(input.start_after.as_deref())?,
             encoding_type: query.encoding,
             request_charged: None,
         }))
     }
 
+    /// Returns one page of a bucket's object versions and delete markers.
     pub(super) async fn list_object_versions(
         &self,
         request: S3Request<dto::ListObjectVersionsInput>,
@@ -119,7 +122,7 @@ impl Operations {
             key_marker: Some(query.encode(&marker)?),
             max_keys: Some(query.max_keys),
             name: Some(input.bucket),
-            next_key_marker: query.encode_some(next_key)?,
+            next_key_marker: query.encode_optional(next_key)?,
             next_version_id_marker: next_page_item(&page)
                 .map(|summary| summary.version.to_string()),
             prefix: query.prefix()?,
@@ -129,12 +132,14 @@ impl Operations {
             request_charged: None,
         };
 
-        // Give s3s an empty output. `order_versions` replaces it with the real listing.
+        // The s3s library would serialize versions and delete markers in the wrong order. So return
+        // an empty output, and attach our own XML, which later replaces the response body.
         let mut response = S3Response::new(dto::ListObjectVersionsOutput::default());
         response.extensions.insert(VersionListing::write(&head, &entries)?);
         Ok(response)
     }
 
+    /// Returns one page of a bucket's unfinished multipart uploads.
     pub(super) async fn list_multipart_uploads(
         &self,
         request: S3Request<dto::ListMultipartUploadsInput>,
@@ -144,7 +149,7 @@ impl Operations {
         let query =
             KeyQuery::new(input.prefix, input.delimiter, input.max_uploads, input.encoding_type)?;
         let marker = input.key_marker.unwrap_or_default();
-        // Without a key marker, the upload id marker is ignored. For versions, that is an error.
+        // Ignore `upload-id-marker` unless the request also has a `key-marker`.
         let id_marker = if marker.is_empty() {
             String::new()
         } else {
@@ -163,7 +168,7 @@ impl Operations {
             is_truncated: Some(page.more),
             key_marker: Some(query.encode(&marker)?),
             max_uploads: Some(query.max_keys),
-            next_key_marker: query.encode_some(next_key)?,
+            next_key_marker: query.encode_optional(next_key)?,
             next_upload_id_marker: next_page_item(&page).map(|upload| upload.id.to_string()),
             prefix: query.prefix()?,
             upload_id_marker: Some(id_marker),
@@ -189,6 +194,7 @@ enum VersionEntry {
 struct VersionListing(Bytes);
 
 impl VersionListing {
+    /// Serializes a ListObjectVersions response: the fields of `head`, then `entries` in order.
     fn write(
         head: &dto::ListObjectVersionsOutput,
         entries: &[VersionEntry],
@@ -228,6 +234,7 @@ struct KeyQuery {
 }
 
 impl KeyQuery {
+    /// Validates the parameters of a listing, and fills in their defaults.
     fn new(
         prefix: Option<String>,
         delimiter: Option<String>,
@@ -250,7 +257,9 @@ impl KeyQuery {
         })
     }
 
-    /// Returns the page that begins after a key. An empty page is always the last one.
+    /// Calls `list` to fetch the page of a bucket's listing that follows the key `after`.
+    ///
+    /// An empty page is always reported as the last one, because it has no key to continue from.
     async fn run<T, F: Future<Output = Result<KeyPage<T>, ClientError>>>(
         &self,
         context: &Context,
@@ -290,37 +299,45 @@ impl KeyQuery {
         }
     }
 
-    fn encode_some(&self, key: Option<&str>) -> S3Result<Option<String>> {
+    /// Encodes an optional key for the response, with URL encoding if the request asked for it.
+    fn encode_optional(&self, key: Option<&str>) -> S3Result<Option<String>> {
         key.map(|key| self.encode(key)).transpose()
     }
 
+    /// Returns the request's prefix, encoded for the response.
     fn prefix(&self) -> S3Result<Option<String>> {
-        self.encode_some(Some(&self.prefix))
+        self.encode_optional(Some(&self.prefix))
     }
 
+    /// Returns the request's delimiter, encoded for the response, or `None` if it is empty.
     fn delimiter(&self) -> S3Result<Option<String>> {
-        self.encode_some(Some(self.delimiter.as_str()).filter(|delimiter| !delimiter.is_empty()))
+        self.encode_optional(
+            Some(self.delimiter.as_str()).filter(|delimiter| !delimiter.is_empty()),
+        )
     }
 
+    /// Returns a page's common prefixes (its "subdirectories"), encoded for the response.
     fn common_prefixes<T>(&self, page: &KeyPage<T>) -> S3Result<Option<Vec<CommonPrefix>>> {
         let prefixes = page.items.iter().filter_map(|item| match item {
             KeyItem::Prefix(prefix) => {
-                Some(self.encode_some(Some(prefix)).map(|prefix| CommonPrefix { prefix }))
+                Some(self.encode_optional(Some(prefix)).map(|prefix| CommonPrefix { prefix }))
             }
             KeyItem::One(_) => None,
         });
         prefixes.collect::<S3Result<_>>().map(Some)
     }
 
+    /// Converts a page's objects into the entries of an S3 listing.
     fn objects(
         &self,
         page: &KeyPage<ObjectSummary>,
-        has_owner: bool,
+        includes_owner: bool,
     ) -> S3Result<Vec<dto::Object>> {
-        let owner = has_owner.then_some(page.owner.as_str());
+        let owner = includes_owner.then_some(page.owner.as_str());
         items(page).map(|summary| self.object(summary, owner)).collect()
     }
 
+    /// Converts an object's summary into an entry of an S3 listing.
     fn object(&self, summary: &ObjectSummary, owner: Option<&str>) -> S3Result<dto::Object> {
         let kind = summary
             .digests
@@ -340,6 +357,7 @@ impl KeyQuery {
         })
     }
 
+    /// Converts an object version or a delete marker into an entry of ListObjectVersions.
     fn version(&self, summary: &ObjectSummary, owner: &str) -> S3Result<VersionEntry> {
         let dto::Object {
             checksum_algorithm,
@@ -378,6 +396,7 @@ impl KeyQuery {
         }))
     }
 
+    /// Converts an unfinished upload into an entry of ListMultipartUploads.
     fn upload(&self, upload: &MultipartInfo) -> S3Result<dto::MultipartUpload> {
         Ok(dto::MultipartUpload {
             checksum_algorithm: upload.checksum.map(digest::algorithm),
@@ -422,7 +441,9 @@ fn next_page_item<T>(page: &KeyPage<T>) -> Option<&T> {
     }
 }
 
-/// Parses the version or upload id after which a page begins. It needs a key `marker`.
+/// Parses the version id or upload id after which a listing continues.
+///
+/// Returns `None` for an empty `id`. An id is valid only together with a key in `marker`.
 fn parse_id_marker<I: FromStr>(marker: &str, id: &str) -> S3Result<Option<I>> {
     if id.is_empty() {
         return Ok(None);

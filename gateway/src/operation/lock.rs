@@ -22,6 +22,7 @@ const DEFAULT_RETENTION_MAX: RetentionPeriod = RetentionPeriod::Years(100);
 const MILLISECOND_NS: u128 = 1_000_000;
 
 impl Operations {
+    /// Enables object lock for a bucket, and sets or clears its default retention.
     pub(super) async fn put_object_lock_configuration(
         &self,
         request: S3Request<dto::PutObjectLockConfigurationInput>,
@@ -68,6 +69,7 @@ impl Operations {
         Ok(S3Response::new(dto::GetObjectLockConfigurationOutput { object_lock_configuration }))
     }
 
+    /// Sets or clears the retention that protects an object version from deletion until a date.
     pub(super) async fn put_object_retention(
         &self,
         request: S3Request<dto::PutObjectRetentionInput>,
@@ -103,7 +105,7 @@ impl Operations {
             lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref()))
                 .await?;
 
-        let retention = lock.retention.ok_or_else(|| never_set("retention"))?;
+        let retention = lock.retention.ok_or_else(|| not_set_error("retention"))?;
         let retention = Some(dto::ObjectLockRetention {
             mode: Some(dto::ObjectLockRetentionMode::from_static(mode_name(retention.mode))),
             retain_until_date: Some(timestamp(retention.until)),
@@ -135,7 +137,7 @@ impl Operations {
             lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref()))
                 .await?;
 
-        let status = Some(show_hold(lock.legal_hold.ok_or_else(|| never_set("legal hold"))?));
+        let status = Some(show_hold(lock.legal_hold.ok_or_else(|| not_set_error("legal hold"))?));
         Ok(S3Response::new(dto::GetObjectLegalHoldOutput {
             legal_hold: Some(dto::ObjectLockLegalHold { status }),
         }))
@@ -254,6 +256,7 @@ fn parse_retention(
     }
 }
 
+/// Parses an object lock's retention mode. An unknown name fails with the code `malformed`.
 fn parse_mode(name: &str, malformed: S3ErrorCode) -> S3Result<RetentionMode> {
     let mode = [RetentionMode::Governance, RetentionMode::Compliance]
         .into_iter()
@@ -271,6 +274,7 @@ pub(super) fn mode_name(mode: RetentionMode) -> &'static str {
     }
 }
 
+/// Returns true if a legal hold is `ON`. An unknown status fails with the code `malformed`.
 fn parse_hold(status: &str, malformed: S3ErrorCode) -> S3Result<bool> {
     match status {
         ObjectLockLegalHoldStatus::ON => Ok(true),
@@ -286,6 +290,7 @@ pub(super) fn show_hold(is_held: bool) -> ObjectLockLegalHoldStatus {
     ObjectLockLegalHoldStatus::from_static(status)
 }
 
-fn never_set(setting: &str) -> S3Error {
+/// Returns the error for reading a retention or a legal hold that the object does not have.
+fn not_set_error(setting: &str) -> S3Error {
     s3_error!(NoSuchObjectLockConfiguration, "the object has no {setting}")
 }

@@ -14,6 +14,9 @@ use s3s::dto::{self, StorageClass};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 impl Operations {
+    /// Starts a multipart upload, and returns its id.
+    ///
+    /// This request fixes the future object's metadata, tags, lock and checksum algorithm.
     pub(super) async fn create_multipart_upload(
         &self,
         request: S3Request<dto::CreateMultipartUploadInput>,
@@ -57,6 +60,7 @@ impl Operations {
         }))
     }
 
+    /// Stores the request's body as one part of a multipart upload, and returns its digests.
     pub(super) async fn upload_part(
         &self,
         mut request: S3Request<dto::UploadPartInput>,
@@ -112,6 +116,7 @@ impl Operations {
         Ok(S3Response::new(dto::AbortMultipartUploadOutput::default()))
     }
 
+    /// Returns one page of the parts that a multipart upload has received so far.
     pub(super) async fn list_parts(
         &self,
         request: S3Request<dto::ListPartsInput>,

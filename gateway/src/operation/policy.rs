@@ -13,6 +13,7 @@ use dfs_core::wire::metadata::{
 use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
 
 impl Operations {
+    /// Translates a bucket policy into grants, and stores them together with the policy's text.
     pub(super) async fn put_bucket_policy(
         &self,
         request: S3Request<dto::PutBucketPolicyInput>,
@@ -60,6 +61,8 @@ impl Operations {
         let bucket = &request.input.bucket;
         let details = context.bucket_details(bucket).await?;
 
+        // Parse the stored policy again to get its grants. `false` skips the stricter validation
+        // for versioned buckets.
         let grants = details
             .settings
             .policy

@@ -70,7 +70,8 @@ pub(super) use stated_properties;
 impl StatedProperties<'_> {
     /// Validates the properties of a new object, and converts them to the stored form.
     ///
-    /// Only an ACL needs a request to the leader.
+    /// Tags, headers and user metadata become extended attributes. An ACL is checked, but not
+    /// stored.
     pub(super) async fn check<I: Sync>(
         self,
         request: &S3Request<I>,
@@ -91,6 +92,7 @@ impl StatedProperties<'_> {
         Ok(ObjectProperties { extended, lock })
     }
 
+    /// Adds the object's HTTP headers, such as `Content-Type`, to its extended attributes.
     fn add_headers(&self, extended: &mut ExtendedAttributes) -> S3Result<()> {
         for (name, value) in self.headers {
             let value = value.unwrap_or_default();
@@ -113,6 +115,7 @@ impl StatedProperties<'_> {
         Ok(())
     }
 
+    /// Adds the user metadata (`x-amz-meta-*`) to the extended attributes, and checks its size.
     fn add_metadata(&self, extended: &mut ExtendedAttributes) -> S3Result<()> {
         let mut bytes = 0;
         for (name, value) in self.metadata.into_iter().flatten() {
@@ -132,7 +135,7 @@ impl StatedProperties<'_> {
     }
 }
 
-/// Adds the stored headers that the guard hid from s3s.
+/// Stores headers that the s3s library could not parse as extended attributes, byte for byte.
 fn add_verbatim_headers(headers: &VerbatimHeaders, extended: &mut ExtendedAttributes) {
     for (name, value) in &headers.0 {
         if !value.is_empty() {
@@ -164,7 +167,7 @@ pub(super) fn with_prefix<'a>(
         .filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, value.as_slice())))
 }
 
-/// Returns a stored header.
+/// Returns an HTTP header stored in an object's extended attributes, if it is valid header text.
 pub(super) fn header(extended: &ExtendedAttributes, name: &str) -> Option<String> {
     let value = extended.0.get(&format!("{HEADER_ATTRIBUTE}{name}"))?;
     String::from_utf8(value.clone()).ok().filter(|text| HeaderValue::from_str(text).is_ok())
@@ -205,6 +208,7 @@ fn without_chunking(encodings: &str) -> String {
 mod tests {
     use super::*;
 
+    /// Extended attributes that are not valid as HTTP headers are omitted from responses.
     #[test]
     fn attributes_that_no_header_can_have_are_left_out() {
         let attributes: [(&str, &[u8]); 7] = [
@@ -223,6 +227,8 @@ mod tests {
         let headers = ["content-type", "content-language", "cache-control"]
             .map(|name| header(&extended, name));
         assert_eq!(headers, [None, None, Some("no-cache".to_owned())]);
+
+        // Of the four metadata entries, only `Color` is valid. The other 3 are counted as omitted.
         assert_eq!(metadata(&extended), ([("color".to_owned(), "red".to_owned())].into(), 3));
     }
 }

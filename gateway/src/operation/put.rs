@@ -16,6 +16,9 @@ use http::{HeaderMap, HeaderValue, Method};
 use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
 
 impl Operations {
+    /// Stores the request's body as an object. Also serves uploads from POST forms.
+    ///
+    /// A key that ends with a slash creates a directory instead.
     pub(super) async fn put_object(
         &self,
         mut request: S3Request<dto::PutObjectInput>,
@@ -33,6 +36,7 @@ impl Operations {
             let properties = properties.clone();
             let object = NewObject { key: key.clone(), condition, digests: None, properties };
             if key.is_directory {
+                // A directory must have an empty body, so treat an unknown size as non-empty.
                 return put_directory(context, object, source.size().unwrap_or(u64::MAX)).await;
             }
 

@@ -26,13 +26,15 @@ impl Context {
         Ok(client.buckets().find(&bucket.name).await.map_err(error::of_client)?.rights)
     }
 
-    /// Returns all settings of a bucket. Needs `manage`.
+    /// Returns all settings of a bucket. The caller needs the `manage` right on it.
     pub(super) async fn bucket_details(&self, name: &str) -> S3Result<BucketDetails> {
         let bucket = self.find_bucket(name).await?.info.directory;
         self.client().buckets().show(bucket).await.map_err(error::of_client)
     }
 
-    /// Changes a setting of the named bucket, and returns an empty response. Needs `manage`.
+    /// Changes a setting of the named bucket, and returns an empty response.
+    ///
+    /// The caller needs the `manage` right on the bucket.
     pub(super) async fn change_setting<O: Default>(
         &self,
         name: &str,
@@ -41,7 +43,7 @@ impl Context {
         self.change_setting_of(&self.find_bucket(name).await?.info, change).await
     }
 
-    /// As [`Context::change_setting`], for a bucket that was looked up before.
+    /// Changes a setting of a bucket that was already looked up, and returns an empty response.
     pub(super) async fn change_setting_of<O: Default>(
         &self,
         bucket: &BucketInfo,

@@ -104,7 +104,9 @@ pub(super) fn of_header(header: &str) -> S3Result<ExtendedAttributes> {
     Ok(ExtendedAttributes(attributes.collect()))
 }
 
-/// Returns an object's tags. Skips unprintable ones, which a mount can have written.
+/// Returns the tags in an object's extended attributes.
+///
+/// Skips unprintable ones, which a program may have set through a FUSE mount.
 pub(super) fn stored(extended: &ExtendedAttributes) -> impl Iterator<Item = (&str, &str)> {
     let tags = property::with_prefix(extended, TAG_ATTRIBUTE);
     let tags = tags.filter_map(|(key, value)| Some((key, str::from_utf8(value).ok()?)));
@@ -147,8 +149,10 @@ fn is_printable(text: &str) -> bool {
 mod tests {
     use super::*;
 
+    /// Extended attributes with an empty key or unprintable bytes are not reported as tags.
     #[test]
     fn attributes_that_xml_cannot_have_are_no_tags() {
+        // Start with two valid tags from a URL-encoded header, and add four invalid ones.
         let mut extended = of_header("a+b=c%26d&bare").unwrap();
         for (key, value) in
             [("binary", &b"\xff"[..]), ("bell", b"\x07"), ("\x01", b"x"), ("", b"x")]

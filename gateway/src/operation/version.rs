@@ -25,7 +25,9 @@ pub(super) struct Lookup<'a> {
 }
 
 impl<'a> Lookup<'a> {
-    /// Creates a lookup without parts or locations. `version` defaults to the latest.
+    /// Describes which object version to open. `version` defaults to the latest.
+    ///
+    /// The lookup fetches neither the list of parts nor the chunk locations.
     pub(super) fn new(bucket: &'a str, key: &'a str, version: Option<&'a str>) -> Lookup<'a> {
         Lookup { bucket, key, version, parts: PartRange::default(), locates: false }
     }
@@ -38,7 +40,10 @@ pub(super) struct OpenedVersion {
 }
 
 impl OpenedVersion {
-    /// Opens a version. This takes one request to the leader if the bucket is cached.
+    /// Looks up an object version on the metadata leader.
+    ///
+    /// Fails if the key is missing or the version is a delete marker. The error's
+    /// `x-amz-delete-marker` header tells the two cases apart.
     pub(super) async fn open(context: &Context, lookup: Lookup<'_>) -> S3Result<OpenedVersion> {
         let version = key::parse_version(lookup.version)?;
         let Lookup { parts, locates, .. } = lookup;

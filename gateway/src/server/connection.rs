@@ -3,7 +3,7 @@
 use super::socket::{self, WatchedSocket};
 use super::{Server, http};
 use crate::exchange;
-use crate::limit::{HANDSHAKE_TIME, IDLE_WHEN_CROWDED, LINGER};
+use crate::limit::{EVICTION_IDLE_TIME, HANDSHAKE_TIME, LINGER};
 use dfs_client::Waiter;
 use dfs_transport::lock::Mutex;
 use futures_util::FutureExt;
@@ -37,47 +37,51 @@ pub(crate) struct Activity {
 enum Phase {
     /// No request is running.
     Idle,
-    /// A request is running, but does not count against a user's share yet.
+    /// A request has begun, but does not count against a user's request limit yet.
     Arriving,
-    /// A request is running, and counts against its user's share.
+    /// A request is running, and counts against its user's request limit.
     Admitted,
 }
 
 impl Activity {
+    /// Records that the connection enters `phase` now.
     fn enter(&self, phase: Phase) {
         *self.phase.lock() = (phase, Instant::now());
     }
 
-    /// Records that the running request was admitted.
+    /// Records that the connection's request may run, and whether it has a valid signature.
     pub(crate) fn admit(&self, is_signed: bool) {
         self.is_signed.store(is_signed, Ordering::Relaxed);
         self.enter(Phase::Admitted);
     }
 
-    /// Returns the phase if it has lasted for at least [`IDLE_WHEN_CROWDED`].
+    /// Returns the connection's phase, or `None` if that phase began only a moment ago.
     ///
-    /// The delay protects a connection whose next request is already on its way.
-    fn lasting_phase(&self) -> Option<Phase> {
+    /// This grace period avoids closing a connection whose next request is already on its way.
+    fn stable_phase(&self) -> Option<Phase> {
         let (phase, since) = *self.phase.lock();
-        (since.elapsed() >= IDLE_WHEN_CROWDED).then_some(phase)
+        (since.elapsed() >= EVICTION_IDLE_TIME).then_some(phase)
     }
 
+    /// Returns true if no request has run for a while, and no response is waiting to be sent.
     fn is_idle(&self) -> bool {
-        self.lasting_phase() == Some(Phase::Idle) && !self.is_blocked.load(Ordering::Relaxed)
+        self.stable_phase() == Some(Phase::Idle) && !self.is_blocked.load(Ordering::Relaxed)
     }
 
     /// Returns true if the connection may be closed to free its slot for a new one.
     ///
-    /// Admitted requests are never interrupted, because the users' shares already limit them.
-    fn is_dispensable(&self) -> bool {
+    /// A request that was allowed to run is never interrupted, because per-user limits already
+    /// bound those. Neither is a response that an authenticated client is still reading.
+    fn is_evictable(&self) -> bool {
         let is_sending_signed_response =
             self.is_blocked.load(Ordering::Relaxed) && self.is_signed.load(Ordering::Relaxed);
-        self.lasting_phase().is_some_and(|phase| phase != Phase::Admitted)
+        self.stable_phase().is_some_and(|phase| phase != Phase::Admitted)
             && !is_sending_signed_response
     }
 }
 
 impl Waiter for Activity {
+    /// Returns true if the S3 client is still connected, and so still waits for its response.
     fn is_waiting(&self) -> bool {
         self.socket.upgrade().is_some_and(|stream| !socket::is_closed_by_peer(&stream.lock()))
     }
@@ -87,6 +91,7 @@ impl Waiter for Activity {
 pub(crate) struct RunningRequest(Arc<Activity>);
 
 impl RunningRequest {
+    /// Marks a connection as busy with a new request, which is not authenticated yet.
     fn begin(activity: &Arc<Activity>) -> RunningRequest {
         activity.is_signed.store(false, Ordering::Relaxed);
         activity.enter(Phase::Arriving);
@@ -146,12 +151,13 @@ pub(super) async fn serve(
         }
     };
 
-    // Completes when the gateway wants this connection closed.
+    // This future completes when the connection should close: either a new connection needs its
+    // slot, or it is idle during shutdown.
     let eviction = async {
         loop {
             let should_close = tokio::select! {
-                () = server.gateway.crowded.notified() => activity.is_dispensable(),
-                () = stopped(stopping.clone()).then(|()| sleep(IDLE_WHEN_CROWDED / 10)) => activity.is_idle(),
+                () = server.gateway.slot_needed.notified() => activity.is_evictable(),
+                () = stopped(stopping.clone()).then(|()| sleep(EVICTION_IDLE_TIME / 10)) => activity.is_idle(),
             };
             if should_close {
                 return;
@@ -199,9 +205,9 @@ async fn serve_requests(
         tracing::debug!(peer = %activity.peer, %error, "a connection has failed");
     }
 
-    // Discard remaining input before closing, so that a reset cannot destroy the last response.
-    // Skip this after errors other than parse errors: there is no response to protect, and a failed
-    // response must not appear to end cleanly.
+    // Read and discard remaining input before closing. Otherwise a TCP reset could destroy the last
+    // response. After an error, do this only for a malformed request, which got a complete
+    // response: a broken response must not appear to end cleanly.
     if result.err().is_none_or(|error| error.is_parse()) {
         let drain = async {
             let _ = stream.shutdown().await;

@@ -1,7 +1,7 @@
 //! A TCP connection whose writes fail if the client reads nothing for too long.
 
 use super::connection::Activity;
-use crate::limit::STALL;
+use crate::limit::STALL_TIMEOUT;
 use dfs_transport::lock::Mutex;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::io::{self, IoSlice};
@@ -45,7 +45,10 @@ impl WatchedSocket {
         WatchedSocket { stream, activity, deadline: None }
     }
 
-    /// Passes on the result of a write, but fails it once it was blocked for [`STALL`].
+    /// Applies the write timeout to the result of polling a write.
+    ///
+    /// Returns `TimedOut` once the write has been pending for [`STALL_TIMEOUT`], and otherwise
+    /// `result`.
     fn watch(
         &mut self,
         cx: &mut Context<'_>,
@@ -57,7 +60,7 @@ impl WatchedSocket {
             return result;
         }
 
-        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(STALL)));
+        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)));
         deadline.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 }

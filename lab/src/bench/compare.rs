@@ -35,7 +35,7 @@ impl Runs {
         Runs::parse(&text).map_err(|cause| usage_error(&cause))
     }
 
-    /// Like [`Runs::read`], for the text of the file.
+    /// Parses the concatenated output of one or more runs of `bench --json`.
     pub fn parse(text: &str) -> Result<Runs, String> {
         let runs: Vec<Value> = serde_json::Deserializer::from_str(text)
             .into_iter()
@@ -52,14 +52,14 @@ impl Runs {
     }
 
     /// Returns the per-operation results of all runs.
-    fn works(&self) -> impl Iterator<Item = &Value> {
+    fn operation_results(&self) -> impl Iterator<Item = &Value> {
         self.0.iter().filter_map(|run| run["work"].as_array()).flatten()
     }
 
     /// Returns the names of all kinds of operations, in the order of the first run.
     fn names(&self) -> Vec<&str> {
         let mut names = Vec::new();
-        for name in self.works().filter_map(|work| work["work"].as_str()) {
+        for name in self.operation_results().filter_map(|work| work["work"].as_str()) {
             if !names.contains(&name) {
                 names.push(name);
             }
@@ -72,7 +72,7 @@ impl Runs {
     /// Returns `None` if a run lacks the field.
     fn median(&self, name: &str, pointer: &str) -> Option<f64> {
         let values = self
-            .works()
+            .operation_results()
             .filter(|work| work["work"] == name)
             .map(|work| number(work.pointer(pointer)?));
         let values: Vec<f64> = values.collect::<Option<_>>()?;
@@ -82,7 +82,7 @@ impl Runs {
     /// Returns the rate of the operation `name` over all rounds of all runs.
     fn rate(&self, name: &str) -> Rate {
         let mut rates = Vec::new();
-        for work in self.works().filter(|work| work["work"] == name) {
+        for work in self.operation_results().filter(|work| work["work"] == name) {
             match work["rounds"].as_array() {
                 Some(rounds) => rates.extend(rounds.iter().filter_map(Value::as_f64)),
                 None => rates.extend(work["operations_per_second"].as_f64()),

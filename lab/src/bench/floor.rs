@@ -85,7 +85,7 @@ impl Part {
     }
 }
 
-/// The time that a part takes per GiB or per operation; see [`Part::is_data`].
+/// The time that a part takes: per GiB if it processes data, otherwise per operation.
 struct PartCost {
     seconds: f64,
     cpu_seconds: f64,
@@ -118,6 +118,9 @@ impl Parts {
     }
 
     /// Returns the minimum CPU seconds that `task` needs per GiB or per operation.
+    ///
+    /// This is the sum of its unavoidable parts, such as network hops and checksums, each weighted
+    /// by how often it occurs.
     fn floor(&self, task: Task) -> f64 {
         let replicas = self.replication as f64;
         let part_counts: &[(Part, f64)] = match task {
@@ -129,6 +132,7 @@ impl Parts {
                 (Part::Write, replicas),
             ],
             Task::Download => &[(Part::Hop, 1.0), (Part::Sha256, 1.0), (Part::Crc32c, 1.0)],
+            // One request to the metadata leader, and one for each replica that is written or read.
             Task::SmallWrite => &[(Part::Call, replicas + 1.0)],
             Task::FirstByte | Task::SmallRead => &[(Part::Call, 2.0)],
             Task::Create | Task::Stat | Task::List | Task::Delete | Task::Snapshot(_) => {
@@ -139,7 +143,7 @@ impl Parts {
         part_counts.iter().map(|(part, count)| self.cost(*part).cpu_seconds * count).sum()
     }
 
-    /// Formats two tables: the cost of each part, and each task's floor and measured cost.
+    /// Formats two tables: the cost of each part, and each task's minimum and measured CPU time.
     pub fn text(&self, lay_out: LayOut, results: &[TaskResult]) -> String {
         let mut parts = Table::new(lay_out, ["PART ALONE", ">SPEED", ">CPU"]);
         for part in Part::ALL {
@@ -181,7 +185,7 @@ impl Parts {
         format!("{parts}\n{floors}")
     }
 
-    /// Returns the costs and the floors for `--json`.
+    /// Returns the cost of each part and each task's minimum CPU time, for `--json`.
     pub fn json(&self, results: &[TaskResult]) -> FloorReport {
         let part = |part: Part| {
             let PartCost { seconds, cpu_seconds } = self.cost(part);
@@ -279,11 +283,12 @@ impl PartsBench {
         Ok(PartsBench { scope, client, server, destination, file, content, duration })
     }
 
-    /// Measures all parts once and adds the results to `parts`.
+    /// Measures each part of an operation, such as hashing, and adds its cost to `parts`.
     pub async fn measure(&self, parts: &mut Parts) -> Result<(), Failure> {
         let sums = ChunkSums::of(&self.content);
         for part in Part::ALL {
             let cpu_before = cpu_seconds();
+            // `repeat` takes the concurrency, the maximum number of runs and the time limit.
             let measurement = match part {
                 Part::Hop => {
                     repeat(2, u64::MAX, self.duration, async |_| {
@@ -353,7 +358,7 @@ impl PartsBench {
         Ok(bytes)
     }
 
-    /// Measures how fast `compute` processes the test data.
+    /// Measures how fast `compute` processes the test data, one run at a time.
     async fn compute<T>(&self, compute: impl Fn(&[u8]) -> T) -> Result<Measurement, Failure> {
         let operation = async |_| {
             std::hint::black_box(compute(&self.content));
@@ -384,6 +389,7 @@ impl PartsBench {
         let file = self.file.clone();
         let content = self.content.slice(..length);
         let write = move || {
+            // The file has `FILE_PIECES` slots of `length` bytes, which are reused in a circle.
             let offsets = (number % FILE_PIECES * length as u64..).step_by(DISK_PIECE_BYTES);
             for (offset, piece) in offsets.zip(content.chunks(DISK_PIECE_BYTES)) {
                 let mut buffer = DiskBuffer::new(piece.len());

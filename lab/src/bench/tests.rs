@@ -25,6 +25,7 @@ async fn work_is_repeated_in_parallel_until_the_time_is_over() {
         Ok(10)
     };
 
+    // The arguments are the concurrency, the maximum number of operations and the time limit.
     let measurement = repeat(4, u64::MAX, Duration::from_secs(1), &operation).await.unwrap();
     assert_eq!((measurement.latencies.len(), measurement.bytes, in_flight_max.get()), (40, 400, 4));
     assert_eq!(measurement.elapsed, Duration::from_secs(1));
@@ -96,6 +97,8 @@ fn costs_are_summed_by_role_and_unknown_where_a_process_restarted() {
         Usage::of(reports, Some(own), NodeWork { sent_bytes: own_ms, ..NodeWork::default() })
     };
 
+    // `node` takes an uptime and a CPU time. Per millisecond of CPU time, a node sends 100 bytes,
+    // syncs twice and, if it is a metadata node, writes three log entries.
     let before = usage(
         &[node("metadata-1", 10, 5), node("storage-1", 10, 100), node("storage-2", 10, 200)],
         1,
@@ -116,6 +119,7 @@ fn costs_are_summed_by_role_and_unknown_where_a_process_restarted() {
     assert_eq!((costs.syncs, costs.log_entries), (by_role(0, 6, 220), Some(9)));
     assert_eq!(after.memory_peaks().storage, Some(2600));
 
+    // The uptime of storage-1 has fallen, so it restarted.
     let after_restart = usage(
         &[node("metadata-1", 20, 8), node("storage-1", 2, 150), node("storage-2", 20, 260)],
         4,
@@ -124,6 +128,7 @@ fn costs_are_summed_by_role_and_unknown_where_a_process_restarted() {
     assert_eq!(usage(&[no_report("metadata-1")], 4).since(&before).cpu_ms.metadata, None);
 }
 
+/// The spread is the largest distance of a value from the median, relative to the median.
 #[test]
 fn the_median_has_the_distance_to_the_furthest_value() {
     assert_eq!(median_and_spread(&[4.0, 5.0, 3.0]), (4.0, 0.25));
@@ -160,6 +165,7 @@ async fn uploads() -> Report {
 
 #[tokio::test(start_paused = true)]
 async fn a_report_tells_rates_latencies_and_costs() {
+    // The report has two rounds, each of which uploads two 1 GiB files in one second.
     let report = uploads().await;
     let json = value(&report.json());
 
@@ -191,6 +197,7 @@ async fn results_are_compared_by_the_medians_of_all_runs() {
         )
     };
 
+    // The first median is 2.0 operations per second, and the second 2.2.
     let first = Runs::parse(&run).unwrap();
     let second = [run_with_rate(5.0), run_with_rate(2.2), run_with_rate(2.0)].join("\n");
     let comparison = Comparison::new(&first, &Runs::parse(&second).unwrap()).unwrap();

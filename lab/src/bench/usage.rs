@@ -115,7 +115,7 @@ impl Usage {
         }
     }
 
-    /// Returns what all processes have used since `before`.
+    /// Returns the resources that all processes have used since the sample `before`.
     pub fn since(&self, before: &Usage) -> Costs {
         let increase_by_role = |counter: fn(&Counters) -> Option<u64>| {
             let process_increase = |name: &NodeName, now: &Counters| {

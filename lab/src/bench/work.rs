@@ -253,6 +253,9 @@ impl Bench {
     }
 
     /// Repeats one kind of operation for the planned duration.
+    ///
+    /// Each operation returns the number of file bytes that it transferred, which is 0 for metadata
+    /// operations.
     pub async fn measure(&self, task: Task) -> Result<Measurement, Failure> {
         let small_files = self.small_files.get().max(1);
         let empty_files = self.empty_files.get().max(1);
@@ -331,7 +334,7 @@ impl Bench {
         }
     }
 
-    /// Calls [`repeat`] with the planned duration.
+    /// Repeats an operation for the planned duration, but at most `times` times.
     async fn repeat(
         &self,
         parallel: u16,

@@ -71,6 +71,7 @@ impl<'a> Experiments<'a> {
         &self.nodes
     }
 
+    /// Removes and returns the results of all faults so far.
     pub fn results(&self) -> Vec<FaultResult> {
         self.results.take()
     }
@@ -116,6 +117,7 @@ impl<'a> Experiments<'a> {
             );
         }
 
+        // Count the replicas of all chunks. Only the totals matter, so `drop` the details.
         if self.client.admin().count_copies(None, drop).await?.unavailable > 0 {
             return refuse("some files are unavailable already".to_owned(), "see `dfs-cli fsck`");
         }
@@ -125,8 +127,9 @@ impl<'a> Experiments<'a> {
         }
     }
 
-    /// Retries [`Experiments::check_fault_tolerance`] for a while, so that an earlier fault can
-    /// heal.
+    /// Waits until the cluster can tolerate a fault of `node`, or fails after [`HOLD`].
+    ///
+    /// The cluster may still be recovering from the previous fault.
     pub async fn wait_for_fault_tolerance(&self, node: NodeName) -> Result<(), Failure> {
         let start = Instant::now();
         while let Err(failure) = self.check_fault_tolerance(Some(node)).await {
@@ -144,6 +147,7 @@ impl<'a> Experiments<'a> {
             return Ok(());
         }
 
+        // Count the chunks that would be unavailable without this node.
         match self.client.admin().count_copies(Some(node.id), drop).await?.unavailable {
             0 => Ok(()),
             chunks => refuse(
@@ -226,6 +230,7 @@ impl<'a> Experiments<'a> {
             return self.undo(node, fault).await;
         }
 
+        // Repair can replace this node's replicas only if there are more nodes than replicas.
         let has_spare = node.role == Role::Storage
             && watch.status.storage_nodes > watch.status.replication.into();
         let dead_after = self.client.admin().settings().await?.dead_after();
@@ -233,7 +238,8 @@ impl<'a> Experiments<'a> {
         watch.began = Instant::now();
         self.inject(watch).await?;
 
-        // `None` holds the fault until the cluster has replaced the node's replicas.
+        // How long the fault lasts. `None` means until the cluster has replaced the node's
+        // replicas.
         let hold = time.or(match fault {
             Fault::Kill | Fault::Pause | Fault::Partition if has_spare => None,
             Fault::Restart | Fault::Wipe | Fault::Corrupt => Some(Duration::ZERO),
@@ -253,8 +259,8 @@ impl<'a> Experiments<'a> {
                 ));
             }
 
-            // Do not wait for repairs that lack a target node, as for a file with a replica on
-            // every node.
+            // Do not wait for repairs that have no target node, such as those of a file that has a
+            // replica on every node.
             let lacks_target = watch.status.repair.held_back.keys().eq([&WaitReason::NoTarget]);
             let has_reacted = watch.result.replicated.is_some()
                 || (lacks_target && watch.status.storage_dead > 0);
@@ -265,7 +271,8 @@ impl<'a> Experiments<'a> {
 
         self.undo(node, fault).await?;
         if fault == Fault::Wipe {
-            // The wipe is detected by now: the restart waited until the leader knew the new disk.
+            // The leader has detected the wipe by now, because the restart waits until the node has
+            // registered with its empty disk.
             watch.result.detected.get_or_insert(watch.began.elapsed());
         }
         self.recover(watch).await
@@ -288,7 +295,8 @@ impl<'a> Experiments<'a> {
                 return Ok(());
             }
 
-            // Do not time out while another fault of this step is active. It has its own timeout.
+            // Do not time out while a concurrent fault is still active. That fault has its own
+            // timeout.
             if !self.active.borrow().is_empty() {
                 watch.progress = Instant::now();
             }
@@ -336,6 +344,7 @@ impl<'a> Experiments<'a> {
         }
     }
 
+    /// Applies a fault to its node, and records it as active so that it is undone later.
     async fn inject(&self, watch: &mut FaultWatch) -> Result<(), Failure> {
         let FaultResult { fault, node, .. } = watch.result;
         self.active.borrow_mut().insert(node, fault);

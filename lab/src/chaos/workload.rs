@@ -180,12 +180,16 @@ impl Workload {
 
     async fn delete(&self, name: &str) -> Result<(), ClientError> {
         match self.client.tree().delete(FileName::new(name)?, None).await {
+            // Check that the file is allowed to be missing. Otherwise it was lost.
             Err(ClientError::NotFound { .. }) => self.check(name).await,
             outcome => self.record_change(name, None, outcome).map(drop),
         }
     }
 
     /// Records an attempt to give a file `content`, and passes its `outcome` through.
+    ///
+    /// A failed attempt may still take effect, so its content remains a valid result of later
+    /// reads.
     fn record_change<T>(
         &self,
         name: &str,
@@ -202,7 +206,10 @@ impl Workload {
         outcome
     }
 
-    /// Reads a file, and records it as lost if no change explains its content.
+    /// Reads a file, and records it as lost if its content is unexpected.
+    ///
+    /// The content must match the last acknowledged change, or a failed change that may have taken
+    /// effect.
     async fn check(&self, name: &str) -> Result<(), ClientError> {
         let bytes = match self.client.get(name).await {
             Err(ClientError::NotFound { .. }) => None,
@@ -228,6 +235,7 @@ impl Workload {
             let mut totals = self.totals.borrow_mut();
             match result {
                 Ok(()) => {}
+                // A file whose chunks cannot be read counts as lost.
                 Err(error) if error.kind() == ErrorKind::Storage => drop(totals.lost.insert(name)),
                 Err(error) => {
                     totals.unchecked = Some(error.into());

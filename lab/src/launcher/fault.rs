@@ -15,6 +15,7 @@ use std::path::Path;
 impl Launcher {
     /// Keeps other commands from injecting faults while the returned file is open.
     pub fn lock_faults(&self) -> Result<File, Failure> {
+        // Fail if the directory has no cluster.
         self.record()?;
         let path = self.layout.root().join("nodes/chaos.lock");
         let file =

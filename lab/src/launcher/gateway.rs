@@ -95,6 +95,7 @@ async fn add_dev_user(client: &Client) -> Result<Credentials, ClientError> {
         Err(error) => return Err(error),
     }
 
+    // The bucket limit is set last, so 0 means that the user's setup is not finished.
     if client.users().show(DEV_USER).await?.buckets_max == 0 {
         let locks = ChangeUser {
             name: DEV_USER.to_owned(),

@@ -87,6 +87,7 @@ impl Launcher {
             create_file(&self.layout.node(name).join(local::SETTINGS), &text)?;
         }
 
+        // A cluster from release 0.1.0 has no root key. List its nodes in one `machine.toml`.
         let Some(root) = &hosts.root else {
             hosts.adopt().await?;
             return Ok(hosts);
@@ -145,7 +146,7 @@ impl Hosts<'_> {
         HostOptions { address, name, ..HostOptions::default() }
     }
 
-    /// Returns a node's role, its port, and its directory relative to its machine's.
+    /// Returns a node's role, its port, and the path from its machine's directory to its own.
     fn place(&self, name: NodeName) -> LocalPlace {
         let cluster_directory = if self.root.is_some() { "../.." } else { ".." };
         LocalPlace {
@@ -240,7 +241,7 @@ impl Hosts<'_> {
 
     /// Starts the metadata nodes that have joined, and waits for a leader.
     ///
-    /// Does nothing if `starts` already contains a node.
+    /// Does nothing if `starts`, the nodes that this command has started, is not empty.
     async fn start_members(&self, client: &Client, starts: &mut Starts) -> Result<(), Failure> {
         let members = self
             .record
@@ -250,6 +251,7 @@ impl Hosts<'_> {
         let members: Vec<_> = members.collect();
         if starts.is_empty() {
             self.start(&members, starts).await?;
+            // Waiting for one node is enough: no node counts as ready until there is a leader.
             self.launcher
                 .wait_until_ready(client, members[..1].to_vec(), starts, |_, failure| Err(failure))
                 .await?;
@@ -257,9 +259,10 @@ impl Hosts<'_> {
         Ok(())
     }
 
-    /// Asks the services to start each stopped node in `names`, and adds it to `starts`.
+    /// Starts each stopped node in `names`, and records its start time in `starts`.
     ///
-    /// Also starts the services, if needed.
+    /// Writes a request file for each node. The service of the node's machine, which is launched if
+    /// needed, starts the node and removes the file.
     pub async fn start(&self, names: &[NodeName], starts: &mut Starts) -> Result<(), Failure> {
         let launcher = self.launcher;
         let deadline = Instant::now() + READY_TIMEOUT;
@@ -320,7 +323,7 @@ impl Hosts<'_> {
         Ok(())
     }
 
-    /// Gives the cluster a new signing key if a recovery lost the old one.
+    /// Gives the cluster a new certificate-signing key if a disaster recovery lost the old one.
     ///
     /// In a real cluster, an operator does this with the recovery key.
     pub async fn restore_issuer(&self) {
@@ -374,6 +377,7 @@ mod tests {
     use dfs_nodes::settings::{NodeSettings, SettingsFile, Sources};
     use std::path::Path;
 
+    /// Each node can load the `node.toml` that the launcher generates for it.
     #[test]
     fn the_launchers_settings_are_settings_that_a_node_takes() {
         let shape = Shape::new(3, 1).unwrap();

@@ -67,7 +67,9 @@ mod tests {
     use super::*;
     use dfs_client::failure::FailureKind;
 
-    /// Marks `names` as missing. Returns the error's hint, or `None` if the cluster works.
+    /// Marks `names` as missing in a cluster with the given numbers of nodes.
+    ///
+    /// Returns the error's hint, or `None` if the cluster works without them.
     fn hint(metadata: u16, storage: u16, is_new: bool, names: &[&str]) -> Option<String> {
         let mut missing = MissingNodes::new(Shape::new(metadata, storage).unwrap(), is_new);
         let reason = |name: &str| {
@@ -83,6 +85,8 @@ mod tests {
 
     #[test]
     fn a_cluster_works_with_a_majority_of_metadata_nodes_and_a_write_quorum_of_storage_nodes() {
+        // `hint` takes the numbers of metadata and storage nodes, whether this is the first start,
+        // and the missing nodes. It returns `None` if the cluster works without them.
         assert_eq!(hint(3, 3, false, &["metadata-1", "storage-2"]), None);
         assert_eq!(hint(1, 5, false, &["storage-1", "storage-2", "storage-3"]), None);
 
@@ -99,6 +103,8 @@ mod tests {
 
     #[test]
     fn the_first_start_needs_all_metadata_nodes() {
+        // In a new cluster of three metadata and three storage nodes, a missing storage node causes
+        // no error, but a missing metadata node does.
         assert_eq!(hint(3, 3, true, &["storage-2"]), None);
         let metadata = hint(3, 3, true, &["metadata-3"]);
         assert!(metadata.is_some_and(|hint| {

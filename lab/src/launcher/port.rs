@@ -124,6 +124,7 @@ mod tests {
 
     #[tokio::test]
     async fn clusters_that_start_together_get_different_ports() {
+        // Both launchers draw the same random numbers, and each needs ports for 3 + 7 nodes.
         let launchers = [launcher(1), launcher(1)];
         let shape = Shape::new(3, 7).unwrap();
         let chosen = launchers
@@ -137,6 +138,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_new_node_does_not_get_the_port_of_a_stopped_one() {
+        // Start with three nodes, then add two gateways. Both launchers draw the same random
+        // numbers, so the second one tries the old ports first.
         let shape = Shape::new(1, 2).unwrap();
         let old = launcher(2).choose_ports(shape, Ports::new()).unwrap();
         let all = launcher(2).choose_ports(shape.with_gateways(2).unwrap(), old.clone()).unwrap();

@@ -129,7 +129,7 @@ fn not_ready(
     }
 
     let reason = |name: NodeName| {
-        // Ignore a contact from before the node's start: it was with the previous process.
+        // Ignore a heartbeat from before the node's start, which came from its previous process.
         let is_recent = |silent_ms: Option<u64>| {
             silent_ms.is_some_and(|ms| age(name).is_none_or(|age| Duration::from_millis(ms) < age))
         };
@@ -181,6 +181,7 @@ mod tests {
 
     #[test]
     fn a_cluster_is_ready_when_its_leader_hears_every_node() {
+        // Node 2 is the leader, and the other two responded to it 90 ms ago.
         let members = || {
             vec![
                 metadata_node(1, false, Some(90)),
@@ -188,11 +189,13 @@ mod tests {
                 metadata_node(3, false, Some(90)),
             ]
         };
-        let storage = |health, silent| {
-            vec![StorageNodeInfo { health, silent_ms: Some(silent), ..storage_node(1) }]
+        let storage = |health, silent_ms| {
+            vec![StorageNodeInfo { health, silent_ms: Some(silent_ms), ..storage_node(1) }]
         };
-        let node = |silent| storage(Health::Alive, silent);
+        let node = |silent_ms| storage(Health::Alive, silent_ms);
 
+        // The storage node's last heartbeat is 2,500 ms old. The last argument is the age of its
+        // process: a heartbeat from before the process started does not count.
         assert_eq!(readiness(members(), node(2_500), None), "ready");
         assert_eq!(readiness(members(), node(2_500), Some(3_000)), "ready");
         assert_eq!(
@@ -207,6 +210,7 @@ mod tests {
             "storage-1: the leader receives no response from it"
         );
 
+        // A metadata node may be silent for at most 2,000 ms.
         let mut quiet = members();
         quiet[2].silent_ms = Some(2_001);
         assert_eq!(

@@ -143,6 +143,7 @@ mod tests {
         }
     }
 
+    /// A `cluster.toml` with an unknown format or with invalid contents is refused.
     #[test]
     fn a_foreign_record_is_refused() {
         let directory = tempfile::tempdir().unwrap();

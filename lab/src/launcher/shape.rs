@@ -47,7 +47,7 @@ impl RequestedShape {
 }
 
 impl Shape {
-    /// Creates a shape with one host and no gateway.
+    /// Describes a cluster with these numbers of nodes, one host and no gateway.
     ///
     /// Fails if a number is out of range, or if the number of metadata nodes is even.
     pub fn new(metadata: u16, storage: u16) -> Result<Shape, Failure> {
@@ -207,6 +207,7 @@ mod tests {
         }
     }
 
+    /// The node counts of a cluster determine its node names and its replication factor.
     #[test]
     fn a_shape_names_its_nodes_and_its_copies() {
         let names: Vec<String> =

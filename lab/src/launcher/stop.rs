@@ -22,6 +22,7 @@ type Processes = Vec<(NodeName, Process)>;
 impl Launcher {
     /// Kills a node with SIGKILL, to simulate a crash.
     pub async fn kill(&self, name: NodeName) -> Result<(), Failure> {
+        // Fail if the cluster has no such node.
         self.record_with(name)?;
         let process = self.running(name).ok_or_else(|| not_running(name))?;
         self.signal(vec![(name, process)], Signal::KILL, KILL_TIMEOUT)
@@ -31,6 +32,7 @@ impl Launcher {
 
     /// Shuts a node down with SIGTERM. Fails if it is not running or does not exit in time.
     pub async fn stop(&self, name: NodeName) -> Result<(), Failure> {
+        // Fail if the cluster has no such node.
         self.record_with(name)?;
         let _lock = DirectoryLock::acquire(&self.layout, LOCK_TIMEOUT).await?;
         let process = self.running(name).ok_or_else(|| not_running(name))?;
@@ -48,6 +50,7 @@ impl Launcher {
     ///
     /// Returns the nodes that were running.
     pub async fn down(&self) -> Result<Vec<NodeName>, Failure> {
+        // Fail if the directory has no cluster.
         self.record()?;
         let _lock = DirectoryLock::acquire(&self.layout, LOCK_TIMEOUT).await?;
         self.stop_all().await
@@ -57,6 +60,7 @@ impl Launcher {
     ///
     /// Returns the nodes that were running.
     pub async fn purge(&self) -> Result<Vec<NodeName>, Failure> {
+        // Fail if the directory has no cluster.
         self.record()?;
         let _lock = DirectoryLock::acquire(&self.layout, LOCK_TIMEOUT).await?;
         let stopped_nodes = self.stop_all().await?;
@@ -178,6 +182,7 @@ impl Launcher {
             processes.retain(|(name, process)| {
                 let path = self.layout.pid(*name);
                 let is_running = process.is_running();
+                // Keep a pid file that already names a newer process.
                 if !is_running && Process::read(&path).as_ref() == Some(process) {
                     let _ = std::fs::remove_file(path);
                 }

@@ -72,12 +72,14 @@ async fn another_launcher_stops_what_one_has_started() {
     assert_eq!(second.purge().await.unwrap_err().kind, FailureKind::NotFound);
 }
 
+/// `up` refuses node counts that are invalid or differ from those of the existing cluster.
 #[tokio::test]
 async fn another_shape_than_the_directorys_is_refused() {
     let world = World::production("test");
     let directory = tempfile::tempdir().unwrap();
     let launcher = launcher(&world, directory.path());
 
+    // `shape` takes the numbers of metadata nodes and storage nodes.
     assert_eq!(launcher.up(shape(Some(2), None)).await.unwrap_err().kind, FailureKind::Usage);
     assert!(!directory.path().join("cluster").exists());
 

@@ -90,7 +90,7 @@ impl Connection {
         self.exchange(request, body, None).await
     }
 
-    /// Like [`Connection::send`], but streams the body of a successful response to `receive`.
+    /// Sends a request without a body, and streams the body of a successful response to `receive`.
     pub async fn fetch(
         &mut self,
         request: Request,

@@ -28,7 +28,7 @@ const CLOCK_DIFFERENCE_MAX_MS: u64 = 2000;
 const CALLS_AT_ONCE: usize = 32;
 /// QUIC needs datagrams of 1200 bytes (RFC 9000, section 14).
 const PAYLOAD_MIN: usize = 1200;
-/// How far below the true maximum path MTU discovery may stop, in bytes.
+/// The tolerance for path MTU discovery, in bytes. Its result can be this much too low.
 const PAYLOAD_SLACK: usize = 32;
 /// The combined size of the IPv4 and UDP headers.
 const IPV4_HEADERS_BYTES: usize = 28;
@@ -52,15 +52,17 @@ pub async fn check_machine(
         Err(failure) => Finding::failure("service", failure),
     });
 
-    let has_moved = network::listen_address(world, file.listen) != file.listen;
-    if has_moved {
+    // Check that a local interface still has the configured address. If not, suggest a new one.
+    let has_address_changed = network::listen_address(world, file.listen) != file.listen;
+    if has_address_changed {
         let text = format!(
             "this machine no longer has {}, but {}",
             file.address,
             network::own_addresses()
         );
-        let new_address =
-            network::other_source(&file).await.or(network::own_address(None).await.ok());
+        let new_address = network::unadvertised_source_address(&file)
+            .await
+            .or(network::own_address(None).await.ok());
         let new_address = new_address.map_or("ADDRESS".to_owned(), |address| address.to_string());
         findings.push(Finding::problem(
             "address",
@@ -80,7 +82,7 @@ pub async fn check_machine(
 
     // Skip the network checks if the address has changed: they would all fail, and report a wrong
     // cause.
-    if has_moved {
+    if has_address_changed {
         return;
     }
 
@@ -89,6 +91,7 @@ pub async fn check_machine(
         findings.push(finding.unwrap_or_else(|failure| Finding::failure("nodes", failure)));
     }
 
+    // Load all certificates, check the one that expires first, and then connect to the cluster.
     let stems = file.nodes.iter().map(|node| node.name.to_string()).chain([HOST.to_owned()]);
     let identities = stems.map(|stem| directory.identity(stem)).collect::<Result<Vec<_>, _>>();
     match identities.and_then(|identities| Ok((identities, directory.client(world, &file)?))) {
@@ -213,6 +216,8 @@ async fn check_connection(
         format_args!("{} leads at {}", NodeName::metadata(leader.node), leader.address),
     ));
 
+    // Check the nodes' health, and that the cluster knows this machine's nodes at their configured
+    // addresses.
     let listing = client.admin().nodes().await;
     let live_nodes = listing
         .iter()
@@ -283,14 +288,18 @@ async fn check_inbound_ports(world: &World, client: &Client, file: &MachineFile)
             "ports in",
             format_args!("the leader reaches all UDP ports; keep {required_ports} open"),
         ),
-        Ok(_) if let Some(source) = network::other_source(file).await => Finding::problem(
-            "address",
-            format_args!(
-                "the leader cannot reach {}; this machine reaches it from {source}",
-                file.address
-            ),
-            format_args!("dfs-cli set-address {source}"),
-        ),
+        // This machine sends from a different address than it advertises, so suspect the advertised
+        // address before the firewall.
+        Ok(_) if let Some(source) = network::unadvertised_source_address(file).await => {
+            Finding::problem(
+                "address",
+                format_args!(
+                    "the leader cannot reach {}; this machine reaches it from {source}",
+                    file.address
+                ),
+                format_args!("dfs-cli set-address {source}"),
+            )
+        }
         Ok(closed_ports) => Finding::problem(
             "ports in",
             format_args!(
@@ -345,13 +354,14 @@ async fn check_mtu(world: &World, client: &Client, role: Role, address: SocketAd
 /// Compares this machine's clock with the leader's.
 async fn check_clock(world: &World, client: &Client) -> Finding {
     let request_time = world.wall_clock.now().0;
+    // A probe without any addresses to test just returns the leader's time.
     let leader_time = match client.joining().probe(Vec::new()).await {
         Ok(reply) => reply.time.0,
         Err(error) => return Finding::failure("clock", error.into()),
     };
 
-    // The leader read its clock between the request and the reply, so count only the distance from
-    // that interval.
+    // The leader read its clock at some point between our request and its reply. So count as skew
+    // only how far its time lies outside that interval.
     let ahead_ms = request_time.saturating_sub(leader_time);
     let behind_ms = leader_time.saturating_sub(world.wall_clock.now().0);
     let difference_ms = ahead_ms.max(behind_ms);

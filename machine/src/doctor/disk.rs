@@ -77,6 +77,7 @@ pub async fn check(
     Finding::problem("disk", text, fix)
 }
 
+/// Reports a directory's measured fsync latency, with a warning if it is slow.
 fn check_sync_time(path: &Path, time: Duration) -> Finding {
     let path_text = path.display();
     if time < SYNC_SLOW {

@@ -47,13 +47,15 @@ pub async fn check(
         |text: &str| Finding::problem("nodes", format_args!("{name} at {listen}: {text}"), SEE_LOG);
     Ok(match with_timeout(TcpStream::connect(listen)).await {
         Err(cause) => problem(&plain(&cause)),
+        // A running gateway holds its lock file, so another program must be listening on the port.
         Ok(_) if !directory.node_lock(name).is_held()? => Finding::problem(
             "nodes",
             format_args!("{name} does not serve {listen}, although a program listens there"),
             format!("find it with `ss -ltnp sport {}`, and stop it", listen.port()),
         ),
         Ok(stream) => match with_timeout(ask_health(stream)).await {
-            // With HTTPS, the response is a TLS alert. It shows only that the process works.
+            // An HTTPS gateway answers this plain HTTP request with a TLS alert. Accept that as
+            // proof that the process responds.
             Ok(response) if response == HEALTHY || tls.is_some() => {
                 Finding::ok("nodes", format_args!("{name} responds at {listen}"))
             }

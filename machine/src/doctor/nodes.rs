@@ -48,7 +48,7 @@ pub fn check(listing: Result<ClusterNodes, ClientError>, own_nodes: &[NodeName])
     findings
 }
 
-/// Returns what is wrong with a node of this machine.
+/// Returns a problem or a warning if the leader reports `node` as unhealthy, and otherwise `None`.
 fn fault(cluster_nodes: &ClusterNodes, node: NodeName) -> Option<Finding> {
     let problem =
         |state: &str| Some(Finding::problem("nodes", format_args!("{node}: {state}"), SEE_LOG));
@@ -87,6 +87,7 @@ mod tests {
     use dfs_core::id::NodeId;
     use dfs_core::wire::metadata::StorageNodeInfo;
 
+    /// Runs the node check, and returns only the severity of each finding.
     fn results(
         listing: Result<ClusterNodes, ClientError>,
         own_nodes: &[NodeName],
@@ -94,6 +95,8 @@ mod tests {
         check(listing, own_nodes).iter().map(|finding| finding.result).collect()
     }
 
+    /// Failing to list the nodes is a warning if the user lacks permission, and otherwise a
+    /// problem.
     #[test]
     fn only_a_missing_right_excuses_a_missing_list() {
         assert_eq!(
@@ -103,24 +106,29 @@ mod tests {
         assert_eq!(results(Err(ClientError::Refused(Refusal::Overloaded)), &[]), [Problem]);
     }
 
+    /// A node that is not alive is always reported, and more severely if it is on this machine.
     #[test]
     fn a_node_that_is_not_alive_is_never_passed_over() {
-        let with = |health| {
+        // The cluster has only storage node 1. The second argument of `results` lists this
+        // machine's nodes.
+        let cluster_with = |health| {
             Ok(ClusterNodes {
                 gateways: Default::default(),
                 metadata: Vec::new(),
                 storage: vec![StorageNodeInfo { health, ..storage_node(1) }],
             })
         };
-        let own = [NodeName::storage(NodeId(1))];
+        let own_nodes = [NodeName::storage(NodeId(1))];
 
-        assert_eq!(results(with(Health::Alive), &own), [CheckResult::Ok]);
-        assert_eq!(results(with(Health::Unknown), &own), [Warning]);
-        assert_eq!(results(with(Health::Dead), &own), [Problem]);
-        assert_eq!(results(with(Health::Dead), &[]), [Warning]);
+        assert_eq!(results(cluster_with(Health::Alive), &own_nodes), [CheckResult::Ok]);
+        assert_eq!(results(cluster_with(Health::Unknown), &own_nodes), [Warning]);
+        assert_eq!(results(cluster_with(Health::Dead), &own_nodes), [Problem]);
+        assert_eq!(results(cluster_with(Health::Dead), &[]), [Warning]);
+
+        // The cluster knows neither of these two nodes.
         assert_eq!(
             results(
-                with(Health::Alive),
+                cluster_with(Health::Alive),
                 &[NodeName::storage(NodeId(2)), NodeName::metadata(NodeId(1))]
             ),
             [Problem; 2]

@@ -75,11 +75,13 @@ mod tests {
         assert_eq!(tail(&path, 99).unwrap().len(), 4);
         assert_eq!(last_message(&path), "three");
 
+        // Only lines after the latest start marker count, and an error wins over later lines.
         std::fs::write(&path, "error: old\n---- start\n").unwrap();
         assert_eq!(last_message(&path), "it logged nothing");
         std::fs::write(&path, "---- start\n it runs\nerror: it ends\n hint: look\n").unwrap();
         assert_eq!(last_message(&path), "it ends");
 
+        // Of a 3 MiB line, only the end is read.
         std::fs::write(&path, "x".repeat(3 << 20)).unwrap();
         assert_eq!(tail(&path, 3).unwrap()[0].len() as u64, TAIL_BYTES);
     }

@@ -76,6 +76,7 @@ impl Process {
         // process, so the signal cannot reach a later one with the same pid.
         let outcome = match pidfd_open(pid, PidfdFlags::empty()) {
             Ok(process) if self.is_running() => pidfd_send_signal(process, signal),
+            // Fall back to kill(2) where pidfds are unsupported or forbidden.
             Err(Errno::NOSYS | Errno::PERM) if self.is_running() => kill_process(pid, signal),
             Ok(_) => Err(Errno::SRCH),
             Err(error) => Err(error),
@@ -91,13 +92,13 @@ impl Process {
 
 /// Returns the start time of a running process, in clock ticks since boot.
 fn start_time(pid: i32) -> Option<u64> {
-    running_since(&String::from_utf8_lossy(&std::fs::read(format!("/proc/{pid}/stat")).ok()?))
+    parse_start_time(&String::from_utf8_lossy(&std::fs::read(format!("/proc/{pid}/stat")).ok()?))
 }
 
 /// Parses the start time from `/proc/PID/stat`. Returns `None` if all threads have exited.
 ///
 /// See proc_pid_stat(5), fields 3, 20 and 22.
-fn running_since(stat: &str) -> Option<u64> {
+fn parse_start_time(stat: &str) -> Option<u64> {
     // The second field is the program name in parentheses. The name itself may contain spaces and
     // parentheses.
     let (_, rest) = stat.rsplit_once(')')?;
@@ -106,8 +107,8 @@ fn running_since(stat: &str) -> Option<u64> {
     let threads: u32 = fields.nth(16)?.parse().ok()?;
     let start_ticks = fields.nth(1)?.parse().ok()?;
 
-    // A zombie main thread is not enough: other threads may still hold the process's files and
-    // locks.
+    // A process with a zombie main thread still counts as running while it has other threads,
+    // because they may hold its files and locks.
     let has_exited = matches!(state, "Z" | "X") && threads <= 1;
     (!has_exited).then_some(start_ticks)
 }
@@ -137,6 +138,8 @@ mod tests {
 
     #[test]
     fn a_process_runs_until_its_last_thread_has_ended() {
+        // A line of `/proc/PID/stat` with the start time 4711. State `Z` is a zombie, and `X` is
+        // dead.
         let stat = |state, threads| {
             format!("7 (a) b) {state} 1 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 4711 0 0")
         };
@@ -147,10 +150,11 @@ mod tests {
             ("X", 0, None),
             ("R", 1, Some(4711)),
         ] {
-            assert_eq!(running_since(&stat(state, threads)), expected, "{state} {threads}");
+            assert_eq!(parse_start_time(&stat(state, threads)), expected, "{state} {threads}");
         }
     }
 
+    /// A pid file never matches a process with the same pid but another start time or boot id.
     #[test]
     fn a_pid_file_names_one_process_for_sure() {
         let directory = tempfile::tempdir().unwrap();
@@ -175,6 +179,7 @@ mod tests {
         }
     }
 
+    /// A killed process counts as exited even while it is still a zombie.
     #[test]
     fn a_process_that_has_ended_does_not_run_even_before_it_is_waited_for() {
         let mut child =

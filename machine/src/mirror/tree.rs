@@ -22,10 +22,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// The pause before the runner restarts. It is short enough that the last report does not expire.
+/// The pause before a failed mirror runner restarts.
+///
+/// It is short enough that the runner's last status report does not expire on the leader.
 const RUNNER_BACKOFF: Backoff = Backoff::new(500, MIRROR_SILENCE_MS / 2);
 
-/// Creates a client of one site.
+/// Creates a client for a mirror's source cluster or target cluster.
 pub type Connector =
     Box<dyn Fn(&World, ClientSettings) -> Result<Client, ClientError> + Send + Sync>;
 
@@ -39,7 +41,7 @@ pub struct SupervisedMirror {
     pub connect_source: Connector,
     /// Creates a client of the target.
     pub connect_target: Connector,
-    /// The memory limits of a round.
+    /// The memory limits for one update of the mirror.
     pub limits: RoundLimits,
     /// Overrides the default time between two verifications.
     pub verification_interval: Option<Duration>,
@@ -51,7 +53,7 @@ struct MirrorState {
     world: World,
     runner_id: u64,
     actors: Arc<TreeStatus>,
-    /// Stops the tree. The runner sends its key's id here when the key is revoked.
+    /// Stops the supervision tree. The runner sends its key's id here when the key is revoked.
     exit: mpsc::Sender<KeyId>,
 }
 
@@ -93,7 +95,9 @@ impl SupervisedMirror {
 }
 
 impl MirrorState {
-    /// Runs one incarnation of the runner. Returns only if it cannot create its client.
+    /// Runs the mirror as a supervised task, which calls this again after each failure.
+    ///
+    /// Returns only if it cannot create a client for the target cluster.
     async fn run(self: Arc<Self>, scope: Scope) -> ClientError {
         let mirror = &self.mirror;
         let world = self.world.with_scope(scope);
@@ -113,12 +117,15 @@ impl MirrorState {
         }
         runner.run(failure::of_mirror).await;
 
+        // The runner returns when its key is revoked. Request a shutdown and wait for it, because
+        // returning would cause a restart.
         let _ = self.exit.try_send(target.key_id());
         std::future::pending().await
     }
 
     /// Describes why the previous runner failed, if there was one.
     fn last_failure(&self) -> Option<MirrorFailure> {
+        // The runner is the only actor of this supervisor.
         let failure = self.actors.actors().pop()?.last_failure?;
 
         Some(MirrorFailure {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Mutex;
 
-/// Logs how often suppressed lines were repeated.
+/// Starts a task that logs how often suppressed duplicate log lines occurred.
 pub fn report_repeats(scope: &Scope, repeats: Repeats) -> OwnedTask<()> {
     scope.spawn_restartable(TaskName::LogRepeats, move || repeats.clone().report())
 }
@@ -19,7 +19,7 @@ pub fn report_repeats(scope: &Scope, repeats: Repeats) -> OwnedTask<()> {
 /// At each SIGUSR1, injects the fault whose number is in the file `path`.
 ///
 /// Clears the current fault if the file has no valid number.
-pub(super) fn follow_faults(
+pub(super) fn inject_faults_on_signal(
     scope: &Scope,
     path: PathBuf,
     set_fault: impl Fn(Option<NodeFault>) + Clone + Send + 'static,
@@ -83,14 +83,16 @@ mod tests {
         assert_eq!(scope.failure(), None);
     }
 
+    /// A fault injection signal is not lost while the task that handles it restarts after a panic.
     #[tokio::test]
     async fn a_fault_that_arrives_right_after_a_panic_is_set() {
         let scope = World::production("node").scope;
         let file = tempfile::NamedTempFile::new().unwrap();
         let (sender, mut faults) = mpsc::unbounded_channel();
-        let _task =
-            follow_faults(&scope, file.path().to_owned(), move |fault| sender.send(fault).unwrap())
-                .unwrap();
+        let _task = inject_faults_on_signal(&scope, file.path().to_owned(), move |fault| {
+            sender.send(fault).unwrap()
+        })
+        .unwrap();
 
         cause_panic(&scope, TaskName::ChaosFaults).await;
         std::fs::write(file.path(), [NodeFault::SlowDisk as u8]).unwrap();

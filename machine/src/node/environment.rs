@@ -12,7 +12,9 @@ pub fn open(settings: &NodeSettings, build: Build) -> Result<Environment, Failur
     Environment::production(settings, build).map_err(environment_failure)
 }
 
-/// Like [`open`], for a node that lives only during a command.
+/// Opens a node's identity and data directory, but no metrics port.
+///
+/// This suits a node that runs only for the duration of a command.
 pub fn open_without_metrics(settings: &NodeSettings, build: Build) -> Result<Environment, Failure> {
     open(&NodeSettings { metrics_listen: MetricsListen::Off, ..settings.clone() }, build)
 }

@@ -55,19 +55,19 @@ impl ServiceDisk {
         })
     }
 
-    /// Fails if the directory has another node's label.
+    /// Fails if the data directory's label file names a different node.
     ///
-    /// A missing label is accepted, because the cluster still checks the store's id.
+    /// A missing label is accepted, because the cluster also checks the UUID of the node's data.
     pub fn check_label(&self) -> Result<(), Failure> {
-        let Some(other) = self.found_label().filter(|label| *label != self.label) else {
+        let Some(other) = self.read_label().filter(|label| *label != self.label) else {
             return Ok(());
         };
-        let message = format!("this is the disk of {}", other.name_beside(self.label));
+        let message = format!("this is the disk of {}", other.display_name_relative_to(self.label));
         Err(Failure::new(FailureKind::LocalFile, message).hint(MOUNT_ADVICE))
     }
 
     /// Reads the label on the disk. Returns `None` if it is missing or unreadable.
-    fn found_label(&self) -> Option<DiskLabel> {
+    fn read_label(&self) -> Option<DiskLabel> {
         DiskLabel::read(&*self.machine.system, &self.path).ok().flatten()
     }
 
@@ -84,6 +84,8 @@ impl ServiceDisk {
             sleep(READY_POLL).await;
         }
 
+        // Rename the label file from `NEW` to `NODE`, so that the node can no longer start without
+        // data.
         let disk = self.clone();
         let settle_label = move || {
             if disk.is_new() { label::settle(&*disk.machine.system, &disk.path) } else { Ok(()) }
@@ -126,7 +128,7 @@ impl ServiceDisk {
 
         // Never replace a good copy with an invalid file, and never write to the mount point of a
         // missing disk.
-        let may_copy = self.machine.read().is_ok() && self.found_label() == Some(self.label);
+        let may_copy = self.machine.read().is_ok() && self.read_label() == Some(self.label);
         if may_copy { system.replace(&copy, &text, 0o644) } else { Ok(()) }
     }
 }

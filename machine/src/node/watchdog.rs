@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// Time between two ticks of the runtime, and between two checks.
 const ROUND: Duration = Duration::from_secs(1);
-/// The number of rounds for which the runtime may hang before the process is aborted.
+/// The number of watchdog checks for which the runtime may hang before the process is aborted.
 const ROUNDS_MAX: u32 = 30;
 /// The unit of CPU times in `/proc` (`USER_HZ`).
 const CPU_TICK_MS: u64 = 10;
@@ -31,7 +31,10 @@ pub async fn watch<T>(scope: &Scope, work: impl Future<Output = T>) -> Result<T,
     watch_with(scope, ROUND, abort, work).await
 }
 
-/// Like [`watch`], but checks once per `round`, and passes the cause of a hang to `on_hang`.
+/// Runs `work`, and calls `on_hang` with the likely cause if the calling thread hangs.
+///
+/// This thread increments a counter once per `round`, and a watchdog thread checks that it grows.
+/// Fails if the watchdog thread panics.
 async fn watch_with<T>(
     scope: &Scope,
     round: Duration,
@@ -48,7 +51,10 @@ async fn watch_with<T>(
         spawn(move || _ = scope.run_linked(TaskName::Watchdog, check))
     });
     if let Err(error) = spawn_result {
-        tracing::warn!(%error, "cannot start the watchdog; this node will not end itself if it hangs");
+        tracing::warn!(
+            %error,
+            "cannot start the watchdog; this node will not end itself if it hangs"
+        );
     }
 
     let tick = async {
@@ -79,6 +85,8 @@ impl ThreadStatus {
         let length = stat.read_at(&mut bytes, 0).ok()?;
         let text = String::from_utf8_lossy(&bytes[..length]);
 
+        // The state follows the program name: `S` and `D` mean sleeping. Ten other fields lie
+        // between it and the two CPU times.
         let mut fields = text.rsplit_once(") ")?.1.split(' ');
         let is_blocked = matches!(fields.next()?, "S" | "D");
         let cpu_ticks: Option<u64> =
@@ -89,7 +97,8 @@ impl ThreadStatus {
 
 /// Blocks until the runtime hangs, and returns the likely cause.
 ///
-/// Returns `None` once `ticks` is dropped.
+/// A healthy runtime increments `ticks` once per `round`, and `read` returns the status of its
+/// thread. Returns `None` once `ticks` is dropped.
 fn wait_for_hang(
     ticks: &Weak<AtomicU64>,
     round: Duration,
@@ -188,12 +197,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_blocked_runtime_is_noticed() {
+        // The synchronous receive blocks the runtime's thread until the watchdog reports the hang.
         let cause = watched(async |causes| causes.recv_timeout(Duration::from_secs(20))).await;
         assert!(cause.unwrap().contains("deadlock"));
     }
 
     #[tokio::test]
     async fn an_endless_loop_is_noticed() {
+        // Spin without yielding until the watchdog reports the hang.
         let cause = watched(async |causes| {
             std::iter::repeat_with(|| causes.try_recv()).find_map(Result::ok)
         })
@@ -201,6 +212,7 @@ mod tests {
         assert!(cause.unwrap().contains("loop"));
     }
 
+    /// The watchdog reports no hang while the runtime merely waits for a timer.
     #[tokio::test]
     async fn an_idle_runtime_is_left_alone() {
         let idle = async |causes: Receiver<String>| {
@@ -210,17 +222,21 @@ mod tests {
         assert!(watched(idle).await.is_err());
     }
 
+    /// The watchdog reports no hang for a thread that is runnable but starved of CPU time.
     #[test]
     fn a_runtime_that_gets_no_cpu_is_left_alone() {
         let mut ticks = Some(Arc::default());
         let mut rounds = 0;
-        let watched = ticks.as_ref().map(Arc::downgrade).unwrap();
-        let starved = || {
+        let weak_ticks = ticks.as_ref().map(Arc::downgrade).unwrap();
+
+        // The thread never ticks, is not blocked, and its CPU time stays constant. Dropping the
+        // tick counter, long after the limit for a hang, ends the watchdog.
+        let read_starved_thread = || {
             rounds += 1;
             ticks.take_if(|_| rounds > 10 * ROUNDS_MAX);
             Some(ThreadStatus { is_blocked: false, cpu_time: Duration::from_secs(7) })
         };
 
-        assert_eq!(wait_for_hang(&watched, Duration::from_micros(1), starved), None);
+        assert_eq!(wait_for_hang(&weak_ticks, Duration::from_micros(1), read_starved_thread), None);
     }
 }

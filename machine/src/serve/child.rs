@@ -21,7 +21,8 @@ use tokio::time::{Instant, sleep};
 
 /// A restarted process counts as down until it has run for this long.
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
-/// How long a node may take to stop. If it outlasts its own [`STOP_TIMEOUT`], it hangs.
+/// How long a node may take to stop before it is killed: slightly more than its own
+/// [`STOP_TIMEOUT`].
 const NODE_STOP_TIMEOUT: Duration = STOP_TIMEOUT.saturating_add(Duration::from_secs(1));
 /// How long a gateway may take to stop. It gives its running requests a minute to finish.
 const GATEWAY_STOP_TIMEOUT: Duration = Duration::from_secs(65);
@@ -30,7 +31,7 @@ pub const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The lifecycle of a child process.
 enum ProcessState {
-    /// The process's actor has not run yet.
+    /// No attempt to start the process has been made yet.
     New,
     /// The process is not running, but may start again.
     Down,
@@ -81,7 +82,7 @@ impl Children {
     /// Starts and stops children to match `nodes` and `mirrors`.
     ///
     /// Call this regularly, because stopping a process takes several steps.
-    pub fn follow(&self, nodes: &[MachineNode], mirrors: &[InodeId]) {
+    pub fn reconcile(&self, nodes: &[MachineNode], mirrors: &[InodeId]) {
         let node_jobs = nodes.iter().cloned().map(Job::Node);
         let mirror_jobs = mirrors.iter().copied().map(Job::Mirror);
         let jobs: Vec<Job> = node_jobs.chain(mirror_jobs).collect();
@@ -129,6 +130,7 @@ impl Children {
             .collect()
     }
 
+    /// Returns true if no child process is left.
     pub fn are_stopped(&self) -> bool {
         self.processes.lock().is_empty()
     }
@@ -169,10 +171,11 @@ impl ChildProcess {
         self.job.name()
     }
 
-    /// Starts the process unless it runs, and returns when it has exited or cannot start.
-    ///
-    /// For a node of a local cluster, neither is a failure: this then waits for the next request to
+    /// Starts the process if needed, and watches it. Returns the failure when it exits or cannot
     /// start.
+    ///
+    /// For a node of a local test cluster, this only logs the failure, and waits for the next
+    /// request to start the node.
     pub async fn run(self: Arc<Self>) -> Failure {
         loop {
             match self.start_if_due().and_then(|()| self.check_exit()) {
@@ -184,9 +187,13 @@ impl ChildProcess {
         }
     }
 
-    /// Starts the process if it is new or down. A local node also needs a start request.
+    /// Starts the process if it is new or has exited.
+    ///
+    /// A node of a local test cluster starts only on request.
     fn start_if_due(&self) -> Result<(), Failure> {
         let mut state = self.state.lock();
+
+        // After a crash, a process must run for a while before it counts as healthy again.
         let probation = match *state {
             ProcessState::Down if !self.is_local() => HEALTHY_AFTER,
             ProcessState::New | ProcessState::Down => Duration::ZERO,
@@ -225,6 +232,7 @@ impl ChildProcess {
         Err(Failure::new(FailureKind::Other, format_args!("{} has ended ({status})", self.name())))
     }
 
+    /// Returns true for a node of a local test cluster. Only those have a home directory.
     fn is_local(&self) -> bool {
         self.job.node().is_some_and(|node| node.home.is_some())
     }
@@ -235,6 +243,7 @@ impl ChildProcess {
         home.is_some_and(|home| !self.directory.system.has(&home.join(crate::local::START)))
     }
 
+    /// Returns true for a stopped node of a local test cluster that was not asked to start.
     fn is_idle(&self) -> bool {
         matches!(*self.state.lock(), ProcessState::Down) && self.waits_for_request()
     }

@@ -28,17 +28,22 @@ pub(super) struct ClusterLink {
 }
 
 impl ClusterLink {
+    /// Tells the metadata leader that this machine is shutting down on purpose.
     pub(super) async fn announce_shutdown(&self) {
         self.reporter.announce_shutdown(&self.client).await;
     }
 }
 
-/// Returns false for a local cluster created by release 0.1.0, which has no hosts to report.
+/// Returns true if the service should connect to the cluster and report this host's state.
+///
+/// Only a local cluster created by release 0.1.0 has no registered host. Its host id is 0.
 pub(super) fn is_needed(file: &MachineFile) -> bool {
     file.id != 0
 }
 
-/// Runs the `cluster-link` actor. Returns only if it cannot create a client.
+/// Reports this machine's state to the leader, and tracks the metadata nodes' addresses.
+///
+/// Returns only if it cannot create a client.
 ///
 /// The client's tasks belong to `scope`. If one of them fails, only this actor restarts, with a new
 /// client.
@@ -48,12 +53,12 @@ pub(super) async fn run(service: Arc<ServiceState>, scope: Scope) -> Failure {
     let mut changes = service.file.subscribe();
     let mut link = service.link.lock().await;
 
-    // Drop a failed actor's client without closing it: closing needs the client's tasks, which
-    // ended with that actor.
+    // If this actor was restarted, drop the previous client without closing it. Closing needs the
+    // client's background tasks, which died in the failure.
     *link = None;
 
-    // Create a new client whenever the nodes change: the same command may have changed the
-    // addresses or the keys.
+    // Create a new client whenever the nodes in `machine.toml` change, because the addresses or the
+    // keys may have changed with them.
     loop {
         let file = changes.borrow_and_update().clone();
         let client = match directory.client(&world, &file) {
@@ -71,14 +76,16 @@ pub(super) async fn run(service: Arc<ServiceState>, scope: Scope) -> Failure {
         tokio::select! {
             biased;
             _ = changes.changed() => {}
-            () = follow_members(&world, directory, &file, client) => {}
+            () = track_members(&world, directory, &file, client) => {}
             () = reporter.run(client, service.down_nodes.subscribe()) => {}
         }
     }
 }
 
-/// Calls [`update_members`] regularly, with a back-off after failures. Never returns.
-async fn follow_members(
+/// Periodically synchronises `machine.toml` with the Raft membership. Never returns.
+///
+/// Retries with a back-off after failures.
+async fn track_members(
     world: &World,
     directory: &MachineDirectory,
     file: &MachineFile,

@@ -19,6 +19,7 @@ pub struct Notifier {
 }
 
 impl Notifier {
+    /// Creates a notifier from systemd's variables `NOTIFY_SOCKET` and `WATCHDOG_USEC`.
     pub fn from_environment() -> Notifier {
         let open = || {
             let name = std::env::var_os("NOTIFY_SOCKET")?;

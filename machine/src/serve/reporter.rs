@@ -36,19 +36,22 @@ struct DiskTest {
     next_due: Instant,
 }
 
-/// Sends the host's reports, and tests the disks of its troubled nodes.
+/// Reports this host's state to the leader, and tests the disks of its unhealthy nodes.
 pub struct Reporter {
     directory: MachineDirectory,
     file: MachineFile,
     /// The fixed part of each node's description. Each report adds the devices and faults.
     nodes: Vec<HostedNode>,
-    /// The latest test of each troubled node's disk.
+    /// The latest disk test of each node that is down, silent or refusing chunks.
     tests: BTreeMap<NodeName, DiskTest>,
 }
 
 impl Reporter {
+    /// Creates a reporter, and prepares the fixed part of each node's description.
     pub fn new(directory: &MachineDirectory, file: MachineFile) -> Reporter {
         let describe = |node: &MachineNode| {
+            // Describe a disk only for a storage node, and only if its path is absolute and valid
+            // in a report.
             let path = node
                 .data
                 .as_deref()
@@ -71,7 +74,9 @@ impl Reporter {
         Reporter { directory: directory.clone(), file, nodes, tests: BTreeMap::new() }
     }
 
-    /// Sends a report regularly, and whenever `down_nodes` changes. Never returns.
+    /// Reports this host's state to the leader regularly, and whenever `down_nodes` changes.
+    ///
+    /// Between reports, tests the disks of unhealthy nodes. Never returns.
     pub async fn run(
         &mut self,
         client: &Client,
@@ -177,7 +182,9 @@ impl Reporter {
     }
 }
 
-/// Returns the fault to report for a test result. A full disk or a failed test process is none.
+/// Converts the result of a disk test into the fault to report to the leader, if any.
+///
+/// A full disk, a permission error or a failure of the test itself does not count as a fault.
 fn fault_of(condition: DiskCondition) -> Option<DiskFault> {
     match condition {
         DiskCondition::Fails(cause) => Some(DiskFault::Fails(report_text(&cause))),

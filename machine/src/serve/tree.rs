@@ -22,11 +22,14 @@ use std::sync::Arc;
 
 /// The pause before a child process starts again.
 const PROCESS_BACKOFF: Backoff = Backoff::new(500, 30_000);
-/// The pause before any other actor starts again. It is short, because systemd waits for
-/// keep-alives.
+/// The pause before one of the service's internal actors restarts.
+///
+/// It is short, because systemd expects regular keep-alives from one of them.
 const ACTOR_BACKOFF: Backoff = Backoff::new(100, 5_000);
 
-/// Returns the tree without the actors of the child processes.
+/// Builds the service's supervision tree.
+///
+/// The actors that run the child processes are added later.
 pub(super) fn of(service: &Arc<ServiceState>) -> Tree {
     let mut children = vec![
         actor(service, TaskName::MachineFile, |service, _| service.follow_file()),
@@ -39,7 +42,7 @@ pub(super) fn of(service: &Arc<ServiceState>) -> Tree {
     Tree { name: "service", strategy: Strategy::OneForOne, intensity: Intensity::DEFAULT, children }
 }
 
-/// Returns the actor of a child process.
+/// Returns a supervised actor that runs a child process, and restarts it with a back-off.
 pub(super) fn process_actor(process: Arc<ChildProcess>, entropy: &Entropy) -> Child {
     Child::task(&process.name(), TaskName::ChildProcess, move |_| process.clone().run())
         .with_backoff(PROCESS_BACKOFF, entropy)

@@ -123,6 +123,7 @@ impl System for Linux {
                 .map_err(|cause| Failure::local_file("write to", path, &cause.into()))
         };
         privileges.as_caller(|| match path.metadata().map(|metadata| metadata.uid()) {
+            // The directory does not exist yet, so it will be created in its parent.
             Err(_) => check_writable(parent),
             // Root may also give away a directory of its own, such as the top directory of a new
             // file system.
@@ -175,6 +176,7 @@ impl System for Linux {
         ];
         let arguments = [&arguments.map(OsString::from)[..], &[directory.into()]].concat();
 
+        // Only the nodes of a local test cluster have a home directory of their own.
         if let Some(home) = &node.home {
             return Ok(Box::new(crate::local::start(&directory.join(home), &arguments)?));
         }

@@ -18,7 +18,7 @@ impl FileSystem {
     /// Reads a range. The result is shorter only at the end of the file.
     pub async fn read(&self, handle: HandleNumber, span: FileSpan) -> Result<Bytes, Errno> {
         let file = self.volume.file(handle)?;
-        // Fail if the handle has lost a lock.
+        // Fail if a lock taken through this handle was lost with its session.
         self.volume.session_of_handle(&file, handle)?;
         self.volume.read(&file, span).await
     }
@@ -126,7 +126,7 @@ impl FileSystem {
             .inspect_err(|error| self.handle_failure(handle, &file, *error))
     }
 
-    /// Handles close(2): releases the process's record locks, and stores a writer's changes.
+    /// Handles close(2): releases the process's record locks, and writes back a writer's changes.
     ///
     /// `owner` identifies the process, as in [`LockRequest::owner`](crate::LockRequest::owner).
     pub async fn flush(&self, handle: HandleNumber, owner: u64) -> Result<(), Errno> {
@@ -156,6 +156,7 @@ impl FileSystem {
         .await
     }
 
+    /// Releases a handle's locks, writes back its remaining changes, and drops it.
     async fn unlock_and_release(&self, handle: HandleNumber) -> Result<(), Errno> {
         let file = self.volume.file(handle)?;
         self.unlock_handle(&file, handle).await;

@@ -93,6 +93,7 @@ impl FileSystem {
             let _ = self.volume.unlock(file, owner, Lock::WHOLE_FILE, None).await;
         }
 
+        // Clear the handle's lost locks again, because the session may have ended during an unlock.
         self.volume.close_lockers(file, uses_handle);
     }
 
@@ -103,9 +104,10 @@ impl FileSystem {
         self.volume.session_of_process(self.caller.process)
     }
 
-    /// Like [`FileSystem::session`], but also considers the locks on the handle's file.
+    /// Returns the session that fences a change, if the caller holds locks or the file is locked.
     ///
-    /// This covers the pages of a mapping, which the kernel writes without naming a process.
+    /// Fails with `EIO` if the caller or the handle has lost a lock. Checking the handle covers
+    /// memory-mapped pages, which the kernel writes without naming a process.
     pub(super) fn session_through(
         &self,
         handle: HandleNumber,
@@ -124,7 +126,7 @@ impl FileSystem {
         }
     }
 
-    /// Returns a tree whose changes depend on the caller's locks.
+    /// Returns a namespace client whose requests are refused once the caller's locks are lost.
     pub(super) fn tree(&self) -> Result<Tree, Errno> {
         Ok(self.volume.tree_in(self.session()?))
     }
@@ -137,6 +139,7 @@ impl FileSystem {
         range: Range<u64>,
         mode: Option<LockMode>,
     ) -> Result<(), Errno> {
+        // Do nothing if the locks are already weak enough: `None` < `Shared` < `Exclusive`.
         if self.volume.strongest_lock(file, owner, &range) <= mode {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Finds the mount's inodes by id and by name, and decides what a reply means for the known names.
+//! Finds the mount's inodes by id and by name, and updates the cached names from lookup replies.
 
 use super::Inode;
 use crate::interface::InodeNumber;
@@ -43,6 +43,8 @@ impl LiveInodes {
     }
 
     /// Returns the id that this mount uses for an entry from the cluster.
+    ///
+    /// An entry in a snapshot gets a synthetic id, to distinguish it from the live inode.
     pub fn id_of(&self, entry: &ListEntry) -> InodeId {
         match entry.in_snapshot() {
             Some(revision) => self.past.lock().id(revision),
@@ -71,7 +73,7 @@ impl LiveInodes {
         Ok(Some(revision))
     }
 
-    /// Bounds the memory for the ids of inodes in snapshots.
+    /// Forgets unused id mappings for inodes in snapshots, if there are too many.
     pub fn trim(&self) {
         let first_snapshot_id = InodeId(0).in_snapshots();
         self.past.lock().trim(self.inodes.lock().range(first_snapshot_id..).map(|(id, _)| *id));
@@ -146,6 +148,9 @@ impl LiveInodes {
     }
 
     /// Compares the result of a lookup, sent at `asked_at`, with the cached names.
+    ///
+    /// Detects a name that now has another inode, and a renamed directory whose old name the kernel
+    /// may still have cached.
     pub fn compare(&self, name: &EntryName, entry: &ListEntry, asked_at: Instant) -> FoundName {
         let inode = self.id_of(entry);
         let names = self.names.lock();
@@ -210,7 +215,7 @@ impl LiveInodes {
         Some(inode)
     }
 
-    /// Like [`LiveInodes::enter`], and also caches the access rights in the reply.
+    /// Caches a lookup's result and its access rights, and returns the name's inode if it exists.
     pub fn enter_found(
         self: &Arc<Self>,
         name: &EntryName,
@@ -218,7 +223,7 @@ impl LiveInodes {
         asked_at: Instant,
     ) -> Option<Arc<Inode>> {
         let inode = self.enter(name, reply.entry.as_ref(), asked_at)?;
-        inode.state.lock().handle_rules(reply);
+        inode.state.lock().adopt_access(reply);
         Some(inode)
     }
 
@@ -228,6 +233,7 @@ impl LiveInodes {
     /// name.
     pub fn is_obsolete(&self, name: &EntryName, entry: &ListEntry, asked_at: Instant) -> bool {
         let Some(inode) = self.get(self.id_of(entry)) else { return false };
+        // A newer cache entry for this name will be used instead of `entry`, so it is safe.
         if self.is_newer(name, asked_at) {
             return false;
         }
@@ -288,7 +294,7 @@ impl LiveInodes {
         inode
     }
 
-    /// Removes the name of a new file that the cluster does not know.
+    /// Unlinks a new file that has not been committed yet. This needs no request to the cluster.
     pub fn unlink_new_file(&self, inode: &Inode, parent: &Inode, name: &EntryName, time: FileTime) {
         inode.state.lock().handle_unlinked(Instant::now());
         self.names.lock().remove(name);
@@ -300,12 +306,15 @@ impl LiveInodes {
         self.names.lock().remove_all(id);
     }
 
-    /// Records that a name was listed for a walk.
+    /// Records that a directory scan listed a name, so that the listing can answer its next lookup.
     pub fn handle_listed(&self, name: &EntryName, walk: &Arc<Walk>) {
         self.names.lock().handle_listed(name, walk);
     }
 
-    /// Answers a lookup from a recent listing, if that is safe. See [`NameTable::take_listed`].
+    /// Answers a lookup from this thread's recent directory listing, if that is safe.
+    ///
+    /// `is_unchecked` is true if the thread's previous lookup of this name was answered that way
+    /// and not verified since. Only then is the listing used a second time.
     pub fn guess(
         &self,
         name: &EntryName,

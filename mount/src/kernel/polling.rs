@@ -62,8 +62,11 @@ mod tests {
             poller.paused.load(Ordering::Relaxed)
         };
 
+        // The pipe is empty, so the first poll starts a pause.
         assert_eq!(poll(0), POLLING_PAUSE_REQUESTS);
 
+        // Each call counts the pause down. The last one polls, finds the request, and stays at
+        // zero.
         kernel.write_all(b"request").unwrap();
         assert!(
             (0..=POLLING_PAUSE_REQUESTS).map(poll).eq((0..POLLING_PAUSE_REQUESTS).rev().chain([0]))

@@ -17,11 +17,11 @@ pub struct ProcessCache(Mutex<KnownThreads>);
 
 #[derive(Default)]
 struct KnownThreads {
-    threads: BTreeMap<u32, ThreadFacts>,
+    threads: BTreeMap<u32, ThreadInfo>,
     cleared_at: Option<Instant>,
 }
 
-struct ThreadFacts {
+struct ThreadInfo {
     process: u32,
     parent: Option<u32>,
     /// The process's open files. They are read on first use.
@@ -38,11 +38,11 @@ enum OpenInodes {
 impl ProcessCache {
     /// Returns a thread's process id, or the thread id if `/proc` does not show the thread.
     pub fn process_of(&self, thread: u32) -> u32 {
-        self.facts(thread).process
+        self.thread_info(thread).process
     }
 
     /// Returns a thread's cache entry, and reads it from `/proc` on a miss.
-    fn facts(&self, thread: u32) -> MappedMutexGuard<'_, ThreadFacts> {
+    fn thread_info(&self, thread: u32) -> MappedMutexGuard<'_, ThreadInfo> {
         let mut cache = self.0.lock();
         if cache.threads.len() >= THREADS_MAX
             || cache.cleared_at.is_none_or(|time| time.elapsed() >= CACHE_TIME)
@@ -51,19 +51,19 @@ impl ProcessCache {
         }
 
         MutexGuard::map(cache, |cache| {
-            cache.threads.entry(thread).or_insert_with(|| read_facts(thread))
+            cache.threads.entry(thread).or_insert_with(|| read_thread_info(thread))
         })
     }
 }
 
 impl ProcessTree for ProcessCache {
     fn ancestors(&self, process: u32) -> Vec<u32> {
-        let parent = |process: &u32| self.facts(*process).parent;
+        let parent = |process: &u32| self.thread_info(*process).parent;
         std::iter::successors(parent(&process), parent).take(ANCESTORS_MAX).collect()
     }
 
     fn has_open(&self, process: u32, inode: InodeNumber) -> bool {
-        match self.facts(process).open.get_or_insert_with(|| read_open(process)) {
+        match self.thread_info(process).open.get_or_insert_with(|| read_open(process)) {
             OpenInodes::Known(inodes) => inodes.contains(&inode.0),
             OpenInodes::Hidden => true,
         }
@@ -104,10 +104,10 @@ pub fn groups(thread: u32) -> Vec<u32> {
 }
 
 /// Reads a thread's process and parent. Source: proc_pid_status(5).
-fn read_facts(thread: u32) -> ThreadFacts {
+fn read_thread_info(thread: u32) -> ThreadInfo {
     let status = std::fs::read(format!("/proc/{thread}/status")).unwrap_or_default();
     let parent = field(&status, "PPid:").filter(|parent| *parent != 0);
-    ThreadFacts { process: field(&status, "Tgid:").unwrap_or(thread), parent, open: None }
+    ThreadInfo { process: field(&status, "Tgid:").unwrap_or(thread), parent, open: None }
 }
 
 /// Reads the inode numbers of a process's open files.

@@ -156,6 +156,7 @@ fn send_space(reply: ReplyStatfs, space: SpaceUse) {
     );
 }
 
+/// Replies with an extended attribute's value, or only its size if `buffer_size` is zero.
 fn send_extended(reply: ReplyXattr, XattrValue { bytes, buffer_size }: XattrValue) {
     if buffer_size == 0 {
         reply.size(bytes.len() as u32);

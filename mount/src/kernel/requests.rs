@@ -72,16 +72,15 @@ async fn clear_foreign_set_group_id(
 
 impl Filesystem for KernelRequests {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // Without `FUSE_AUTO_INVAL_DATA`, the kernel would serve cached pages for ever without
-        // asking.
+        // Without `FUSE_AUTO_INVAL_DATA`, the kernel would never revalidate its cached pages.
         let mut required_flags = InitFlags::FUSE_DO_READDIRPLUS
             | InitFlags::FUSE_ATOMIC_O_TRUNC
             | InitFlags::FUSE_AUTO_INVAL_DATA
             | InitFlags::FUSE_POSIX_LOCKS
             | InitFlags::FUSE_FLOCK_LOCKS;
 
-        // Leave access control lists off in a personal mount, because the kernel would then enforce
-        // modes too.
+        // Leave access control lists off in a personal (single-user) mount, where only the cluster
+        // checks access. They would make the kernel enforce modes too.
         if !self.files.is_personal() {
             required_flags |= InitFlags::FUSE_POSIX_ACL;
         }
@@ -105,6 +104,7 @@ impl Filesystem for KernelRequests {
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let name = name.to_owned();
         self.serve(request, reply, async move |files| files.look_up(inode(parent), &name).await);
+        // Busy-poll briefly, because another request often follows within microseconds.
         self.poller.poll();
     }
 
@@ -362,13 +362,14 @@ impl Filesystem for KernelRequests {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        // Write a mapping's pages as thread 0, so that no signal interrupts the write.
+        // Attribute memory-mapped writes to thread 0 (unknown), so that no signal interrupts them.
         let is_from_mapping = kind.contains(WriteFlags::FUSE_WRITE_CACHE);
         let thread = if is_from_mapping { 0 } else { request.pid() };
         let origin =
             if is_from_mapping { WriteOrigin::Mapping } else { WriteOrigin::Call(flags.0) };
 
         let length = bytes.len() as u32;
+        // If one of these steps panics, return. The dropped reply then sends `EIO`.
         let Ok(bytes) = self.scope.run_request(|| self.files.receive(bytes)) else { return };
         let Ok(process) = self.scope.run_request(|| self.processes.process_of(request.pid()))
         else {
@@ -399,8 +400,8 @@ impl Filesystem for KernelRequests {
         const PUNCH_HOLE: i32 = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
 
         self.change(request, false, reply, async move |files| match mode {
-            // Extend the file, although this reserves no space. After an error, the C library would
-            // write a byte into each block instead.
+            // Extend the file, although this reserves no space. If we returned an error, the C
+            // library would fall back to writing a byte into each block.
             0 => files.extend(handle_number(handle), offset + length).await,
             PUNCH_HOLE => files.punch_hole(handle_number(handle), offset..offset + length).await,
             _ => Err(Errno::OPNOTSUPP),
@@ -477,10 +478,13 @@ impl Filesystem for KernelRequests {
         _: bool,
         reply: ReplyEmpty,
     ) {
+        // Use thread 0 (unknown), so that no signal interrupts the release.
         self.serve_thread(0, reply, async move |files| files.release(handle_number(handle)).await);
     }
 
     fn opendir(&self, request: &Request, number: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        // This needs the caller's process id, because a listing can start a new group of removals
+        // for `undelete`.
         self.change(request, false, reply, async move |files| {
             files.open_directory(inode(number)).await
         });
@@ -520,6 +524,7 @@ impl Filesystem for KernelRequests {
         _: OpenFlags,
         reply: ReplyEmpty,
     ) {
+        // Use thread 0 (unknown), so that no signal interrupts the release.
         self.serve_thread(0, reply, async move |files| {
             files.release_directory(handle_number(handle));
             Ok(())
@@ -608,6 +613,7 @@ impl Filesystem for KernelRequests {
         self.serve(request, reply, async move |files| {
             Ok(XattrValue { bytes: files.extended(inode(number), &name?).await?, buffer_size })
         });
+        // Busy-poll briefly, because another request often follows within microseconds.
         self.poller.poll();
     }
 

@@ -26,7 +26,7 @@ pub struct Mount {
 impl Mount {
     /// Mounts the cluster on a directory, replacing a mount whose process has died.
     ///
-    /// Needs a single-threaded Tokio runtime. See [`FileSystem::start`] for the scope of `world`.
+    /// Needs a single-threaded Tokio runtime. The mount fails if any task in `world`'s scope fails.
     ///
     /// # Errors
     /// The cluster does not respond, a directory cannot be used, or the kernel refuses.
@@ -79,7 +79,7 @@ impl Mount {
         self.scope.in_turn(|| self.files.status())
     }
 
-    /// Unmounts the directory, even if it is in use, and stores all pending changes.
+    /// Unmounts the directory, even if it is in use, and writes back all pending changes.
     ///
     /// A failed mount stays mounted, so that programs get errors and do not write to the local
     /// directory below it. Its process must then exit, which fails all calls that still wait.
@@ -148,6 +148,7 @@ async fn serve(
         return format!("cannot read the kernel's requests: {error}");
     }
 
+    // The directory was unmounted. Never return, because that would count as a failure.
     unmounted.notify_one();
     std::future::pending().await
 }
@@ -173,10 +174,12 @@ impl FuseCache {
 
 impl KernelCache for FuseCache {
     fn drop_attributes(&self, inode: InodeNumber) {
+        // A negative offset keeps the cached pages.
         self.invalidate(inode, -1, 0);
     }
 
     fn drop_content(&self, inode: InodeNumber) {
+        // A length of zero means the whole file.
         self.invalidate(inode, 0, 0);
     }
 

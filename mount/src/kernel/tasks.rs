@@ -65,9 +65,10 @@ impl KernelRequests {
         self.serve_thread(request.pid(), reply, operation);
     }
 
-    /// Like [`KernelRequests::serve`], but also looks up the caller's process id.
+    /// Looks up the caller's process id, runs an operation on its behalf, and replies.
     ///
-    /// Operations that list, create, write or remove need that id.
+    /// Operations that list, create, write or remove need that id. If the lookup panics, the
+    /// dropped reply sends `EIO`.
     pub(super) fn change<T: Send, F>(
         &self,
         request: &Request,
@@ -86,7 +87,8 @@ impl KernelRequests {
         self.serve(request, reply, |files| operation(files.called_by(caller)));
     }
 
-    /// Like [`KernelRequests::change`], but also passes the umask for a new inode.
+    /// Runs an operation that creates an inode, with the caller's process id and umask, and
+    /// replies.
     pub(super) fn make<T: Send, F>(
         &self,
         request: &Request,
@@ -101,7 +103,7 @@ impl KernelRequests {
         });
     }
 
-    /// Like [`KernelRequests::change`], for a lock. Any signal interrupts a request that waits.
+    /// Runs a lock or unlock request, and replies. Any signal interrupts a wait for a lock.
     pub(super) fn serve_lock(
         &self,
         request: &Request,
@@ -124,7 +126,9 @@ impl KernelRequests {
         });
     }
 
-    /// Like [`KernelRequests::serve`], with an explicit thread. Thread 0 is never interrupted.
+    /// Runs an operation in its own task, and replies with its result.
+    ///
+    /// A fatal signal for `thread` interrupts it with `EINTR`. Thread 0 is never interrupted.
     pub(super) fn serve_thread<T: Send, F>(
         &self,
         thread: u32,

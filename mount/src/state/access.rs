@@ -11,7 +11,7 @@ use tokio::time::Instant;
 pub struct Access {
     /// Empty until the cluster reports them.
     rights: Rights,
-    /// True if `rights` lacks `write` only because of a mirror.
+    /// True if `rights` lacks `write` only because the inode is in a read-only mirror.
     is_read_only: bool,
     is_sealed: bool,
 }
@@ -38,8 +38,9 @@ impl InodeState {
     }
 
     /// Adopts the access rights and restrictions in a reply.
-    pub fn handle_rules(&mut self, reply: &FoundEntry) {
-        // Keep the seal of a directory or a draft, because neither can leave its versioned bucket.
+    pub fn adopt_access(&mut self, reply: &FoundEntry) {
+        // A directory or an unpublished version cannot leave its versioned bucket, so it stays
+        // marked as being in one.
         let stays_sealed =
             self.access.is_sealed && (self.is_directory() || self.lifecycle.is_versioned());
 
@@ -52,7 +53,8 @@ impl InodeState {
 
     /// Fails unless the cached rights include `rights`.
     ///
-    /// The error is `EROFS` for a write to a read-only mirror, and `EACCES` otherwise.
+    /// The error is `EROFS` for a write to a read-only mirror, and `EACCES` otherwise. A new file
+    /// that is not committed yet always passes.
     pub fn check_rights(&self, rights: Rights) -> Result<(), Errno> {
         if self.lifecycle.is_local() || rights.without(self.access.rights).is_empty() {
             Ok(())

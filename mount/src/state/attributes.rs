@@ -1,4 +1,4 @@
-//! An inode's attributes: the stored ones, what stat(2) shows, and which changes of them may wait.
+//! An inode's attributes: the stored ones, what stat(2) shows, and which changes may be buffered.
 
 use super::InodeState;
 use crate::interface::{Attributes, FileKind, InodeNumber};
@@ -24,7 +24,7 @@ const SPECIAL_MODE_BITS: u32 = 0o7000;
 /// The attributes that one call changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AttributeUpdate {
-    /// Everything but the owner.
+    /// The changes to all attributes except the owner.
     pub change: AttributeChange,
     pub user: Option<u32>,
     pub group: Option<u32>,
@@ -135,7 +135,7 @@ impl CachedAttributes {
         self.touched = None;
     }
 
-    /// Returns true if the last change is not stored.
+    /// Returns true if a local, uncommitted change is newer than the stored ctime.
     fn is_touched(&self) -> bool {
         self.touched > Some(self.changed)
     }
@@ -263,7 +263,7 @@ impl InodeState {
         Some((special_bits | u32::from(acl.permissions())).into())
     }
 
-    /// Returns true if the pending changes must be stored before this change of attributes.
+    /// Returns true if the pending changes must be written back before this change of attributes.
     pub fn must_store_before(&self, change: AttributeChange) -> bool {
         if self.lifecycle.is_shared() {
             // A later commit of writes would undo the change: it sets the time again, and clears
@@ -273,11 +273,13 @@ impl InodeState {
         } else {
             // A new mode also changes the access control list, and only the cluster can apply that.
             let changes_acl = change.mode.is_some() && self.attributes.has_extended(ACCESS_ACL);
-            self.is_frozen() || changes_acl
+            self.has_unfinished_commit() || changes_acl
         }
     }
 
-    /// Converts an update to a change. The cached owner supplies a missing user or group.
+    /// Converts an update to an attribute change in which any new owner has both user and group.
+    ///
+    /// A missing user or group comes from the cached owner, or else from `default_owner`.
     pub fn complete_update(
         &self,
         update: AttributeUpdate,
@@ -320,9 +322,10 @@ impl InodeState {
         Ok(Some(self.id))
     }
 
-    /// Handles the cluster's reply to an update.
+    /// Caches the attributes that the cluster returned for an update.
     pub fn handle_updated(&mut self, update: AttributeUpdate, entry: &ListEntry, now: Instant) {
         self.handle_changed(entry, now);
+        // Forget the local change time, which would hide a directory's explicitly set mtime.
         if update.change.modified.is_some() {
             self.attributes.clear_touch();
         }

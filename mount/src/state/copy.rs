@@ -27,7 +27,9 @@ impl InodeState {
         if is_unchanged { self.base().map(|base| base.info.revision()) } else { None }
     }
 
-    /// Plans a copy into this file. Returns `None` if the file must be stored first.
+    /// Returns the commit that copies a range into this file by sharing the source's data.
+    ///
+    /// Returns `None` if this file must be written back first.
     pub fn plan_copy(
         &self,
         CopiedRange { source, offset, to }: CopiedRange,
@@ -53,7 +55,7 @@ impl InodeState {
         // A copy into an empty file, as by `cp`, needs no edit. The file is then as cheap to read
         // as its source.
         let fills_empty_file =
-            self.size() == 0 && !self.is_frozen() && offset == 0 && to.offset == 0;
+            self.size() == 0 && !self.has_unfinished_commit() && offset == 0 && to.offset == 0;
         if fills_empty_file {
             return Some(copy);
         }

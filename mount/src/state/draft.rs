@@ -2,9 +2,9 @@
 //! such a file.
 //!
 //! Programs write a *draft*. `close` and `fsync` *publish* it: one commit gives its name to a new
-//! inode with the whole content. A draft that must be stored earlier, for example to free memory,
-//! is *staged* in an inode without a name. So no version has only a part of what a program has
-//! written.
+//! inode with the whole content. A draft that must be written back earlier, for example to free
+//! memory, is *staged* in an inode without a name. So no version has only a part of what a program
+//! has written.
 
 use super::{Draft, DraftBase, DraftOrigin, InodeState, Lifecycle};
 use crate::names::EntryName;
@@ -14,7 +14,9 @@ use rustix::io::Errno;
 use tokio::time::Instant;
 
 impl InodeState {
-    /// Prepares a sealed file for a writer, which must empty it unless it already is a draft.
+    /// Prepares a file in a versioned bucket for writing its next version, the *draft*.
+    ///
+    /// Versions are immutable, so the `open` must truncate the file, unless a draft already exists.
     pub fn prepare_draft(
         &mut self,
         name: Option<EntryName>,
@@ -38,7 +40,7 @@ impl InodeState {
         Ok(())
     }
 
-    /// Records that a program changed the mode or owner of a draft that it created.
+    /// Records a chmod or chown of a new, unpublished file in a versioned bucket.
     ///
     /// `is_name_taken` is true if another client has created the same name in the meantime.
     pub fn handle_draft_adjusted(&mut self, is_name_taken: bool) {
@@ -47,36 +49,39 @@ impl InodeState {
         self.lifecycle.set_draft_origin(origin);
     }
 
-    /// Opens this version for writing. Its next change starts a draft for the name `path`.
+    /// Opens a file in a versioned bucket for writing. Its next change starts a new version at
+    /// `path`.
     pub(super) fn open_version(&mut self, path: FilePath) {
         self.links.move_to(path.start);
         self.lifecycle.handle_version_opened(path);
         self.losses.forget_lost_name();
     }
 
-    /// Returns the draft if the next commit publishes it, and not just stages it.
-    pub fn published_draft(&self) -> Option<&Draft> {
+    /// Returns the draft (unpublished version) if the next commit will make it visible under its
+    /// name.
+    pub fn draft_to_publish(&self) -> Option<&Draft> {
         match &self.lifecycle {
             Lifecycle::Draft(draft) if self.pending.publishes() => Some(draft),
             _ => None,
         }
     }
 
-    /// Returns true if changes go to a draft, and programs may still write to it.
+    /// Returns true if the file is in a versioned bucket, and is still open for writing.
     pub fn is_open_draft(&self) -> bool {
         self.lifecycle.is_versioned() && self.handles.has_writers()
     }
 
-    /// Returns the commit that stores a draft as a new inode.
+    /// Returns the commit that stores a draft (unpublished version) as a new inode.
     ///
-    /// Returns `None` if the changes go to the existing staged inode.
+    /// The inode gets the draft's name if the commit publishes it, and is otherwise *staged*
+    /// without a name. Returns `None` if the changes go to an inode that was staged earlier.
     pub(super) fn plan_draft(
         &self,
         base: &DraftBase,
         new_inode: NewInode,
         template: &Commit<()>,
     ) -> Option<Commit<()>> {
-        let (target, expect) = match self.published_draft() {
+        let (target, expect) = match self.draft_to_publish() {
             Some(Draft { path, origin, .. }) => {
                 let expect = match origin {
                     DraftOrigin::Created | DraftOrigin::CreatedExclusively => Expect::Absent,
@@ -88,8 +93,8 @@ impl InodeState {
             None => (CommitTarget::Nameless(self.links.parent(), new_inode), Expect::Any),
         };
 
-        // Name the base even if it is empty, because the new inode gets its extended attributes
-        // from it.
+        // Refer to the previous content even if it is empty, because the new inode inherits its
+        // extended attributes.
         let base = if self.pending.replaces() {
             None
         } else {
@@ -98,7 +103,7 @@ impl InodeState {
         Some(Commit { target, expect, base, ..template.clone() })
     }
 
-    /// Adjusts a draft's commit so that it inherits the mode and owner of `old_version`.
+    /// Adjusts a new version's commit so that it inherits the mode and owner of `old_version`.
     pub fn plan_inheritance(&self, commit: &mut Commit<()>, old_version: &FileInfo) {
         let CommitTarget::Path(_, new_inode) = &mut commit.target else { return };
         let attributes = &mut new_inode.attributes;
@@ -116,7 +121,10 @@ impl InodeState {
         }
     }
 
-    /// Turns a published or abandoned draft into a plain file once it has no writers.
+    /// Returns a file in a versioned bucket to its ordinary state once it has no writers.
+    ///
+    /// Does nothing while a new version awaits publication. Buffered writes to an abandoned version
+    /// are dropped when its last handle closes.
     pub fn end_unused_draft(&mut self, now: Instant) {
         if self.handles.has_writers()
             || !matches!(self.lifecycle, Lifecycle::Published(..) | Lifecycle::Abandoned(_))
@@ -125,7 +133,7 @@ impl InodeState {
         }
 
         if !self.handles.is_open() && self.has_new_bytes() {
-            self.discard_changes(now);
+            self.reset_to_stored(now);
         }
 
         if !self.has_new_bytes() {

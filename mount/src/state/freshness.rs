@@ -25,7 +25,7 @@ pub struct Freshness {
     /// The send time of the last request that confirmed the cached content.
     confirmed_at: Option<Instant>,
     /// `open` ignores confirmations that were requested at or before this time.
-    doubted_until: Option<Instant>,
+    invalidated_at: Option<Instant>,
     /// The newest commit among the file's earlier cached revisions.
     newest_commit: Option<CommitNumber>,
 }
@@ -38,12 +38,12 @@ impl Freshness {
             refreshed_at: Some(now),
             lock_granted_at: None,
             confirmed_at: None,
-            doubted_until: None,
+            invalidated_at: None,
             newest_commit: None,
         }
     }
 
-    /// Returns true if the cached state is newer than a reply.
+    /// Returns true if the cached state is newer than the reply to a request sent at `asked_at`.
     pub(super) fn is_newer_than(&self, asked_at: Instant) -> bool {
         asked_at < self.known_since
     }
@@ -53,18 +53,19 @@ impl Freshness {
         self.entry_changed_at > Some(time)
     }
 
-    /// Returns true if an event after `time`, such as a lock grant, cast doubt on the cache.
-    pub(super) fn is_doubted_since(&self, time: Instant) -> bool {
-        self.doubted_until > Some(time)
+    /// Returns true if an event after `time`, such as a lock grant, requires revalidating the
+    /// cache.
+    pub(super) fn was_invalidated_after(&self, time: Instant) -> bool {
+        self.invalidated_at > Some(time)
     }
 
-    /// Records that a reply had the inode's attributes.
+    /// Records that the cached attributes come from a request that was sent at `asked_at`.
     pub(super) fn handle_reply(&mut self, asked_at: Instant) {
         self.known_since = asked_at;
         self.refresh(asked_at);
     }
 
-    /// Records that a reply found the cached content current.
+    /// Records that a request sent at `asked_at` confirmed that the cached content is current.
     pub(super) fn confirm(&mut self, asked_at: Instant) {
         self.confirmed_at = Some(asked_at);
     }
@@ -80,14 +81,14 @@ impl Freshness {
         self.entry_changed_at = Some(now);
     }
 
-    /// Remembers the commit of a revision that leaves the cache.
+    /// Remembers the newest commit that was cached, so that a later rollback can be detected.
     pub(super) fn remember_commit(&mut self, commit: CommitNumber) {
         self.newest_commit = self.newest_commit.max(Some(commit));
     }
 
     /// Makes `open` ask the cluster, unless a lookup after `time` confirms the content.
-    pub(super) fn doubt_until(&mut self, time: Instant) {
-        self.doubted_until = self.doubted_until.max(Some(time));
+    pub(super) fn require_revalidation_after(&mut self, time: Instant) {
+        self.invalidated_at = self.invalidated_at.max(Some(time));
     }
 
     /// Marks the attributes as fresh, unless they were requested before the last lock grant.
@@ -105,7 +106,7 @@ impl InodeState {
         is_old && !self.has_private_changes() && !self.is_removed_directory()
     }
 
-    /// Returns true if a change or a lock grant has invalidated this shared file's attributes.
+    /// Returns true if this file's attributes were invalidated, and other machines can change it.
     pub fn is_expired(&self) -> bool {
         self.freshness.refreshed_at.is_none() && !self.is_directory() && self.lifecycle.is_shared()
     }
@@ -114,7 +115,7 @@ impl InodeState {
     pub fn is_confirmed(&self, now: Instant) -> bool {
         let is_recent =
             self.freshness.confirmed_at.is_some_and(|asked_at| now < asked_at + CACHE_TIME);
-        let is_trusted = self.freshness.confirmed_at > self.freshness.doubted_until;
+        let is_trusted = self.freshness.confirmed_at > self.freshness.invalidated_at;
         self.lifecycle.is_local() || (is_recent && is_trusted)
     }
 
@@ -130,14 +131,16 @@ impl InodeState {
         self.file().is_some_and(|file| Some(file.info.commit) < self.freshness.newest_commit)
     }
 
-    /// Records whether a new file's name is taken in the cluster.
+    /// Records whether another client has created a file with this uncommitted file's name.
+    ///
+    /// If so, the next commit must apply the pending changes to that client's file.
     pub fn handle_name_checked(&mut self, is_taken: bool, asked_at: Instant) {
         if !self.lifecycle.is_new() || self.freshness.is_newer_than(asked_at) {
             return;
         }
 
         if is_taken {
-            self.pending.fall_behind();
+            self.pending.record_remote_change();
         }
         self.freshness.refresh(asked_at);
     }
@@ -161,19 +164,19 @@ impl InodeState {
         validity
     }
 
-    /// Expires the attributes, because a lock on another file was granted.
+    /// Expires the attributes after a lock on another file was granted, which may protect this one.
     ///
-    /// Replies in flight still serve the calls that wait for them.
+    /// Replies that are already in flight are still applied, but do not count as a refresh.
     pub fn handle_lock_granted(&mut self, now: Instant) {
         self.freshness.lock_granted_at = Some(now);
         self.freshness.refreshed_at = None;
-        self.freshness.doubt_until(now);
+        self.freshness.require_revalidation_after(now);
     }
 
     /// Invalidates the cached state, because the inode changed in the cluster before `time`.
     pub fn expire(&mut self, time: Instant) {
         self.freshness.known_since = self.freshness.known_since.max(time);
         self.freshness.refreshed_at = None;
-        self.freshness.doubt_until(time);
+        self.freshness.require_revalidation_after(time);
     }
 }

@@ -71,7 +71,7 @@ impl KernelView {
 }
 
 impl InodeState {
-    /// Records that the kernel receives the present attributes.
+    /// Records that the current attributes are being sent to the kernel, which will cache them.
     pub(super) fn handle_shown(&mut self, now: Instant) {
         self.kernel.shown =
             Some(ShownAttributes { size: self.size(), modified: self.shown_attributes().modified });
@@ -79,7 +79,7 @@ impl InodeState {
         self.kernel.attributes_valid_until = Some(now + 2 * CACHE_TIME);
     }
 
-    /// Records that the kernel reads bytes.
+    /// Records a read by the kernel, which may now have the file's pages in its cache.
     pub fn handle_read(&mut self) {
         self.kernel.has_read = true;
         self.kernel.may_have_older_pages = false;
@@ -102,7 +102,9 @@ impl InodeState {
         self.kernel.cached_generation = self.kernel.cached_generation.max(generation);
     }
 
-    /// Returns the job's flag if a job should start now to drop the kernel's outdated pages.
+    /// Checks whether a background job should now invalidate the kernel's outdated pages.
+    ///
+    /// If so, returns the flag that the caller must set while that job runs.
     pub fn poll_drop_job(&mut self, now: Instant) -> Option<&mut JobFlag> {
         let is_due =
             self.has_outdated_pages() && self.kernel.is_idle(now) && !self.kernel.drop_job.is_set();
@@ -126,7 +128,7 @@ impl InodeState {
     ///
     /// The kernel compares only the size and the mtime, and a program can change bytes but preserve
     /// both.
-    pub fn hides_outdated_pages(&self) -> bool {
+    pub fn has_unnoticed_stale_pages(&self) -> bool {
         let is_same = |shown: ShownAttributes| {
             shown.size == self.size() && shown.modified == self.shown_attributes().modified
         };

@@ -31,10 +31,9 @@ pub enum Lifecycle {
     Stored(Arc<FileRevision>),
     /// The next version of a file in a versioned bucket. Only this mount sees it so far.
     Draft(Draft),
-    /// A version that programs have open for writing. Their next change begins a draft for this
-    /// name.
+    /// A file's current version that is open for writing. The next change starts a new version.
     Published(FilePath, Arc<FileRevision>),
-    /// A draft that was unlinked or has lost changes. It is never published.
+    /// A file version that was unlinked or lost changes while being written. It is never published.
     Abandoned(DraftBase),
 }
 
@@ -54,12 +53,12 @@ pub struct Draft {
     pub base: DraftBase,
 }
 
-/// How a draft was started.
+/// How a draft (a file's unpublished next version) was started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DraftOrigin {
     /// A program created the file. Becomes `Changed` if another machine takes the name first.
     Created,
-    /// Like `Created`, but the program then set a mode or an owner, which the draft keeps.
+    /// A program created the file and then set a mode or an owner, which the new version keeps.
     CreatedAndAdjusted,
     /// A program created the file with `O_EXCL`, so the name must be free.
     CreatedExclusively,
@@ -71,9 +70,10 @@ pub enum DraftOrigin {
 #[derive(Clone, Debug)]
 pub enum DraftBase {
     Empty,
-    /// A version. Its bytes never change.
+    /// An existing version of the file, whose bytes never change.
     Version(Arc<FileRevision>),
-    /// An inode without a name, which commits change in place.
+    /// A nameless inode that holds the draft's data until it is published. Commits edit it in
+    /// place.
     Staged(Arc<FileRevision>),
 }
 
@@ -107,7 +107,7 @@ impl DraftBase {
 impl Lifecycle {
     /// Returns the initial state of a file that open(2) creates with `flags`.
     ///
-    /// A sealed file begins as a draft.
+    /// In a versioned bucket (`is_sealed`), the file begins as a draft: an unpublished version.
     pub fn created(path: FilePath, flags: i32, is_sealed: bool) -> Lifecycle {
         let is_exclusive = flags & O_EXCL != 0;
         if is_sealed {
@@ -132,6 +132,7 @@ impl Lifecycle {
         }
     }
 
+    /// Returns whether the inode's name is in the cluster, only in this mount, or absent.
     pub fn naming(&self) -> Naming<'_> {
         match self {
             Lifecycle::Directory | Lifecycle::Stored(_) | Lifecycle::Published(..) => {
@@ -178,7 +179,9 @@ impl Lifecycle {
         }
     }
 
-    /// Returns true if changes go to a draft. Each commit may then create a new inode.
+    /// Returns true if the file is being written in a versioned bucket.
+    ///
+    /// Each commit may then create a new inode.
     pub fn is_versioned(&self) -> bool {
         match self {
             Lifecycle::Draft(_) | Lifecycle::Published(..) | Lifecycle::Abandoned(_) => true,
@@ -189,7 +192,7 @@ impl Lifecycle {
         }
     }
 
-    /// Returns the name of the version that a draft replaces.
+    /// Returns the file's path if it is an unpublished version that will replace an existing one.
     pub fn replaced_path(&self) -> Option<&FilePath> {
         match self {
             Lifecycle::Draft(draft) => {
@@ -228,7 +231,8 @@ impl Lifecycle {
 
     /// Adopts the content that this mount has just committed.
     ///
-    /// For a draft, `has_published` is false if the commit only staged it.
+    /// `has_published` is false if a draft (unpublished version) was saved to a nameless inode
+    /// instead of under its name.
     pub(super) fn handle_commit(&mut self, content: Arc<FileRevision>, has_published: bool) {
         self.step(|lifecycle| match lifecycle {
             Lifecycle::Directory => lifecycle,

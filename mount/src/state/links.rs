@@ -48,7 +48,8 @@ impl Links {
         self.past_parent
     }
 
-    /// Returns the name of an implied directory, which exists only while it has files.
+    /// Returns the name of this directory if it is *implied*: it exists only while it contains
+    /// files.
     pub fn implied_name(&self) -> Option<EntryName> {
         self.implied_name.clone()
     }
@@ -70,6 +71,7 @@ impl Links {
         self.parent = info.parent;
         self.past_parent = info.parent_in_snapshot();
 
+        // An explicit directory no longer vanishes with its last file.
         if info.is_kept {
             self.implied_name = None;
         }
@@ -90,14 +92,14 @@ impl InodeState {
         self.links.is_nameless() && self.freshness.is_newer_than(asked_at)
     }
 
-    /// Returns true if this implied directory disappeared with its last file.
+    /// Returns true if this is an implied directory that vanished when its last file was removed.
     ///
     /// It reappears when a file is created under its path.
-    pub fn awaits_return(&self) -> bool {
+    pub fn is_vanished_directory(&self) -> bool {
         self.links.is_gone && self.links.implied_name.is_some()
     }
 
-    /// Returns true if only a request can show whether the inode has disappeared.
+    /// Returns true if the inode existed at the last check, but that information has expired.
     pub fn may_have_disappeared(&self, now: Instant) -> bool {
         !self.links.is_gone && self.needs_refresh(now)
     }
@@ -112,6 +114,8 @@ impl InodeState {
     ) {
         self.handle_found(Some(entry), asked_at);
 
+        // Remember the name of a directory that exists only while it has files, to find it again if
+        // it vanishes and is recreated.
         let is_implied =
             matches!(entry, ListEntry::Directory(info) if !info.is_kept && info.snapshot.is_none());
         self.links.implied_name = is_implied.then(|| name.clone());
@@ -129,12 +133,15 @@ impl InodeState {
         self.expire(asked_at);
     }
 
-    /// Handles a reply that this directory does not exist. Returns [`InodeState::awaits_return`].
+    /// Handles a reply that this directory does not exist.
+    ///
+    /// Returns true if it is an implied directory, which vanished with its last file and may
+    /// reappear.
     pub fn handle_missing(&mut self, asked_at: Instant) -> bool {
         if self.links.implied_name.is_some() {
             self.handle_found(None, asked_at);
         }
-        self.awaits_return()
+        self.is_vanished_directory()
     }
 
     /// Records that this mount removed one of the inode's names, without learning its new state.

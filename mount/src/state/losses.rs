@@ -1,7 +1,7 @@
 //! Drops changes that cannot be stored, and remembers the loss for the file's handles.
 
 use super::InodeState;
-use crate::error::StoreError;
+use crate::error::WriteBackError;
 use rustix::io::Errno;
 use tokio::time::Instant;
 
@@ -11,14 +11,14 @@ pub struct Losses {
     count: u32,
     /// The cause of the latest loss.
     error: Errno,
-    /// True if a new file has lost its name with its changes.
+    /// True if a new file or version was unlinked because its changes were lost.
     includes_name: bool,
 }
 
 impl Losses {
     pub const NONE: Losses = Losses { count: 0, error: Errno::IO, includes_name: false };
 
-    /// Lets writes succeed again, because the file was opened under a name.
+    /// Clears the record that a failed write-back unlinked the file, so that writes succeed again.
     pub(super) fn forget_lost_name(&mut self) {
         self.includes_name = false;
     }
@@ -26,8 +26,8 @@ impl Losses {
 
 impl InodeState {
     /// Drops changes that could not be stored. They may or may not have taken effect.
-    pub fn handle_lost(&mut self, cause: StoreError, now: Instant) {
-        self.discard_changes(now);
+    pub fn handle_lost(&mut self, cause: WriteBackError, now: Instant) {
+        self.reset_to_stored(now);
         self.losses.count += 1;
         self.losses.error = cause.into();
 
@@ -40,11 +40,11 @@ impl InodeState {
         }
     }
 
-    /// Drops changes that no program relies on.
-    pub fn discard_changes(&mut self, now: Instant) {
+    /// Drops the pending changes without reporting a loss, and invalidates the cached state.
+    pub fn reset_to_stored(&mut self, now: Instant) {
         self.clear_pending();
         self.outdate_pages();
-        self.doubt_space(now);
+        self.expire_scarce_space_estimate(now);
         self.expire(now);
     }
 

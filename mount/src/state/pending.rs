@@ -1,7 +1,7 @@
 //! The changes of a file that are not stored yet, and the calls that add to them.
 
 use super::space::SpaceReservation;
-use super::write_back::StoreStatus;
+use super::write_back::WriteBackStatus;
 use super::{InodeState, OnFailure};
 use crate::dirty::{DirtyBytes, DirtyRanges};
 use crate::limit::{REQUEST_BYTES_MAX, SPILLED_BYTES_MAX};
@@ -13,13 +13,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// When the mount has too many dirty ranges, it stores the files with at least this many.
+/// When the mount has too many dirty ranges, it writes back the files with at least this many.
 const DIRTY_RANGES_MIN: usize = 64;
 
 /// The kernel splits writes at multiples of this size, in bytes.
 const PAGE_BYTES: u64 = 4096;
 
-/// A change of a file that writes no bytes.
+/// A change to a file's content other than a write: a truncation, an extension or a hole.
 pub enum Reshaping {
     Truncate(u64, AttributeChange),
     /// Makes the file at least this long.
@@ -44,7 +44,7 @@ pub struct AcceptedWrite {
 /// The properties of the calling program that affect a change.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Author {
-    /// The session on whose locks the change depends.
+    /// The mount's session if the program holds locks. The change is refused once it has ended.
     pub session: Option<SessionId>,
     /// True if the file loses its set-ID bits.
     pub clears_set_id: bool,
@@ -52,8 +52,8 @@ pub struct Author {
 
 /// A file's changes that are not stored yet.
 ///
-/// In a [shared](super::Lifecycle::is_shared) file, only writes stay pending after their call
-/// returns.
+/// If other machines can change the file too, only writes are buffered. All other changes are
+/// committed before their calls return.
 #[derive(Debug, Default)]
 pub struct PendingChanges {
     dirty: DirtyRanges,
@@ -61,9 +61,9 @@ pub struct PendingChanges {
     spill: Option<Arc<File>>,
     /// The number of bytes that were written to the temporary file.
     spilled_bytes: u64,
-    pub(super) store: StoreStatus,
+    pub(super) store: WriteBackStatus,
     pub(super) reservation: Option<SpaceReservation>,
-    /// True if another client has changed the base. The next commit combines both changes.
+    /// True if another client has changed the stored file. The next commit combines both changes.
     is_behind: bool,
     replaces: bool,
     has_offsets: bool,
@@ -103,12 +103,13 @@ impl PendingChanges {
         self.has_offsets
     }
 
-    /// Returns true if the next commit publishes a [`Draft`](super::Draft).
+    /// Returns true if the next commit makes a file's new version visible under its name.
     pub(super) fn publishes(&self) -> bool {
         self.publishes
     }
 
-    /// Returns true if the changes have reached a limit, and must be stored before the next one.
+    /// Returns true if the changes have reached a limit, and must be written back before the next
+    /// one.
     pub fn is_full(&self, mount_has_too_many_ranges: bool) -> bool {
         let has_too_many_ranges =
             mount_has_too_many_ranges && self.dirty.count() >= DIRTY_RANGES_MIN;
@@ -116,7 +117,7 @@ impl PendingChanges {
     }
 
     /// Records that another client has changed the content on which the changes are based.
-    pub(super) fn fall_behind(&mut self) {
+    pub(super) fn record_remote_change(&mut self) {
         self.is_behind = true;
     }
 
@@ -132,9 +133,9 @@ impl PendingChanges {
 }
 
 impl InodeState {
-    /// Records that the pending changes depend on the locks of a session.
+    /// Ties the pending changes to a lock session, so that the cluster refuses them if it ends.
     ///
-    /// If they already depend on an earlier session, which has ended, they keep that dependency.
+    /// Changes that are already tied to an earlier session stay tied to that one.
     pub fn depend_on(&mut self, session: Option<SessionId>) {
         if self.has_changes() {
             self.pending.session = self.pending.session.or(session);
@@ -143,8 +144,8 @@ impl InodeState {
 
     /// Records the session of a change, and whether the change clears the set-ID bits.
     ///
-    /// Must be called right after each change of the bytes, so that one commit has the bytes and
-    /// the mode.
+    /// Must be called right after each change to the content, so that the new bytes and the new
+    /// mode are committed together.
     fn handle_author(&mut self, author: Author) {
         self.depend_on(author.session);
         self.pending.attributes.clears_set_id |= author.clears_set_id && self.has_changes();
@@ -165,34 +166,36 @@ impl InodeState {
         );
     }
 
-    /// Advances a shared file's pending modification time to `now`.
+    /// Advances the pending modification time to `now`, if other machines can change the file.
     ///
     /// Otherwise the commit could overwrite another machine's mtime with an older one.
-    pub fn postdate_writes(&mut self, now: FileTime) {
+    pub fn advance_pending_mtime(&mut self, now: FileTime) {
         if self.lifecycle.is_shared() {
             self.pending.attributes.modified =
                 self.pending.attributes.modified.map(|write_time| write_time.max(now));
         }
     }
 
-    /// Returns true if the pending changes must be stored before the next change.
+    /// Returns true if the pending changes must be written back before the next change.
     ///
-    /// In a shared file, appends cannot share a commit with changes at fixed offsets, because the
+    /// That is the case if a failed commit must be retried unchanged. Also, if other machines can
+    /// change the file, appends cannot share a commit with changes at fixed offsets, because the
     /// cluster chooses an append's offset at commit time.
     pub fn conflicts_with(&self, is_append: bool) -> bool {
         let mixes_appends_and_offsets =
             self.has_new_bytes() && self.pending.has_offsets == is_append;
-        self.is_frozen() || (self.lifecycle.is_shared() && mixes_appends_and_offsets)
+        self.has_unfinished_commit() || (self.lifecycle.is_shared() && mixes_appends_and_offsets)
     }
 
-    /// Returns true if a store should now combine the pending changes with another client's.
+    /// Returns true if a write-back should now combine the pending changes with another client's.
     pub fn needs_combining(&self) -> bool {
         self.pending.is_behind && self.lifecycle.is_shared() && self.store_error().is_none()
     }
 
-    /// Returns true if the changes must be stored before a lock is released.
+    /// Returns true if the changes must be written back before a lock is released.
     ///
-    /// An open draft is exempt, because only `close` and `fsync` publish it.
+    /// A new version that is still being written is exempt, because only `close` and `fsync`
+    /// publish it.
     pub fn is_guarded_by_lock(&self) -> bool {
         self.pending.session.is_some() && !self.is_open_draft()
     }
@@ -204,7 +207,7 @@ impl InodeState {
         self.pending.dirty.edited(self.base_size())
     }
 
-    /// Makes the next commit publish the file, if it is a draft.
+    /// Makes the next commit publish the file under its name, if it is an unpublished version.
     pub fn request_publication(&mut self) {
         self.pending.publishes = self.lifecycle.is_draft();
     }
@@ -236,12 +239,13 @@ impl InodeState {
         let AcceptedWrite { range, bytes, kernel_offset, base, is_append, is_direct, author } =
             write;
 
-        // A lookup may have found other clients' appends while this one waited. Restore the content
-        // for which its offset was chosen. The commit still puts these bytes after theirs.
+        // While this append waited, a lookup may have cached other clients' appends. Go back to the
+        // cached content from which its offset was computed. The commit still appends after their
+        // bytes.
         let has_end_moved = is_append && !self.has_changes() && self.size() != range.start;
         if has_end_moved && let Some(base) = base {
             self.set_content(base);
-            self.freshness.doubt_until(now);
+            self.freshness.require_revalidation_after(now);
         }
 
         if is_direct || range.start != kernel_offset {
@@ -258,7 +262,7 @@ impl InodeState {
         self.handle_author(author);
     }
 
-    /// Adds a change that writes no bytes to the pending changes.
+    /// Adds a truncation, extension or hole to the pending changes.
     pub fn reshape(&mut self, change: Reshaping, author: Author, now: FileTime) {
         match change {
             Reshaping::Truncate(size, attributes) => {
@@ -271,11 +275,14 @@ impl InodeState {
         self.handle_author(author);
     }
 
-    /// Like [`InodeState::reshape`], but the caller awaits the commit, and a failure is final.
+    /// Adds a truncation, extension or hole that the caller commits at once, without later retries.
+    ///
+    /// If that commit fails, the change is undone. Any earlier pending changes are reported as
+    /// lost.
     pub fn reshape_once(&mut self, change: Reshaping, author: Author, now: FileTime) {
         let on_failure = if self.has_changes() { OnFailure::Lose } else { OnFailure::Undo };
         self.reshape(change, author, now);
-        self.await_store(on_failure);
+        self.set_failure_policy(on_failure);
     }
 
     pub(super) fn handle_write(

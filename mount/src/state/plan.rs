@@ -17,12 +17,13 @@ const READ_BIT: u32 = 0o4;
 const WRITE_BIT: u32 = 0o2;
 
 impl InodeState {
-    /// Returns true if a store has something to commit.
+    /// Returns true if a write-back has something to commit.
     ///
-    /// A staged draft needs no commit until it changes again or is published.
+    /// An unpublished version that was saved to a nameless inode needs no commit until it changes
+    /// again or is published.
     pub fn needs_commit(&self) -> bool {
         let was_never_stored = self.lifecycle.is_local() && self.file().is_none();
-        was_never_stored || self.has_new_bytes() || self.published_draft().is_some()
+        was_never_stored || self.has_new_bytes() || self.draft_to_publish().is_some()
     }
 
     /// Returns the name that the next commit gives to the file.
@@ -30,7 +31,7 @@ impl InodeState {
         if let Lifecycle::New(new) = &self.lifecycle {
             Some(&new.path)
         } else {
-            self.published_draft().map(|draft| &draft.path)
+            self.draft_to_publish().map(|draft| &draft.path)
         }
     }
 
@@ -48,6 +49,7 @@ impl InodeState {
         let id = (self.is_id_reserved && self.file().is_none()).then_some(self.id);
         let new_inode = NewInode { id, ..self.shown_attributes().into() };
 
+        // Create an inode if the file needs one. Otherwise edit the stored file.
         let creation = match &self.lifecycle {
             Lifecycle::New(NewFile { path, .. }) => Some(Commit {
                 target: CommitTarget::Path(path.clone(), new_inode),
@@ -73,8 +75,10 @@ impl InodeState {
         let expect = self.file().map_or(Expect::Any, |file| Expect::Revision(file.info.revision()));
 
         if self.pending.replaces() {
+            // The file was truncated to zero, so its new content replaces any revision.
             edit
         } else if !self.pending.has_offsets() {
+            // All writes are appends, so the cluster chooses their offset.
             let size = uploaded_bytes(&edit.ranges);
             Commit {
                 base: None,
@@ -86,11 +90,12 @@ impl InodeState {
         } else if self.base().is_some() {
             Commit { base: None, expect, mode: CommitMode::InPlace, ..edit }
         } else {
+            // The stored file is empty. Replace it, unless another client has changed it.
             Commit { expect, ..edit }
         }
     }
 
-    /// Returns the range with which to start a streaming upload, if a write at `offset` should.
+    /// Returns the buffered range to upload first, if a write at `offset` should start streaming.
     ///
     /// Streamed bytes are lost if their upload fails. So only bytes that extend the file or
     /// continue a stream qualify.
@@ -120,7 +125,7 @@ impl InodeState {
         }
     }
 
-    /// Handles the commit of the pending changes.
+    /// Adopts the result of a successful commit, and clears the pending changes.
     pub fn handle_stored(&mut self, Committed { file, previous, .. }: Committed, now: Instant) {
         // Outdate the kernel's pages if another client changed the file first. An append succeeds
         // even then.
@@ -137,18 +142,18 @@ impl InodeState {
         self.lifecycle.handle_commit(FileRevision::new(file), self.pending.publishes());
         self.clear_pending();
 
-        // A staged draft still depends on its locks.
+        // A version that is not published yet must still be refused if its writer's locks are lost.
         self.depend_on(session);
         self.end_unused_draft(now);
-        self.doubt_space(now);
+        self.expire_scarce_space_estimate(now);
         self.freshness.handle_own_change(now);
     }
 
-    /// Like [`InodeState::handle_stored`], for a store that began at `start`.
+    /// Adopts the result of a write-back that began at `start`, and clears the pending changes.
     ///
     /// The new state expires at once if it may be stale: the reply may belong to an earlier try
     /// whose outcome was unknown, or may predate a lock grant.
-    pub fn finish_store(
+    pub fn finish_write_back(
         &mut self,
         committed: Committed,
         start: Instant,
@@ -156,12 +161,12 @@ impl InodeState {
         now: Instant,
     ) {
         self.handle_stored(committed, now);
-        if was_undecided || self.freshness.is_doubted_since(start) {
+        if was_undecided || self.freshness.was_invalidated_after(start) {
             self.expire(now);
         }
     }
 
-    /// Handles a commit that was refused because the cluster had an unexpected file.
+    /// Handles a commit that was refused because another client created or changed the file first.
     ///
     /// Returns true if the caller must fetch that file for [`InodeState::handle_conflict`]. Fails
     /// with `EEXIST` after an exclusive creation.
@@ -170,7 +175,7 @@ impl InodeState {
             return Err(Errno::EXIST);
         }
 
-        match self.published_draft().map(|draft| draft.origin) {
+        match self.draft_to_publish().map(|draft| draft.origin) {
             Some(DraftOrigin::CreatedExclusively) => Err(Errno::EXIST),
             Some(_) => {
                 // A draft replaces any version, and inherits its mode and owner.

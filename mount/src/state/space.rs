@@ -24,7 +24,7 @@ pub struct SpaceLedger {
     settled: Mutex<QuotaAmount>,
 }
 
-/// The space reserved for one file's pending changes. Dropping it marks it as settled.
+/// The quota space reserved for one file's pending changes. Dropping it ends the reservation.
 #[derive(Debug)]
 pub struct SpaceReservation {
     ledger: Arc<SpaceLedger>,
@@ -35,9 +35,9 @@ pub struct SpaceReservation {
 #[derive(Clone, Copy, Debug)]
 pub struct SpaceEstimate {
     free: QuotaAmount,
-    /// The value of [`SpaceLedger::settled`] before the request.
+    /// The total of all ended reservations at the time when `free` was requested.
     ///
-    /// `free` may not yet account for the reservations beyond this amount.
+    /// `free` may not account for any space that was reserved beyond this total.
     settled: QuotaAmount,
     /// After this time, a write must request a new estimate.
     expires: Instant,
@@ -68,6 +68,7 @@ pub fn is_scarce(free: QuotaAmount) -> bool {
 }
 
 impl SpaceLedger {
+    /// Returns the total space of all reservations whose changes were committed or dropped.
     pub fn settled(&self) -> QuotaAmount {
         *self.settled.lock()
     }
@@ -92,7 +93,7 @@ impl SpaceEstimate {
 pub struct InodeSpace {
     /// Absent until the first write after each `open`.
     estimate: Option<SpaceEstimate>,
-    /// Only directories use this.
+    /// Tracks consecutive file creations, to prefetch their free space. Used only for directories.
     creation: CreationRun,
 }
 
@@ -104,8 +105,8 @@ impl InodeSpace {
 }
 
 impl InodeState {
-    /// Returns true if a write need not ask for the free space.
-    pub fn knows_space(&self, now: Instant) -> bool {
+    /// Returns true if the cached estimate of the free space has not expired.
+    pub fn has_fresh_space_estimate(&self, now: Instant) -> bool {
         self.space.estimate.is_some_and(|estimate| now < estimate.expires)
     }
 
@@ -113,7 +114,7 @@ impl InodeState {
     pub fn has_space(&self, bytes: u64, ledger: &SpaceLedger) -> bool {
         let Some(SpaceEstimate { free, settled, .. }) = self.space.estimate else { return true };
         let needed_space = self.needed_space(bytes);
-        let unreserved_space = self.missing_space(bytes);
+        let unreserved_space = self.unreserved_space(bytes);
         let reserved_space = *ledger.reserved.lock();
 
         // Under a nearly full quota, count the pending changes of all files. Otherwise count only
@@ -129,7 +130,7 @@ impl InodeState {
     /// Reserves space for the pending changes in the ledger, if the quota is nearly full.
     pub fn reserve_space(&mut self, ledger: &Arc<SpaceLedger>) {
         if self.space.estimate.is_some_and(|estimate| is_scarce(estimate.free)) {
-            let amount = self.missing_space(0);
+            let amount = self.unreserved_space(0);
             let empty_reservation =
                 || SpaceReservation { ledger: Arc::clone(ledger), amount: QuotaAmount::default() };
 
@@ -144,6 +145,7 @@ impl InodeState {
         estimate: Option<SpaceEstimate>,
         ledger: &Arc<SpaceLedger>,
     ) -> bool {
+        // Borrow the directory's estimate only for this check.
         let own_estimate = std::mem::replace(&mut self.space.estimate, estimate);
         let has_space = self.has_space(0, ledger);
         self.reserve_space(ledger);
@@ -153,10 +155,13 @@ impl InodeState {
 
     /// Returns true if a write of `bytes` bytes can be accepted without asking the cluster.
     pub fn admits_write(&self, bytes: u64, ledger: &SpaceLedger, now: Instant) -> bool {
-        self.knows_space(now) && self.has_space(bytes, ledger) && self.write_refusal().is_none()
+        self.has_fresh_space_estimate(now)
+            && self.has_space(bytes, ledger)
+            && self.write_refusal().is_none()
     }
 
-    /// Returns true if the pending changes should be stored before a write that may exceed a quota.
+    /// Returns true if the pending changes should be written back before a write that may exceed a
+    /// quota.
     ///
     /// `is_target` is true if that write goes to this file.
     pub fn competes_for_space(&self, is_target: bool) -> bool {
@@ -186,7 +191,8 @@ impl InodeState {
         self.space.estimate = Some(estimate);
     }
 
-    /// Ends this directory's run of creations, because a lookup begins. Returns the run.
+    /// Returns and resets this directory's record of consecutive file creations, as a lookup
+    /// begins.
     pub fn take_creation_run(&mut self) -> CreationRun {
         std::mem::take(&mut self.space.creation)
     }
@@ -199,7 +205,9 @@ impl InodeState {
         };
     }
 
-    /// Records a file creation in this directory. Returns the estimate from the file's lookup.
+    /// Records a file creation in this directory.
+    ///
+    /// Returns the free space estimate that the preceding lookup prefetched, if any.
     pub fn handle_file_created(&mut self, time: FileTime, now: Instant) -> Option<SpaceEstimate> {
         self.handle_local_entry(time, now);
 
@@ -212,7 +220,7 @@ impl InodeState {
     /// Expires the estimate if the quota is nearly full.
     ///
     /// Other machines may use up the remaining space at any time.
-    pub(super) fn doubt_space(&mut self, now: Instant) {
+    pub(super) fn expire_scarce_space_estimate(&mut self, now: Instant) {
         if let Some(estimate) = &mut self.space.estimate
             && is_scarce(estimate.free)
         {
@@ -223,16 +231,19 @@ impl InodeState {
     /// Returns the most that the pending changes and `bytes` more can add to a quota.
     fn needed_space(&self, bytes: u64) -> QuotaAmount {
         // A new version is charged with its whole size, and so is a nameless file that grows.
-        let counts_whole = self.lifecycle.is_versioned() || self.links.is_nameless();
-        let base_bytes =
-            if counts_whole { self.base().map_or(0, |base| base.info.stored_bytes) } else { 0 };
+        let is_charged_in_full = self.lifecycle.is_versioned() || self.links.is_nameless();
+        let base_bytes = if is_charged_in_full {
+            self.base().map_or(0, |base| base.info.stored_bytes)
+        } else {
+            0
+        };
 
-        let files = u64::from(counts_whole || self.lifecycle.is_local());
+        let files = u64::from(is_charged_in_full || self.lifecycle.is_local());
         QuotaAmount { bytes: base_bytes + self.pending.dirty().data_bytes() + bytes, files }
     }
 
     /// Returns the part of the needed space that is not reserved yet.
-    fn missing_space(&self, bytes: u64) -> QuotaAmount {
+    fn unreserved_space(&self, bytes: u64) -> QuotaAmount {
         let needed_space = self.needed_space(bytes);
         let reserved_space = self
             .pending
@@ -251,7 +262,7 @@ impl InodeState {
 mod tests {
     use super::*;
     use crate::dirty::DirtyBytes;
-    use crate::state::tests::{created, known};
+    use crate::state::tests::{created, stored_file};
 
     /// Gives a file an estimate with this much free space.
     fn within(mut state: InodeState, bytes: u64, files: u64, ledger: &SpaceLedger) -> InodeState {
@@ -266,18 +277,22 @@ mod tests {
     #[test]
     fn files_share_scarce_space_also_after_one_of_them_is_stored() {
         let ledger = Arc::new(SpaceLedger::default());
-        let mut first = within(known().0, 100, 0, &ledger);
-        let second = within(known().0, 100, 0, &ledger);
+        // Two stored files share a quota with 100 free bytes, and the first buffers 60 bytes.
+        let mut first = within(stored_file().0, 100, 0, &ledger);
+        let second = within(stored_file().0, 100, 0, &ledger);
         first.handle_write(0..60, DirtyBytes::Spilled, false, FileTime(2));
         first.reserve_space(&ledger);
 
         let fits = |state: &InodeState| [40, 41].map(|bytes| state.has_space(bytes, &ledger));
         assert_eq!([fits(&first), fits(&second)], [[true, false]; 2]);
+        // A file under a quota with plenty of space ignores other files' reservations.
         assert!(
-            within(known().0, SCARCE_SPACE.bytes, u64::MAX, &ledger)
+            within(stored_file().0, SCARCE_SPACE.bytes, u64::MAX, &ledger)
                 .has_space(SCARCE_SPACE.bytes, &ledger)
         );
 
+        // After the reservation ends, the old estimate still subtracts its 60 bytes. A new estimate
+        // of 40 free bytes does not subtract them again.
         drop(first);
         assert_eq!(fits(&second), [true, false]);
         assert_eq!(fits(&within(second, 40, 0, &ledger)), [true, false]);
@@ -286,6 +301,7 @@ mod tests {
     #[test]
     fn a_new_file_needs_space_for_a_file() {
         let ledger = SpaceLedger::default();
+        // The quota has 100 free bytes, and allows either zero or one more file.
         assert_eq!(
             [0, 1].map(|files| within(created(false), 100, files, &ledger).has_space(0, &ledger)),
             [false, true]

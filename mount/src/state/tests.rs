@@ -44,7 +44,7 @@ fn file(commit: u64, size: u64) -> ListEntry {
 }
 
 /// Returns the state of a 100-byte file at commit 10, and the time of its lookup.
-pub(super) fn known() -> (InodeState, Instant) {
+pub(super) fn stored_file() -> (InodeState, Instant) {
     let now = Instant::now();
     (InodeState::found(&file(10, 100), now), now)
 }
@@ -61,14 +61,18 @@ pub(super) fn created(is_exclusive: bool) -> InodeState {
     )
 }
 
+/// The page cache becomes stale if a lookup finds another commit or no file, but not after a merge.
 #[test]
 fn nothing_cached_survives_another_revision_or_a_lost_inode() {
+    // The cached file is at commit 10 and has 100 bytes. `file` takes a commit and a size.
     let merged = ListEntry::File(FileInfo { extents: 1, ..info(10, 100) });
     let replies =
         [Some(file(10, 100)), Some(merged), Some(file(11, 100)), Some(file(9, 100)), None];
 
+    // Each outcome is the reply's validity, 1 if the kernel's pages are stale, and whether `open`
+    // can skip its own request.
     let outcomes = replies.map(|reply| {
-        let (mut state, now) = known();
+        let (mut state, now) = stored_file();
         state.handle_opened(false);
         (
             state.handle_found(reply.as_ref(), now),
@@ -91,7 +95,8 @@ fn nothing_cached_survives_another_revision_or_a_lost_inode() {
 
 #[test]
 fn a_late_reply_changes_nothing() {
-    let (mut state, now) = known();
+    // `file` takes a commit and a size. Once commit 12 is known, older replies are ignored.
+    let (mut state, now) = stored_file();
     state.handle_found(Some(&file(12, 102)), now + MOMENT);
 
     assert_eq!(
@@ -102,11 +107,13 @@ fn a_late_reply_changes_nothing() {
     assert_eq!(state.size(), 102);
 }
 
+/// `open` needs its own request unless a recent lookup confirmed the file's content.
 #[test]
 fn open_asks_again_unless_its_lookup_was_taken_over() {
-    let (mut state, now) = known();
+    let (mut state, now) = stored_file();
     assert!(state.is_confirmed(now) && !state.is_confirmed(now + CACHE_TIME));
 
+    // With a pending write, the mount adopts a reply's link count, but keeps its own size of 100.
     state.handle_write(0..1, DirtyBytes::Spilled, false, FileTime(2));
     let linked = ListEntry::File(FileInfo { links: 2, ..info(11, 102) });
     assert_eq!(state.handle_found(Some(&linked), now + MOMENT), Undecided);
@@ -116,6 +123,7 @@ fn open_asks_again_unless_its_lookup_was_taken_over() {
     );
 }
 
+/// Appends, truncations and new files each plan a commit with the right mode and precondition.
 #[test]
 fn each_kind_of_change_has_its_commit() {
     let plan = |state: &InodeState| {
@@ -127,7 +135,8 @@ fn each_kind_of_change_has_its_commit() {
         }
     };
 
-    let (mut state, now) = known();
+    // Append ten bytes to a 100-byte file. Only further appends can share this commit.
+    let (mut state, now) = stored_file();
     state.handle_write(100..110, DirtyBytes::Spilled, true, FileTime(2));
     assert_eq!(plan(&state), Some((Some(FILE), Append, Expect::Any)));
     assert_eq!(
@@ -148,14 +157,22 @@ fn each_kind_of_change_has_its_commit() {
     // An empty new file must not replace what another mount has created meanwhile.
     let mut state = created(false);
     assert_eq!(plan(&state), Some((Some(InodeId(9)), Replace, Expect::Absent)));
+
+    // If the cluster refuses the reserved inode id, the commit names none.
     state.handle_not_reserved();
     assert_eq!(plan(&state), Some((None, Replace, Expect::Absent)));
+
+    // An unlinked new file is committed without a name.
     state.handle_unlinked(now);
     assert_eq!(plan(&state), None);
 }
 
+/// If a new file's name turns out to exist, its writes go to the existing file.
+///
+/// This fails if the file was created with `O_EXCL`, or if the opener lacks write permission.
 #[test]
 fn a_new_file_is_redirected_to_the_one_that_has_its_name_if_its_opener_may_write_that() {
+    // The opener has user and group 1000. `user`, `group` and `mode` describe the existing file.
     let conflict_with = |is_exclusive, user, group, mode: u32| {
         let mut state = created(is_exclusive);
         let mut existing_file = info(10, 100);
@@ -182,8 +199,10 @@ fn a_new_file_is_redirected_to_the_one_that_has_its_name_if_its_opener_may_write
 
 #[test]
 fn an_append_after_changes_of_others_drops_the_cache() {
+    // The mount has cached commit 10. If its append follows commit 11, another client wrote in
+    // between, and the kernel's pages are stale (generation 1).
     let generations = [10, 11].map(|previous| {
-        let (mut state, now) = known();
+        let (mut state, now) = stored_file();
         state.handle_write(100..110, DirtyBytes::Spilled, true, FileTime(2));
         let previous = Some(Revision { inode: FILE, commit: CommitNumber(previous) });
         state.handle_stored(
@@ -198,7 +217,8 @@ fn an_append_after_changes_of_others_drops_the_cache() {
 
 #[test]
 fn a_write_raises_the_ctime_although_the_clock_is_behind() {
-    let (mut state, _) = known();
+    // The file's ctime is 10, and the write happens at time 2.
+    let (mut state, _) = stored_file();
     state.handle_write(0..1, DirtyBytes::Spilled, false, FileTime(2));
     assert_eq!(
         (state.shown_attributes().modified, state.shown_changed()),
@@ -230,6 +250,7 @@ fn a_directory_shows_the_time_of_its_last_new_file() {
     };
     assert_eq!((view(&state), state.links.count()), ((1, 10, false), 5));
 
+    // A file is created locally at time 20, and committed at time 30.
     state.handle_local_entry(FileTime(20), now);
     assert_eq!(view(&state), (20, 20, false));
     state.handle_stored_entry(Some(FileTime(30)), true, now + MOMENT);
@@ -239,6 +260,7 @@ fn a_directory_shows_the_time_of_its_last_new_file() {
     state.handle_stored_entry(Some(FileTime(25)), true, now + MOMENT);
     assert_eq!((state.handle_found(Some(&entry), now), view(&state)), (Current, (30, 30, false)));
 
+    // An entry that the visible times do not reflect yet (`false`) forces a refresh.
     state.handle_stored_entry(Some(FileTime(30)), false, now + MOMENT);
     assert!(state.needs_refresh(now));
 }
@@ -256,8 +278,8 @@ fn bytes_are_streamed_if_they_extend_the_file_or_continue_a_stream() {
     };
 
     // A write at offset 0 overwrites the file's bytes. One at offset 100 extends the file.
-    assert!(!write(&mut known().0, 0));
-    let (mut state, now) = known();
+    assert!(!write(&mut stored_file().0, 0));
+    let (mut state, now) = stored_file();
     assert!(write(&mut state, 100));
 
     state.handle_stream_started();
@@ -270,22 +292,28 @@ fn bytes_are_streamed_if_they_extend_the_file_or_continue_a_stream() {
 
 #[test]
 fn extending_a_file_never_cuts_off_what_others_have_written() {
-    let (mut state, _) = known();
+    let (mut state, _) = stored_file();
     state.handle_extend(110, FileTime(2));
     assert!(state.has_changes() && state.size() == 110);
 
+    // Meanwhile, another client has grown the file to 150 bytes.
     state.handle_conflict(info(11, 150), USER).unwrap();
     let commit = state.plan_commit();
     assert_eq!((commit.size, commit.ranges), (150, Vec::new()));
 }
 
+/// In a versioned bucket, writes go to a nameless draft until it is published under the file's
+/// path.
+///
+/// After an unlink, the draft is never published.
 #[test]
 fn a_draft_is_staged_until_it_is_published_and_never_after_an_unlink() {
-    let (mut state, now) = known();
+    let (mut state, now) = stored_file();
     state.handle_opened(true);
     state.open_version(FilePath::in_directory(InodeId::ROOT, name()));
     assert!(!state.has_changes());
 
+    // Writes a byte, simulates its write-back, and returns the commit's target.
     let store = |state: &mut InodeState, publishes| {
         state.handle_write(0..1, DirtyBytes::Spilled, false, FileTime(2));
         if publishes {
@@ -312,9 +340,10 @@ fn a_draft_is_staged_until_it_is_published_and_never_after_an_unlink() {
     assert!(matches!(state.lifecycle, Lifecycle::Stored(_)));
 }
 
+/// A lookup sent before a lock was granted updates the file, but a new lookup is still needed.
 #[test]
 fn a_reply_from_before_a_lock_is_used_and_does_not_save_the_next_request() {
-    let (mut state, now) = known();
+    let (mut state, now) = stored_file();
     state.handle_lock_granted(now + MOMENT);
 
     assert_eq!(state.handle_found(Some(&file(11, 101)), now), Current);

@@ -1,8 +1,9 @@
-//! Schedules background stores, and decides what happens to the pending changes if a store fails.
+//! Schedules background write-backs, and decides what happens to the pending changes if a
+//! write-back fails.
 
 use super::InodeState;
 use crate::dirty::DirtyRanges;
-use crate::error::StoreError;
+use crate::error::WriteBackError;
 use crate::job::JobFlag;
 use crate::limit::{
     FAST_BYTES_MIN, FAST_STEP_MAX, KEPT_TIME_MAX, STORE_BACKOFF, STORE_DELAY, STORE_POSTPONEMENT,
@@ -13,17 +14,17 @@ use tokio::time::Instant;
 
 /// When the pending changes of a file are stored in the background.
 #[derive(Clone, Copy, Debug, Default)]
-enum StoreSchedule {
+enum WriteBackSchedule {
     /// The changes are new, or there are none.
     #[default]
     Unplanned,
     /// The changes were first seen at `since`.
     Waiting { since: Instant, due: Instant },
-    /// All stores have failed, the first one at `since` and the last one with `error`.
+    /// All write-backs have failed, the first one at `since` and the last one with `error`.
     Retrying { since: Instant, due: Instant, failures: u32, error: Errno },
 }
 
-/// What becomes of the pending changes of a file if their store fails.
+/// What becomes of the pending changes of a file if their write-back fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnFailure {
     /// The changes are kept if a retry can succeed, and are lost otherwise.
@@ -38,9 +39,9 @@ pub enum OnFailure {
     Lose,
 }
 
-/// The state that a store keeps across its retries.
+/// The state that a write-back keeps across its retries.
 #[derive(Debug)]
-pub struct StoreProgress {
+pub struct WriteBackProgress {
     pub tries: CommitTries,
     /// The finished upload of the written bytes. It stays valid if others change the file.
     pub written: Option<StagedUpload>,
@@ -48,44 +49,45 @@ pub struct StoreProgress {
 
 /// The schedule and the retry state of the pending changes. It is reset with them.
 #[derive(Debug, Default)]
-pub struct StoreStatus {
-    schedule: StoreSchedule,
+pub struct WriteBackStatus {
+    schedule: WriteBackSchedule,
     /// The number of bytes that were written since the schedule was last checked.
     written_bytes: u64,
     /// True if the last write may be a part of an append that the kernel has split.
     is_within_append: bool,
-    /// A failed store that the next one must resume.
-    unfinished: Option<Box<StoreProgress>>,
+    /// A failed write-back that the next one must resume.
+    unfinished: Option<Box<WriteBackProgress>>,
     on_failure: OnFailure,
 }
 
-impl StoreStatus {
+impl WriteBackStatus {
     pub(super) fn count_write(&mut self, bytes: u64) {
         self.written_bytes += bytes;
     }
 
-    /// Records whether the rest of a split append may follow. A due store waits a moment for it.
+    /// Records whether the rest of a split append may follow. A due write-back waits a moment for
+    /// it.
     pub(super) fn expect_rest_of_append(&mut self, is_expected: bool) {
         self.is_within_append = is_expected;
     }
 
     /// Returns the status after the file was emptied. Only the schedule stays.
-    pub(super) fn emptied(&self) -> StoreStatus {
-        StoreStatus { schedule: self.schedule, ..StoreStatus::default() }
+    pub(super) fn emptied(&self) -> WriteBackStatus {
+        WriteBackStatus { schedule: self.schedule, ..WriteBackStatus::default() }
     }
 }
 
-/// The state of a file's stores that outlasts each commit.
+/// The part of a file's write-back state that is kept across commits.
 #[derive(Debug, Default)]
 pub struct WriteBack {
-    /// Set while a job stores the changes in the background, or waits for its turn.
+    /// Set while a job writes back the changes in the background, or waits for its turn.
     job: JobFlag,
-    /// The offset after the bytes of the last store, if they were streamed.
+    /// The offset after the bytes of the last write-back, if they were streamed.
     stream_end: Option<u64>,
 }
 
 impl WriteBack {
-    /// Records that these ranges were stored.
+    /// Remembers where a committed streaming upload ended, so that the next one can continue there.
     pub(super) fn handle_stored(&mut self, dirty: &DirtyRanges) {
         self.stream_end = if dirty.is_streamed() { dirty.run().map(|run| run.end) } else { None };
     }
@@ -97,14 +99,15 @@ impl WriteBack {
 }
 
 impl InodeState {
-    /// Returns true if the pending changes must be stored now. Must be called regularly.
+    /// Returns true if the pending changes must be written back now. Must be called regularly.
     pub fn poll_due(&mut self, now: Instant) -> bool {
         // Skip a nameless file, which no other client can see.
         if !self.has_reachable_changes() {
             return false;
         }
 
-        // An open draft waits for `close` or `fsync`, unless a failed store needs a retry.
+        // A new version that is still being written waits for `close` or `fsync`, unless a failed
+        // write-back needs a retry.
         if self.is_open_draft() && self.store_error().is_none() {
             return false;
         }
@@ -112,17 +115,17 @@ impl InodeState {
         let is_sequential = self.pending.dirty().run().is_some();
         let status = &mut self.pending.store;
         match &mut status.schedule {
-            StoreSchedule::Unplanned => {
-                status.schedule = StoreSchedule::Waiting { since: now, due: now + STORE_DELAY };
+            WriteBackSchedule::Unplanned => {
+                status.schedule = WriteBackSchedule::Waiting { since: now, due: now + STORE_DELAY };
                 false
             }
-            StoreSchedule::Waiting { due, .. } | StoreSchedule::Retrying { due, .. }
+            WriteBackSchedule::Waiting { due, .. } | WriteBackSchedule::Retrying { due, .. }
                 if now < *due =>
             {
                 false
             }
-            StoreSchedule::Waiting { since, due } => {
-                // Postpone the store of a fast sequential writer, so as not to interrupt its
+            WriteBackSchedule::Waiting { since, due } => {
+                // Postpone the write-back of a fast sequential writer, so as not to interrupt its
                 // stream.
                 let is_fast = std::mem::take(&mut status.written_bytes) >= FAST_BYTES_MIN;
                 if is_fast && is_sequential && now < *since + FAST_STEP_MAX {
@@ -134,34 +137,36 @@ impl InodeState {
                 // could land between its parts.
                 !status.is_within_append || now >= *due + STORE_POSTPONEMENT
             }
-            StoreSchedule::Retrying { .. } => true,
+            WriteBackSchedule::Retrying { .. } => true,
         }
     }
 
-    /// Returns the job's flag if a job should start now to store the pending changes.
-    pub fn poll_store_job(&mut self, now: Instant) -> Option<&mut JobFlag> {
+    /// Checks whether a background job should now write back the pending changes.
+    ///
+    /// If so, returns the flag that the caller must set while that job runs.
+    pub fn poll_write_back_job(&mut self, now: Instant) -> Option<&mut JobFlag> {
         let is_due = !self.write_back.job.is_set() && self.poll_due(now);
         is_due.then_some(&mut self.write_back.job)
     }
 
     /// Returns true if a background commit may still take effect.
     pub fn is_storing(&self) -> bool {
-        self.write_back.job.is_set() || self.is_frozen()
+        self.write_back.job.is_set() || self.has_unfinished_commit()
     }
 
-    /// Records that a call waits for the next store, and how to handle a failure.
-    pub fn await_store(&mut self, on_failure: OnFailure) {
+    /// Sets what happens to the pending changes if the next write-back, which a call awaits, fails.
+    pub fn set_failure_policy(&mut self, on_failure: OnFailure) {
         self.pending.store.on_failure = on_failure;
     }
 
-    /// Takes the progress of the failed store that the caller must resume.
-    pub fn resume_store(&mut self) -> Option<StoreProgress> {
+    /// Takes the progress of the failed write-back that the caller must resume.
+    pub fn resume_write_back(&mut self) -> Option<WriteBackProgress> {
         self.pending.store.unfinished.take().map(|progress| *progress)
     }
 
     /// Returns true if the file's first commit may or may not have taken effect.
     pub fn is_creation_undecided(&self) -> bool {
-        self.is_frozen() && self.lifecycle.is_local()
+        self.has_unfinished_commit() && self.lifecycle.is_local()
     }
 
     /// Returns true if a program could still read the changes after a retry.
@@ -172,39 +177,39 @@ impl InodeState {
         self.handles.is_open() || (is_kept && has_name)
     }
 
-    /// Returns the error of the last store if its changes wait for a retry.
+    /// Returns the error of the last write-back if its changes wait for a retry.
     pub fn store_error(&self) -> Option<Errno> {
-        if let StoreSchedule::Retrying { error, .. } = self.pending.store.schedule {
+        if let WriteBackSchedule::Retrying { error, .. } = self.pending.store.schedule {
             Some(error)
         } else {
             None
         }
     }
 
-    /// Returns true if a failed store must be repeated unchanged before any new change.
+    /// Returns true if a failed write-back must be repeated unchanged before any new change.
     ///
     /// That is the case if its commit may have taken effect, or if its upload has the only copy of
     /// the bytes.
-    pub fn is_frozen(&self) -> bool {
+    pub fn has_unfinished_commit(&self) -> bool {
         self.pending.store.unfinished.is_some()
     }
 
-    /// Schedules the retry of a failed store.
+    /// Schedules the retry of a failed write-back.
     ///
     /// Returns false if no retry is possible. The caller must then drop the changes.
     pub fn handle_failed(
         &mut self,
-        cause: StoreError,
-        progress: StoreProgress,
+        cause: WriteBackError,
+        progress: WriteBackProgress,
         now: Instant,
         random: u64,
     ) -> bool {
         let (since, failures) = match self.pending.store.schedule {
-            StoreSchedule::Retrying { since, failures, .. } => (since, failures + 1),
-            StoreSchedule::Unplanned | StoreSchedule::Waiting { .. } => (now, 1),
+            WriteBackSchedule::Retrying { since, failures, .. } => (since, failures + 1),
+            WriteBackSchedule::Unplanned | WriteBackSchedule::Waiting { .. } => (now, 1),
         };
 
-        let StoreError::Temporary(error) = cause else { return false };
+        let WriteBackError::Temporary(error) = cause else { return false };
         if self.pending.store.on_failure != OnFailure::Retry {
             return false;
         }
@@ -217,14 +222,14 @@ impl InodeState {
         }
 
         let due = now + STORE_BACKOFF.after(failures, random);
-        self.pending.store.schedule = StoreSchedule::Retrying { since, due, failures, error };
+        self.pending.store.schedule = WriteBackSchedule::Retrying { since, due, failures, error };
 
         let must_resume = is_streamed || progress.tries.is_undecided();
         self.pending.store.unfinished = if must_resume { Some(Box::new(progress)) } else { None };
         true
     }
 
-    /// Returns true if a failed store can be undone, so that only the waiting call fails.
+    /// Returns true if a failed write-back can be undone, so that only the waiting call fails.
     pub fn can_undo(&self, error: Errno) -> bool {
         // After `EIO` the bytes may be stored, and a program that repeats the write would append
         // them twice.

@@ -76,9 +76,9 @@ impl Volume {
         Ok(())
     }
 
-    /// Sends an update to the cluster.
+    /// Sends an attribute update to the cluster.
     ///
-    /// If it sets only the user or only the group, the cluster completes the owner.
+    /// If it sets only the user or only the group, the cluster keeps the other one unchanged.
     async fn send_update(
         &self,
         target: FileTarget,
@@ -96,9 +96,10 @@ impl Volume {
         }
     }
 
-    /// Applies a new mode or owner to the version that a draft will replace.
+    /// Applies a chmod or chown of a draft (unpublished version) to the version that it replaces.
     ///
-    /// The draft inherits both from that version when it is published. Returns the version's owner.
+    /// The draft inherits that version's mode and owner when it is published. Returns the version's
+    /// owner, or `None` if no version was changed.
     async fn change_replaced_version(
         &self,
         inode: &Inode,
@@ -180,7 +181,9 @@ impl Volume {
         self.store_attributes(inode, &lock, AttributeUpdate::default(), Some(change), session).await
     }
 
-    /// Commits an update at once, and caches the resulting attributes.
+    /// Commits an attribute update at once, and caches the result.
+    ///
+    /// An inode that only this mount can reach is updated locally instead.
     async fn store_attributes(
         &self,
         inode: &Inode,

@@ -1,11 +1,11 @@
 //! Commits a file's pending changes through the client's [`FileWriter`](dfs_client::FileWriter).
 
 use super::Volume;
-use crate::error::StoreError;
+use crate::error::WriteBackError;
 use crate::inode::Inode;
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
-use crate::state::StoreProgress;
+use crate::state::WriteBackProgress;
 use dfs_client::{ClientError, FileChange, FileTarget, Merging, StagedUpload};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Commit, CommitTarget, ListEntry};
@@ -18,29 +18,29 @@ use tokio::time::Instant;
 struct PendingCommit<'a> {
     volume: &'a Volume,
     inode: &'a Inode,
-    /// See [`StoreProgress::written`].
+    /// The finished upload of the written bytes, which retries of the commit reuse.
     written: &'a mut Option<StagedUpload>,
 }
 
 enum CommitError {
     /// The id of the new file was reserved before a recovery, or too long ago.
     NotReserved,
-    Failed(StoreError),
+    Failed(WriteBackError),
 }
 
-impl From<StoreError> for CommitError {
-    fn from(error: StoreError) -> CommitError {
+impl From<WriteBackError> for CommitError {
+    fn from(error: WriteBackError) -> CommitError {
         CommitError::Failed(error)
     }
 }
 
 impl Volume {
-    /// Commits the pending changes.
+    /// Uploads and commits a file's pending changes, and updates the cached inode and name.
     pub(super) async fn commit(
         &self,
         inode: &Inode,
-        progress: &mut StoreProgress,
-    ) -> Result<(), StoreError> {
+        progress: &mut WriteBackProgress,
+    ) -> Result<(), WriteBackError> {
         let path = inode.state.lock().committed_path().cloned();
         let change_time = inode.state.lock().attributes().touched();
         let session = inode.pending_session();
@@ -53,11 +53,13 @@ impl Volume {
             .filter(|time| self.now().0.saturating_sub(time.0) < CACHE_TIME.as_nanos() as i64);
         let writer = recent_change_time.map_or(writer, |time| writer.changed_at(time));
 
-        let StoreProgress { tries, written } = progress;
+        // An earlier try is undecided if it may have taken effect. It must then be repeated
+        // unchanged, so its mtime is not advanced.
+        let WriteBackProgress { tries, written } = progress;
         let was_undecided = tries.is_undecided();
         let start = Instant::now();
         if recent_change_time.is_none() && !was_undecided {
-            inode.state.lock().postdate_writes(self.now());
+            inode.state.lock().advance_pending_mtime(self.now());
         }
 
         let mut change = PendingCommit { volume: self, inode, written };
@@ -69,7 +71,7 @@ impl Volume {
             outcome = Box::pin(writer.resume(&mut change, tries)).await;
         }
         let committed = outcome.map_err(|error| match error {
-            CommitError::NotReserved => StoreError::Final(Errno::IO),
+            CommitError::NotReserved => WriteBackError::Final(Errno::IO),
             CommitError::Failed(error) => error,
         })?;
 
@@ -78,7 +80,7 @@ impl Volume {
         }
 
         let creation_time = committed.previous.is_none().then_some(committed.file.changed);
-        inode.state.lock().finish_store(committed, start, was_undecided, Instant::now());
+        inode.state.lock().finish_write_back(committed, start, was_undecided, Instant::now());
         if let Some(path) = path {
             let name = EntryName::new(path.start, OsStr::from_bytes(path.name.as_bytes()));
             self.live.record_name(name, Some(inode), creation_time);
@@ -89,7 +91,7 @@ impl Volume {
 
 impl PendingCommit<'_> {
     /// Fetches the file's current state, and rebases the pending changes onto it.
-    async fn catch_up(&self) -> Result<(), StoreError> {
+    async fn catch_up(&self) -> Result<(), WriteBackError> {
         let path = self.inode.state.lock().committed_path().cloned();
         let is_new = path.is_some();
         let target = path.map_or(FileTarget::Inode(self.inode.cluster_id()), FileTarget::Path);
@@ -104,14 +106,14 @@ impl PendingCommit<'_> {
             None => Err(Errno::STALE),
         };
 
-        self.inode.state.lock().postdate_writes(self.volume.now());
-        outcome.map_err(StoreError::Final)
+        self.inode.state.lock().advance_pending_mtime(self.volume.now());
+        outcome.map_err(WriteBackError::Final)
     }
 
-    /// Makes a draft inherit the mode and the owner of the version that it replaces.
+    /// Makes a file's new version inherit the mode and the owner of the version that it replaces.
     ///
     /// Fetches that version again, because another machine may have changed them.
-    async fn inherit(&self, commit: &mut Commit<()>) -> Result<(), StoreError> {
+    async fn inherit(&self, commit: &mut Commit<()>) -> Result<(), WriteBackError> {
         let path = self.inode.state.lock().lifecycle().replaced_path().cloned();
         if let Some(path) = path
             && matches!(commit.target, CommitTarget::Path(..))
@@ -138,6 +140,7 @@ impl FileChange for PendingCommit<'_> {
         Ok(self.inode.state.lock().plan_commit())
     }
 
+    /// Uploads the written bytes, unless an earlier try already did.
     async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, CommitError> {
         let upload = match self.written.take() {
             Some(upload) => upload,
@@ -154,15 +157,17 @@ impl FileChange for PendingCommit<'_> {
         Ok(())
     }
 
+    /// Prepares a retry after the commit conflicted with another client's change.
     async fn rebase(&mut self, _: ClientError) -> Result<(), CommitError> {
         let must_catch_up =
-            self.inode.state.lock().handle_unexpected_file().map_err(StoreError::Final)?;
+            self.inode.state.lock().handle_unexpected_file().map_err(WriteBackError::Final)?;
         if must_catch_up {
             self.catch_up().await?;
         }
         Ok(())
     }
 
+    /// Merges the file's extents, so that the commit fits the extent limit or the quota.
     async fn make_space(&mut self, merging: Merging<'_>) -> Result<(), CommitError> {
         if let Some(merged_file) = self.volume.unless_full(self.inode, merging).await? {
             self.inode.state.lock().handle_merged(merged_file);

@@ -36,8 +36,8 @@ impl Volume {
         let available_bytes = source.inode.size().saturating_sub(span.offset);
         let length = span.length.min(available_bytes).min(COPIED_BYTES_MAX.into());
 
-        // A small copy is not worth a commit. A draft cannot take one, because it must be published
-        // in a single commit.
+        // A small copy is not worth its own commit. In a versioned bucket it cannot have one,
+        // because a version must be published in a single commit.
         if length < SHARED_BYTES_MIN || target.inode.is_versioned() {
             return Err(CANNOT_SHARE);
         }
@@ -69,7 +69,7 @@ impl Volume {
         task.await.map_err(errno)?.map(|()| length as u32)
     }
 
-    /// Returns a stored revision with a range's current bytes. Stores the file if necessary.
+    /// Returns a stored revision with a range's current bytes. Writes back the file if necessary.
     async fn stored_revision(
         self: &Arc<Self>,
         file: &OpenFile,
@@ -107,8 +107,8 @@ impl Volume {
         // Expire the cached state after an error, because the commit may still have taken effect.
         let committed = outcome.inspect_err(|_| state.expire(now))?;
 
-        // Merge only if the copy added no data. A growing file may be a copy in several steps, and
-        // a merge would rewrite the blobs that the next steps share.
+        // Merge the extents only if the file did not grow. A growing file may be in the middle of a
+        // series of copies, and a merge would rewrite the data that it shares with the source.
         if state.base().is_some_and(|base| committed.file.data_bytes <= base.info.data_bytes) {
             self.plan_merge(&committed);
         }
@@ -150,20 +150,24 @@ impl FileChange for RangeCopy<'_> {
         self.inode.state.lock().plan_copy(self.range, self.volume.now()).ok_or(CANNOT_SHARE)
     }
 
+    /// Returns an empty upload, because the copy shares the source's data.
     async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, Errno> {
         Ok(StagedUpload::default())
     }
 
+    /// Fails with `cause`, because a copy has no upload that could be repeated.
     fn discard_upload(&mut self, cause: ClientError) -> Result<(), Errno> {
         Err(errno(cause))
     }
 
+    /// Fetches the target's current revision after a conflict with another client's change.
     async fn rebase(&mut self, _: ClientError) -> Result<(), Errno> {
         let target = FileTarget::Inode(self.inode.cluster_id());
         let file = self.volume.client.tree().stat(target).await.map_err(stale_errno)?;
         self.inode.state.lock().handle_conflict(file, self.volume.owner())
     }
 
+    /// Merges the target's extents, so that the commit fits the extent limit or the quota.
     async fn make_space(&mut self, merging: Merging<'_>) -> Result<(), Errno> {
         Ok(self.volume.unless_full(self.inode, merging).await.map(drop)?)
     }

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 impl Volume {
-    /// Prepares a sealed file for an `open` that writes to it.
+    /// Prepares a file in a versioned bucket for an `open` that writes its next version.
     ///
-    /// The `open` must truncate the file, unless the file already is a draft. Returns the inode's
-    /// write lock if the caller must truncate it.
+    /// The `open` must truncate the file, unless a new version (a *draft*) is already being
+    /// written. Returns the inode's write lock if the caller must truncate it.
     pub(super) async fn prepare_draft(
         &self,
         inode: &Inode,
@@ -35,11 +35,11 @@ impl Volume {
         Ok(truncates.then_some(lock))
     }
 
-    /// Returns true if the file is a draft, and its opener still has a writable descriptor.
+    /// Returns true if the file is an unpublished version that its opener can still write to.
     ///
-    /// A `close` must not publish such a draft. For `>`, a shell closes a duplicate before the
-    /// first write, and each of its children closes one too.
-    pub(super) async fn has_further_descriptor(&self, file: &OpenFile) -> bool {
+    /// A `close` must not publish it yet. For the redirection `>`, a shell closes a duplicate
+    /// descriptor before the first write, and each of its children closes one too.
+    pub(super) async fn is_draft_still_open(&self, file: &OpenFile) -> bool {
         let name = match file.inode.state.lock().lifecycle() {
             Lifecycle::Draft(draft) => draft.path.name.clone(),
             _ => return false,

@@ -14,8 +14,9 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 impl Volume {
-    /// Returns the inode of a handle. Fails with `ESTALE` if it has no name below the mounted
-    /// directory.
+    /// Resolves an NFS file handle, which contains an inode number.
+    ///
+    /// Fails with `ESTALE` if the inode has no name below the mounted directory.
     pub async fn find_by_handle(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
         let id = self.live.id(number);
         let is_in_use = |inode: &Arc<Inode>| id == self.live.root() || inode.is_open();
@@ -24,7 +25,8 @@ impl Volume {
         }
 
         // For a directory that lists snapshots, check that the snapshotted directory is inside the
-        // mount. A valid id does not prove that, because all such listings share one id series.
+        // mount. A valid id does not prove that, because one lookup makes the ids of other such
+        // directories valid too.
         if let Some(Revision { inode: root, commit: CommitNumber::NOW }) =
             self.live.in_snapshot(id)?
         {
@@ -55,7 +57,7 @@ impl Volume {
 
         let inode = self.live.get_or_create(reply.entry.as_ref().ok_or(Errno::STALE)?, asked_at);
         inode.state.lock().handle_found(reply.entry.as_ref(), asked_at);
-        inode.state.lock().handle_rules(&reply);
+        inode.state.lock().adopt_access(&reply);
         Ok(inode)
     }
 

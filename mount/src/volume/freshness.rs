@@ -30,13 +30,15 @@ impl Volume {
         } else if is_old {
             let mut validity = self.refresh(inode).await?;
 
-            // Ask again: a commit of this mount has made the reply obsolete, and the commit's
-            // result may be older than a lock.
+            // Ask again if a concurrent commit by this mount superseded the reply, but left the
+            // cache expired, for example because a lock was granted meanwhile.
             if validity == Validity::Undecided && inode.state.lock().is_expired() {
                 validity = self.refresh(inode).await?;
             }
 
-            if validity == Validity::Gone && inode.id != self.live.root() && !inode.awaits_return()
+            if validity == Validity::Gone
+                && inode.id != self.live.root()
+                && !inode.is_vanished_directory()
             {
                 return Err(Errno::STALE);
             }
@@ -49,7 +51,7 @@ impl Volume {
     pub async fn update_found(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
         self.check_new_name(inode).await;
         self.combine_changes(inode).await?;
-        self.drop_hidden_pages(inode).await;
+        self.drop_unnoticed_stale_pages(inode).await;
         Ok(())
     }
 
@@ -75,7 +77,8 @@ impl Volume {
         is_taken == Some(false)
     }
 
-    /// Stores a file that another client has changed too, so that it shows both changes.
+    /// Commits the pending changes if another client has changed the file too, so that reads see
+    /// both.
     async fn combine_changes(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
         let is_behind = || inode.state.lock().needs_combining();
         if !is_behind() {
@@ -96,8 +99,8 @@ impl Volume {
     ///
     /// In all other cases, dropping pages is harmful: the kernel would ignore the reply that it is
     /// waiting for, and miss a new size.
-    pub async fn drop_hidden_pages(&self, inode: &Inode) {
-        if inode.state.lock().hides_outdated_pages() {
+    pub async fn drop_unnoticed_stale_pages(&self, inode: &Inode) {
+        if inode.state.lock().has_unnoticed_stale_pages() {
             self.drop_outdated_cache(inode).await;
         }
     }
@@ -165,7 +168,8 @@ impl Volume {
         }
     }
 
-    /// Periodically refreshes the open files that were read, for mappings and `sendfile`.
+    /// Periodically refreshes open files with cached pages, which `mmap` and `sendfile` never
+    /// revalidate.
     ///
     /// [`Volume::invalidate_pages`] then drops their outdated pages.
     pub(super) async fn watch_read_files(self: Arc<Self>) -> Infallible {

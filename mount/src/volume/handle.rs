@@ -29,7 +29,7 @@ pub struct OpenFile {
     pub is_mapped: AtomicBool,
     /// The process that opened the file.
     pub opener: u32,
-    /// The file's loss count when this handle was opened.
+    /// How often the file had lost buffered changes when this handle was opened.
     losses: u32,
     /// The metadata history when this handle was opened. A cluster recovery starts a new one.
     pub(super) history: Option<History>,
@@ -97,7 +97,7 @@ impl Volume {
         flags: i32,
     ) -> Result<OpenFile, Errno> {
         self.require(parent, Right::Write.into()).await?;
-        if parent.awaits_return() {
+        if parent.is_vanished_directory() {
             return Err(Errno::NOENT);
         }
 
@@ -142,8 +142,8 @@ impl Volume {
         let mut state = InodeState::new(id, Lifecycle::Nameless, attributes, Instant::now());
         state.handle_created_in(parent.id, &parent.state.lock());
 
-        // Reuse the directory's space estimate, which saves the writes a request. If the writes are
-        // then lost, linking the file fails.
+        // Reuse the directory's free space estimate, which saves the first write a request. If the
+        // estimate is wrong and writes are lost, linking the file fails later.
         let space = self.space_in(parent).await?;
         Ok(self.open_created(&self.live.create(state), flags, space))
     }
@@ -237,9 +237,10 @@ impl Volume {
         self.store_open(file).await.and(self.take_loss(file))
     }
 
-    /// Stores a directory's new files, for `fsync` on the directory.
+    /// Writes back a directory's new files, for `fsync` on the directory.
     ///
-    /// Drafts are skipped: only their own `fsync` or `close` publishes them.
+    /// New versions in a versioned bucket are skipped: only their own `fsync` or `close` publishes
+    /// them.
     pub async fn synchronise_directory(self: &Arc<Self>, directory: &Inode) -> Result<(), Errno> {
         for name in self.live.new_files(directory.id) {
             let Some(inode) = self.live.named(&EntryName::new(directory.id, name)) else {
@@ -256,22 +257,23 @@ impl Volume {
 
     /// Makes all changes to a file durable and visible, for `close`.
     ///
-    /// A loss that this reports is reported again by the next `fsync`.
+    /// If this reports lost changes, the next `fsync` reports them again.
     pub async fn flush(self: &Arc<Self>, file: &OpenFile) -> Result<(), Errno> {
-        if self.has_further_descriptor(file).await {
+        // Do not publish a new version while its opener still has another writable descriptor.
+        if self.is_draft_still_open(file).await {
             file.check()
         } else {
             self.store_open(file).await
         }
     }
 
-    /// Stores an open file, and fails if any of its changes were lost while it was open.
+    /// Writes back an open file, and fails if any of its changes were lost while it was open.
     async fn store_open(self: &Arc<Self>, file: &OpenFile) -> Result<(), Errno> {
         let start = Instant::now();
         let lock = self.lock_inode(&file.inode).await;
 
-        // After waiting a whole timeout behind a failing store, report its error instead of trying
-        // again. Otherwise each queued program would add another timeout.
+        // After waiting a whole timeout behind a failing write-back, report its error instead of
+        // trying again. Otherwise each queued program would add another timeout.
         let outcome = match file.inode.store_error() {
             Some(error) if start.elapsed() >= self.settings.timeout => {
                 drop(lock);
@@ -284,16 +286,18 @@ impl Volume {
         outcome.and(file.check())
     }
 
-    /// Drops a handle, and stores the changes that remain after its `close`.
+    /// Drops a handle, and writes back the changes that remain after its `close`.
     ///
-    /// These come from a mapping, or from an interrupted `close`. Store errors are only logged.
+    /// These come from memory-mapped writes, or from an interrupted `close`. Write-back errors are
+    /// only logged.
     pub async fn release(self: &Arc<Self>, handle: HandleNumber) -> Result<(), Errno> {
         let file = self.files.get(handle)?;
         if file.is_writer {
             let lock = self.lock_inode(&file.inode).await;
 
-            // Store only for the last writer or a mapping. This request arrives late, so the
-            // pending changes may belong to the next program that opened the file.
+            // Write back only for the last writer or after memory-mapped writes. The kernel sends
+            // this request after `close` returns, so the pending changes may belong to the next
+            // program that opened the file.
             let is_last_writer = file.inode.state.lock().handles().has_single_writer();
             let awaits_retry = file.inode.store_error().is_some();
             if !awaits_retry && (is_last_writer || file.is_mapped.load(Ordering::Relaxed)) {

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 pub struct OpenDirectory {
     inode: Arc<Inode>,
     walk: Option<Arc<Walk>>,
-    /// The new files when the listing began, sorted. The cluster may have them by now.
+    /// The sorted names of the files that were not yet committed when the listing began.
     new_files: Vec<OsString>,
     page: Vec<ListedName>,
     /// The position before the page's first entry, or `None` before the first read.
@@ -33,7 +33,7 @@ pub struct OpenDirectory {
     next: usize,
     /// When the page was requested.
     asked_at: Instant,
-    /// The text after which the next page begins. Absent at the end.
+    /// The name after which the next page begins, or `None` at the end of the directory.
     after: Option<NameBytes>,
 }
 
@@ -48,7 +48,7 @@ struct ListedName {
 /// One page of a directory's entries in the cluster.
 struct StoredPage {
     entries: Vec<ListEntry>,
-    /// The text after which the next page begins, or `None` if this is the last page.
+    /// The name after which the next page begins, or `None` if this is the last page.
     next_after: Option<NameBytes>,
 }
 
@@ -69,9 +69,10 @@ impl OpenDirectory {
         true
     }
 
-    /// Merges the page that follows `after` with the new files in the same range.
+    /// Merges the cluster's page of entries after `after` with the uncommitted files in its range.
     ///
-    /// Returns each entry with its text, sorted by text.
+    /// Returns the entries in order, each with its sort key: its name, plus a slash for a
+    /// directory.
     fn merge_new_files(&self, page: StoredPage, after: &NameBytes) -> Vec<(NameBytes, ListedName)> {
         let mut names = Vec::new();
         let mut add = |text: NameBytes, name: OsString, entry: Option<ListEntry>| {
@@ -171,7 +172,7 @@ impl Volume {
         let after = if position <= AFTER_DOT_DOT {
             NameBytes::default()
         } else {
-            self.find_text(directory, position).await?
+            self.name_before_position(directory, position).await?
         };
 
         directory.page = Vec::new();
@@ -192,7 +193,9 @@ impl Volume {
         Ok(())
     }
 
-    /// Requests the page of entries that follows the text `after`.
+    /// Requests the page of entries that follows the name `after`.
+    ///
+    /// The page size shrinks as more directories are open, to bound their total memory.
     async fn list_after(&self, directory: &Inode, after: &NameBytes) -> Result<StoredPage, Errno> {
         let after = if after.is_empty() { None } else { Some(after.clone()) };
         let limit =
@@ -212,11 +215,11 @@ impl Volume {
         Ok(StoredPage { entries: page.entries, next_after })
     }
 
-    /// Returns the text of the entry before a position.
+    /// Converts a directory position back to the name after which the listing resumes.
     ///
-    /// If that entry is gone, returns an earlier text. The listing then repeats entries, but misses
+    /// If that entry is gone, returns an earlier name. The listing then repeats entries, but misses
     /// none.
-    async fn find_text(
+    async fn name_before_position(
         &self,
         directory: &OpenDirectory,
         position: u64,
@@ -225,7 +228,7 @@ impl Volume {
             return Ok(text);
         }
 
-        // The position contains a prefix of the text, which for a short name is the whole text.
+        // The position contains the name's first bytes, which for a short name is all of it.
         let prefix = position::prefix(position);
         if position::after(&prefix) == position {
             return Ok(prefix);
@@ -279,6 +282,7 @@ impl Volume {
                 attributes.number = self.live.number(self.live.parent_of(parent));
             }
 
+            // Let the kernel cache only the names of directories, and only while the page is fresh.
             let is_cached =
                 !is_outdated && entry.is_some() && attributes.kind == FileKind::Directory;
             let remaining_time = (directory.asked_at + CACHE_TIME).saturating_duration_since(now);

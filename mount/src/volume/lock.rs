@@ -36,13 +36,13 @@ impl Volume {
         lock: &Lock,
         waits: bool,
     ) -> Result<(), Errno> {
-        // Refuse to lock a draft: a lock belongs to one inode, and each store of a draft creates a
-        // new one.
+        // Refuse to lock a file that is being written in a versioned bucket: a lock belongs to one
+        // inode, and each version gets a new one.
         if file.inode.is_versioned() {
             return Err(Errno::NOLCK);
         }
 
-        // Store a new file first. Otherwise two mounts that create the same name would lock
+        // Write back a new file first. Otherwise two mounts that create the same name would lock
         // different files.
         if file.inode.is_local() {
             self.store_locked(&file.inode).await?;
@@ -102,6 +102,8 @@ impl Volume {
             return self.confirm_session().await.map(|()| None);
         }
 
+        // Write back first, because the request replaces all of this mount's locks on the file, and
+        // so also completes any pending release.
         self.store_locked(&file.inode).await?;
         self.store_before_release(claimed_file).await?;
 
@@ -113,7 +115,7 @@ impl Volume {
 
             let attempt = self.claims.begin_attempt(id, locker, lock);
             let asked_at = Instant::now();
-            match self.unless_ended(&session, session.claim(id, attempt.claim()).await)? {
+            match self.unless_session_ended(&session, session.claim(id, attempt.claim()).await)? {
                 // The session has ended, so retry with a new one.
                 None => {}
                 Some(ClaimOutcome::Conflict) => {
@@ -121,7 +123,7 @@ impl Volume {
                     return Ok(Some(Blocker::Remote));
                 }
                 Some(ClaimOutcome::Granted(file_info)) => {
-                    // First store or drop the changes that were made under lost locks. The new
+                    // First write back or drop the changes that were made under lost locks. The new
                     // holder must not read bytes that the cluster will refuse.
                     for inode in self.files_of_lost_locks() {
                         self.store_locked(&inode).await?;
@@ -227,6 +229,7 @@ impl Volume {
         }
         self.claims.release(&claimed_file, owner, range, mode);
 
+        // Write back before the cluster releases the lock, so that the next holder sees the data.
         let store_and_settle = async {
             self.store_locked(&file.inode).await?;
             self.settle(&claimed_file).await
@@ -253,9 +256,10 @@ impl Volume {
         self.claims.strongest(file.inode.cluster_id(), owner, range).map(|(mode, _)| mode)
     }
 
-    /// Handles a `close` by the lockers that match `closes`.
+    /// Handles a `close` of the file by the lock owners that match `closes`.
     ///
-    /// Forgets their lost locks, and returns the matching owners that still hold locks.
+    /// Clears their record of locks that were lost with an ended session. Returns the matching
+    /// owners that still hold locks, which the caller must release.
     pub fn close_lockers(
         &self,
         file: &OpenFile,

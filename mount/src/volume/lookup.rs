@@ -18,7 +18,7 @@ use tokio::time::Instant;
 impl Volume {
     /// Returns the inode with this number, for a request from `thread`.
     ///
-    /// Fails with `ESTALE` if the inode is gone, or if the thread reached it through a wrong guess.
+    /// Fails with `ESTALE` if the inode is gone, or if the thread found it in an outdated listing.
     /// The kernel then looks up the name again.
     pub async fn inode(&self, number: InodeNumber, thread: u32) -> Result<Arc<Inode>, Errno> {
         let id = self.live.id(number);
@@ -57,7 +57,7 @@ impl Volume {
         if inode.state.lock().may_have_disappeared(Instant::now()) {
             self.refresh(&inode).await?;
         }
-        if !inode.awaits_return() {
+        if !inode.is_vanished_directory() {
             return Ok(inode);
         }
 
@@ -85,12 +85,15 @@ impl Volume {
         self.inodes.lock().remember(inode, 1);
     }
 
-    /// Records that a thread has removed a file, which may be part of a walk through its directory.
+    /// Records that a thread has removed a file. Many removals in a row trigger a prefetch of
+    /// names.
     pub fn handle_removal(&self, thread: u32, directory: InodeId) {
         self.walks.lock().handle_removal(thread, directory, Instant::now());
     }
 
-    /// Forgets a thread's guess, because the cluster verifies the inode in the next request.
+    /// Skips the verification of a name that this thread resolved from a cached listing.
+    ///
+    /// The caller's next request makes the cluster check the inode instead.
     pub fn drop_guess(&self, thread: u32) {
         self.walks.lock().drop_guess(thread);
     }
@@ -122,7 +125,7 @@ impl Volume {
         }
 
         let asked_at = Instant::now();
-        let was_gone = parent.awaits_return();
+        let was_gone = parent.is_vanished_directory();
         let (reply, ()) =
             tokio::join!(biased; self.find(&name), self.prepare_creation(parent, creation));
         let reply = match reply {
@@ -133,6 +136,8 @@ impl Volume {
             reply => reply,
         }?;
 
+        // If another machine has just renamed the inode, the kernel may still know its old name.
+        // `ESTALE` makes it resolve the system call's paths again.
         let comparison =
             reply.entry.as_ref().map(|entry| self.live.compare(&name, entry, asked_at));
         let must_repeat = self.walks.lock().handle_found(thread, &name, comparison, Instant::now());
@@ -143,7 +148,7 @@ impl Volume {
         // The reply's rights are also the parent's, unless the entry is a directory, which can have
         // its own grants.
         if !matches!(reply.entry, Some(ListEntry::Directory(_))) {
-            parent.state.lock().handle_rules(&reply);
+            parent.state.lock().adopt_access(&reply);
         }
         self.live.enter_found(&name, &reply, asked_at).ok_or(Errno::NOENT)
     }
@@ -167,7 +172,9 @@ impl Volume {
         inode.state.lock().check_rights(rights)
     }
 
-    /// Returns the inode of a name that was just listed for a walk of this thread.
+    /// Answers a lookup from this thread's recent directory listing, without asking the cluster.
+    ///
+    /// Records the answer as a guess, which is verified before the thread uses the inode.
     fn guess(&self, name: &EntryName, thread: u32) -> Option<Arc<Inode>> {
         let now = Instant::now();
         let is_unchecked = self.walks.lock().has_guess(thread, name);
@@ -213,14 +220,14 @@ impl Volume {
         Ok(FoundEntry { entry, rights, is_sealed, is_read_only })
     }
 
-    /// Asks the cluster for the state of an inode.
+    /// Fetches an inode's attributes and access rights from the cluster, and updates the cache.
     pub(super) async fn refresh(&self, inode: &Inode) -> Result<Validity, Errno> {
         let id = if inode.id.is_in_snapshots() { inode.id } else { inode.cluster_id() };
         let asked_at = Instant::now();
         let reply = self.request_inode(id).await?;
 
         let mut state = inode.state.lock();
-        state.handle_rules(&reply);
+        state.adopt_access(&reply);
         Ok(state.handle_found(reply.entry.as_ref(), asked_at))
     }
 }

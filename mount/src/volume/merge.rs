@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Volume {
-    /// Queues a merge if the committed file needs one.
+    /// Queues a background merge of a file's extents if the commit left it fragmented.
     pub(super) fn plan_merge(&self, committed: &Committed) {
         if let Some(merge) = FileMerge::after(committed) {
             self.merges.lock().add(committed.file.inode, merge);
@@ -60,7 +60,7 @@ impl Volume {
         self.merges.lock().start()
     }
 
-    /// Runs a merge with retries, and then the queued merges until none can start.
+    /// Merges a file's extents, with retries, and then continues with the other queued files.
     async fn merge(&self, id: InodeId, merge: FileMerge) {
         let mut next = Some((id, merge));
         while let Some((id, mut merge)) = next {

@@ -41,7 +41,7 @@ impl Volume {
         tree: &Tree,
     ) -> Result<Arc<Inode>, Errno> {
         let name = EntryName::new(parent.id, name);
-        let _lock = self.store_whole(inode).await?;
+        let _lock = self.store_before_naming(inode).await?;
         let id = inode.cluster_id();
 
         let is_first_name = inode.state.lock().links().is_nameless();
@@ -56,7 +56,11 @@ impl Volume {
         self.live.record_name(name, Some(inode), Some(time));
 
         if is_first_name && let Err(error) = self.inherit_replication(&entry, parent).await {
-            tracing::warn!(file = inode.describe(), %error, "could not give a file the copies of its directory");
+            tracing::warn!(
+                file = inode.describe(),
+                %error,
+                "could not give a file the copies of its directory"
+            );
         }
         Ok(Arc::clone(inode))
     }
@@ -70,6 +74,7 @@ impl Volume {
         let tree = self.client.tree();
         let replication = tree.replication(FileTarget::Inode(parent.id)).await?.copies;
         if matches!(entry, ListEntry::File(file) if file.replication != replication) {
+            // `None` means the directory's replication factor.
             tree.set_replication(FileTarget::Inode(entry.inode()), None).await?;
         }
         Ok(())
@@ -104,6 +109,7 @@ impl Volume {
             inode.state.lock().handle_unlinked(Instant::now());
             self.live.record_name(name, None, None);
         } else {
+            // The directory contains new files that the cluster does not know yet.
             return Err(Errno::NOTEMPTY);
         }
 
@@ -126,11 +132,12 @@ impl Volume {
         let new = EntryName::new(new_parent.id, new_name);
         let inode = self.live.named(&old).ok_or(Errno::STALE)?;
 
-        // A draft cannot be renamed. `EXDEV` makes `mv` copy and delete it instead.
+        // A file in a versioned bucket cannot be renamed. `EXDEV` makes `mv` copy and delete it
+        // instead.
         if inode.is_versioned() {
             return Err(Errno::XDEV);
         }
-        drop(self.store_whole(&inode).await?);
+        drop(self.store_before_naming(&inode).await?);
 
         // Lock the replaced file, so that its first commit cannot race with this rename.
         let replaced_inode = self.live.named(&new).filter(|other| other.id != inode.id);
@@ -175,8 +182,8 @@ impl Volume {
     ) -> Result<(), Errno> {
         let first = self.live.named(&first_name).ok_or(Errno::STALE)?;
         let second = self.live.named(&second_name).ok_or(Errno::STALE)?;
-        drop(self.store_whole(&first).await?);
-        drop(self.store_whole(&second).await?);
+        drop(self.store_before_naming(&first).await?);
+        drop(self.store_before_naming(&second).await?);
 
         let expected = Some([first.cluster_id(), second.cluster_id()]);
         let request = ExchangeNames { paths: [first_name.path()?, second_name.path()?], expected };
@@ -190,10 +197,11 @@ impl Volume {
         Ok(())
     }
 
-    /// Stores a file before it gets a new name.
+    /// Writes back a file before it is linked or renamed, and returns its write lock.
     ///
-    /// Fails if changes were lost during the wait, and for a draft, whose name cannot change.
-    async fn store_whole(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<WriteLock, Errno> {
+    /// Fails if changes were lost meanwhile, or with `EPERM` if it is being written in a versioned
+    /// bucket.
+    async fn store_before_naming(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<WriteLock, Errno> {
         if inode.is_versioned() {
             return Err(Errno::PERM);
         }

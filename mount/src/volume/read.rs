@@ -148,6 +148,7 @@ impl Volume {
                     return Ok(bytes.freeze());
                 }
                 ReadPlan::Streamed => {
+                    // Bytes in a streaming upload cannot be read, so commit them and try again.
                     drop(memory);
                     drop(self.store_early(&file.inode, self.lock_inode(&file.inode).await).await?);
                 }
@@ -155,6 +156,7 @@ impl Volume {
         }
     }
 
+    /// Clips a read to the file's size, and decides where its bytes come from.
     fn plan_read(&self, inode: &Inode, span: FileSpan) -> ReadPlan {
         let state = inode.state.lock();
         let span = FileSpan::from(span.offset..span.end().min(state.size()));
@@ -176,20 +178,20 @@ impl Volume {
         span: FileSpan,
     ) -> Result<Bytes, ClientError> {
         let mut read_ahead = file.read_ahead.lock().await;
-        let run = if read_ahead.position == span.offset { read_ahead.run } else { 0 };
+        let sequential_bytes = if read_ahead.position == span.offset { read_ahead.run } else { 0 };
 
         let can_continue = |reader: &FileReader| {
-            run > 0
+            sequential_bytes > 0
                 && reader.file().revision() == base.info.revision()
                 && reader.remaining() >= span.length
         };
         let prefetch = read_ahead.prefetch.take().filter(|prefetch| can_continue(&prefetch.reader));
         let running_reader = prefetch.map(|prefetch| (prefetch.reader, prefetch.memory));
         read_ahead.position = span.end();
-        read_ahead.run = run + span.length;
+        read_ahead.run = sequential_bytes + span.length;
 
         let Some((mut reader, memory)) =
-            running_reader.or_else(|| self.start_reading_ahead(&base, span, run))
+            running_reader.or_else(|| self.start_reading_ahead(&base, span, sequential_bytes))
         else {
             // Read only this range. Unlock first, so that random reads can run concurrently.
             drop(read_ahead);

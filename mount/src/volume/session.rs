@@ -1,8 +1,8 @@
-//! Maintains the mount's session: renews it, holds open files that have no name, and resends
-//! unsettled claims.
+//! Maintains the mount's session: renews it, keeps unlinked open files alive, and resends locks
+//! that are out of sync with the cluster.
 //!
-//! The mount opens a session with its first claim. The client resumes it if it has expired and that
-//! is safe. When it has ended for good, the next claim opens another one.
+//! The mount opens a session on first use. The client resumes it if it has expired and that
+//! is safe. When it has ended for good, the next use opens another one.
 
 use super::Volume;
 use crate::claims::{AwaitedChange, ClaimedFile};
@@ -25,14 +25,14 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// How often per [`CACHE_TIME`] the mount looks for unsettled claims.
+/// How often per [`CACHE_TIME`] the mount looks for locks that it must resend to the cluster.
 const SETTLE_ROUNDS: u32 = 5;
 
 impl Volume {
     /// Asks the cluster whether the session still exists, and fails with `EIO` otherwise.
     pub(super) async fn confirm_session(self: &Arc<Self>) -> Result<(), Errno> {
         let session = self.session.current().ok_or(Errno::IO)?;
-        self.unless_ended(&session, session.renew().await)?.map(drop).ok_or(Errno::IO)
+        self.unless_session_ended(&session, session.renew().await)?.map(drop).ok_or(Errno::IO)
     }
 
     /// Records that a call failed, or that bytes were dropped, under the locks of `session`.
@@ -42,7 +42,9 @@ impl Volume {
         self.session.record_failure(session);
     }
 
-    /// Watches a change that runs until the sender of `ended` is dropped.
+    /// Returns a guard that delays lock releases if it is dropped during a rename, link or removal.
+    ///
+    /// The operation counts as running until the sender of `ended` is dropped.
     pub fn await_change(&self, ended: watch::Receiver<()>) -> AwaitedChange<'_> {
         self.claims.await_change(ended)
     }
@@ -50,7 +52,7 @@ impl Volume {
     /// Unwraps the reply to a session's request, or returns `None` if the session has ended.
     ///
     /// The first such reply marks all of the session's locks as lost.
-    pub(super) fn unless_ended<T>(
+    pub(super) fn unless_session_ended<T>(
         self: &Arc<Self>,
         session: &Session,
         reply: Result<T, ClientError>,
@@ -60,17 +62,21 @@ impl Volume {
         }
 
         if self.session.is_current(session) {
-            // Mark the locks as lost first. If that panics, their changes still name the ended
-            // session, and are refused.
+            // Mark the locks as lost before forgetting the session. After a panic in between, their
+            // holders' changes still carry the ended session's id, so the cluster refuses them.
             let locked_files = self.claims.handle_session_end();
             self.session.handle_ended();
 
             for file in locked_files {
-                tracing::error!(file = file.inode().describe(), session = %session.id(), "the session has ended, and locks are lost");
+                tracing::error!(
+                    file = file.inode().describe(),
+                    session = %session.id(),
+                    "the session has ended, and locks are lost"
+                );
                 file.wake_waiters();
             }
 
-            // Store or drop the changes that were made under the lost locks now, so that other
+            // Write back or drop the changes that were made under the lost locks now, so that other
             // programs do not add to them.
             for inode in self.files_of_lost_locks() {
                 let volume = Arc::clone(self);
@@ -92,7 +98,7 @@ impl Volume {
         files
     }
 
-    /// Stores a file before its locks change. Fails unless its changes are stored or dropped.
+    /// Writes back a file before its locks change. Fails unless its changes are stored or dropped.
     pub(super) async fn store_locked(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
         if !inode.has_changes() {
             return Ok(());
@@ -104,7 +110,7 @@ impl Volume {
         if inode.has_changes() { outcome } else { Ok(()) }
     }
 
-    /// Stores all changes that must be visible before the cluster releases a file's locks.
+    /// Writes back all changes that must be visible before the cluster releases a file's locks.
     ///
     /// These are the file's own changes, other files' changes that were made under any lock, and
     /// interrupted name changes.
@@ -120,9 +126,10 @@ impl Volume {
         self.store_locked(file.inode()).await?;
 
         for inode in self.changed_files() {
-            // Skip another locked file whose store is failing. It should delay only the release of
-            // its own locks.
-            let is_exempt = inode.store_error().is_some() && self.claims.knows(inode.cluster_id());
+            // Skip another locked file whose write-back is failing. It should delay only the
+            // release of its own locks.
+            let is_exempt =
+                inode.store_error().is_some() && self.claims.is_tracked(inode.cluster_id());
             if inode.state.lock().is_guarded_by_lock() && !is_exempt {
                 self.store_locked(&inode).await?;
             }
@@ -130,7 +137,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Sends a file's claim to the cluster if it is unsettled.
+    /// Sends this mount's locks on a file (its *claim*) to the cluster, if they may differ there.
     ///
     /// The caller must hold the guard from [`ClaimedFile::take_turn`].
     pub(super) async fn settle(self: &Arc<Self>, file: &ClaimedFile) -> Result<(), Errno> {
@@ -141,7 +148,7 @@ impl Volume {
 
         let session = self.session.get_or_open(&self.client, &self.settings).await?;
         let claim = self.claims.claim(file.id());
-        match self.unless_ended(&session, session.claim(file.id(), claim.clone()).await)? {
+        match self.unless_session_ended(&session, session.claim(file.id(), claim.clone()).await)? {
             // A conflict is unexpected, because the claim contains only locks that the cluster has
             // granted.
             Some(ClaimOutcome::Conflict) => return Err(Errno::IO),
@@ -160,14 +167,14 @@ impl Volume {
             sleep(interval).await;
 
             let Some(session) = self.session.current() else { continue };
-            let lease = self.unless_ended(&session, session.renew().await).ok().flatten();
+            let lease = self.unless_session_ended(&session, session.renew().await).ok().flatten();
             // Cap the interval, because an operator may shorten the lease at any time.
             interval =
                 lease.map_or(CACHE_TIME, |lease| (lease / RENEWALS_PER_LEASE).min(2 * CACHE_TIME));
         }
     }
 
-    /// Periodically resends the unsettled claims, and prunes the table.
+    /// Periodically resends the locks that are out of sync with the cluster, and prunes the table.
     pub(super) async fn settle_regularly(self: Arc<Self>) -> Infallible {
         let mut jobs = FuturesUnordered::new();
 
@@ -182,7 +189,7 @@ impl Volume {
         }
     }
 
-    /// Settles a file's claim, unless another job is doing that.
+    /// Resends a file's locks to the cluster until that succeeds, unless another job is doing so.
     async fn settle_with_retries(self: &Arc<Self>, id: InodeId) {
         let Some(file) = self.claims.find(id) else { return };
         let Some(_settling) = file.try_begin_settling() else { return };

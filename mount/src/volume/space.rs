@@ -2,7 +2,7 @@
 //! `close`.
 
 use super::Volume;
-use crate::error::{StoreError, errno};
+use crate::error::{WriteBackError, errno};
 use crate::inode::Inode;
 use crate::interface::SpaceUse;
 use crate::limit::{CACHE_TIME, SPACE_CHECK_INTERVAL, SPACE_WAIT_MAX};
@@ -42,7 +42,7 @@ impl Volume {
             return Ok(());
         }
 
-        // Store earlier writes first, so that they get the rest of the quota. Errors go to the
+        // Commit earlier writes first, so that they get the rest of the quota. Errors go to the
         // handles of their files.
         let mut competing_files = self.changed_files();
         competing_files.retain(|other| other.state.lock().competes_for_space(other.id == inode.id));
@@ -63,7 +63,7 @@ impl Volume {
         }
     }
 
-    /// Stores a file that was just created in `directory` if a quota may have no space for it.
+    /// Commits a new file at once if it may exceed a quota, so that `open` reports the error.
     pub async fn check_creation(
         self: &Arc<Self>,
         directory: &Inode,
@@ -77,7 +77,7 @@ impl Volume {
 
     /// Returns the free space for new files in a directory. It can be a second old.
     pub(super) async fn space_in(&self, directory: &Inode) -> Result<Option<SpaceEstimate>, Errno> {
-        if !directory.state.lock().knows_space(Instant::now()) {
+        if !directory.state.lock().has_fresh_space_estimate(Instant::now()) {
             self.update_space(directory).await?;
         }
         Ok(directory.state.lock().space_estimate())
@@ -94,7 +94,7 @@ impl Volume {
         match self.world.scope.timeout(SPACE_WAIT_MAX, Box::pin(self.refresh(inode))).await {
             Ok(Ok(_)) => inode.state.lock().write_refusal().map_or(Ok(()), Err),
             Ok(Err(Errno::ACCESS)) => Err(Errno::ACCESS),
-            // Accept the write if the cluster is unavailable. Its store is retried later.
+            // Accept the write if the cluster is unavailable. Its write-back is retried later.
             Ok(Err(_)) | Err(_) => Ok(()),
         }
     }
@@ -154,6 +154,8 @@ impl Volume {
         is_metadata_full || self.is_still_full(inode).await
     }
 
+    /// Asks the cluster whether the storage nodes are full, but only if they were at the last
+    /// check.
     async fn is_still_full(&self, inode: &Inode) -> bool {
         let was_full = self.known_space.lock().were_nodes_full();
         was_full && self.is_full(inode).await
@@ -166,8 +168,8 @@ impl Volume {
         &self,
         inode: &Inode,
         upload: impl Future<Output = Result<T, ClientError>>,
-    ) -> Result<T, StoreError> {
-        const FULL: StoreError = StoreError::Temporary(Errno::NOSPC);
+    ) -> Result<T, WriteBackError> {
+        const FULL: WriteBackError = WriteBackError::Temporary(Errno::NOSPC);
         if self.is_still_full(inode).await {
             return Err(FULL);
         }

@@ -1,10 +1,10 @@
-//! Stores the pending changes of a file: uploads their bytes, and commits them in one step.
+//! Writes back the pending changes of a file: uploads their bytes, and commits them in one step.
 
 use super::Volume;
-use crate::error::{StoreError, errno};
+use crate::error::{WriteBackError, errno};
 use crate::inode::{Inode, WriteLock};
 use crate::part_source::PartSource;
-use crate::state::StoreProgress;
+use crate::state::WriteBackProgress;
 use crate::transfer_memory::UploadMemory;
 use bytes::Bytes;
 use dfs_client::{ClientError, CommitTries, StageRequest, StagedUpload};
@@ -28,21 +28,23 @@ const QUEUED_WRITES_MAX: usize = 4;
 pub struct UploadStream {
     /// Passes written bytes to the upload. The channel closes if the upload fails.
     pub(super) writes: mpsc::Sender<Bytes>,
-    task: OwnedTask<Result<StagedUpload, StoreError>>,
+    task: OwnedTask<Result<StagedUpload, WriteBackError>>,
     /// True once the upload has chosen small chunks.
     has_small_chunks: Arc<AtomicBool>,
 }
 
 impl UploadStream {
-    /// Returns true if a write at `offset` should go to a new stream, with chunks of the usual
-    /// size.
+    /// Returns true if this upload should end before a write at `offset`.
+    ///
+    /// That is the case if it uses small chunks, and the file has grown large enough for normal
+    /// ones.
     pub(super) fn ends_before(&self, offset: u64) -> bool {
         offset >= SHORT_STREAM_BYTES && self.has_small_chunks.load(Ordering::Relaxed)
     }
 }
 
 impl Volume {
-    /// Stores the pending changes, so that all clients see them.
+    /// Writes back a file's pending changes to the cluster, so that all clients see them.
     ///
     /// After an error, the changes are either kept for a retry or dropped.
     pub(super) async fn store(
@@ -52,7 +54,7 @@ impl Volume {
     ) -> Result<WriteLock, Errno> {
         if inode.is_versioned() {
             // Finish a failed commit before publishing, because its retry must be identical.
-            if inode.is_frozen() {
+            if inode.has_unfinished_commit() {
                 lock = self.store_early(inode, lock).await?;
             }
             inode.state.lock().request_publication();
@@ -61,17 +63,17 @@ impl Volume {
         // Skip a nameless file, which cannot be opened again. But finish an upload that has
         // started, because its space would otherwise stay allocated for days.
         let has_stream = lock.is_some();
-        if inode.is_unreachable() && !has_stream && !inode.is_frozen() {
+        if inode.is_unreachable() && !has_stream && !inode.has_unfinished_commit() {
             return Ok(lock);
         }
 
         self.store_early(inode, lock).await
     }
 
-    /// Like [`Volume::store`], but also stores a nameless file, and only stages a draft.
+    /// Uploads and commits a file's pending changes, even if the file has no name.
     ///
-    /// Used to free memory, to read streamed bytes, and to link a file. The store runs in its own
-    /// task, which continues if the caller is interrupted.
+    /// A new version in a versioned bucket stays invisible, unless its publication was requested.
+    /// The work runs in its own task, which continues if the caller is interrupted.
     pub(super) async fn store_early(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
@@ -84,19 +86,21 @@ impl Volume {
         let volume = Arc::clone(self);
         let inode = Arc::clone(inode);
         let task = self.world.scope.spawn_transient(TaskName::FileStore, async move {
-            let earlier_progress = inode.state.lock().resume_store();
+            let earlier_progress = inode.state.lock().resume_write_back();
             let new_tries = || CommitTries::new(RequestId(volume.world.entropy.wide_number()));
             let mut progress = earlier_progress
-                .unwrap_or_else(|| StoreProgress { tries: new_tries(), written: None });
+                .unwrap_or_else(|| WriteBackProgress { tries: new_tries(), written: None });
 
             let Err(error) = volume.upload_and_commit(&inode, lock.take(), &mut progress).await
             else {
                 return Ok(lock);
             };
 
+            // Schedule a retry or drop the changes. After a permanent error, free the uploaded
+            // bytes.
             let upload = progress.written.clone();
-            volume.handle_failed_store(&inode, &mut lock, error, progress);
-            if let (StoreError::Final(_), Some(upload)) = (error, upload) {
+            volume.handle_failed_write_back(&inode, &mut lock, error, progress);
+            if let (WriteBackError::Final(_), Some(upload)) = (error, upload) {
                 volume.client.abort(upload).await;
             }
             Err(error.into())
@@ -122,8 +126,8 @@ impl Volume {
         &self,
         inode: &Inode,
         stream: Option<UploadStream>,
-        progress: &mut StoreProgress,
-    ) -> Result<(), StoreError> {
+        progress: &mut WriteBackProgress,
+    ) -> Result<(), WriteBackError> {
         if let Some(UploadStream { writes, task, .. }) = stream {
             // Closing the channel tells the upload that it has all bytes.
             drop(writes);
@@ -134,7 +138,7 @@ impl Volume {
     }
 
     /// Uploads the written bytes of a file.
-    pub(super) async fn upload(&self, inode: &Inode) -> Result<StagedUpload, StoreError> {
+    pub(super) async fn upload(&self, inode: &Inode) -> Result<StagedUpload, WriteBackError> {
         let ranges = inode.state.lock().edited_ranges();
         let bytes = uploaded_bytes(&ranges);
         if bytes == 0 {
@@ -196,7 +200,7 @@ impl Volume {
         source: PartSource,
         parallel: usize,
         chunk_size: Option<ChunkSize>,
-    ) -> Result<StagedUpload, StoreError> {
+    ) -> Result<StagedUpload, WriteBackError> {
         let target = inode.state.lock().upload_target();
         let request =
             StageRequest { parallel: Some(parallel), chunk_size, ..StageRequest::new(target) };

@@ -16,7 +16,7 @@
 //! changes, which may be inconsistent, and reports them as lost.
 
 use super::Volume;
-use crate::error::{MountError, StoreError};
+use crate::error::{MountError, WriteBackError};
 use crate::inode::{Inode, WriteLock};
 use crate::limit::MAPPINGS_WAIT_MAX;
 use dfs_core::task::TaskName;
@@ -60,10 +60,12 @@ impl Volume {
         }
 
         if inode.has_changes() {
-            self.drop_changes(inode, &mut lock, StoreError::Final(Errno::IO));
+            self.drop_changes_as_lost(inode, &mut lock, WriteBackError::Final(Errno::IO));
         } else {
+            // No buffered changes are lost. Cancel any streaming upload, and reset the cached
+            // state.
             lock.take();
-            inode.state.lock().discard_changes(Instant::now());
+            inode.state.lock().reset_to_stored(Instant::now());
         }
         lock
     }
@@ -81,7 +83,7 @@ impl Volume {
         if self.has_failed() { Errno::IO } else { Errno::ROFS }
     }
 
-    /// Refuses further changes, stores the pending ones, and ends the session.
+    /// Refuses further changes, writes back the pending ones, and ends the session.
     pub async fn stop(self: &Arc<Self>) -> Result<(), MountError> {
         let scope = &self.world.scope;
         let store_all = async {
@@ -95,7 +97,7 @@ impl Volume {
         }
     }
 
-    /// Stores as much as possible after a task has failed, and returns the mount's error.
+    /// Writes back as much as possible after a task has failed, and returns the mount's error.
     async fn stop_after(self: &Arc<Self>, failure: TaskFailure) -> MountError {
         tracing::error!(reason = %failure, "the mount failed; it stores what it can, and exits");
 
@@ -109,7 +111,7 @@ impl Volume {
         MountError::Failed(failure)
     }
 
-    /// Stores the changes of all files. Returns the number of files that failed.
+    /// Writes back the changes of all files. Returns the number of files that failed.
     async fn store_all(self: Arc<Self>) -> usize {
         self.flush_mappings().await;
         self.is_stopping.store(true, Ordering::Relaxed);
@@ -126,7 +128,7 @@ impl Volume {
         outcomes.into_iter().filter(|is_stored| !is_stored).count()
     }
 
-    /// Like [`Volume::store_all`], after a task has failed.
+    /// Writes back as many files as possible after a task has failed, and ends the session.
     ///
     /// Each step has a timeout, because it may depend on the failed task.
     async fn store_intact_files(self: Arc<Self>) {
@@ -144,9 +146,9 @@ impl Volume {
             let mut lock = self.lock_inode(&inode).await;
             let is_open_draft = inode.state.lock().is_open_draft();
             if is_open_draft && inode.has_changes() {
-                // Drop the draft. Otherwise it would become a version that lacks the refused
+                // Drop the unfinished version. Otherwise it would be published without the refused
                 // writes.
-                self.drop_changes(&inode, &mut lock, StoreError::Final(Errno::IO));
+                self.drop_changes_as_lost(&inode, &mut lock, WriteBackError::Final(Errno::IO));
             } else {
                 drop(self.store(&inode, lock).await);
             }

@@ -6,7 +6,7 @@
 
 use super::{OpenFile, Volume};
 use crate::dirty::DirtyBytes;
-use crate::error::StoreError;
+use crate::error::WriteBackError;
 use crate::inode::{Inode, WriteLock};
 use crate::interface::WriteOrigin;
 use crate::state::{AcceptedWrite, Author, OnFailure, Reshaping};
@@ -19,7 +19,9 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 impl Volume {
-    /// Writes at least one byte. For an append, `offset` is the size that the kernel knows.
+    /// Buffers or streams a non-empty write, or commits it at once if it may exceed a quota.
+    ///
+    /// For an append, `offset` is the file size that the kernel has cached.
     pub async fn write(
         self: &Arc<Self>,
         file: &OpenFile,
@@ -33,8 +35,9 @@ impl Volume {
         let is_append = matches!(origin, WriteOrigin::Call(flags) if flags & libc::O_APPEND != 0);
         let start = || if is_append { inode.size() } else { offset };
 
-        // Never refuse a mapping's pages, because their program may have exited and would miss the
-        // error. A symbolic link needs no check, because it is stored before its call returns.
+        // Never refuse memory-mapped pages, because their program may have exited and would miss
+        // the error. A symbolic link needs no check, because it is committed before its call
+        // returns.
         let can_refuse =
             origin != WriteOrigin::Mapping && inode.state.lock().attributes().is_regular();
         if can_refuse {
@@ -45,15 +48,15 @@ impl Volume {
         let mut lock = self.lock_inode(inode).await;
         file.check()?;
         if can_refuse && self.lacks_space(inode).await {
-            // Drop a draft. Otherwise it would become a version that lacks these bytes.
+            // Drop an unfinished version. Otherwise it would be published without these bytes.
             if inode.is_draft() {
-                self.drop_changes(inode, &mut lock, StoreError::Final(Errno::NOSPC));
+                self.drop_changes_as_lost(inode, &mut lock, WriteBackError::Final(Errno::NOSPC));
             }
             return Err(Errno::NOSPC);
         }
 
         // A write that may exceed a quota gets its own commit, so store the earlier changes first.
-        // Also store them if the running stream must end here.
+        // Also do so if the running stream must end here.
         let can_buffer = !can_refuse || inode.state.lock().has_space(length, &self.ledger);
         let is_versioned = inode.is_versioned();
         let needs_new_commit =
@@ -78,9 +81,10 @@ impl Volume {
 
         let location = self.buffer_or_stream(inode, &lock, range.start, bytes).await;
         let location =
-            location.inspect_err(|error| self.handle_unkept_write(inode, &mut lock, *error))?;
+            location.inspect_err(|error| self.handle_buffering_error(inode, &mut lock, *error))?;
         let Some(location) = location else {
-            // The streaming upload has failed. A store collects and handles its error.
+            // The streaming upload has failed. Run a write-back, which retrieves and handles its
+            // error.
             return self.store_early(inode, lock).await.and(Err(Errno::IO));
         };
 
@@ -89,7 +93,7 @@ impl Volume {
             // Drop all pending changes if the refused bytes are already in the upload or the
             // temporary file.
             if !matches!(location, DirtyBytes::Memory(..)) {
-                self.drop_changes(inode, &mut lock, StoreError::Final(error));
+                self.drop_changes_as_lost(inode, &mut lock, WriteBackError::Final(error));
             }
             return Err(error);
         }
@@ -110,7 +114,7 @@ impl Volume {
             if can_buffer {
                 return Ok(());
             }
-            state.await_store(if is_versioned { OnFailure::Lose } else { OnFailure::Undo });
+            state.set_failure_policy(if is_versioned { OnFailure::Lose } else { OnFailure::Undo });
         }
         self.store_early(inode, lock).await.map(drop)
     }
@@ -136,10 +140,10 @@ impl Volume {
     }
 
     /// Handles a write that failed because the temporary directory is full or unusable.
-    fn handle_unkept_write(&self, inode: &Inode, lock: &mut WriteLock, error: Errno) {
+    fn handle_buffering_error(&self, inode: &Inode, lock: &mut WriteLock, error: Errno) {
         if inode.is_draft() {
-            // Drop the draft. Otherwise it would become a version that lacks these bytes.
-            self.drop_changes(inode, lock, StoreError::Final(error));
+            // Drop the unfinished version. Otherwise it would be published without these bytes.
+            self.drop_changes_as_lost(inode, lock, WriteBackError::Final(error));
         } else {
             let advice = "if the program has emptied the file before, `dfs-cli undelete \
                           --overwrite` restores its old content";
@@ -147,7 +151,7 @@ impl Volume {
         }
     }
 
-    /// Stores the pending changes if the next change cannot be added to them.
+    /// Writes back the pending changes if the next change cannot be added to them.
     ///
     /// `is_in_order` is true if a streaming upload can continue after that change.
     async fn prepare_change(
@@ -244,17 +248,19 @@ impl Volume {
             lock = self.prepare_change(inode, lock, false, keeps_all_bytes).await?;
         }
 
-        // Check again, because `prepare_change` may have stored the file, which can make it shared.
+        // Check again, because `prepare_change` may have committed the file, so that other machines
+        // can now change it.
         if !inode.is_shared() {
             self.session.check(author.session)?;
             inode.state.lock().reshape(change, author, self.now());
             return Ok(());
         }
 
-        // Store earlier writes first, unless the change empties the file. Emptying then works even
+        // Commit earlier writes first, unless the change empties the file. Emptying then works even
         // if those writes cannot be stored.
-        let drops_writes =
-            matches!(change, Reshaping::Truncate(0, _)) && lock.is_none() && !inode.is_frozen();
+        let drops_writes = matches!(change, Reshaping::Truncate(0, _))
+            && lock.is_none()
+            && !inode.has_unfinished_commit();
         if !drops_writes {
             lock = self.store_early(inode, lock).await?;
         }

@@ -1,10 +1,10 @@
-//! Stores changes in the background, retries failed stores, and reports lost changes.
+//! Writes back changes in the background, retries failed write-backs, and reports lost changes.
 
 use super::{OpenFile, Volume};
-use crate::error::StoreError;
+use crate::error::WriteBackError;
 use crate::inode::{Inode, WriteLock};
 use crate::job::run_jobs_during;
-use crate::state::StoreProgress;
+use crate::state::WriteBackProgress;
 use futures_util::stream::FuturesUnordered;
 use rustix::io::Errno;
 use std::convert::Infallible;
@@ -25,7 +25,7 @@ impl Volume {
         changed_files
     }
 
-    /// Starts the stores that are due, for as long as the mount exists.
+    /// Starts the write-backs that are due, for as long as the mount exists.
     pub(super) async fn write_back(self: Arc<Self>) -> Infallible {
         let mut jobs = FuturesUnordered::new();
 
@@ -34,20 +34,22 @@ impl Volume {
 
             self.failed.lock().prune();
             for inode in self.changed_files() {
-                if let Some(flag) = inode.state.lock().poll_store_job(Instant::now()) {
+                if let Some(flag) = inode.state.lock().poll_write_back_job(Instant::now()) {
                     jobs.push(flag.set_during(self.store_if_due(Arc::clone(&inode))));
                 }
             }
         }
     }
 
+    /// Takes a file's write lock, and writes back its changes if they are still due.
     async fn store_if_due(self: &Arc<Self>, inode: Arc<Inode>) {
         let lock = self.lock_inode(&inode).await;
         if !inode.state.lock().poll_due(Instant::now()) {
             return;
         }
 
-        // For an open draft, only repeat the failed store. `store` would also publish the draft.
+        // For a version that is still being written, only retry the failed commit. `store` would
+        // also publish the version.
         let is_open_draft = inode.state.lock().is_open_draft();
         if is_open_draft {
             drop(self.store_early(&inode, lock).await);
@@ -66,17 +68,19 @@ impl Volume {
         self.failed.lock().loss_count()
     }
 
-    /// Keeps the changes of a file after a failed store, or drops them.
-    pub(super) fn handle_failed_store(
+    /// Handles a failed write-back: undoes the changes, schedules a retry, or reports them as lost.
+    ///
+    /// They are undone only if they all belong to one waiting call, which gets the error.
+    pub(super) fn handle_failed_write_back(
         &self,
         inode: &Inode,
         lock: &mut WriteLock,
-        cause: StoreError,
-        progress: StoreProgress,
+        cause: WriteBackError,
+        progress: WriteBackProgress,
     ) {
         if inode.state.lock().can_undo(cause.into()) {
             self.record_failure(inode.pending_session());
-            inode.state.lock().discard_changes(Instant::now());
+            inode.state.lock().reset_to_stored(Instant::now());
             return;
         }
 
@@ -90,26 +94,40 @@ impl Volume {
         };
 
         if !is_kept {
-            self.drop_changes(inode, lock, cause);
+            self.drop_changes_as_lost(inode, lock, cause);
         } else if !has_failed_before {
             let cause = std::io::Error::from(Errno::from(cause));
-            tracing::warn!(file = inode.describe(), %cause, "could not store the changes of a file; retrying");
+            tracing::warn!(
+                file = inode.describe(),
+                %cause,
+                "could not store the changes of a file; retrying"
+            );
         }
     }
 
     /// Drops a file's pending changes, and records the loss.
     ///
     /// The file's handles fail until they are closed, and so does its next `fsync`.
-    pub(super) fn drop_changes(&self, inode: &Inode, lock: &mut WriteLock, cause: StoreError) {
+    pub(super) fn drop_changes_as_lost(
+        &self,
+        inode: &Inode,
+        lock: &mut WriteLock,
+        cause: WriteBackError,
+    ) {
         let error = Errno::from(cause);
 
         // Do not log a loss for an empty file that another machine created first, such as a lock
         // file, or that a quota refused.
         let is_harmless = matches!(error, Errno::EXIST | Errno::DQUOT) && inode.size() == 0;
         if !is_harmless {
-            tracing::error!(file = inode.describe(), cause = %std::io::Error::from(error), "the changes of a file are lost");
+            tracing::error!(
+                file = inode.describe(),
+                cause = %std::io::Error::from(error),
+                "the changes of a file are lost"
+            );
         }
 
+        // Cancel the streaming upload, if any, which the lock guards.
         lock.take();
         self.record_failure(inode.pending_session());
         inode.state.lock().handle_lost(cause, Instant::now());

@@ -88,7 +88,8 @@ impl Repeats {
         true
     }
 
-    /// Returns the due reports with their log levels, and forgets lines that stopped repeating.
+    /// Returns the "repeated N times" messages that are due, and forgets lines that stopped
+    /// repeating.
     fn due(&self, now: Instant) -> Vec<(Level, String)> {
         let mut reports = Vec::new();
 

@@ -205,6 +205,7 @@ mod tests {
     use super::*;
     use dfs_engine::histogram::Histogram;
 
+    /// Gauges, counters and histograms appear in Prometheus' text format under their exact names.
     #[test]
     fn the_text_has_the_names_that_queries_use() {
         let mut metrics = MetricSet::default();

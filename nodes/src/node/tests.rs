@@ -262,7 +262,7 @@ async fn a_chunk_is_written_to_three_nodes_and_read_from_each() {
     metadata.stop().await;
 }
 
-/// Tests guarantee A93 (`docs/GUARANTEES.md`).
+/// A storage node with an existing node's id but an empty disk is refused (guarantee A93).
 #[tokio::test]
 async fn a_clone_of_a_storage_node_is_refused() {
     let mut cluster = TestCluster::new();
@@ -288,6 +288,7 @@ async fn a_clone_of_a_storage_node_is_refused() {
     let reason = refusal(&mut cluster, true).await;
     assert!(reason.contains("has the same node number"), "{reason}");
 
+    // Even after the original stops, replacing its disk needs explicit permission.
     original.stop().await;
     let reason = refusal(&mut cluster, false).await;
     assert!(reason.contains("--join"), "{reason}");
@@ -342,6 +343,7 @@ async fn a_process_that_another_has_replaced_ends() {
     metadata.stop().await;
 }
 
+/// A read beyond the client's limit of concurrent reads gets `Waiting` until a permit is free.
 #[tokio::test]
 async fn a_read_beyond_the_share_of_its_client_gets_keep_alives_while_it_waits() {
     let ServingCluster { cluster, metadata, storage, client } = TestCluster::serving().await;
@@ -425,6 +427,7 @@ async fn a_write_with_too_few_replicas_is_refused_before_its_payload() {
         TestCluster::serving().await;
     let TestUpload { request, to, .. } = client.create("refused", 100_000).await;
 
+    // Stop both replicas, so that only the primary is left.
     for replica in &request.placement.primary_and_replicas(request.index).unwrap().1 {
         let position = storage.iter().position(|node| node.address() == replica.address).unwrap();
         storage.remove(position).stop().await;

@@ -170,6 +170,7 @@ mod tests {
 
     #[test]
     fn http_is_served_to_other_machines_only_if_that_is_allowed() {
+        // The example listens on 0.0.0.0 with TLS. Comment out its TLS settings.
         let plain = EXAMPLE.replace("\ntls_", "\n# tls_");
         assert!(matches!(load(&plain), Err(SettingsError::HttpNotAllowed { .. })));
         assert!(matches!(
@@ -180,6 +181,7 @@ mod tests {
         assert!(load(&format!("{plain}allow_http = true")).is_ok());
         assert!(load(&plain.replace("0.0.0.0", "127.0.0.1")).is_ok());
 
+        // A certificate without a key is an error, and does not fall back to HTTP.
         assert_eq!(
             load(&EXAMPLE.replace("\ntls_key", "\n# ")),
             Err(SettingsError::Missing { key: "tls_key" })
@@ -197,6 +199,7 @@ mod tests {
             );
         }
 
+        // Gateways have no data directory.
         assert!(matches!(
             load(&format!("{EXAMPLE}data = \"d\"")),
             Err(SettingsError::OtherRole { .. })

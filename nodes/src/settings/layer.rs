@@ -137,7 +137,9 @@ impl Layers {
         Ok(path)
     }
 
-    /// Like [`Layers::required_path`], for a setting that need not be given.
+    /// Returns the path in a setting, or `None` if the setting is not given.
+    ///
+    /// A relative path in a settings file is resolved against the file's directory.
     pub fn optional_path(&self, key: &'static str) -> Result<Option<PathBuf>, SettingsError> {
         if self.0.contains_key(key) { self.required_path(key).map(Some) } else { Ok(None) }
     }

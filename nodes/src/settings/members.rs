@@ -71,6 +71,7 @@ impl Members {
 mod tests {
     use super::*;
 
+    /// Parses `ID=ADDRESS` lists, and rejects malformed, unreachable and duplicate members.
     #[test]
     fn members_are_read_as_they_are_typed() {
         let members: Members = "2=10.0.0.2:7001, 1=[::1]:7001".parse().unwrap();

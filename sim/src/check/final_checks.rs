@@ -191,7 +191,9 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(240);
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Waits until every chunk has enough replicas, so that all destroyed ones are replaced.
+/// Waits until every chunk of every file has enough replicas again.
+///
+/// `judge` is the user whose client looks up the files.
 pub async fn wait_until_replicated(cluster: &TestCluster, judge: CheckedUser<'_>) -> Verdict {
     let deadline = Instant::now() + REPLICATION_TIMEOUT;
     for name in judge.shared.oracle.names() {
@@ -201,7 +203,7 @@ pub async fn wait_until_replicated(cluster: &TestCluster, judge: CheckedUser<'_>
     Ok(())
 }
 
-/// Like [`wait_until_replicated`] for one file.
+/// Waits up to [`REPLICATION_TIMEOUT`] until every chunk of one file has enough replicas.
 pub async fn until_replicated(judge: CheckedUser<'_>, name: &FileName) -> Verdict {
     replicated_by(judge, name, Instant::now() + REPLICATION_TIMEOUT).await
 }
@@ -237,7 +239,7 @@ async fn find_under_replicated_chunk(
         info => info?,
     };
 
-    // An uploaded file is one blob, unless it is empty.
+    // An uploaded file consists of one blob. An empty file has none, and so has no chunks to check.
     let Some(blob) = info.blob else { return Ok(None) };
     let group_count = info.chunk_size.chunk_count(info.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
 
@@ -276,6 +278,7 @@ pub async fn check_every_file(judge: CheckedUser<'_>) -> Verdict {
         }
     }
 
+    // Also verify the files that were built by appends and edits instead of a single upload.
     judge.check_composed().await?;
 
     match linearizability::check(&judge.shared.history) {

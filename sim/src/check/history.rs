@@ -169,6 +169,7 @@ impl History {
 }
 
 impl RecordedCalls {
+    /// Returns the current time with the next sequence number.
     fn moment(&mut self) -> Moment {
         self.moments += 1;
         Moment { order: self.moments, at: self.start.elapsed() }
@@ -268,6 +269,7 @@ mod tests {
         let outcomes: Vec<_> = calls.iter().map(|call| (call.client, call.outcome)).collect();
         assert_eq!(outcomes, [(1, Outcome::Done), (2, Outcome::Unknown), (3, Outcome::Present)]);
 
+        // Starts and responses share one sequence of numbers, beginning at 1.
         let orders: Vec<_> = calls
             .iter()
             .map(|call| (call.invoked.order, call.responded.map(|moment| moment.order)))

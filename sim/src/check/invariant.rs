@@ -2,8 +2,8 @@
 //!
 //! Each invariant has its own file, which gives its reason or source. Invariants check the data on
 //! the machines ([`crate::cluster::inspect`]) instead of trusting the nodes' reports. They remember
-//! earlier data to detect forbidden changes. Each invariant also counts its comparisons, called
-//! *facts*, so that a report reveals a check that never saw any data.
+//! earlier data to detect forbidden changes. Each invariant also counts its comparisons, so that a
+//! report reveals a check that never saw any data.
 //!
 //! Invariants do not cover progress, or failures that only users can observe: wrong bytes,
 //! inconsistent histories and timeouts.
@@ -53,7 +53,7 @@ trait Invariant {
     /// The invariant in one sentence.
     const STATEMENT: &'static str;
 
-    /// Checks the invariant at one moment, and returns the number of compared facts.
+    /// Checks the invariant at one moment, and returns the number of comparisons.
     ///
     /// # Errors
     /// A description of the violation.
@@ -84,6 +84,7 @@ struct Rule {
     check: Check,
 }
 
+/// Creates the invariant `I` in its initial state, and erases its type.
 fn rule<I: Invariant + Default + 'static>() -> Rule {
     let mut invariant = I::default();
     Rule {
@@ -155,8 +156,8 @@ impl Invariants {
     /// Reads all nodes, and describes each stored replica that is unused or surplus.
     ///
     /// Ignores replicas that a fault damaged, because a store forgets them when it loses its index.
-    /// Also ignores deleted records, and abandoned records on a disk that keeps holes: both stay
-    /// until their segment is compacted.
+    /// Also ignores deleted records, and unfinished writes on a disk that cannot punch holes: both
+    /// stay until their segment file is compacted.
     pub fn find_garbage(
         &mut self,
         nodes: &[InspectedNode],
@@ -175,16 +176,16 @@ impl Invariants {
 
         let mut garbage = Vec::new();
         for (id, node) in &view.storage {
-            let keeps_holes = nodes
+            let cannot_punch_holes = nodes
                 .iter()
                 .any(|other| other.name == NodeName::storage(*id) && other.disk.keeps_holes());
-            let is_hole = |condition| {
+            let awaits_compaction = |condition| {
                 condition == RecordCondition::Dead
-                    || keeps_holes && condition == RecordCondition::Unsealed
+                    || cannot_punch_holes && condition == RecordCondition::Unsealed
             };
 
             for record in node.records.values() {
-                let is_garbage = !is_hole(record.condition)
+                let is_garbage = !awaits_compaction(record.condition)
                     && !is_used(id, &record.key)
                     && !state.tables.is_quarantined(record.key.chunk.blob.number)
                     && !destroyed.contains(*id, &record.key);
@@ -209,9 +210,9 @@ impl Invariants {
         let evidence = Evidence { view: self.inspector.inspect(nodes, depth)?, truth };
 
         for rule in &mut self.rules {
-            let facts = (rule.check)(&evidence)
+            let comparisons = (rule.check)(&evidence)
                 .map_err(|detail| Failure::correctness(rule.name, detail))?;
-            tally.checked(rule.name, facts);
+            tally.checked(rule.name, comparisons);
         }
         Ok(())
     }

@@ -121,6 +121,8 @@ pub fn check(history: &History) -> Result<CheckStatistics, CheckError> {
 }
 
 impl Violation {
+    /// Builds the report of a violation. `obstacle` identifies the call with the impossible
+    /// outcome.
     fn new(name: FileName, calls: &[Call], obstacle: &Obstacle) -> Violation {
         let mut selection = excerpt::choose(calls, obstacle);
 

@@ -221,7 +221,9 @@ impl Oracle {
         }
     }
 
-    /// Records that a move was acknowledged. The file must now exist under its new name.
+    /// Records that a move was acknowledged.
+    ///
+    /// The file must now exist under its new name, unless a concurrent request may have removed it.
     pub fn move_acknowledged(&self, pending_move: &PendingMove, file: AcknowledgedFile) {
         self.end_removal(&pending_move.from);
 
@@ -370,6 +372,7 @@ mod tests {
         }
     }
 
+    /// An acknowledged file must exist until a user begins to delete it.
     #[test]
     fn a_file_is_promised_until_its_deletion_begins() {
         let oracle = Oracle::default();
@@ -404,6 +407,7 @@ mod tests {
         assert!(oracle.acknowledged_files().is_empty());
     }
 
+    /// An acknowledged overwrite must exist only if no other overwrite overlapped it.
     #[test]
     fn an_overwrite_replaces_the_promised_file() {
         let oracle = Oracle::default();
@@ -433,12 +437,14 @@ mod tests {
         );
     }
 
+    /// After an acknowledged move, the file must exist under its new name.
     #[test]
     fn a_moved_file_is_promised_under_its_new_name() {
         let oracle = Oracle::default();
         let attempt = oracle.begin_upload(&name("a"), 5);
         oracle.upload_acknowledged(&attempt, &info(&attempt, 1));
 
+        // While the move is pending, the file may have either name, and neither is guaranteed.
         let pending_move = oracle.begin_move(&name("a"), &name("b"));
         assert_eq!(
             (pending_move.contents.as_slice(), oracle.acknowledged_files().len()),

@@ -56,7 +56,9 @@ pub fn true_references(tables: &StateTables, bucket: &str) -> Vec<TrueReference>
         .collect()
 }
 
-/// Reads [`true_references`] from the disks, if some node is known to be up to date.
+/// Reads a bucket's older versions and upload parts directly from the metadata disks.
+///
+/// Returns `None` unless some metadata node is known to be up to date.
 fn inspect(
     cluster: &mut TestCluster,
     judge: CheckedUser<'_>,
@@ -69,7 +71,7 @@ fn inspect(
         .map(|state| true_references(&state.tables, bucket)))
 }
 
-/// Checks that `verify` covers each older version and each part in a bucket.
+/// Checks that the `verify` command covers each older version and upload part in a bucket.
 ///
 /// No fault may be active.
 pub async fn check_verify(
@@ -104,7 +106,7 @@ pub async fn check_verify(
     Ok(())
 }
 
-/// Runs `replication` on a bucket, and checks that it covers each older version and part.
+/// Changes a bucket's replication, and checks that older versions and upload parts follow.
 ///
 /// Afterwards each must have the replication factor `copies`, and its blobs at least that factor.
 /// The bucket must have no locked versions, and no fault may be active.

@@ -251,6 +251,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
+    /// The table lists the fault kinds in enum order, and their names are unique.
     #[test]
     fn the_table_has_every_kind_at_its_place_with_a_name_of_its_own() {
         assert!(TABLE.iter().enumerate().all(|(place, (kind, ..))| *kind as usize == place));

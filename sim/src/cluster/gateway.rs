@@ -61,9 +61,15 @@ impl Gateway {
         self.signed_for(signer, Arc::default())
     }
 
-    /// Like [`Gateway::signed_by`], for an S3 client that may disconnect.
-    pub fn signed_for(&self, signer: &Signer, waiter: Arc<S3Client>) -> Client {
-        self.client.borrow().as_ref().expect("the gateway runs").signed_for(signer.clone(), waiter)
+    /// Returns a client that sends requests on behalf of `signer` for an S3 client.
+    ///
+    /// The caller can use `s3_client` to simulate a disconnect.
+    pub fn signed_for(&self, signer: &Signer, s3_client: Arc<S3Client>) -> Client {
+        self.client
+            .borrow()
+            .as_ref()
+            .expect("the gateway runs")
+            .signed_for(signer.clone(), s3_client)
     }
 
     pub fn address(&self) -> IpAddr {

@@ -167,6 +167,7 @@ impl NewestState {
         let is_parity = chunk.index.0 >= FIRST_PARITY_CHUNK;
 
         Some(match self.stage(chunk) {
+            // The group is returning to plain replication, so its parity is obsolete.
             Some(CodingStage::Leaving) if is_parity => 0,
             Some(CodingStage::Coded) => 1,
             _ if is_parity => 1,
@@ -210,12 +211,12 @@ impl MetadataNodeView {
 }
 
 /// The intact records on a storage node's disk, each with its chunk's checksum.
-pub type WholeRecords = BTreeMap<RecordKey, Digest>;
+pub type IntactRecords = BTreeMap<RecordKey, Digest>;
 
 /// Reads the intact chunk records on a storage node's disk.
 ///
 /// Returns an empty map if the `STORE` file, which identifies the chunk store, is damaged.
-pub fn whole_records(disk: &dyn Disk) -> Result<WholeRecords, Failure> {
+pub fn read_intact_records(disk: &dyn Disk) -> Result<IntactRecords, Failure> {
     let records = match read_records(disk) {
         Ok(records) => records,
         Err(error) if error.kind() == ErrorKind::InvalidData => Vec::new(),
@@ -291,6 +292,7 @@ impl Inspector {
         Ok(&self.view)
     }
 
+    /// Updates the view of a storage node's records. A full inspection also reads its chunk index.
     fn read_storage_node(
         &mut self,
         node: &InspectedNode,
@@ -316,6 +318,7 @@ impl Inspector {
     fn read_newest_state(&mut self, nodes: &[InspectedNode]) -> Result<(), Failure> {
         let metadata = &self.view.metadata;
         let newest = metadata.iter().filter_map(|(node, view)| Some((view.applied?, *node))).max();
+        // Report no state if every node is behind an earlier inspection, as after a power cut.
         let Some((applied, node)) =
             newest.filter(|(applied, _)| Some(*applied) >= self.newest_applied)
         else {
@@ -362,6 +365,7 @@ impl fmt::Debug for Inspector {
     }
 }
 
+/// Reads all chunk records on a disk, using the run's cache of verified checksums.
 fn read_records(disk: &dyn Disk) -> io::Result<Vec<StoredRecord>> {
     VERIFIED.with_borrow_mut(|verified| inspect::records(disk, verified))
 }

@@ -41,7 +41,7 @@ impl Member {
         }
     }
 
-    /// Returns the same node on an empty machine with another address. See [`Machine::duplicate`].
+    /// Returns a stopped node with the same identity, on an empty machine with another address.
     pub fn duplicate(&self, number: u64) -> Member {
         let machine = self.machine.duplicate(number);
         let mut settings = self.settings.clone();
@@ -176,13 +176,14 @@ impl Member {
         self.machine.process().map(Process::scope)
     }
 
-    /// Makes a task of the node panic, if the node is running. See [`Scope::inject_panic`].
+    /// Makes a task of the node panic after `steps` more steps, if the node is running.
     pub fn inject_panic(&mut self, task: TaskName, steps: u32) {
         let Some(scope) = self.scope().cloned() else { return };
         scope.inject_panic(task, steps);
         self.injected_panics += 1;
 
-        // A real process exits when one of its shared tasks fails.
+        // On the first injection, start a watcher that kills the node if a task failure reaches its
+        // root scope. A real process would exit then.
         if self.injected_panics == 1 {
             scope.clone().spawn_request(async move {
                 scope.failed().await;
@@ -198,7 +199,9 @@ impl Member {
         }
     }
 
-    /// Returns the number of injected panics since the last start. Each excuses one restart.
+    /// Returns the number of injected panics since the last start.
+    ///
+    /// The checks tolerate one actor restart for each of them.
     pub fn injected_panics(&self) -> u64 {
         self.injected_panics
     }

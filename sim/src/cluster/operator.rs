@@ -3,7 +3,7 @@
 
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::fault::{Fault, FaultKind};
-use crate::cluster::inspect::WholeRecords;
+use crate::cluster::inspect::IntactRecords;
 use crate::cluster::test_cluster::TestCluster;
 use crate::cluster::{Member, NodeName};
 use crate::workload::checked_user::{CHUNK_BYTES, CheckedUser};
@@ -55,7 +55,7 @@ pub async fn recover_older_metadata(
 
     // Write a file, and preserve this state in a backup or on the stopped survivor.
     let file = client.put(&deleted_name, &content[..]).await?;
-    cluster.until_whole(judge.user).await?;
+    cluster.until_healthy(judge.user).await?;
     let stored_chunks = cluster.stored_chunks()?;
     let backup = if from_backup { Some(read_backup(client).await?) } else { None };
     if !from_backup {
@@ -100,8 +100,9 @@ pub async fn restore_old_metadata(
     let storage: Vec<NodeName> = cluster.cluster.storage.iter().map(Member::name).collect();
     let content = small_content(number);
 
-    // Write a file before taking the images. The old metadata then has the newer file's id
-    // reserved, and mistakes its chunk for a failed upload's.
+    // Write a file before taking the disk images, so that they already contain the reservation of
+    // the next file's id. The restored metadata could then mistake that file's chunk for the
+    // remains of a failed upload.
     let older_file = client.put(&format!("restored/{number}/older"), &content[..]).await?;
     let images: Vec<_> =
         cluster.cluster.metadata.iter().map(|node| node.machine().snapshot()).collect();
@@ -109,7 +110,7 @@ pub async fn restore_old_metadata(
     let newer_name = format!("restored/{number}/newer");
     client.put(&newer_name, &content[..]).await?;
     sleep(2 * client.admin().settings().await?.heartbeat_interval()).await;
-    cluster.until_whole(judge.user).await?;
+    cluster.until_healthy(judge.user).await?;
     let stored_chunks = cluster.stored_chunks()?;
     let backup = read_backup(client).await?;
 
@@ -174,7 +175,7 @@ pub async fn replace_metadata(
     judge: CheckedUser<'_>,
     survivor: NodeName,
     backup: Option<&[u8]>,
-    stored_chunks: &[WholeRecords],
+    stored_chunks: &[IntactRecords],
 ) -> Verdict {
     let nodes: Vec<NodeName> = cluster.cluster.metadata.iter().map(Member::name).collect();
     for node in nodes.into_iter().filter(|node| backup.is_some() || *node != survivor) {
@@ -188,7 +189,7 @@ pub async fn replace_metadata(
     cluster.recover_metadata(survivor, source, judge.user).await?;
 
     cluster.recover_all().await?;
-    cluster.until_whole(judge.user).await?;
+    cluster.until_healthy(judge.user).await?;
     cluster.admit_clients(judge.user).await?;
     cluster.forget_history(stored_chunks)
 }
@@ -267,7 +268,7 @@ pub async fn replace_drained(
     judge.user.client().admin().set_node_mode(node.id, NodeMode::Active).await?;
 
     cluster.recover(node).await?;
-    cluster.until_whole(judge.user).await.map(drop)
+    cluster.until_healthy(judge.user).await.map(drop)
 }
 
 /// Drains and replaces these storage nodes one by one while an upload is open.
@@ -280,6 +281,7 @@ pub async fn replace_during_upload(
     number: u64,
 ) -> Verdict {
     let chunk_bytes = u64::from(CHUNK_BYTES);
+    // Write 3.5 of the file's 5 chunks, and leave the upload open.
     let upload = HeldUpload::begin(
         judge,
         FileName::new(format!("held/{number}"))?,
@@ -290,6 +292,7 @@ pub async fn replace_during_upload(
 
     for node in nodes {
         match judge.user.client().admin().set_node_mode(node.id, NodeMode::Draining).await {
+            // Skip a node that cannot be drained because the cluster needs its failure domain.
             Err(ClientError::Refused(Refusal::DomainNeeded(_))) => continue,
             result => result?,
         }
@@ -315,7 +318,7 @@ pub async fn move_to_zone(
     for node in nodes {
         cluster.recover(node).await?;
     }
-    cluster.until_whole(judge.user).await.map(drop)
+    cluster.until_healthy(judge.user).await.map(drop)
 }
 
 /// Waits until rebalancing has stopped, and no chunk is misplaced.
@@ -348,8 +351,8 @@ pub async fn rotate_issuer(
     let Some(pause) = pause else { return Ok(()) };
     sleep(pause).await;
 
-    // The default history is correct here: random runs with a root authority never recover their
-    // metadata.
+    // Use the initial metadata history number. Only a recovery changes it, and runs that rotate the
+    // issuer never recover their metadata.
     let issuer = root.new_issuer(judge.user.world(), Default::default())?;
     let result =
         judge.user.process().run(Box::pin(judge.user.client().joining().rotate(&issuer))).await;

@@ -19,7 +19,7 @@ use crate::check::invariant::{GroundTruth, Invariants, NodeLoad};
 use crate::check::oracle::Oracle;
 use crate::check::verdict::{AnyError, Failure, Tally, Verdict};
 use crate::cluster::fault::{Fault, FaultKind};
-use crate::cluster::inspect::{ByteLocation, InspectedNode, InspectionDepth, whole_records};
+use crate::cluster::inspect::{ByteLocation, InspectedNode, InspectionDepth, read_intact_records};
 use crate::cluster::task_panic::tasks_of;
 use crate::cluster::{Cluster, Member, NodeName, SETTLE_TIMEOUT, Shutdown, User};
 use crate::scenario::NO_TASK_IS_LEFT;
@@ -141,6 +141,8 @@ impl TestCluster {
     }
 
     /// Checks all invariants on the data of every machine.
+    ///
+    /// Also updates the list of defects that `status` is expected to report.
     ///
     /// # Errors
     /// An invariant does not hold, or a node has exited and no injected fault explains it.
@@ -390,7 +392,9 @@ impl TestCluster {
         self.excused.insert(node);
     }
 
-    /// Stops all nodes and users, as [`Cluster::shut_down`] does.
+    /// Stops all nodes and users, and checks for failed actors and leaked tasks.
+    ///
+    /// `tasks_before` is the number of Tokio tasks before the nodes were started.
     ///
     /// # Errors
     /// An actor has failed, or tasks are left.
@@ -428,7 +432,7 @@ impl TestCluster {
     /// # Errors
     /// The wait takes longer than [`SETTLE_TIMEOUT`], or a node exits and no injected fault
     /// explains it.
-    pub async fn until_whole(&self, user: &User) -> Result<Duration, AnyError> {
+    pub async fn until_healthy(&self, user: &User) -> Result<Duration, AnyError> {
         let start = Instant::now();
         loop {
             self.check()?;
@@ -465,13 +469,17 @@ impl TestCluster {
     fn flip_random_bits(&mut self, node: NodeName) -> Verdict {
         let bits = u32::try_from(self.random.within(1..=ROTTEN_BITS_MAX))?;
         let disk = self.machine(node)?.disk().clone();
-        let old_records = whole_records(&disk.durable())?;
+        let old_records = read_intact_records(&disk.durable())?;
 
         for place in disk.flip_random_bits("segments/", &mut self.random, bits) {
             self.trace.record("rot", format_args!("{node} {} byte {}", place.path, place.offset));
         }
 
-        self.losses.record(node.id, &old_records, &whole_records(&*disk.durable_copy().mount())?);
+        self.losses.record(
+            node.id,
+            &old_records,
+            &read_intact_records(&*disk.durable_copy().mount())?,
+        );
         Ok(())
     }
 
@@ -480,14 +488,18 @@ impl TestCluster {
         let crash = if self.random.chance(HALF_PPM) { Crash::Power } else { Crash::Process };
         self.cluster.member_mut(node)?.crash(crash);
         let disk = self.machine(node)?.disk().clone();
-        let old_records = whole_records(&disk.durable())?;
+        let old_records = read_intact_records(&disk.durable())?;
 
         let prefix = if self.random.chance(BAD_STORE_FILE_PPM) { "STORE" } else { "segments/" };
         if let Some((path, offset)) = disk.break_random_page(prefix, &mut self.random) {
             self.trace.record("unreadable", format_args!("{node} {path} byte {offset}"));
         }
 
-        self.losses.record(node.id, &old_records, &whole_records(&*disk.durable_copy().mount())?);
+        self.losses.record(
+            node.id,
+            &old_records,
+            &read_intact_records(&*disk.durable_copy().mount())?,
+        );
         Ok(())
     }
 
@@ -497,17 +509,18 @@ impl TestCluster {
     fn replace_disk(&mut self, kind: FaultKind, node: NodeName) -> Verdict {
         self.cluster.member_mut(node)?.crash(Crash::Power);
         let machine = self.machine(node)?;
-        let old_records = whole_records(&machine.disk().durable())?;
+        let old_records = read_intact_records(&machine.disk().durable())?;
 
         match self.snapshots.get(&node) {
             Some(image) if kind == FaultKind::OlderDisk => machine.restore(image),
             _ => machine.wipe(),
         }
 
-        let new_records = whole_records(&machine.disk().durable())?;
+        let new_records = read_intact_records(&machine.disk().durable())?;
         let lost_count = self.losses.record(node.id, &old_records, &new_records);
         self.trace.record("destroyed", format_args!("{node} loses {lost_count} chunks"));
 
+        // The old image has older votes, which the invariants must not report as a violation.
         if kind == FaultKind::OlderDisk && node.role == Role::Metadata {
             self.invariants.forget_votes();
         }
@@ -598,6 +611,7 @@ impl TestCluster {
     ///
     /// In half of the cases, its machine loses power first.
     async fn restart_if_failed(&mut self, node: NodeName) -> Verdict {
+        // Skip a node that had no fault that allows it to exit.
         if !self.excused.contains(&node) {
             return Ok(());
         }

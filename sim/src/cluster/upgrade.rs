@@ -28,7 +28,7 @@ pub const LEVEL_IS_KEPT: &str = "level-is-kept";
 
 /// The user whose record gets a note, a field that only exists at the trial level.
 const NOTE_USER: &str = "noted";
-/// The probability that a node runs the old build in a mixed round, in parts per million.
+/// The probability that a node runs the old build while builds are mixed, in parts per million.
 const OLD_BUILD_PPM: u32 = 250_000;
 /// Maximum time until every node has stored a new level.
 const STORED_WITHIN: Duration = Duration::from_secs(30);
@@ -40,12 +40,15 @@ pub struct Upgrade<'u> {
     /// Number of remaining rounds with mixed builds. Afterwards, all nodes get the new build.
     mixed_rounds: u64,
     has_old_builds: bool,
-    /// The current note in the record of [`NOTE_USER`].
+    /// The value last written to the note of [`NOTE_USER`], a field that only the new format has.
     note: u64,
 }
 
 impl<'u> Upgrade<'u> {
     /// Prepares the upgrade of a cluster whose nodes all run the old build.
+    ///
+    /// Adds a user whose record later gets a field of the new format. Old and new builds run side
+    /// by side for `mixed_rounds` rounds.
     pub async fn start(
         operator: CheckedUser<'u>,
         random: Random,
@@ -77,10 +80,13 @@ impl<'u> Upgrade<'u> {
             .await?;
         }
 
-        cluster.until_whole(self.operator.user).await.map(drop)
+        cluster.until_healthy(self.operator.user).await.map(drop)
     }
 
-    /// Tries to finalize and to use the new level. Active faults may make either step fail.
+    /// Tries to raise the format level, and to change a setting that needs the new level.
+    ///
+    /// Both must fail while any node runs the old build. After a successful raise, the setting must
+    /// not be refused for its level. Other errors are ignored, because faults may be active.
     pub async fn try_level(&mut self) -> Verdict {
         let admin = self.operator.user.client().admin();
         sleep(Duration::from_millis(self.random.within(0..=20_000))).await;
@@ -114,7 +120,8 @@ impl<'u> Upgrade<'u> {
             admin.raise_level(FormatLevel::TRIAL).await?;
         }
 
-        // Setting a note needs the trial level, and returns the previous note.
+        // Probe the format level with `SetNote`, a request that only the new level allows. It
+        // returns the previous note.
         let request =
             user.new_key().await?.of(SetNote { user: NOTE_USER.to_owned(), note: self.note + 1 });
         let (guarantee, level) = match user.ask(&request).await.map_err(|rejection| rejection.error)

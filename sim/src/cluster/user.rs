@@ -119,8 +119,8 @@ impl User {
         };
 
         self.process().run(Box::pin(self.leader.call(request, patience))).await.map_err(|error| {
-            // Only trust refusals from the state machine. With any other refusal, an earlier leader
-            // may have executed an attempt.
+            // Only these refusals, which come from the state machine, prove that the request had no
+            // effect. After any other error, an earlier leader may have executed it.
             let is_refused = matches!(
                 error,
                 CallError::Refused(

@@ -35,7 +35,7 @@ fn invariants() -> Vec<Entry> {
     [Invariants::list(), GUARANTEES.to_vec()].concat()
 }
 
-/// The output of `--json`. Each map leads from a name to its description.
+/// The output of `--json`. Each field maps names to their descriptions.
 #[derive(Serialize)]
 struct Listing {
     scenarios: BTreeMap<&'static str, &'static str>,

@@ -64,6 +64,7 @@ impl ReplayArgs {
         self.options.hours
     }
 
+    /// Replays the seed, and writes its trace to a file or standard output.
     pub(super) fn run(self, seed_thread: fn(u64)) -> ExitCode {
         if let Some(build) = self.build
             && build != build::version()

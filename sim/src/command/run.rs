@@ -59,6 +59,7 @@ impl RunArgs {
         self.options.hours
     }
 
+    /// Runs the seed and prints its summary. If the run fails, also saves its trace.
     pub(super) fn run(self, seed_thread: fn(u64)) -> ExitCode {
         let reader = match create_trace_file(self.trace.as_deref()) {
             Ok(file) => file.map(|file| TraceReader {

@@ -63,6 +63,7 @@ pub(super) struct SweepArgs {
     json: bool,
 }
 
+/// Parses a number of minutes.
 fn minutes(text: &str) -> Result<Duration, duration::InvalidDuration> {
     duration::parse(&format!("{text}m"))
 }

@@ -66,6 +66,7 @@ struct Node {
     peers: Peers,
 }
 
+/// Lets nodes call each other through partitions and crashes, and checks that they reconnect.
 pub(super) async fn play(world: &mut SimWorld) -> Verdict {
     let mut random = world.random("faults");
     let tasks_before = alive_tasks();

@@ -59,6 +59,7 @@ struct ErasureRun {
     is_on: bool,
 }
 
+/// Runs the `erasure` scenario: random faults and operator actions on erasure-coded files.
 pub async fn play(world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
     let mut random = world.random("erasure");
@@ -105,7 +106,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         is_on: false,
     };
 
-    run.cluster.until_whole(&run.users[0]).await?;
+    run.cluster.until_healthy(&run.users[0]).await?;
     Files::create_bucket(run.client()).await?;
     run.cluster.snapshot(run.plan.victim)?;
 
@@ -147,6 +148,7 @@ impl ErasureRun {
         if self.hosts.len() > SHARDS_PER_STRIPE { 2 } else { 1 }
     }
 
+    /// Waits for `time`, and checks the invariants at regular intervals meanwhile.
     async fn watch(&mut self, time: Duration) -> Verdict {
         watch(&mut self.cluster, &self.shared, time).await
     }
@@ -190,13 +192,13 @@ impl ErasureRun {
             failure = Box::pin(files.read_ranges(users[0].client(), shared, &mut read_random)) => failure?,
         }
 
-        cluster.until_whole(&users[0]).await?;
+        cluster.until_healthy(&users[0]).await?;
         if has_destroyed_data {
             // Find and repair all damage now, because the next operation may destroy two more
             // disks.
             self.verify(u64::MAX).await?;
             self.watch(Duration::from_secs(10)).await?;
-            self.cluster.until_whole(&self.users[0]).await?;
+            self.cluster.until_healthy(&self.users[0]).await?;
         }
         Ok(())
     }
@@ -220,13 +222,15 @@ impl ErasureRun {
         self.files.check_parity(&self.cluster, &self.shared)
     }
 
-    /// Describes a conversion or repair that is still pending. Returns `None` if there is none.
+    /// Describes any unfinished erasure coding conversion or repair. Returns `None` if all is done.
     async fn find_unsettled(&self) -> Result<Option<String>, AnyError> {
         let survey = self.client().admin().survey_coding().await?;
         let Some(state) = self.cluster.newest_state() else {
             return Ok(Some("there is no state".to_owned()));
         };
 
+        // `building` bytes are being encoded, and `leaving` bytes are returning to plain
+        // replication.
         let unconverted_bytes =
             if self.is_on { survey.waiting_bytes } else { survey.totals.coded_bytes };
         if unconverted_bytes + survey.totals.building_bytes + survey.totals.leaving_bytes > 0 {
@@ -249,7 +253,7 @@ impl ErasureRun {
         Ok(self.check_spread(None).err().map(|error| error.to_string()))
     }
 
-    /// Checks that each stripe survives the failures that the manual guarantees it to survive.
+    /// Checks that each stripe would survive the loss of two disks, or of the tolerated hosts.
     ///
     /// A shard counts only if it is intact, recorded in the metadata, and not on `excluded_node`.
     fn check_spread(&self, excluded_node: Option<NodeId>) -> Verdict {

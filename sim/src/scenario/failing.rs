@@ -47,6 +47,7 @@ impl Failing {
     }
 }
 
+/// Fails on purpose in the way that `mode` selects, to test the failure reports.
 pub(super) async fn play(mode: Failing, world: &mut SimWorld) -> Verdict {
     // Fill the trace and the counters, so that the failure report has something to show.
     let mut random = world.random("failing");

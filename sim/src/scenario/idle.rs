@@ -26,6 +26,7 @@ const IDLE: Duration = Duration::from_secs(60 * 60);
 /// and the keep-alives of one connection per storage node.
 const PACKETS_PER_SECOND_MAX: u64 = 85;
 
+/// Checks that an idle cluster sends few packets, and keeps its leader and all its nodes.
 pub(super) async fn play(world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
     let (mut cluster, users) =
@@ -33,7 +34,7 @@ pub(super) async fn play(world: &mut SimWorld) -> Verdict {
     cluster.start().await?;
     cluster.initialise(0, ClusterSettings::default()).await?;
 
-    let first_status = wait_until_whole(&cluster, &users[0]).await?;
+    let first_status = wait_until_all_nodes_are_up(&cluster, &users[0]).await?;
     world.trace().record("whole", format_args!("{}", describe_leader(&first_status)));
 
     let packets_before = world.network().statistics().sent;
@@ -61,7 +62,7 @@ pub(super) async fn play(world: &mut SimWorld) -> Verdict {
         return Err(Failure::liveness("an idle cluster keeps its leader", change).into());
     }
 
-    if !is_whole(&last_status) {
+    if !are_all_nodes_up(&last_status) {
         let detail = format!(
             "{} metadata nodes respond, {} storage nodes are alive",
             last_status.metadata_responding, last_status.storage_alive
@@ -77,12 +78,17 @@ fn describe_leader(status: &ClusterSummary) -> String {
 }
 
 /// Waits until all metadata nodes respond to the leader and all storage nodes are alive.
-async fn wait_until_whole(cluster: &Cluster, user: &User) -> Result<ClusterSummary, ClusterError> {
-    let healthy_status = async || user.client().admin().status().await.ok().filter(is_whole);
+async fn wait_until_all_nodes_are_up(
+    cluster: &Cluster,
+    user: &User,
+) -> Result<ClusterSummary, ClusterError> {
+    let healthy_status =
+        async || user.client().admin().status().await.ok().filter(are_all_nodes_up);
     cluster.wait_for("a cluster that is whole", healthy_status).await
 }
 
-fn is_whole(status: &ClusterSummary) -> bool {
+/// True if all metadata nodes respond and all storage nodes are alive.
+fn are_all_nodes_up(status: &ClusterSummary) -> bool {
     u64::from(status.metadata_responding) == METADATA_NODES
         && u64::from(status.storage_alive) == STORAGE_NODES
 }

@@ -66,6 +66,7 @@ impl Leak {
     }
 }
 
+/// Makes one nondeterministic call on purpose, and records its result between two seeded events.
 pub(super) async fn play(leak: Leak, world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
     let trace = world.trace().clone();

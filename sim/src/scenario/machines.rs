@@ -34,6 +34,7 @@ const HOSTS: usize = 16;
 /// The number of random operations after the first machines have joined.
 const EPISODES: usize = 10;
 
+/// Runs the `machines` scenario: an operator adds and removes hardware while a user writes.
 pub async fn play(world: &mut SimWorld) -> Verdict {
     let mut random = world.random("machines");
     let recovers_metadata = random.chance(600_000);

@@ -29,7 +29,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tree::Contents;
 
-/// Name of the guarantee that each checkpoint equals its snapshot at the source.
+/// Name of the guarantee that each fully mirrored snapshot equals its original at the source.
 const EQUALS_SOURCE: &str = "mirrors-equal-sources";
 /// Name of the guarantee that a mirror catches up when the faults are over.
 const CATCHES_UP: &str = "mirrors-catch-up";
@@ -77,6 +77,7 @@ struct MirrorRun<'s> {
     scheduled: BTreeSet<SnapshotId>,
 }
 
+/// Runs the `mirrors` scenario: one cluster mirrors another through faults and role switches.
 pub async fn play(world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
     let mut random = world.random("mirrors");
@@ -152,6 +153,8 @@ impl MirrorRun<'_> {
             }
         };
 
+        // A second machine competes with the mirror service: it starts sync rounds and abandons
+        // them at random.
         let competitor = async {
             loop {
                 sleep(Duration::from_millis(round_random.within(0..=15_000))).await;
@@ -171,12 +174,12 @@ impl MirrorRun<'_> {
 
         // Wait for abandoned requests that are still in flight.
         sleep(Duration::from_secs(2)).await;
-        clusters.source.until_whole(&direction.source.users[0]).await?;
-        clusters.target.until_whole(&direction.target.users[0]).await?;
+        clusters.source.until_healthy(&direction.source.users[0]).await?;
+        clusters.target.until_healthy(&direction.target.users[0]).await?;
         Ok(())
     }
 
-    /// Compares the target's checkpoint with the source's snapshot, which must still exist.
+    /// Compares the target's last fully copied snapshot (its checkpoint) with the original.
     async fn check_checkpoint(&self) -> Verdict {
         let role = self.direction.target.role().await?;
         let Some(checkpoint) = role.base() else { return Ok(()) };
@@ -257,7 +260,10 @@ impl MirrorRun<'_> {
         Ok(())
     }
 
-    /// Checks that each journal file is in the source's tree or in a held snapshot.
+    /// Checks that no acknowledged write was lost when the sites switched roles.
+    ///
+    /// Each file in `journal` must be in the source's tree, or in a snapshot at either site that a
+    /// hold protects.
     async fn check_journal(&self) -> Verdict {
         let Direction { source, target, .. } = self.direction;
         let mut names = Contents::of(source, None).await?.0;
@@ -276,7 +282,9 @@ impl MirrorRun<'_> {
     }
 }
 
-/// Makes a random change, or adds a file to the journal.
+/// Makes a random change to the mirrored tree, or occasionally writes a file that must survive.
+///
+/// Once acknowledged, that file's name is added to `journal` for the final check.
 async fn write_once(site: &Site, journal: &RefCell<Vec<String>>, random: &mut Random) {
     let outcome = if random.chance(30_000) {
         let name = format!("journal/{}", random.number());
@@ -295,10 +303,14 @@ async fn write_once(site: &Site, journal: &RefCell<Vec<String>>, random: &mut Ra
 /// Runs the mirror service at the target site. Returns only if the service fails.
 async fn serve(direction: &Direction<'_>, limits: RoundLimits) -> Verdict {
     direction.supervised(limits).run(direction.service_world()).await?;
+    // The service exits without an error only if its key was revoked, which this scenario never
+    // does.
     Err("the key of the mirror is revoked".into())
 }
 
-/// Runs one mirror round on the target site's machine with this index.
+/// Copies one snapshot from the source to the target.
+///
+/// `machine` is the index of the target site's client machine that does the work.
 async fn run_round(direction: &Direction<'_>, machine: usize, limits: RoundLimits) -> Verdict {
     let source = direction.source_client(machine, ClientSettings::default())?;
     let target = direction.target_client(machine)?;
@@ -338,9 +350,9 @@ async fn read_pair(
     tokio::try_join!(biased; read(direction.target), read(direction.source))
 }
 
-/// Compares each new checkpoint with its snapshot at the source. Returns only on a mismatch.
+/// Compares each snapshot that the target finishes copying with its original at the source.
 ///
-/// Skips a checkpoint if the next round deletes it before it can be read.
+/// Returns only on a mismatch. Skips a snapshot if the mirror deletes it before it can be read.
 async fn compare_checkpoints(direction: &Direction<'_>) -> Verdict {
     let mut last_compared_id = None;
     loop {

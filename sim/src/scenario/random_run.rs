@@ -85,7 +85,8 @@ const SPACE_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
 
 /// Tenants work slowly, so that they add little to the cost of a run.
 ///
-/// Most runs still include a burst of concurrent uploads and a lock-out.
+/// Most runs still include their rare actions: a burst of concurrent uploads, and revoking a user's
+/// access.
 const TENANT_PACE: Pace = Pace { pause: Duration::from_secs(8), rare_ppm: 15_000 };
 
 /// Maximum pause of an S3 user between two steps.
@@ -94,6 +95,7 @@ const OBJECT_PAUSE: Duration = Duration::from_secs(8);
 /// Virtual time between two checks of the invariants.
 const CHECK_INTERVAL: Duration = Duration::from_secs(8);
 
+/// Runs the `random` scenario: draws a cluster, runs all workloads under faults, and checks them.
 pub async fn play(world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
     let mut random = world.random("life");
@@ -136,7 +138,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
             cluster.machine(NodeName { role: Role::Storage, id: NodeId(id) })?.disk().keep_holes();
         }
     }
-    cluster.until_whole(&users[0]).await?;
+    cluster.until_healthy(&users[0]).await?;
 
     // Prepare the workloads. They run together below, and the gate pauses them between rounds.
     let deadline = Instant::now() + world.length().unwrap_or(DURATION_DEFAULT);
@@ -146,7 +148,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         run_user(CheckedUser { number, user, shared: &shared }, random, &gate, &plan)
     });
 
-    // The judge is the user that acts as the operator and runs the checks.
+    // `judge` is the admin user that performs operator actions and runs the checks.
     let judge = CheckedUser { number: 0, user: &users[0], shared: &shared };
     if plan.changes_settings {
         switch_windows(judge, DetectionWindows::DEFAULT).await?;
@@ -236,6 +238,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     snapshots::delete_all(&mut cluster, judge).await?;
 
     if random.chance(FREES_SPACE_PPM) {
+        // The sleeper is a client that is suspended in mid-request, and retries long afterwards.
         let sleeper = if plan.has_sleeper {
             Some(Sleeper::fall_asleep(&mut cluster, &users[1], judge).await?)
         } else {
@@ -260,12 +263,13 @@ async fn free_space(cluster: &mut TestCluster, judge: CheckedUser<'_>) -> Verdic
         space::SOON.iter().map(|(key, value)| SettingChange { key: *key, value: *value }).collect();
     client.admin().change_settings(changes).await?;
 
-    // Restart each storage node to trigger an inventory, which otherwise runs only daily.
+    // Restart each storage node, so that it compares its disk with the metadata now instead of once
+    // a day.
     let nodes: Vec<NodeName> = cluster.cluster.storage.iter().map(Member::name).collect();
     for node in nodes {
         cluster.inject(Fault::new(FaultKind::Stop, node)).await?;
         cluster.recover(node).await?;
-        cluster.until_whole(judge.user).await?;
+        cluster.until_healthy(judge.user).await?;
     }
 
     let started_at = Instant::now();
@@ -300,15 +304,15 @@ struct RoundDriver<'r> {
 }
 
 impl RoundDriver<'_> {
-    /// Starts new rounds until `deadline`.
+    /// Runs rounds of faults until `deadline`, with recovery and operator actions after each.
     async fn run(
         &mut self,
         mut upgrade: Option<Upgrade<'_>>,
         snapshotter: &mut Option<SnapshotOperator<'_>>,
         deadline: Instant,
     ) -> Verdict {
-        // Save the victim's disk before the first fault, so that `OlderDisk` always has a state to
-        // restore.
+        // Save the disk of the node that may lose data, so that an `OlderDisk` fault always has an
+        // image to restore.
         self.cluster.snapshot(self.plan.victim)?;
 
         let mut round = 0;
@@ -406,12 +410,12 @@ impl RoundDriver<'_> {
             sleep(Duration::from_millis(100)).await;
         }
 
-        self.cluster.until_whole(self.judge.user).await?;
+        self.cluster.until_healthy(self.judge.user).await?;
         self.judge.shared.tally.recovery("round", started_at.elapsed());
         Ok(())
     }
 
-    /// Makes a node active again after [`change_mode`]. A draining node may be replaced instead.
+    /// Ends a node's maintenance or drain. Half of the drained nodes are replaced with empty ones.
     async fn finish_mode_change(&mut self, node: NodeName, mode: NodeMode) -> Verdict {
         if mode == NodeMode::Draining && self.random.chance(500_000) {
             operator::replace_drained(self.cluster, self.judge, node).await?;
@@ -427,6 +431,8 @@ impl RoundDriver<'_> {
 
         let from_backup = self.plan.shape.metadata == 1 || self.random.chance(500_000);
         let survivor = self.plan.metadata_node(self.random);
+        // Either roll all metadata nodes back to old disk images, or wipe them and recover from a
+        // backup or one survivor.
         if self.random.chance(300_000) {
             operator::restore_old_metadata(
                 self.cluster,
@@ -504,6 +510,7 @@ async fn change_mode(
     let mode = if drains { NodeMode::Draining } else { NodeMode::Maintenance { until } };
 
     match client.admin().set_node_mode(node.id, mode).await {
+        // On shared hosts, the cluster may refuse because it needs the node's failure domain.
         Err(ClientError::Refused(Refusal::DomainNeeded(_))) if plan.nodes_per_host > 1 => Ok(None),
         Err(error) => Err(error.into()),
         Ok(()) => Ok(Some((node, mode))),
@@ -561,9 +568,10 @@ async fn inject_faults(
     Ok(())
 }
 
-/// Makes random calls on the shared tree until `gate` ends the work.
+/// Makes random file system calls through the mounts and the client until `gate` ends the work.
 ///
-/// Closes all files whenever the gate pauses the work.
+/// Closes all files whenever the gate pauses the work. If `snapshot_steps` is given, it chooses
+/// occasional snapshot operations.
 async fn run_programs(
     tree: &mut SharedTree<'_>,
     mut random: Random,

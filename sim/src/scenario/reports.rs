@@ -34,6 +34,7 @@ const STORAGE_NODES: u64 = 4;
 const NONCE: UploadNonce = UploadNonce(7);
 const LENGTH: u32 = 1000;
 
+/// Checks that the metadata refuses commits that report impossible replicas.
 pub(super) async fn play(world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
     let (mut cluster, users) = Cluster::prepare(world, ClusterShape::of(1, STORAGE_NODES, 1))?;

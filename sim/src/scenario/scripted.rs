@@ -260,7 +260,7 @@ impl ScriptedScenario {
     pub async fn play(&self, world: &mut SimWorld) -> Verdict {
         let tasks_before = alive_tasks();
         let (mut cluster, users) =
-            Cluster::prepare_knowing(world, self.shape, self.known_metadata)?;
+            Cluster::prepare_with_seed_lists(world, self.shape, self.known_metadata)?;
         cluster.share_hosts(self.nodes_per_host);
         for member in cluster.members_mut() {
             member.build.levels.newest = self.level;
@@ -283,7 +283,7 @@ impl ScriptedScenario {
             .collect();
         let cluster = TestCluster::new(world, cluster, &users);
         if self.beginning == Beginning::Whole {
-            cluster.until_whole(&users[1]).await?;
+            cluster.until_healthy(&users[1]).await?;
         }
 
         let cluster = Mutex::new(cluster);
@@ -293,7 +293,7 @@ impl ScriptedScenario {
 
         let mut cluster = cluster.into_inner();
         cluster.recover_all().await?;
-        cluster.until_whole(&users[1]).await?;
+        cluster.until_healthy(&users[1]).await?;
         check_every_file(checked_users[1]).await?;
         cluster.check_invariants(&shared.oracle, InspectionDepth::Everything)?;
         cluster.end(users, tasks_before, Shutdown::PowerCut).await

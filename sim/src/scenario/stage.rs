@@ -59,7 +59,7 @@ pub struct Stage<'s> {
     users: &'s [CheckedUser<'s>],
     /// The user who performs operations.
     user: CheckedUser<'s>,
-    /// The maximum duration of each step. See [`Stage::within`].
+    /// The maximum duration of each step, if [`Stage::within`] has set one.
     time_limit: Option<Duration>,
     /// Spawned operations, which [`Stage::run`] polls together with the script.
     background: Rc<RefCell<FuturesUnordered<PendingResult<'s>>>>,
@@ -127,10 +127,10 @@ impl<'s> Stage<'s> {
     ///
     /// All nodes must be alive, all metadata nodes must have applied the same log entries, and no
     /// chunk may lack replicas.
-    pub async fn until_whole(&self) {
+    pub async fn until_healthy(&self) {
         let user = self.users[1].user;
         let recovery_time = self
-            .step("the cluster is whole", async { self.cluster().until_whole(user).await })
+            .step("the cluster is whole", async { self.cluster().until_healthy(user).await })
             .await;
         self.user.shared.tally.recovery("whole", recovery_time);
     }
@@ -156,7 +156,7 @@ impl<'s> Stage<'s> {
         Box::pin(self.run_step(sentence.to_string(), Box::pin(step)))
     }
 
-    /// Implements [`Stage::step`].
+    /// Traces and runs a step, then checks its time limit, the invariants and the reported status.
     ///
     /// The step is boxed, so that this function is compiled once per result type, not once per
     /// step.

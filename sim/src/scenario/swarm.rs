@@ -224,11 +224,12 @@ impl RunPlan {
         storage_nodes.filter(move |other| *other != node && host(*other) == host(node))
     }
 
-    /// Draws one fault.
+    /// Draws a fault that the cluster can survive, and the nodes that it affects.
     pub fn fault(&self, random: &mut Random) -> Fault {
         let kind = self.survivable_kind(self.draw_kind(random));
         let node = self.draw_target(kind, random);
 
+        // Draw a second node, for faults that involve a pair.
         let mut other = self.node(random);
         while other == node {
             other = self.node(random);
@@ -275,6 +276,8 @@ impl RunPlan {
     }
 
     /// Draws the node or client that a fault of this kind affects.
+    ///
+    /// Faults that destroy data only hit the run's fixed victims, so that every file survives.
     fn draw_target(&self, kind: FaultKind, random: &mut Random) -> NodeName {
         match kind {
             FaultKind::EmptyDisk if random.chance(500_000) => {
@@ -377,6 +380,7 @@ mod tests {
     use crate::world::random::Seed;
     use std::collections::BTreeSet;
 
+    /// Across 200 seeds, every kind of fault occurs, and only the designated nodes lose data.
     #[test]
     fn runs_differ_and_only_the_victim_loses_data() {
         let mut kinds = BTreeSet::new();

@@ -100,8 +100,8 @@ pub enum UploadMode {
     Plain,
     /// The client does not know the size of the file, as when it reads from a pipe.
     Piped,
-    /// A pipe that is idle for [`PIPE_IDLE`] at this byte offset. The caller limits the time of the
-    /// upload.
+    /// The source is a pipe that stalls for [`PIPE_IDLE`] at this byte offset. The upload has no
+    /// timeout, so the caller must set one.
     Idle(u64),
     /// Reading the source fails at this byte offset.
     Failing(u64),
@@ -258,6 +258,8 @@ impl CheckedUser<'_> {
     }
 
     /// Builds the client's request for an upload attempt.
+    ///
+    /// The attempt's id selects the replace mode and the chunk size, so a retry gets the same ones.
     fn request<'a>(
         &self,
         attempt: &UploadAttempt,

@@ -77,7 +77,7 @@ impl Content {
         self.checker_from(0)
     }
 
-    /// Like [`Content::checker`], for a download that begins at byte `offset`.
+    /// Returns a checker that compares a download with this content, starting at byte `offset`.
     pub fn checker_from(&self, offset: u64) -> ContentChecker {
         ContentChecker { content: *self, position: offset, wrong: None }
     }
@@ -299,6 +299,7 @@ mod tests {
             let expected = bytes[offset];
             let found = !bytes[offset];
             bytes[offset] = found;
+            // Also damage the last byte, which must not hide the first wrong one.
             bytes[99_999] = !whole(content)[99_999];
 
             let mut checker = content.checker();

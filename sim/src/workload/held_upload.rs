@@ -21,7 +21,9 @@ pub struct HeldUpload<'w> {
 }
 
 impl<'w> HeldUpload<'w> {
-    /// Uploads the first `initial_bytes` of `length` bytes, which must fill at least one chunk.
+    /// Uploads the first `initial_bytes` of a file of `length` bytes, and suspends the upload.
+    ///
+    /// `initial_bytes` must fill at least one chunk.
     pub async fn begin(
         user: CheckedUser<'w>,
         name: FileName,

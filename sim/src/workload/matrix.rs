@@ -25,8 +25,8 @@ use dfs_core::wire::metadata::{
 };
 use dfs_mount::{AttributeRequest, Errno, InodeNumber};
 use model::{
-    ACL, DIRECTORY_MODE, DIRECTORY_OWNER, Facts, Interface, Interfaces, Kind, METADATA, Operation,
-    Usage,
+    ACL, DIRECTORY_MODE, DIRECTORY_OWNER, FileState, Interface, Interfaces, Kind, METADATA,
+    Operation, Usage,
 };
 
 /// The simulated client, mount and S3 gateway for one test directory.
@@ -42,7 +42,9 @@ pub struct SimulatedInterfaces<'w> {
 }
 
 impl<'w> SimulatedInterfaces<'w> {
-    /// Creates the directory for `place`, and its owner. Must run in the process of `admin`.
+    /// Creates a test directory of the kind `place`, its owner and, if needed, its mirror target.
+    ///
+    /// Must run in the process of `admin`.
     pub async fn new(
         admin: &'w User,
         gateway: &Gateway,
@@ -73,7 +75,9 @@ impl<'w> SimulatedInterfaces<'w> {
         Ok(interfaces)
     }
 
-    /// Creates a user and a directory that are both named `owner`, and sets it up for `place`.
+    /// Creates a user and a directory that are both named `owner`, and mounts the directory.
+    ///
+    /// `place` selects a quota, or how many of these apply: bucket, versioning, object lock.
     async fn named(
         admin: &'w User,
         gateway: &Gateway,
@@ -238,7 +242,7 @@ impl<'w> SimulatedInterfaces<'w> {
     }
 
     /// Reads a file through the client library. Returns `None` if it does not exist.
-    async fn read_through_client(&self, name: &str) -> Result<Option<Facts>, AnyError> {
+    async fn read_through_client(&self, name: &str) -> Result<Option<FileState>, AnyError> {
         let client = self.admin.client();
         let name = self.name.join(name.as_bytes())?;
         let Some(ListEntry::File(file)) = client.tree().find(name.clone()).await? else {
@@ -247,11 +251,11 @@ impl<'w> SimulatedInterfaces<'w> {
 
         let mode = posix_mode(&file.attributes, &file.extended).map_or(0, u32::from);
         let bytes = Box::pin(client.get(&name.to_string())).await?;
-        Ok(Some(Facts { bytes, mode, ..Facts::default() }))
+        Ok(Some(FileState { bytes, mode, ..FileState::default() }))
     }
 
     /// Reads a file through the mount. Returns `None` if it does not exist.
-    async fn read_through_mount(&mut self, name: &str) -> Result<Option<Facts>, AnyError> {
+    async fn read_through_mount(&mut self, name: &str) -> Result<Option<FileState>, AnyError> {
         let bytes = match self.kernel.execute(&Call::ReadFile(name.to_owned())).await {
             Ok(Reply::Bytes(bytes)) => bytes.into(),
             Ok(_) | Err(Errno::NOENT) => return Ok(None),
@@ -272,11 +276,11 @@ impl<'w> SimulatedInterfaces<'w> {
         let owner = (attributes.owner.user, attributes.owner.group);
         let has_acl = names.iter().any(|name| name == ACCESS_ACL);
         let metadata = metadata_keys(|name| names.contains(name));
-        Ok(Some(Facts { bytes, mode: attributes.mode.into(), owner, has_acl, metadata }))
+        Ok(Some(FileState { bytes, mode: attributes.mode.into(), owner, has_acl, metadata }))
     }
 
     /// Reads an object as a gateway would. Returns `None` if it does not exist.
-    async fn read_through_gateway(&self, name: &str) -> Result<Option<Facts>, AnyError> {
+    async fn read_through_gateway(&self, name: &str) -> Result<Option<FileState>, AnyError> {
         let open = OpenObject {
             key: ObjectKey::new(self.directory, name)?,
             version: None,
@@ -301,7 +305,7 @@ impl<'w> SimulatedInterfaces<'w> {
         }
 
         let metadata = metadata_keys(|name| object.extended.0.contains_key(name));
-        Ok(Some(Facts { bytes, metadata, ..Facts::default() }))
+        Ok(Some(FileState { bytes, metadata, ..FileState::default() }))
     }
 }
 
@@ -328,7 +332,11 @@ impl Interfaces for SimulatedInterfaces<'_> {
         }
     }
 
-    async fn look(&mut self, interface: Interface, name: &str) -> Result<Option<Facts>, String> {
+    async fn look(
+        &mut self,
+        interface: Interface,
+        name: &str,
+    ) -> Result<Option<FileState>, String> {
         let result = match interface {
             Interface::Client => Box::pin(self.read_through_client(name)).await,
             Interface::Mount => Box::pin(self.read_through_mount(name)).await,

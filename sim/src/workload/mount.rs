@@ -49,8 +49,8 @@ pub struct SharedTree<'w> {
     model: Model,
     /// True if calls may fail because of injected faults.
     expects_faults: bool,
-    /// The number of abandoned trees, which is also the number of the current tree.
-    abandoned: u64,
+    /// The number of the current tree. It increases each time a tree is abandoned after a fault.
+    current_tree: u64,
     /// The full name and expected content of each file that is still checked in abandoned trees.
     kept: Vec<(String, Bytes)>,
     /// A counter that makes generated contents and snapshot names unique.
@@ -84,7 +84,7 @@ impl<'w> SharedTree<'w> {
             interfaces,
             model: Model::new(),
             expects_faults,
-            abandoned: 0,
+            current_tree: 0,
             kept: Vec::new(),
             contents: 0,
             snapshots: Vec::new(),
@@ -112,7 +112,7 @@ impl<'w> SharedTree<'w> {
     ///
     /// # Errors
     /// The result differs from `expected`.
-    pub async fn call_aside(
+    pub async fn call_expecting(
         &mut self,
         interface: Interface,
         call: Call,
@@ -140,7 +140,7 @@ impl<'w> SharedTree<'w> {
             .check(interface, call, &result)
             .map_err(|detail| mismatch(format_args!("{interface:?}: {call}: {detail}")))?;
 
-        // A killed mount may or may not have stored its dirty data. Read these files to find out.
+        // A killed mount may or may not have written back its dirty files. Read them to find out.
         if let Call::Kill = call {
             for path in self.model.unsettled() {
                 let read = Call::ReadFile(path.clone());
@@ -254,6 +254,7 @@ impl<'w> SharedTree<'w> {
             }
         }
 
+        // Check the files that remain in trees that were abandoned after faults.
         for (name, content) in &self.kept {
             if self.users[2].user.client().get(name).await? != *content {
                 return Err(Failure::correctness(
@@ -268,6 +269,9 @@ impl<'w> SharedTree<'w> {
     }
 
     /// Makes a call with a time limit, and traces and counts it. Does not consult the model.
+    ///
+    /// Returns [`Interruption::Unknown`] if an expected fault made the call fail or a mount lose
+    /// data.
     async fn execute(
         &self,
         interface: Interface,
@@ -301,8 +305,9 @@ impl<'w> SharedTree<'w> {
         if is_unknown { Err(Interruption::Unknown) } else { Ok(result) }
     }
 
-    /// Handles the verdict on a call. If its outcome is unknown, abandons the tree and mounts a new
-    /// one.
+    /// Returns the result of checking a call, unless a fault left the call's effect unknown.
+    ///
+    /// In that case the model is no longer reliable, so this mounts a new, empty directory.
     async fn settle(
         &mut self,
         verdict: Result<(), Interruption>,
@@ -316,17 +321,19 @@ impl<'w> SharedTree<'w> {
         }
 
         // Remember the files that the call cannot have changed, for the final check.
-        let old_root = root(self.abandoned)?;
+        let old_root = root(self.current_tree)?;
         for (path, bytes) in self.model.untouched_by(interface, call) {
             self.kept.push((format!("{old_root}{path}"), bytes));
         }
 
         self.model = Model::new();
-        self.abandoned += 1;
+        self.current_tree += 1;
 
         // Retry until the mounts succeed, because the fault may still be active.
         loop {
-            match Interfaces::start(self.users.map(|user| user.user), root(self.abandoned)?).await {
+            match Interfaces::start(self.users.map(|user| user.user), root(self.current_tree)?)
+                .await
+            {
                 Ok(interfaces) => {
                     self.interfaces = interfaces;
                     return Ok(());

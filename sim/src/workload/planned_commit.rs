@@ -31,6 +31,7 @@ impl FileChange for PlannedCommit {
         Ok(self.staged.clone())
     }
 
+    /// Fails with `cause`, because this commit cannot upload its bytes again.
     fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
         Err(cause)
     }

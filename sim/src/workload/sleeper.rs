@@ -83,20 +83,20 @@ struct SleepingRequest<'w> {
 #[must_use]
 pub struct Sleeper<'w> {
     user: &'w User,
-    judge: CheckedUser<'w>,
+    observer: CheckedUser<'w>,
     requests: Vec<SleepingRequest<'w>>,
 }
 
 impl<'w> Sleeper<'w> {
     /// Sends the requests as `user`, drops their replies, and suspends that user.
     ///
-    /// `judge` is a different user, who overwrites the changes. All other users must be idle.
+    /// `observer` is a different user, who overwrites the changes. All other users must be idle.
     pub async fn fall_asleep(
         cluster: &mut TestCluster,
         user: &'w User,
-        judge: CheckedUser<'w>,
+        observer: CheckedUser<'w>,
     ) -> Result<Sleeper<'w>, AnyError> {
-        let client = judge.user.client();
+        let client = observer.user.client();
         let source = FileName::new("sleeper/source")?;
         write(client, &source, SMALL_BYTES, Replace::Any).await?;
         let prepared_requests = prepare_requests(client).await?;
@@ -121,8 +121,11 @@ impl<'w> Sleeper<'w> {
                 expected_state: None,
             }
         };
-        let mut sleeper =
-            Sleeper { user, judge, requests: prepared_requests.into_iter().map(start).collect() };
+        let mut sleeper = Sleeper {
+            user,
+            observer,
+            requests: prepared_requests.into_iter().map(start).collect(),
+        };
 
         // Run the requests, and drop all replies from the metadata nodes after `loss_start`.
         let nodes: Vec<NodeName> = cluster.cluster.metadata.iter().map(Member::name).collect();
@@ -154,7 +157,9 @@ impl<'w> Sleeper<'w> {
         Ok(sleeper)
     }
 
-    /// Names the request kinds that went untested: no such request was executed and lost its reply.
+    /// Returns the request kinds that went untested.
+    ///
+    /// A kind counts as tested if one of its requests was executed and its reply was lost.
     pub fn untested(&self) -> Vec<String> {
         let is_tested = |kind| {
             self.requests.iter().any(|other| other.kind == kind && other.expected_state.is_some())
@@ -179,15 +184,15 @@ impl<'w> Sleeper<'w> {
             let Some(expected_state) = expected_state else { continue };
             let MaybeDone::Done(result) = running else { continue };
 
-            self.judge.shared.tally.checked(LATE_RETRIES_CHANGE_NOTHING, 1);
-            let admits_success = match &result {
+            self.observer.shared.tally.checked(LATE_RETRIES_CHANGE_NOTHING, 1);
+            let may_have_succeeded = match &result {
                 Ok(()) | Err(ClientError::Refused(Refusal::OutcomeUnknown)) => true,
                 Err(error) => error.kind() == ErrorKind::Unavailable,
             };
 
-            self.judge.shared.trace.record("retry", format_args!("{kind:?} {name}: {result:?}"));
-            let state = observe(self.judge.user.client(), kind, &name).await?;
-            if state != expected_state || !admits_success {
+            self.observer.shared.trace.record("retry", format_args!("{kind:?} {name}: {result:?}"));
+            let state = observe(self.observer.user.client(), kind, &name).await?;
+            if state != expected_state || !may_have_succeeded {
                 violations.push(format!(
                     "{kind:?} was executed, returned {result:?}, and left {state:?}; expected \
                      {expected_state:?}"
@@ -202,6 +207,7 @@ impl<'w> Sleeper<'w> {
         }
     }
 
+    /// Polls all requests until they have finished.
     async fn run(&mut self) {
         join_all(self.requests.iter_mut().map(|request| &mut request.running)).await;
     }
@@ -287,6 +293,7 @@ async fn send(
             timer.then(|()| client.tree().link(inode, name, true)).await.map(drop)
         }
         RequestKind::Settings => {
+            // Pick a different value between 1 and 100.
             let new_value = client.admin().settings().await?.get(SETTING) % 100 + 1;
             timer.then(|()| change_setting(client, new_value)).await
         }

@@ -107,7 +107,7 @@ struct WholeSnapshot {
 ///
 /// No fault may be active during its steps.
 pub struct SnapshotOperator<'w> {
-    judge: CheckedUser<'w>,
+    admin: CheckedUser<'w>,
     /// A user without administrator rights.
     tenant: &'w User,
     tenant_name: &'static str,
@@ -117,12 +117,12 @@ pub struct SnapshotOperator<'w> {
 
 impl<'w> SnapshotOperator<'w> {
     pub fn new(
-        judge: CheckedUser<'w>,
+        admin: CheckedUser<'w>,
         tenant: &'w User,
         tenant_name: &'static str,
         random: Random,
     ) -> SnapshotOperator<'w> {
-        SnapshotOperator { judge, tenant, tenant_name, random, snapshots: Vec::new() }
+        SnapshotOperator { admin, tenant, tenant_name, random, snapshots: Vec::new() }
     }
 
     /// Checks a random snapshot, deletes it if there are too many, and sometimes takes a new one.
@@ -135,7 +135,7 @@ impl<'w> SnapshotOperator<'w> {
 
             if self.snapshots.len() == SNAPSHOTS_MAX {
                 let snapshot = self.snapshots.remove(index);
-                self.judge
+                self.admin
                     .user
                     .client()
                     .snapshots(None)
@@ -155,23 +155,24 @@ impl<'w> SnapshotOperator<'w> {
     pub async fn finish(mut self) -> Verdict {
         for index in 0..self.snapshots.len() {
             for name in self.check(index).await? {
-                until_replicated(self.judge, &name).await?;
+                until_replicated(self.admin, &name).await?;
             }
         }
         Ok(())
     }
 
-    /// Takes a snapshot while the tenant has a temporary grant.
+    /// Takes a snapshot while an unprivileged user has a grant on one directory, and then revokes
+    /// it.
     async fn take(&mut self, name: String) -> Verdict {
-        let client = self.judge.user.client();
+        let client = self.admin.user.client();
         let directory = FileName::new(LENT_DIRECTORY)?;
         let principal = Principal::User(self.tenant_name.to_owned());
 
         let file = client.put(&format!("{LENT_DIRECTORY}/file-{name}"), name.as_bytes()).await?;
         client.grants().grant(directory.clone(), principal.clone(), Rights::ALL).await?;
 
-        let files = self.judge.shared.oracle.acknowledged_files();
-        self.judge.shared.snapshot_times.lock().push(tokio::time::Instant::now());
+        let files = self.admin.shared.oracle.acknowledged_files();
+        self.admin.shared.snapshot_times.lock().push(tokio::time::Instant::now());
         client.snapshots(None).create(&name).await.map_err(|error| error.to_string())?;
 
         // The tenant can read the file in the snapshot now. `check` verifies that the revocation
@@ -191,10 +192,10 @@ impl<'w> SnapshotOperator<'w> {
     /// Returns the names of the files that were read.
     async fn check(&mut self, index: usize) -> Result<Vec<FileName>, AnyError> {
         let WholeSnapshot { name, entries, files, lent } = &self.snapshots[index];
-        let shared = self.judge.shared;
+        let shared = self.admin.shared;
 
         let directory = FileName::new(format!(".snapshots/{name}"))?;
-        let listing = list_recursively(self.judge.user.client(), &directory).await?;
+        let listing = list_recursively(self.admin.user.client(), &directory).await?;
         require_equal(&directory, &listing, entries)?;
 
         // Read files that were deleted or replaced since, because the snapshot may hold the last
@@ -219,10 +220,11 @@ impl<'w> SnapshotOperator<'w> {
     /// Checks that `path`, which is inside a snapshot, has the content of `file`.
     async fn check_content(&self, path: &FileName, file: &AcknowledgedFile) -> Verdict {
         let reader =
-            self.judge.user.client().open(path.clone(), &DownloadRequest::default()).await?;
+            self.admin.user.client().open(path.clone(), &DownloadRequest::default()).await?;
+        // The oracle knows the content under the file's original name.
         let info = FileInfo { name: file.name.clone(), ..reader.file().clone() };
         let (id, content) = self
-            .judge
+            .admin
             .shared
             .oracle
             .content_of(&info)
@@ -245,7 +247,7 @@ impl<'w> SnapshotOperator<'w> {
             || tree.stat(FileTarget::Revision(file.revision())).await.is_ok()
             || tree.locate_page(file.inode, blob, GroupIndex(0)).await.is_ok();
 
-        self.judge.shared.tally.checked(SNAPSHOTS_NEED_GRANTS, 1);
+        self.admin.shared.tally.checked(SNAPSHOTS_NEED_GRANTS, 1);
         if is_served {
             Err(Failure::correctness(SNAPSHOTS_NEED_GRANTS, &file.name).into())
         } else {
@@ -276,12 +278,12 @@ pub async fn delete_each(client: &Client) -> Verdict {
 /// Deletes all snapshots, and waits until their rows are gone from the metadata tables.
 ///
 /// No fault may be active.
-pub async fn delete_all(cluster: &mut TestCluster, judge: CheckedUser<'_>) -> Verdict {
-    delete_each(judge.user.client()).await?;
+pub async fn delete_all(cluster: &mut TestCluster, admin: CheckedUser<'_>) -> Verdict {
+    delete_each(admin.user.client()).await?;
 
     let start = Instant::now();
     loop {
-        cluster.check_invariants(&judge.shared.oracle, InspectionDepth::Changes)?;
+        cluster.check_invariants(&admin.shared.oracle, InspectionDepth::Changes)?;
         let leftovers = cluster.newest_state().map(|state| {
             (
                 state.tables.past_rows.len(),
@@ -291,7 +293,7 @@ pub async fn delete_all(cluster: &mut TestCluster, judge: CheckedUser<'_>) -> Ve
         });
 
         if leftovers == Some((0, 0, 0)) {
-            judge.shared.tally.checked(SNAPSHOTS_LEAVE_NOTHING, 1);
+            admin.shared.tally.checked(SNAPSHOTS_LEAVE_NOTHING, 1);
             return Ok(());
         }
         if start.elapsed() > DELETION_TIMEOUT {

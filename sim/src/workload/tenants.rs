@@ -22,7 +22,7 @@ mod secret;
 mod tenant;
 mod theft;
 
-pub use crowd::Crowd;
+pub use crowd::UploadBurst;
 pub use lock_out::LockOut;
 
 use crate::check::verdict::{AnyError, Verdict};
@@ -61,8 +61,8 @@ pub const TENANTS: [&str; 3] = [OWNER, GUEST, INTRUDER];
 pub struct Pace {
     /// Maximum pause between two steps of a tenant or of the administrator.
     pub pause: Duration,
-    /// Probability of each rare event (a crowd of uploads, a lock-out) per administrator step, in
-    /// parts per million.
+    /// Probability of each rare event (a burst of uploads, locking a user out) per administrator
+    /// step, in parts per million.
     pub rare_ppm: u32,
 }
 
@@ -72,17 +72,19 @@ pub struct Tenants<'w> {
     /// The machines of the [`TENANTS`].
     users: Vec<&'w User>,
     shared: &'w SharedRecords,
+    /// The top-level test directories.
     areas: [InodeId; AREAS],
+    /// The subdirectories of the areas. They have quotas, and contain the files.
     rooms: [InodeId; ROOMS],
     model: RefCell<RightsModel>,
     /// The files whose creation was acknowledged.
     files: RefCell<Vec<StoredFile>>,
-    /// Each room's maximum usage: its quota, or its usage when the quota was set if that was
-    /// higher.
+    /// Each subdirectory's maximum usage: its quota, or its usage when the quota was set if that
+    /// was higher.
     ceilings: RefCell<[QuotaAmount; ROOMS]>,
     /// The tokens and the request that the guest prepared before it was locked out.
     leftovers: OnceCell<Leftovers>,
-    /// Number of upload crowds so far. Each gets its own directory.
+    /// Number of upload bursts so far. Each gets its own directory.
     crowds: Cell<u64>,
 }
 
@@ -144,7 +146,8 @@ impl<'w> Tenants<'w> {
         try_join_all(actors).await.map(drop)
     }
 
-    /// Checks the quotas, the usage totals and the lock-out. No fault may be active.
+    /// Checks the quotas and the usage totals, and that a locked-out user stays out. No fault may
+    /// be active.
     pub async fn finish(self) -> Verdict {
         for room in 0..ROOMS {
             self.check_ceiling(room).await?;

@@ -16,7 +16,7 @@ pub struct WorkGate {
 }
 
 impl WorkGate {
-    /// Runs work that counts as busy except while it [rests](WorkGate::rest).
+    /// Runs a user's work, and counts the user as busy except during [`WorkGate::rest`].
     pub async fn work<T>(&self, work: impl Future<Output = T>) -> T {
         self.busy.update(|busy| busy + 1);
         let result = work.await;

@@ -170,7 +170,8 @@ impl KeyValueStores for Mount {
         Ok(())
     }
 
-    /// Removes the store. Only production needs to keep its files for an investigation.
+    /// Removes a damaged store. Production keeps its files for an investigation, but here there are
+    /// none.
     fn set_aside(&self, name: &str) -> Result<(), KeyValueError> {
         self.remove(name)
     }

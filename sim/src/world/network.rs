@@ -43,7 +43,7 @@ pub struct SimNetwork(Arc<NetworkShared>);
 struct NetworkShared {
     trace: Trace,
     start: Instant,
-    /// Wakes the pump when the earliest arrival time changes.
+    /// Wakes the delivery task when the earliest arrival time changes.
     arrivals: Notify,
     state: Mutex<NetworkState>,
 }
@@ -218,7 +218,7 @@ impl SimNetwork {
         let now = self.now();
         let mut state = self.state();
         if !state.is_bound(port) {
-            // The socket's host has been fenced.
+            // The socket's machine has crashed.
             return;
         }
 
@@ -234,7 +234,7 @@ impl SimNetwork {
             self.0.trace.packet(fate, port.address, transmit.destination, payload.len(), payload);
         }
 
-        // Wake the pump if a new packet arrives before the one that it is waiting for.
+        // Wake the delivery task if a new packet arrives before the one that it is waiting for.
         if state.earliest_arrival() != earliest_arrival {
             self.0.arrivals.notify_one();
         }
@@ -315,10 +315,10 @@ impl NetworkState {
         self.in_flight.first_key_value().map(|((arrival, _), _)| *arrival)
     }
 
-    /// Returns the key of the wire that carries packets in `direction`, and its link settings.
+    /// Returns the key of the send queue (wire) for packets in `direction`, and its link settings.
     fn route(&self, direction: Direction) -> (Direction, Link) {
         let (from, to) = direction;
-        // All peers share a machine's link, so its wires have a wildcard in place of the peer.
+        // All peers share a machine's link, so its queues have a wildcard in place of the peer.
         let any_peer = IpAddr::from([0; 4]);
 
         if let Some(link) = self.links.get(&direction) {

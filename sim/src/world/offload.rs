@@ -121,7 +121,8 @@ impl SimOffload {
         }
     }
 
-    /// Runs one job. Jobs catch their own panics.
+    /// Runs one job and delivers its result, with a simulated delay before each. Jobs catch their
+    /// own panics.
     async fn perform(&self, job: Job) {
         self.wait(|delays| delays.before_ms_min..=delays.before_ms_max).await;
         let deliver = job();
@@ -129,7 +130,7 @@ impl SimOffload {
         // Add the time of the job's slow or hanging fsyncs.
         let disk = self.state().disk.clone();
         if let Some(disk) = disk {
-            let sync_time = disk.take_syncing();
+            let sync_time = disk.take_sync_time();
             disk.until_syncs_return().await;
             if !sync_time.is_zero() {
                 tokio::time::sleep(sync_time).await;
@@ -162,6 +163,7 @@ impl Offload for SimOffload {
         scope.spawn_request(async move { offload.perform(job).await });
     }
 
+    /// Uses the current thread, because a real one would make the simulation nondeterministic.
     fn thread(&self, scope: &Scope, _: &str) -> std::io::Result<TaskThread> {
         Ok(TaskThread::current(scope))
     }
@@ -307,6 +309,7 @@ mod tests {
         let one = scope.worker(TaskName::ChunkWrites);
         let other = scope.worker(TaskName::ChunkWrites);
 
+        // Each worker gets three posted jobs, and then a fourth that is awaited.
         for _ in 0..3 {
             one.post(|| (), |()| {});
             other.post(|| panic!("a job that fails"), |()| {});

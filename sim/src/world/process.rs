@@ -63,7 +63,7 @@ impl Process {
         drop(old_scheduler);
     }
 
-    /// Undoes [`Process::starve`].
+    /// Gives the process a whole CPU again, after [`Process::starve`].
     pub fn end_starvation(&self) {
         let scheduler = self.state.lock().scheduler.take();
         drop(scheduler);

@@ -292,8 +292,8 @@ impl SupervisorState {
             self.stop_from(index).await;
         }
 
-        // Let the runtime drop the aborted tasks of the old actors. They never run again, but hold
-        // permits and locks.
+        // Yield, so that the runtime drops the old actors' aborted tasks. Until then, these tasks
+        // still hold their permits and locks.
         tokio::task::yield_now().await;
         self.start_due_children(me).await
     }
@@ -322,7 +322,7 @@ impl SupervisorState {
 }
 
 impl ChildEntry {
-    /// Marks the child as stopped, empties its slot, and returns its previous state.
+    /// Marks the child as stopped, so that messages to it fail, and returns its previous state.
     fn vacate(&mut self) -> ChildState {
         (self.child.vacate)();
         std::mem::replace(&mut self.state, ChildState::Stopped)

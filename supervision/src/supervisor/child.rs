@@ -28,7 +28,7 @@ type StartChild = Box<
 pub struct Child {
     pub(super) name: String,
     pub(super) start: StartChild,
-    /// Empties the actor's slot.
+    /// Clears the shared reference through which other code sends messages to the actor.
     pub(super) vacate: Box<dyn Fn() + Send + Sync>,
     /// The child's back-off. `None` if it restarts at once.
     pub(super) pauses: Option<RestartPauses>,
@@ -91,7 +91,7 @@ impl Child {
     /// Makes the supervisor restart this child indefinitely, with a growing back-off.
     ///
     /// This also applies if the child fails to start. Its failures do not count against the tree's
-    /// intensity, and restart no other child. The back-off resets once the child has run for a
+    /// restart limit, and restart no other child. The back-off resets once the child has run for a
     /// minute.
     ///
     /// Use this if the cause of a failure can be outside the process, or if the process must not

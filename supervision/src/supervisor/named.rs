@@ -20,6 +20,7 @@ impl<A> Named<A> {
         Named { actor, span: tracing::error_span!(parent: None, "actor", name), scope }
     }
 
+    /// Runs one of the actor's methods inside its tracing span and task scope.
     async fn run<T>(&self, method: impl Future<Output = T>) -> T {
         self.scope.enter(method.instrument(self.span.clone())).await
     }

@@ -31,8 +31,7 @@ struct RecordedFailure {
 }
 
 impl TreeStatus {
-    /// Like [`TreeStatus::actors`], followed by the [restartable tasks](Scope::spawn_restartable)
-    /// that were restarted.
+    /// Returns the status of each actor, and of each background task that restarted after a panic.
     #[must_use]
     pub fn actors_and_tasks(&self, scope: &Scope) -> Vec<ActorInfo> {
         let tasks =
@@ -78,6 +77,7 @@ impl TreeStatus {
         self.0.lock().clear();
     }
 
+    /// Records a new actor, which is not running yet.
     pub(super) fn added(&self, name: &str) {
         self.0.lock().push(ActorStatus {
             name: name.to_owned(),

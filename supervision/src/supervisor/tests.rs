@@ -366,6 +366,8 @@ async fn a_stop_is_no_failure_and_cancels_a_restart() {
     assert_eq!(tree.scope.task_count(), 0);
 }
 
+/// A child's restart delay doubles up to 4 s, and resets after 60 s of uptime. Siblings keep
+/// running.
 #[tokio::test(start_paused = true)]
 async fn pauses_grow_until_a_child_is_stable_and_disturb_no_other_child() {
     let slot = ActorSlot::new();

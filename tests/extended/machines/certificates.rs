@@ -1,4 +1,4 @@
-//! Tests the issuer, the recovery key, and what hosts and joiners may do.
+//! Tests the certificate issuer, the recovery key, and the rights of hosts and invitation holders.
 
 use dfs_client::{Client, ClientError, ClientSettings, Identity, Invitation, World};
 use dfs_core::id::{History, NodeId, Role};
@@ -36,7 +36,7 @@ fn client(site: &Site, world: &World, identity: Identity) -> Client {
 /// Tests guarantee 163 (`docs/GUARANTEES.md`).
 #[tokio::test]
 async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goes_on() {
-    let site = Site::founded("a b");
+    let site = Site::with_disks("a b");
     let world = World::production("test");
     site.admin(&format!("join {} --client-file alice.toml", site.invite("user alice"))).succeeds();
     let root = root(&site);
@@ -102,7 +102,7 @@ async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goe
 
 #[tokio::test]
 async fn a_removed_metadata_node_cannot_renew_under_another_name() {
-    let site = Site::of_three();
+    let site = Site::with_three_machines();
     let world = World::production("test");
     let root = root(&site);
     let admin = Client::connect(site.path("home/.config/dfs")).await.unwrap();
@@ -114,6 +114,7 @@ async fn a_removed_metadata_node_cannot_renew_under_another_name() {
     admin.admin().remove_metadata_node(NodeId(3)).await.unwrap();
     site.admin("certs rotate").succeeds();
 
+    // The thief uses the old issuer to certify the removed node's key as the client `x`.
     let chain = Issuer::new(stolen_issuer)
         .unwrap()
         .certify(Role::Client, "x", key.public(), world.wall_clock.now())
@@ -127,14 +128,15 @@ async fn a_removed_metadata_node_cannot_renew_under_another_name() {
     );
 }
 
+/// A host's key can drain only that host's nodes, and an invitation's key can only join.
 #[tokio::test]
 async fn a_host_can_retire_only_its_own_nodes_and_a_joiner_can_only_join() {
-    let site = Site::founded("a b c");
+    let site = Site::with_disks("a b c");
     let world = World::production("test");
     let invitation = site.invite("storage --uses 2");
     site.join(2, &invitation, "--data a2 b2 --same-disk").succeeds();
     site.start(2);
-    site.until_whole(1, 5);
+    site.until_nodes_healthy(1, 5);
 
     let ca = site.path("m2/ca.pem");
     let certificate = site.path("m2/host.pem");
@@ -149,6 +151,7 @@ async fn a_host_can_retire_only_its_own_nodes_and_a_joiner_can_only_join() {
         matches!(outcome, Err(ClientError::Refused(Refusal::NotPermitted)))
     };
 
+    // Machine 2 has storage nodes 4 and 5. Node 1 is on machine 1.
     host.admin().set_node_mode(NodeId(4), NodeMode::Draining).await.unwrap();
     assert!(is_refused(host.admin().set_node_mode(NodeId(4), NodeMode::Active).await));
     assert!(is_refused(host.admin().set_node_mode(NodeId(1), NodeMode::Draining).await));
@@ -161,7 +164,8 @@ async fn a_host_can_retire_only_its_own_nodes_and_a_joiner_can_only_join() {
     }
     assert!(joiner.joining().renew().await.is_err());
 
-    // An invitation for storage nodes lets neither of them add a metadata node.
+    // Neither the host nor the invitation's holder can add a metadata node, because the invitation
+    // is for storage nodes.
     let host_key = OwnKey::from_pem(&fs::read_to_string(&key).unwrap()).unwrap();
     let node_key = OwnKey::generate(&world);
     for (client, holder) in [(&host, host_key), (&joiner, OwnKey::generate(&world))] {
@@ -176,10 +180,10 @@ async fn a_host_can_retire_only_its_own_nodes_and_a_joiner_can_only_join() {
 /// Tests guarantee 162.
 #[test]
 fn old_certificates_renew_themselves_and_the_recovery_key_replaces_expired_and_lost_ones() {
-    let site = Site::founded("a b");
+    let site = Site::with_disks("a b");
     let world = World::production("test");
-    site.until_whole(1, 2);
-    site.put(1);
+    site.until_nodes_healthy(1, 2);
+    site.put_test_file(1);
     site.stop(1);
 
     // Backdate the certificates: storage-1's is due for renewal, and storage-2's has expired.
@@ -211,7 +215,7 @@ fn old_certificates_renew_themselves_and_the_recovery_key_replaces_expired_and_l
     assert!(!is_fresh(2) && site.run(1, "doctor").stdout.contains("that of storage 2 expired"));
 
     site.run(1, "certs renew --recovery-key recovery.key").succeeds();
-    site.until_whole(1, 2);
+    site.until_nodes_healthy(1, 2);
 
     // Simulate the loss of the system disk, with all keys and the administrator's client file.
     site.stop(1);
@@ -228,15 +232,16 @@ fn old_certificates_renew_themselves_and_the_recovery_key_replaces_expired_and_l
     site.until_reachable(1);
 
     site.admin(&format!("certs admin bob --metadata {}:7001", site.address(1))).succeeds();
-    site.until_whole(1, 2);
-    site.check(1);
+    site.until_nodes_healthy(1, 2);
+    site.check_test_file(1);
     site.run(1, "disks add c1 --same-disk").succeeds();
-    site.until_whole(1, 3);
+    site.until_nodes_healthy(1, 3);
 }
 
+/// Replacing a machine's lost keys with the recovery key revokes the old keys.
 #[tokio::test]
 async fn whoever_finds_the_lost_keys_of_a_machine_cannot_take_its_place() {
-    let site = Site::founded("a1");
+    let site = Site::with_disks("a1");
     let world = World::production("test");
     site.stop(1);
 
@@ -255,7 +260,7 @@ async fn whoever_finds_the_lost_keys_of_a_machine_cannot_take_its_place() {
 
     site.run(1, "certs renew --recovery-key recovery.key").succeeds();
     site.start(1);
-    site.until_whole(1, 1);
+    site.until_nodes_healthy(1, 1);
 
     for (stem, identity) in lost_identities {
         let new_key = describe(&fs::read_to_string(site.path(&format!("m1/{stem}.pem"))).unwrap())
@@ -277,14 +282,16 @@ async fn whoever_finds_the_lost_keys_of_a_machine_cannot_take_its_place() {
 
     site.admin("certs rotate").succeeds();
     site.run(1, "disks add b1 --same-disk").succeeds();
-    site.until_whole(1, 2);
-    site.put(1);
+    site.until_nodes_healthy(1, 2);
+    site.put_test_file(1);
 }
 
+/// `certs rotate` is refused while it would lock out a machine that the restored backup lacks.
 #[test]
 fn a_rotation_waits_for_the_machines_that_a_recovery_has_forgotten() {
-    let site = Site::founded("a1");
-    // Remove a user called `recovery`. This bars the name, and a recovery must still work.
+    let site = Site::with_disks("a1");
+    // Remove a user called `recovery`. That name can never be used again, which must not break
+    // `meta recover`.
     site.invite("user recovery");
     site.admin("users remove recovery --yes").succeeds();
     site.admin("meta backup saved").succeeds();
@@ -296,22 +303,23 @@ fn a_rotation_waits_for_the_machines_that_a_recovery_has_forgotten() {
     site.run(1, "meta recover --from saved --recovery-key recovery.key").succeeds();
     site.start(1);
     site.start(2);
-    site.until_whole(1, 2);
+    site.until_nodes_healthy(1, 2);
 
-    let is_shown = || site.problems().contains(&"keys_unknown".to_owned());
-    assert!(is_shown());
+    let reports_unknown_keys = || site.problems().contains(&"keys_unknown".to_owned());
+    assert!(reports_unknown_keys());
     site.admin("certs rotate").fails(6, "would lock out storage-2");
 
     site.run(2, "certs renew --recovery-key recovery.key").succeeds();
-    wait_until("the cluster knows the key", || !is_shown());
+    wait_until("the cluster knows the key", || !reports_unknown_keys());
     site.admin("certs rotate").succeeds();
     site.run(2, "disks add b2 --same-disk").succeeds();
-    site.put(1);
+    site.put_test_file(1);
 }
 
 #[test]
 fn the_recovery_key_of_another_cluster_is_refused_without_ca_pem() {
     let site = Site::new();
+    // Create two clusters. Machine 1's has `recovery.key`, and machine 2's has `own.key`.
     site.run(1, &format!("init --data a1 {}", site.host(1))).succeeds();
     site.run(
         2,
@@ -325,7 +333,7 @@ fn the_recovery_key_of_another_cluster_is_refused_without_ca_pem() {
 
 #[test]
 fn an_administrator_whose_certificate_has_expired_is_led_to_a_new_one() {
-    let site = Site::founded("a1");
+    let site = Site::with_disks("a1");
     let world = World::production("test");
     let path = site.path("home/.config/dfs/client.toml");
     let key = OwnKey::generate(&world);
@@ -351,8 +359,8 @@ fn an_administrator_whose_certificate_has_expired_is_led_to_a_new_one() {
 /// Tests guarantee 165.
 #[test]
 fn all_metadata_is_lost_and_recovered_with_the_recovery_key() {
-    let site = Site::of_three();
-    site.put(1);
+    let site = Site::with_three_machines();
+    site.put_test_file(1);
     let old_invitation = site.invite("storage");
     site.admin("meta backup saved").succeeds();
 
@@ -365,7 +373,9 @@ fn all_metadata_is_lost_and_recovered_with_the_recovery_key() {
     }
 
     site.run(1, recover).fails(2, "--recovery-key");
-    Site::founded("a").admin(&format!("meta backup {}", site.path("foreign").display())).succeeds();
+    Site::with_disks("a")
+        .admin(&format!("meta backup {}", site.path("foreign").display()))
+        .succeeds();
     site.run(1, "meta recover --from foreign --recovery-key recovery.key")
         .fails(1, "a backup of another cluster");
 
@@ -379,9 +389,10 @@ fn all_metadata_is_lost_and_recovered_with_the_recovery_key() {
         site.until_reachable(machine);
         site.run(machine, &format!("disks replace metadata-{machine}")).succeeds();
     }
-    site.until_whole(3, 3);
-    site.check(1);
+    site.until_nodes_healthy(3, 3);
+    site.check_test_file(1);
 
+    // Old invitations are void, and new node ids skip ahead after a recovery.
     site.join(4, &old_invitation, "--data a4").fails(3, "does not know this invitation");
     assert!(
         site.join(4, &site.invite("storage"), "--data a4")
@@ -390,5 +401,5 @@ fn all_metadata_is_lost_and_recovered_with_the_recovery_key() {
             .contains("storage-1004")
     );
     site.admin("certs rotate").succeeds();
-    site.put(2);
+    site.put_test_file(2);
 }

@@ -14,7 +14,7 @@ struct DelayedResult {
 }
 
 /// Runs a command on machine 1, and calls `meanwhile` while it waits for the lock.
-fn overtake(site: &Site, line: &str, meanwhile: impl FnOnce()) -> DelayedResult {
+fn run_delayed_by_lock(site: &Site, line: &str, meanwhile: impl FnOnce()) -> DelayedResult {
     let lock = File::open(site.path("m1/lock")).unwrap();
     lock.lock().unwrap();
     let read = |name| fs::read_to_string(site.path(name)).unwrap();
@@ -43,7 +43,7 @@ fn joined() -> (Site, String) {
     let site = Site::new();
     site.run(2, &format!("init --data a {}", site.host(2))).succeeds();
     site.start(2);
-    site.until_whole(1, 1);
+    site.until_nodes_healthy(1, 1);
     site.admin("settings set replication=1").succeeds();
     let invitation = site.invite("storage --uses 3");
 
@@ -59,8 +59,8 @@ fn assert_refused(result: DelayedResult, text: &str) {
 
 #[test]
 fn commands_wait_while_the_service_or_another_command_changes_the_machine() {
-    let site = Site::founded("a b c d");
-    site.until_whole(1, 4);
+    let site = Site::with_disks("a b c d");
+    site.until_nodes_healthy(1, 4);
 
     for line in [
         "disks remove d",
@@ -70,22 +70,25 @@ fn commands_wait_while_the_service_or_another_command_changes_the_machine() {
         "certs renew --recovery-key recovery.key",
         "leave --yes --force",
     ] {
-        let DelayedResult { code, output } = overtake(&site, line, || {});
+        let DelayedResult { code, output } = run_delayed_by_lock(&site, line, || {});
         assert_eq!(code, Some(0), "{output}");
     }
 }
 
+/// `disks replace` checks its preconditions again after it has waited for the machine's lock.
 #[test]
 fn a_replacement_that_has_waited_checks_again() {
-    let site = Site::founded("a b c d");
-    site.until_whole(1, 4);
+    let site = Site::with_disks("a b c d");
+    site.until_nodes_healthy(1, 4);
 
+    // While the command waits, another one removes the disk.
     let remove = || drop(site.run(1, "disks remove d").succeeds());
     assert_refused(
-        overtake(&site, "disks replace d new --same-disk --force", remove),
+        run_delayed_by_lock(&site, "disks replace d new --same-disk --force", remove),
         "removed storage-4",
     );
 
+    // A disk is missing when the command starts, but returns while it waits.
     site.stop(1);
     fs::rename(site.path("c"), site.path("unmounted")).unwrap();
     site.start(1);
@@ -97,12 +100,13 @@ fn a_replacement_that_has_waited_checks_again() {
     };
 
     assert_refused(
-        overtake(&site, "disks replace storage-3 new --same-disk", mount),
+        run_delayed_by_lock(&site, "disks replace storage-3 new --same-disk", mount),
         "still works",
     );
     assert!(!site.path("new").exists());
 }
 
+/// A command fails if the machine left and rejoined while the command waited for its lock.
 #[test]
 fn a_command_that_has_waited_leaves_a_newer_membership_alone() {
     let (site, invitation) = joined();
@@ -111,7 +115,7 @@ fn a_command_that_has_waited_leaves_a_newer_membership_alone() {
             site.run(1, "leave --yes --force").succeeds();
             site.join(1, &invitation, &format!("--data {disk}")).succeeds();
         };
-        assert_refused(overtake(&site, line, join_again), "joined again meanwhile");
+        assert_refused(run_delayed_by_lock(&site, line, join_again), "joined again meanwhile");
         assert!(site.path("m1/host.key").exists());
     }
 }
@@ -119,13 +123,15 @@ fn a_command_that_has_waited_leaves_a_newer_membership_alone() {
 #[test]
 #[allow(clippy::disallowed_methods, reason = "the test acts as another program")]
 fn the_port_of_a_node_is_free_when_its_removal_returns() {
-    let site = Site::founded("a b c d");
-    site.until_whole(1, 4);
+    let site = Site::with_disks("a b c d");
+    site.until_nodes_healthy(1, 4);
 
+    // The metadata node has port 7001, and the four disks have 7002 to 7005.
     site.run(1, "disks remove d").succeeds();
     let _other = UdpSocket::bind((site.address(1), 7005)).unwrap();
     site.run(1, "disks add e --same-disk").fails(1, "`port` in machine.toml");
 
+    // `leave` frees the other ports, even without the host's key.
     fs::remove_file(site.path("m1/host.key")).unwrap();
     site.run(1, "leave --yes --force").succeeds();
     for port in 7001..=7004 {
@@ -136,13 +142,15 @@ fn the_port_of_a_node_is_free_when_its_removal_returns() {
 #[test]
 fn a_node_that_is_removed_before_it_has_registered_gets_no_data() {
     let (site, _) = joined();
-    // Hold the node's lock, as a node does that hangs while it starts.
+    // Hold the node's lock file, to simulate a node that hangs during startup.
     let lock = File::create(site.path("m1/storage-2.lock")).unwrap();
     lock.lock().unwrap();
     site.run(1, "disks remove b").fails(5, "has not registered");
     site.run(1, "disks replace b new").fails(5, "has not registered");
     lock.unlock().unwrap();
 
+    // Start the service while the removal waits for the machine's lock. The node must not register,
+    // so the cluster still has only its first storage node.
     let start = || {
         site.start(1);
         wait_until("the node has tried to start", || {
@@ -150,7 +158,7 @@ fn a_node_that_is_removed_before_it_has_registered_gets_no_data() {
         });
     };
 
-    let DelayedResult { code, output } = overtake(&site, "disks remove b", start);
+    let DelayedResult { code, output } = run_delayed_by_lock(&site, "disks remove b", start);
     assert_eq!((code, site.states().len()), (Some(0), 1), "{output}");
 }
 
@@ -158,25 +166,26 @@ fn a_node_that_is_removed_before_it_has_registered_gets_no_data() {
 fn leave_also_drains_a_disk_that_was_added_meanwhile() {
     let (site, _) = joined();
     site.start(1);
-    site.until_whole(1, 2);
+    site.until_nodes_healthy(1, 2);
 
     let add = || {
         assert!(!site.states().contains_key("storage-2"), "the drain needs no lock");
         site.run(1, "disks add c --same-disk").succeeds();
         site.until_state("storage-3", "alive");
-        site.put(1);
+        site.put_test_file(1);
     };
 
-    let DelayedResult { code, output } = overtake(&site, "leave --yes", add);
+    let DelayedResult { code, output } = run_delayed_by_lock(&site, "leave --yes", add);
     assert!(code == Some(0) && output.contains("storage-3 is draining"), "{output}");
-    site.check(1);
+    site.check_test_file(1);
 }
 
+/// A service exits with an error if its machine left and rejoined while it was suspended.
 #[test]
 fn a_service_that_has_missed_a_leave_ends() {
     let (site, invitation) = joined();
     site.start(1);
-    site.until_whole(1, 2);
+    site.until_nodes_healthy(1, 2);
 
     suspend(pid(&site.services.lock()[&1]));
     assert!(site.run(1, "leave --yes").succeeds().stderr.contains("has not stopped storage-2"));
@@ -196,7 +205,8 @@ fn a_key_that_an_interrupted_command_has_left_does_not_outlive_its_node() {
     for (disk, node) in [("c", "storage-3"), ("d", "storage-4")] {
         site.run(1, &format!("disks add {disk} --same-disk")).succeeds();
         site.until_state(node, "alive");
-        // The command leaves this copy if it is killed just after it has written machine.toml.
+        // Recreate the temporary key file that `disks add` leaves behind if it is killed just after
+        // writing machine.toml.
         fs::copy(site.path(&format!("m1/{node}.key")), &pending_key).unwrap();
         site.run(1, &format!("disks remove {node}")).succeeds();
     }
@@ -205,6 +215,7 @@ fn a_key_that_an_interrupted_command_has_left_does_not_outlive_its_node() {
     assert!(!pending_key.exists(), "the next `join` would send the key of another host");
 }
 
+/// `join` and `disks add` do not reuse a leftover key that is revoked or belonged to another host.
 #[test]
 fn a_key_of_an_earlier_host_or_a_revoked_key_is_not_sent_again() {
     let (site, invitation) = joined();

@@ -6,11 +6,14 @@ use serde_json::Value;
 use std::fs;
 
 /// Tests guarantee 168 (`docs/GUARANTEES.md`).
+///
+/// Revoking a key lists the credentials that were created with it, and can revoke them too.
 #[test]
 fn what_a_stolen_key_has_made_is_listed_and_ends() {
-    let site = Site::founded("a1");
+    let site = Site::with_disks("a1");
     site.admin("users add alice").succeeds();
     site.add_admin("carol", None);
+    // carol invites the administrator `ghost`, and each creates an S3 access key.
     site.add_admin("ghost", Some("carol"));
     let direct_key = site.access_key("carol");
     let indirect_key = site.access_key("ghost");
@@ -18,8 +21,8 @@ fn what_a_stolen_key_has_made_is_listed_and_ends() {
     site.as_user("ghost", "grant home --group everyone --allow read").succeeds();
     let has_key = |id: &str| site.admin("s3 key list").succeeds().stdout.contains(id);
 
-    // Revoking carol's key ends her access key and her invitation. The administrator that she added
-    // stays.
+    // Revoking carol's key also revokes her access key and her invitation, but not the
+    // administrator that she added.
     assert!(
         site.admin("certs revoke carol.toml --dry-run").succeeds().stderr.contains(&direct_key)
             && has_key(&direct_key)
@@ -49,12 +52,14 @@ fn what_a_stolen_key_has_made_is_listed_and_ends() {
 }
 
 /// Tests guarantees 120 and 167.
+///
+/// Restoring an old backup does not undo later revocations, or admit keys that the backup lacks.
 #[test]
 fn a_recovery_lets_in_neither_the_removed_nor_the_unknown() {
-    let site = Site::founded("a1");
+    let site = Site::with_disks("a1");
     site.join(2, &site.invite("storage"), "--data a2").succeeds();
     site.start(2);
-    site.until_whole(1, 2);
+    site.until_nodes_healthy(1, 2);
     site.admin("users add alice").succeeds();
     site.add_admin("mallory", None);
     site.add_admin("carol", None);
@@ -70,6 +75,8 @@ fn a_recovery_lets_in_neither_the_removed_nor_the_unknown() {
     site.admin("users remove mallory --yes --force").succeeds();
     site.until_saved("a1", "mallory");
 
+    // After the recovery, only the new administrator `rescuer` has access until every storage node
+    // has returned its revocation list, or is skipped with `--without`.
     site.recover();
     site.start(1);
     site.until_reachable(1);
@@ -97,12 +104,14 @@ fn a_recovery_lets_in_neither_the_removed_nor_the_unknown() {
 }
 
 /// Tests guarantee 168.
+///
+/// Removing a host revokes the client keys created on it, including the first administrator's.
 #[test]
 fn the_key_that_init_has_made_ends_with_its_machine() {
-    let site = Site::founded("a1");
+    let site = Site::with_disks("a1");
     site.join(2, &site.invite("metadata"), "--data a2").succeeds();
     site.start(2);
-    site.until_whole(2, 2);
+    site.until_nodes_healthy(2, 2);
     site.admin("users add alice").succeeds();
 
     fs::copy(site.path("home/.config/dfs/client.toml"), site.path("stolen.toml")).unwrap();
@@ -141,8 +150,8 @@ fn the_key_that_init_has_made_ends_with_its_machine() {
 /// signed with the lost key.
 #[test]
 fn the_lost_key_of_a_metadata_node_is_revoked_and_the_revocations_that_it_has_signed_return() {
-    let site = Site::founded("a1");
-    site.until_whole(1, 1);
+    let site = Site::with_disks("a1");
+    site.until_nodes_healthy(1, 1);
     site.add_admin("mallory", None);
     site.admin("meta backup saved").succeeds();
     site.admin("users remove mallory --yes --force").succeeds();
@@ -172,7 +181,7 @@ fn the_lost_key_of_a_metadata_node_is_revoked_and_the_revocations_that_it_has_si
     site.stop(1);
     fs::rename(site.path("unmounted"), site.path("a1")).unwrap();
     site.start(1);
-    site.until_whole(1, 1);
+    site.until_nodes_healthy(1, 1);
 
     site.as_user("mallory", "ls").fails(11, "revoked");
     site.as_user("thief", "users list").fails(11, "revoked");

@@ -33,6 +33,7 @@ fn a_disk_that_is_smaller_than_the_reserve_is_refused() {
     assert!(!site.path("a").exists() && !site.path("recovery.key").exists());
 
     init("4KiB").succeeds();
+    // Raise the reserved space in machine.toml from 4 KiB to more than any disk has.
     edit(&site, "\"4096\"", "\"1000000GiB\"");
     site.run(1, "disks add b --same-disk").fails(6, "is too small");
     site.run(1, "disks replace a b").fails(6, "is too small");
@@ -42,6 +43,7 @@ fn a_disk_that_is_smaller_than_the_reserve_is_refused() {
     assert_eq!(doctor.matches("is too small").count(), 2, "{doctor}");
 }
 
+/// Run as root, a command gives a directory to the service's user only if an argument names it.
 #[test]
 fn root_gives_the_service_only_a_directory_that_root_has_named() {
     /// The user and group id of the service.
@@ -72,17 +74,17 @@ fn root_gives_the_service_only_a_directory_that_root_has_named() {
     site.run(1, "disks replace storage-1 --force").fails(3, "is no disk of this machine");
     assert_eq!(owner("storage-1"), Some(0));
 
-    // Root hands the directory over if the command line names it.
+    // The directory's owner becomes the service's user if the command line names the path.
     site.run(1, "disks replace ./storage-1 --force").succeeds();
     assert_eq!(owner("storage-1"), Some(SERVICE));
 }
 
 #[test]
 fn the_data_disks_and_the_recovery_key_are_enough_after_the_system_disk_is_lost() {
-    let site = Site::founded("a");
+    let site = Site::with_disks("a");
     site.run(1, "disks add b --same-disk").succeeds();
-    site.until_whole(1, 2);
-    site.put(1);
+    site.until_nodes_healthy(1, 2);
+    site.put_test_file(1);
     site.admin("meta backup saved").succeeds();
 
     let file = site.path("m1/machine.toml");
@@ -98,26 +100,28 @@ fn the_data_disks_and_the_recovery_key_are_enough_after_the_system_disk_is_lost(
     site.run(1, recover).succeeds();
 
     site.start(1);
-    site.until_whole(1, 2);
-    site.check(1);
+    site.until_nodes_healthy(1, 2);
+    site.check_test_file(1);
 }
 
 #[test]
 fn a_disk_returns_to_a_machine_that_has_forgotten_it() {
-    let site = Site::founded("a");
+    let site = Site::with_disks("a");
     let file = site.path("m1/machine.toml");
     let copy = site.path("b/machine.toml");
     let old_settings = fs::read(&file).unwrap();
     site.run(1, "disks add b --same-disk").succeeds();
     wait_until("the disk has a copy", || copy.exists());
 
+    // Roll the machine's configuration back to before disk `b` was added.
     site.stop(1);
     fs::write(&file, old_settings).unwrap();
     fs::remove_file(site.path("m1/storage-2.key")).unwrap();
 
+    // The disk cannot be added as new, but its copy of machine.toml restores it.
     site.run(1, "disks add b --same-disk").fails(4, "restore machine.toml from there");
     fs::copy(copy, file).unwrap();
     site.run(1, "certs renew --recovery-key recovery.key").succeeds();
     site.start(1);
-    site.until_whole(1, 2);
+    site.until_nodes_healthy(1, 2);
 }

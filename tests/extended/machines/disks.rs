@@ -12,10 +12,11 @@ use std::os::unix::net::UnixDatagram;
 /// Tests guarantee 164 (`docs/GUARANTEES.md`).
 #[test]
 fn a_disk_that_fails_hangs_or_is_not_mounted_costs_only_its_node() {
-    let site = Site::founded("a b c d");
-    site.until_whole(1, 4);
-    site.put(1);
+    let site = Site::with_disks("a b c d");
+    site.until_nodes_healthy(1, 4);
+    site.put_test_file(1);
     site.until_repaired();
+    // `process` takes a machine and a storage node. Nodes 1 and 2 must never restart.
     let other_processes = || [1, 2].map(|node| process(&site, 1, node));
     let processes_before = other_processes();
 
@@ -26,9 +27,9 @@ fn a_disk_that_fails_hangs_or_is_not_mounted_costs_only_its_node() {
     suspend(process(&site, 1, 4));
     site.until_state("storage-4", "dead");
     site.until_state("storage-3", "alive");
-    site.put(2);
+    site.put_test_file(2);
     kill_process(process(&site, 1, 4), Signal::CONT).unwrap();
-    site.until_whole(1, 4);
+    site.until_nodes_healthy(1, 4);
     assert_eq!(other_processes(), processes_before);
 
     // The disk `d` is not mounted when the service starts.
@@ -37,7 +38,7 @@ fn a_disk_that_fails_hangs_or_is_not_mounted_costs_only_its_node() {
     fs::create_dir(site.path("d")).unwrap();
     site.start(1);
     site.until_state("storage-4", "dead");
-    site.check(1);
+    site.check_test_file(1);
 
     let advice = format!(
         "is mounted; if it was replaced, run `dfs-cli disks replace {}`",
@@ -58,15 +59,16 @@ fn a_disk_that_fails_hangs_or_is_not_mounted_costs_only_its_node() {
     );
 
     fs::rename(site.path("unmounted"), site.path("d")).unwrap();
-    site.until_whole(1, 4);
+    site.until_nodes_healthy(1, 4);
     wait_until("doctor finds no problem", || site.run(1, "doctor").code == 0);
 }
 
+/// If two disks are swapped, the errors identify them and never suggest wiping or replacing one.
 #[test]
 fn swapped_disks_are_named_and_no_advice_gives_one_up() {
-    let site = Site::founded("a b");
-    site.until_whole(1, 2);
-    site.put(1);
+    let site = Site::with_disks("a b");
+    site.until_nodes_healthy(1, 2);
+    site.put_test_file(1);
     let swap = || {
         site.stop(1);
         for (from, to) in [("a", "aside"), ("b", "a"), ("aside", "b")] {
@@ -100,19 +102,19 @@ fn swapped_disks_are_named_and_no_advice_gives_one_up() {
     }
 
     swap();
-    site.until_whole(1, 2);
-    site.check(1);
+    site.until_nodes_healthy(1, 2);
+    site.check_test_file(1);
 }
 
 #[test]
 fn a_disk_that_hangs_delays_no_command_for_long() {
-    let site = Site::founded("a b");
-    site.until_whole(1, 2);
+    let site = Site::with_disks("a b");
+    site.until_nodes_healthy(1, 2);
     let label = site.path("b/NODE");
     wait_until("the disk is no longer new", || label.exists());
 
-    // Replace the label with a pipe. Reading it blocks like a hanging disk, and this needs no
-    // privileges.
+    // Replace the disk's `NODE` file with a named pipe. Reading it blocks like a hanging disk, and
+    // this needs no privileges.
     fs::remove_file(&label).unwrap();
     mkfifoat(CWD, &label, Mode::RUSR).unwrap();
 
@@ -129,26 +131,28 @@ fn a_disk_that_hangs_delays_no_command_for_long() {
 
 #[test]
 fn a_node_takes_its_earlier_disk_back_with_its_data() {
-    let site = Site::founded("a");
-    site.until_whole(1, 1);
-    site.put(1);
+    let site = Site::with_disks("a");
+    site.until_nodes_healthy(1, 1);
+    site.put_test_file(1);
     let take_out = |place| {
         wait_until("the disk is no longer new", || site.path("a/NODE").exists());
         site.stop(1);
         fs::rename(site.path("a"), site.path(place)).unwrap();
     };
 
+    // Replace the first disk with an empty one, and then take that out too.
     take_out("first");
     site.run(1, "disks replace a --keep-data").fails(2, "has no chunks of storage-1");
     site.run(1, "disks replace a --force").succeeds();
     site.start(1);
     take_out("second");
 
+    // Put the first disk back. The node accepts it only after `--keep-data`.
     fs::rename(site.path("first"), site.path("a")).unwrap();
     site.start(1);
     wait_until("the disk is refused", || site.log(1).contains("had another disk before"));
     site.run(1, "disks replace storage-1 --keep-data --force").succeeds();
-    site.until_whole(1, 1);
+    site.until_nodes_healthy(1, 1);
     // Check only the disk's usage. Its replicas count again after the next inventory, which takes
     // minutes.
     assert!(site.run(1, "disks list").succeeds().stdout.contains("1.4 MiB"));
@@ -156,11 +160,11 @@ fn a_node_takes_its_earlier_disk_back_with_its_data() {
 
 #[test]
 fn hosts_are_drained_and_removed_as_a_whole() {
-    let site = Site::of_three();
+    let site = Site::with_three_machines();
     site.join(4, &site.invite("storage"), "--data a4 b4 --same-disk --zone west").succeeds();
     site.start(4);
-    site.until_whole(3, 5);
-    site.put(1);
+    site.until_nodes_healthy(3, 5);
+    site.put_test_file(1);
     site.until_repaired();
 
     let nodes = site.admin("nodes").succeeds().stdout;
@@ -173,13 +177,14 @@ fn hosts_are_drained_and_removed_as_a_whole() {
     site.admin("nodes remove --host m4").fails(6, "neither dead nor drained");
     site.admin("drain --host m4").succeeds();
     site.admin("nodes remove --host m4").succeeds();
-    site.until_whole(3, 3);
-    site.check(1);
+    site.until_nodes_healthy(3, 3);
+    site.check_test_file(1);
 
     site.run(4, "disks add c4 --same-disk").fails(11, "revoked");
     site.run(4, "leave --yes --force").succeeds();
 }
 
+/// `serve` sends systemd its readiness, watchdog and stop notifications. A second `serve` fails.
 #[test]
 fn the_service_reports_to_its_manager_and_runs_once() {
     let site = Site::new();
@@ -214,7 +219,7 @@ fn the_service_reports_to_its_manager_and_runs_once() {
 
 #[test]
 fn doctor_passes_only_a_gateway_that_works() {
-    let site = Site::founded("a");
+    let site = Site::with_disks("a");
     let address = format!("{}:9000", site.address(2));
     site.join(2, &site.invite("gateway"), &format!("--s3-listen {address}")).succeeds();
 
@@ -263,7 +268,7 @@ fn doctor_passes_only_a_gateway_that_works() {
 
 #[test]
 fn an_empty_mount_point_is_not_taken_for_a_new_disk() {
-    let site = Site::founded("a");
+    let site = Site::with_disks("a");
     let disk = site.path("a");
     let record = site.path("m1/storage-1.mount");
     wait_until("the node has recorded its mount point", || record.exists());
@@ -298,10 +303,11 @@ fn an_empty_mount_point_is_not_taken_for_a_new_disk() {
     site.run(1, "disks replace a --force --same-disk").succeeds();
 }
 
+/// Without a client file, `status` and `nodes` show the cluster that the machine belongs to.
 #[test]
 fn a_user_without_a_cluster_sees_that_of_the_machine() {
-    let site = Site::founded("a");
-    site.until_whole(1, 1);
+    let site = Site::with_disks("a");
+    site.until_nodes_healthy(1, 1);
     let run = |machine, line| {
         let mut command = site.command(machine, line);
         command.env("HOME", site.path("other"));
@@ -315,16 +321,20 @@ fn a_user_without_a_cluster_sees_that_of_the_machine() {
             result.code == 0 && result.stdout.contains(text)
         });
     }
+
+    // There is no fallback if `--cluster` is wrong, or on machine 2, which is in no cluster.
     run(1, "status --cluster ./none").fails(3, "none");
     run(2, "status").fails(3, "cluster");
 }
 
+/// Log lines start with a syslog priority such as `<6>` only if they go to systemd's journal.
 #[test]
 fn the_journal_gets_the_priority_of_each_line() {
-    let site = Site::founded("a");
+    let site = Site::with_disks("a");
     site.stop(1);
     assert!(!site.log(1).contains("\n<"));
 
+    // Remove the disk, so that the service also logs an error and a warning.
     fs::remove_dir_all(site.path("a")).unwrap();
     // systemd identifies the journal's stream by its device and inode numbers.
     let log = site.path("m1.log").metadata().unwrap();
@@ -339,7 +349,7 @@ fn the_journal_gets_the_priority_of_each_line() {
 
 #[test]
 fn the_first_administrator_can_create_an_access_key() {
-    let site = Site::founded("a");
+    let site = Site::with_disks("a");
     assert!(site.admin("s3 key create").succeeds().stderr.contains("added the user admin"));
     assert!(!site.admin("s3 key create").succeeds().stderr.contains("added"));
     site.admin("s3 key create --user bob").fails(3, "there is no user bob");

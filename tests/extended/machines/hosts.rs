@@ -11,8 +11,8 @@ use std::process::Command;
 
 #[test]
 fn a_failed_disk_is_named_with_its_host_and_replaced_by_that_name() {
-    let site = Site::of_three();
-    site.put(1);
+    let site = Site::with_three_machines();
+    site.put_test_file(1);
     site.until_repaired();
 
     let disk = site.disk(2, "a2");
@@ -20,6 +20,7 @@ fn a_failed_disk_is_named_with_its_host_and_replaced_by_that_name() {
     assert!(site.admin(&format!("nodes {disk}/")).succeeds().stdout.contains("storage-2 at"));
     site.admin("drain m2:/elsewhere").fails(3, "there is no disk m2:/elsewhere");
 
+    // Simulate a disk failure: empty the data directory, and kill storage-2 on machine 2.
     fs::rename(site.path("a2"), site.path("gone")).unwrap();
     fs::create_dir(site.path("a2")).unwrap();
     kill_process(dfs_tests::site::process(&site, 2, 2), Signal::KILL).unwrap();
@@ -42,26 +43,28 @@ fn a_failed_disk_is_named_with_its_host_and_replaced_by_that_name() {
 
     site.run(2, &format!("disks replace {disk} --same-disk")).succeeds();
     site.until_healthy();
-    site.check(1);
+    site.check_test_file(1);
 }
 
+/// `status` reports a rebooting host as a single problem, and repair waits for it to return.
 #[test]
 fn a_host_that_reboots_is_one_problem_and_nothing_is_copied() {
-    let site = Site::of_three();
+    let site = Site::with_three_machines();
     site.join(4, &site.invite("storage"), "--data a4").succeeds();
     site.start(4);
-    site.until_whole(3, 4);
+    site.until_nodes_healthy(3, 4);
     site.admin("settings set rebalance_mib_per_s=0").succeeds();
     for seed in 1..=3 {
-        site.put(seed);
+        site.put_test_file(seed);
     }
     site.until_healthy();
+    // Wait until the cluster lists machine 3's disk.
     site.disk(3, "a3");
     let copies_made = || site.json("status")["repair"]["copies_made"].as_u64();
     wait_until("the leader knows about repair", || copies_made().is_some());
 
-    // The host has only one disk, so the leader expects it back only because its service announced
-    // the stop.
+    // Stop the service cleanly. For a host with a single disk, the leader delays repair only if the
+    // service announced its stop.
     site.stop(3);
     wait_until("repair waits", || {
         site.admin("status").stdout.contains("waiting: a host with a copy is expected back")
@@ -83,6 +86,7 @@ fn a_host_that_reboots_is_one_problem_and_nothing_is_copied() {
     wait_until("the leader knows about repair", || copies_made().is_some());
     assert!(copies_made().unwrap() <= copies_before.unwrap_or(0));
 
+    // A host in maintenance is not reported as down. Without the delay, its replicas are replaced.
     site.admin("maintenance --host m3").succeeds();
     site.stop(3);
     site.until_state("storage-3", "dead");
@@ -94,11 +98,11 @@ fn a_host_that_reboots_is_one_problem_and_nothing_is_copied() {
 
 #[test]
 fn one_command_changes_the_address_of_a_machine() {
-    let site = Site::founded("a1");
+    let site = Site::with_disks("a1");
     site.join(2, &site.invite("storage"), "--data a2").succeeds();
     site.start(2);
-    site.until_whole(1, 2);
-    site.put(1);
+    site.until_nodes_healthy(1, 2);
+    site.put_test_file(1);
     site.run(2, "set-address 203.0.113.7").fails(2, "and not 203.0.113.7");
 
     site.run(2, &format!("set-address {}", site.address(12))).succeeds();
@@ -114,9 +118,9 @@ fn one_command_changes_the_address_of_a_machine() {
         site.json("nodes")["metadata"][0]["address"] == format!("{}:7001", site.address(11))
     });
 
-    site.until_whole(1, 2);
-    site.put(2);
-    site.check(1);
+    site.until_nodes_healthy(1, 2);
+    site.put_test_file(2);
+    site.check_test_file(1);
 
     // `doctor` notices if the machine no longer has its configured address.
     let settings = site.path("m2/machine.toml");
@@ -136,12 +140,13 @@ fn one_command_changes_the_address_of_a_machine() {
     );
 }
 
+/// The cluster ignores reports from a cloned machine, and keeps listing the original's disk.
 #[test]
 fn the_cluster_does_not_hear_the_clone_of_a_machine() {
-    let site = Site::founded("a1");
+    let site = Site::with_disks("a1");
     site.join(2, &site.invite("storage"), "--data a2").succeeds();
     site.start(2);
-    site.until_whole(1, 2);
+    site.until_nodes_healthy(1, 2);
     let disk = site.disk(2, "a2");
 
     // Clone machine 2 as machine 3, with another address and a disk that does not exist.
@@ -203,9 +208,10 @@ fn a_first_start_that_was_killed_early_can_be_repeated() {
     cluster.launcher(&["up", "-d"]).succeeds();
 }
 
+/// If `join` gets no response from a loopback address, it points out that the address is local.
 #[test]
 fn join_says_if_the_invitation_has_an_address_that_cannot_be_right() {
-    let site = Site::founded("a1");
+    let site = Site::with_disks("a1");
     let invitation = site.invite("storage");
     site.stop(1);
     site.join(2, &invitation, "--data a2").fails(5, "is an address of this machine itself");
@@ -216,14 +222,14 @@ fn join_says_if_the_invitation_has_an_address_that_cannot_be_right() {
 /// The cluster has the machines 1 to 4, so a higher number is a new machine. `options` returns
 /// extra options for `meta recover`.
 fn recover_elsewhere(machine: u8, options: impl Fn(&Site) -> String) {
-    let site = Site::founded("a1");
+    let site = Site::with_disks("a1");
     let invitation = site.invite("storage --uses 3");
     for other in 2..=4 {
         site.join(other, &invitation, &format!("--data a{other}")).succeeds();
         site.start(other);
     }
-    site.until_whole(1, 4);
-    site.put(1);
+    site.until_nodes_healthy(1, 4);
+    site.put_test_file(1);
     site.until_repaired();
 
     site.admin("meta backup saved").succeeds();
@@ -282,33 +288,35 @@ fn recover_elsewhere(machine: u8, options: impl Fn(&Site) -> String) {
     for node in 2..=4 {
         site.until_state(&format!("storage-{node}"), "alive");
     }
-    site.check(1);
+    site.check_test_file(1);
 
     // The recovered cluster can be administered as usual.
     site.admin("nodes remove --host m1").succeeds();
     site.admin("certs rotate --recovery-key recovery.key").succeeds();
-    site.put(2);
+    site.put_test_file(2);
     site.until_healthy();
     site.run(machine, "disks add b --same-disk").succeeds();
-    site.until_whole(1, 4);
+    site.until_nodes_healthy(1, 4);
 }
 
 #[test]
 fn the_metadata_is_recovered_on_a_machine_that_had_only_disks() {
+    // Machine 2 is in the cluster as a storage host, so `meta recover` needs no extra options.
     recover_elsewhere(2, |_| String::new());
 }
 
 #[test]
 fn the_metadata_is_recovered_on_a_new_machine() {
+    // Machine 9 was never in the cluster, so `meta recover` needs its address.
     recover_elsewhere(9, |site| format!("--address {}", site.address(9)));
 }
 
 #[test]
 fn a_disk_is_not_removed_if_the_others_have_no_space() {
-    let site = Site::of_three();
+    let site = Site::with_three_machines();
     site.run(3, "disks add b3 --same-disk").succeeds();
-    site.until_whole(3, 4);
-    site.put(1);
+    site.until_nodes_healthy(3, 4);
+    site.put_test_file(1);
     site.until_repaired();
 
     // Make machine 3's disks look full.
@@ -321,6 +329,7 @@ fn a_disk_is_not_removed_if_the_others_have_no_space() {
     site.start_unchanged(3);
     site.problem("storage_disks_full");
 
+    // Try to remove the fuller of machine 3's nodes, storage-3 and storage-4 (indexes 2 and 3).
     let nodes = site.json("nodes");
     let fullest =
         (2..4).max_by_key(|index| nodes["storage"][index]["used_bytes"].as_u64()).unwrap() + 1;
@@ -328,6 +337,8 @@ fn a_disk_is_not_removed_if_the_others_have_no_space() {
     assert!(!site.problems().contains(&"storage_nodes_draining".to_owned()));
 }
 
+/// `cluster up --hosts` spreads nodes over hosts. The cluster reports its gateway's state, and
+/// lists every node as a Prometheus target.
 #[test]
 fn a_local_cluster_has_hosts_whose_gateways_and_metrics_the_cluster_knows() {
     let cluster = Cluster::empty();
@@ -373,7 +384,7 @@ fn a_local_cluster_has_hosts_whose_gateways_and_metrics_the_cluster_knows() {
         assert!(metrics.contains(&format!("role=\"{role}\",node=\"{number}\"")), "{target}");
     }
 
-    // The service does not start a node that was stopped.
+    // The gateway stays down, because the service does not restart a node after `cluster kill`.
     cluster.launcher(&["kill", "gateway-1"]).succeeds();
     wait_until("the gateway is down", || gateway() == "down");
     assert!(
@@ -394,6 +405,7 @@ fn a_local_cluster_has_hosts_whose_gateways_and_metrics_the_cluster_knows() {
 fn a_local_node_that_ends_while_it_starts_is_named_with_its_last_message() {
     let cluster = Cluster::start(1, 1);
     cluster.launcher(&["down"]).succeeds();
+    // Break the node's settings, so that it exits during startup.
     fs::write(cluster.settings_file("storage-1"), "node = 1\n").unwrap();
 
     cluster

@@ -8,10 +8,12 @@ use std::fs;
 use std::net::UdpSocket;
 
 /// Tests guarantee 161.
+///
+/// A failed `join` explains why, leaves no files behind, and does not consume the invitation.
 #[test]
 fn a_join_that_cannot_succeed_says_why_and_uses_nothing_up() {
-    let site = Site::founded("a1 b1");
-    let other_site = Site::founded("a1");
+    let site = Site::with_disks("a1 b1");
+    let other_site = Site::with_disks("a1");
     let line = site.invite("storage");
 
     let altered_invitation = |change: &dyn Fn(&mut Invitation)| {
@@ -129,7 +131,7 @@ fn an_interrupted_join_or_init_is_repeated() {
     assert!(site.join(2, &line, "--data a2").succeeds().stderr.contains("storage-3"));
     assert!(site.join(2, &line, "--data a2").succeeds().stderr.contains("has joined already"));
     site.start(2);
-    site.until_whole(1, 3);
+    site.until_nodes_healthy(1, 3);
 
     // This time, an administrator removes the half-joined host from the cluster.
     fs::create_dir_all(site.path("m3/machine.toml.new/blocked")).unwrap();
@@ -139,9 +141,10 @@ fn an_interrupted_join_or_init_is_repeated() {
     site.join(3, &site.invite("storage"), "--data a3").succeeds();
 }
 
+/// An invitation that a space splits in two still works, and errors never print an invitation.
 #[test]
 fn an_invitation_in_pieces_works_and_no_error_repeats_one() {
-    let site = Site::founded("a1");
+    let site = Site::with_disks("a1");
     let line = site.invite("storage");
     let (first_half, second_half) = line.split_at(line.len() / 2);
 
@@ -166,7 +169,7 @@ fn an_invitation_in_pieces_works_and_no_error_repeats_one() {
 
 #[test]
 fn inviting_a_user_with_the_name_of_an_administrator_warns() {
-    let site = Site::founded("a1");
+    let site = Site::with_disks("a1");
     site.admin(&format!("join {} --client-file bob.toml", site.invite("admin bob"))).succeeds();
 
     let warns =
@@ -185,7 +188,7 @@ fn a_build_that_is_too_old_does_not_join_and_uses_up_no_invitation() {
     };
     CommandResult::run(newer_command(1, &format!("init --data a1 {}", site.host(1)))).succeeds();
     site.start_as(1, newer_command(1, "serve"));
-    site.until_whole(1, 1);
+    site.until_nodes_healthy(1, 1);
 
     let join = format!("join {} --data a2 {}", site.invite("storage"), site.host(2));
     site.run(2, &join).fails(6, "install a newer release");

@@ -6,7 +6,7 @@ use std::fs;
 
 #[test]
 fn a_machine_that_cannot_leave_safely_changes_nothing() {
-    let site = Site::of_three();
+    let site = Site::with_three_machines();
     site.admin("settings set replication=1").succeeds();
 
     // Machine 4 is a clone of machine 3.
@@ -28,6 +28,7 @@ fn a_machine_that_cannot_leave_safely_changes_nothing() {
     assert!(site.run(4, "doctor").stdout.contains("the cluster knows storage-3 at"));
     site.run(4, "leave --yes --force").succeeds();
 
+    // With machine 2 down, the metadata majority depends on machine 3.
     site.stop(2);
     wait_until("the member is silent", || site.problems().iter().any(|kind| kind == "host_down"));
     site.run(3, "leave --yes").fails(6, "no majority without metadata-3");
@@ -42,9 +43,10 @@ fn a_machine_that_cannot_leave_safely_changes_nothing() {
     assert_eq!(site.json("nodes")["storage"][2]["mode"], "active");
 }
 
+/// A disk that registered after the restored backup may hold chunks, so removing it is refused.
 #[test]
 fn a_disk_that_recovered_metadata_does_not_know_is_not_taken_for_empty() {
-    let site = Site::founded("a");
+    let site = Site::with_disks("a");
     site.join(2, &site.invite("storage"), "--data b").succeeds();
     site.admin(&format!("meta backup {}", site.path("backup").display())).succeeds();
     site.run(2, "disks add c --same-disk").succeeds();
@@ -71,16 +73,20 @@ fn a_disk_that_recovered_metadata_does_not_know_is_not_taken_for_empty() {
     // Simulate a broken disk with a symbolic link to itself, which fails every read.
     std::os::unix::fs::symlink("c", site.path("c")).unwrap();
     site.run(2, "disks remove storage-3").fails(6, "its disk may have chunks");
+
+    // The node can be removed once its directory does not exist at all.
     fs::remove_file(site.path("c")).unwrap();
     assert!(site.run(2, "disks remove storage-3").succeeds().stderr.contains("nothing was moved"));
 }
 
+/// `disks remove` says that a disk can be wiped only if its data was moved elsewhere.
 #[test]
 fn only_a_drained_disk_can_be_wiped() {
-    let site = Site::founded("a");
-    site.until_whole(1, 1);
-    site.put(1);
+    let site = Site::with_disks("a");
+    site.until_nodes_healthy(1, 1);
+    site.put_test_file(1);
 
+    // storage-1 goes offline with the file's only replicas, and is then removed by force.
     site.stop(1);
     fs::rename(site.path("a"), site.path("unmounted")).unwrap();
     site.start(1);

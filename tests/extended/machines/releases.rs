@@ -25,7 +25,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 const ARCHIVE: &str = "cluster.tar.gz";
-/// The cluster at the other end of the mirrors. Releases with format level 2 have it.
+/// The archive of the second cluster, the mirror partner. Only releases with format level 2 have
+/// it.
 const OTHER_ARCHIVE: &str = "other-site.tar.gz";
 /// The machines that can have a metadata node and disks. Machine 1 has them in every release.
 const SERVERS: [u8; 3] = [1, 2, 4];
@@ -97,10 +98,12 @@ fn for_each_release(test: impl Fn(&StoredCluster)) {
 }
 
 impl StoredCluster {
+    /// Returns true if the release supports format level 2. Only those record a second cluster.
     fn has_level_2(&self) -> bool {
         self.release.join(OTHER_ARCHIVE).exists()
     }
 
+    /// Starts the servers, adds a new administrator, and waits until all data is readable.
     fn start(&self) {
         for machine in self.site.present(SERVERS) {
             self.site.start(machine);
@@ -113,7 +116,7 @@ impl StoredCluster {
         // Read the replicas first, because a node can count as alive before it has registered its
         // new address.
         wait_until("all copies are readable", || self.site.admin("verify --all").code == 0);
-        self.site.until_whole(self.metadata.len(), self.disks.len());
+        self.site.until_nodes_healthy(self.metadata.len(), self.disks.len());
     }
 
     /// Checks everything that the release stored, and that the cluster accepts new writes.
@@ -151,8 +154,8 @@ impl StoredCluster {
         check_objects(site);
 
         site.admin("users add mallory --no-file").fails(6, "removed");
-        site.put(1);
-        site.check(1);
+        site.put_test_file(1);
+        site.check_test_file(1);
         site.until_repaired();
     }
 
@@ -164,12 +167,13 @@ impl StoredCluster {
         let other = Site::extracted(&self.release.join(OTHER_ARCHIVE));
         other.start(OTHER_MACHINE);
         other.add_successor(OTHER_MACHINE);
-        other.until_whole(1, 1);
+        other.until_nodes_healthy(1, 1);
 
         other.store("put", "incoming/later", b"later");
         site.follow(1, &other, "incoming");
         other.follow(OTHER_MACHINE, site, "in-snapshot");
 
+        // Each call names a directory, a file in it, and the file's expected text.
         site.until_mirrored("incoming", "later", "later");
         other.until_mirrored("in-snapshot", "deleted", "deleted");
         other.run(OTHER_MACHINE, "mirror verify in-snapshot --all").succeeds();
@@ -240,6 +244,7 @@ fn check_snapshot(site: &Site, directory: &str) {
 
 /// Checks the recorded S3 objects, with their versions, parts, tags and legal hold.
 fn check_objects(site: &Site) {
+    // The recording wrote the versions "one" and "two" of `object`, and then deleted it.
     let get = |target: &str| site.s3("GET", target).send().succeeds();
     site.s3("GET", "/bucket/object").send().fails(404, "NoSuchKey");
     site.s3("PUT", "/bucket/object").body("three").send().succeeds();
@@ -295,6 +300,7 @@ async fn the_directories_of_each_release_are_read_and_written() {
     });
 }
 
+/// Nodes rebuild deleted key-value stores from each release's Raft snapshot, log and chunk files.
 #[test]
 fn the_snapshot_the_log_and_the_chunks_of_each_release_rebuild_the_key_value_stores() {
     for_each_release(|stored| {
@@ -340,6 +346,7 @@ fn the_backup_of_each_release_is_recovered() {
 
         site.admin("s3 secret import s3.secret").succeeds();
         if stored.has_level_2() {
+            // After a recovery, mirrored directories are read-only until they are confirmed.
             site.admin("rm in-snapshot/empty").fails(6, "read-only");
             for directory in ["in-snapshot", "incoming"] {
                 site.admin(&format!("mirror confirm {directory}")).succeeds();
@@ -350,6 +357,7 @@ fn the_backup_of_each_release_is_recovered() {
     });
 }
 
+/// The encoding of invitations still matches the samples that each release recorded.
 #[test]
 fn invitation_encodings_are_those_of_the_releases() {
     let mut catalog = Catalog::default();

@@ -28,6 +28,7 @@ fn versions(s3: &S3, mounted: &Mounted, key: &str) -> Vec<Vec<u8>> {
         .collect()
 }
 
+/// In a versioned bucket, each rewrite of a file creates one version, even with several writes.
 #[test]
 fn each_file_that_a_program_writes_is_one_version() {
     needs!();
@@ -48,9 +49,10 @@ fn each_file_that_a_program_writes_is_one_version() {
     assert!(versions(&s3, &mounted, "gone").is_empty());
 }
 
-/// At each `close`, the mount searches the program's descriptors for one that is still open.
+/// Pausing the mount process must not publish a file that is still open as an S3 version.
 ///
-/// The program opens many descriptors, so that SIGSTOP is likely to arrive during that search.
+/// At each `close`, the mount checks whether the program has another descriptor for the file. The
+/// program opens 900 others, so that SIGSTOP is likely to arrive during that check.
 #[test]
 fn a_mount_that_stands_still_publishes_no_unfinished_version() {
     needs!("perl");
@@ -70,13 +72,14 @@ fn a_mount_that_stands_still_publishes_no_unfinished_version() {
     assert_eq!(versions(&s3, &mounted, "f"), [b"onetwo"]);
 }
 
+/// In a versioned bucket, written bytes become a visible version only at `close` or `fsync`.
 #[test]
 fn only_close_and_fsync_store_a_version() {
     needs!("perl");
     let (s3, mounted) = mounted("mount-drafts");
 
-    // Writing at offset 0 ends the streaming upload. The mount must store the earlier bytes then,
-    // but not publish them.
+    // Writing at offset 0 ends the streaming upload. The mount must then upload the earlier bytes
+    // without making them visible.
     mounted.run(
         r#"echo old > large; perl -MIO::Handle -e '
         sub stored { length `$ENV{DFS} cat $ENV{PREFIX}/$_[0]` }
@@ -91,6 +94,9 @@ fn only_close_and_fsync_store_a_version() {
     assert_eq!(versions(&s3, &mounted, "synced"), [&b"onetwo"[..], b"one"]);
 }
 
+/// In a versioned bucket, in-place edits, links, renames and locking a new file fail immediately.
+///
+/// A rewrite that exceeds the quota also fails, and keeps the old version.
 #[test]
 fn what_a_version_cannot_do_fails_at_once() {
     needs!("perl");
@@ -113,9 +119,10 @@ fn what_a_version_cannot_do_fails_at_once() {
     assert_eq!(versions(&s3, &mounted, "file"), [b"kept\n"]);
 }
 
+/// In a versioned bucket, closing a new file keeps a mode that another mount set meanwhile.
 #[test]
 fn the_draft_of_a_new_name_keeps_a_later_mode_from_another_mount() {
     needs!("python3");
     let (_s3, first) = mounted("mount-two-drafts");
-    first.run_python(&first.again(&[]), "extended/mount/buckets/keep_later_mode.py");
+    first.run_python(&first.mount_again(&[]), "extended/mount/buckets/keep_later_mode.py");
 }

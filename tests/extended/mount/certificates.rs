@@ -40,6 +40,7 @@ fn a_mount_continues_with_a_renewed_certificate_and_ends_with_a_revoked_one() {
     wait_until("the mount warns", || mounted.log().contains("of admin laptop is valid only until"));
     wait_until("the cluster has renewed it", || mounted.log().contains("renewed the certificate"));
 
+    // Renew the certificate by hand, with a new key. The listing still shows the old key too.
     let description = cluster.run(&["certs", "show", file]).succeeds().stdout;
     let old_key = description.lines().find_map(|line| line.strip_prefix("key")).unwrap().trim();
     cluster.run(&["certs", "renew", "--dir", directory]).succeeds();

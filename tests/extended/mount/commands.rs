@@ -1,7 +1,7 @@
 //! Tests `mount`, `umount` and `mount.dfs`.
 
 use dfs_tests::cluster::signal;
-use dfs_tests::mount::{Mounted, ended, is_mounted};
+use dfs_tests::mount::{Mounted, is_mounted, wait_for_exit};
 use dfs_tests::needs;
 use rustix::process::Signal;
 
@@ -15,9 +15,10 @@ fn ctrl_c_stores_open_files_and_unmounts() {
 
     assert!(mount.process.wait().unwrap().success() && !is_mounted(&mount.root));
     assert_eq!(mount.stored("f"), b"content");
-    ended(writer);
+    wait_for_exit(writer);
 }
 
+/// `sync --delete` is refused if its local path is a mount that overlaps its path in the cluster.
 #[test]
 fn sync_does_not_delete_its_source_through_a_mount() {
     needs!();
@@ -34,6 +35,7 @@ fn sync_does_not_delete_its_source_through_a_mount() {
     );
 }
 
+/// The mount(8) helper `mount.dfs` accepts fstab options, and wrong arguments get clear errors.
 #[test]
 fn the_helper_takes_options_from_fstab_and_bad_input_is_explained() {
     needs!();

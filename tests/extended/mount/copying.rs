@@ -23,12 +23,13 @@ fn moved_bytes(mount: &Mounted) -> u64 {
         .sum()
 }
 
+/// Copies within a mount share the stored data, so almost no bytes pass through the kernel.
 #[test]
 fn a_copy_moves_no_bytes() {
     needs!();
     let mount = Mounted::new(Cluster::start(1, 1), &[]);
     let content = bytes(3 * MIB, 1);
-    let other = mount.again(&[]);
+    let other = mount.mount_again(&[]);
     fs::write(other.path("source"), &content).unwrap();
     fs::write(other.path("old"), b"replaced").unwrap();
 
@@ -37,15 +38,15 @@ fn a_copy_moves_no_bytes() {
         fs::copy(mount.path("source"), mount.path(name)).unwrap();
     }
 
-    // Copy ranges while the files have unstored writes.
+    // Copy ranges while the files have buffered writes. `copy` takes the source and its offset, the
+    // target and its offset, and the length.
     let source = open(&mount.path("source")).unwrap();
     let file = open(&mount.path("parts")).unwrap();
     file.write_all_at(b"unstored", 0).unwrap();
     copy(&source, 7, &file, 2, M).unwrap();
     copy(&file, 1, &file, 2 * M, M).unwrap();
     source.write_all_at(b"unstored", 3 * M - 8).unwrap();
-    // Write through the other mount, so that the next commit finds a revision that this mount does
-    // not know.
+    // Write through the other mount, so that this mount's cached view of the file is stale.
     open(&other.path("parts")).unwrap().write_all_at(b"end", 5 * M).unwrap();
     copy(&source, 2 * M, &file, 3 * M, 9 * M).unwrap();
     assert!(moved_bytes(&mount) - before < M / 8);
@@ -54,6 +55,7 @@ fn a_copy_moves_no_bytes() {
     other.run(r#"rm source; "$DFS" purge --yes --name "$PREFIX/source""#);
     assert!(mount.stored("new") == content && mount.stored("old") == content);
 
+    // Replay the same writes and copies in memory, to get the expected content.
     let mut parts = [b"un", &content[7..][..MIB]].concat();
     parts.resize(2 * MIB, 0);
     parts.extend_from_within(1..=MIB);
@@ -76,7 +78,7 @@ fn holes_are_found_before_and_after_changes_are_stored() {
     let mut mapping = map(&file, 6 * M, 4096).unwrap();
     mapping.fill(1);
 
-    // Check once while the changes are unstored, and again after `fsync`.
+    // Check once while the changes are only buffered in the mount, and again after `fsync`.
     for _ in 0..2 {
         let mut data_ranges = Vec::new();
         let mut offset = 0;

@@ -75,8 +75,9 @@ fn small_files_are_created_read_listed_and_removed_with_few_requests() {
     const FILES: u64 = 160;
     needs!();
     let first = Mounted::new(Cluster::start(1, 1), &[]);
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
 
+    // Eight writers create 20 files each. Each file may cost one Raft log entry, plus some slack.
     let create =
         "for writer in {1..8}; do head -c 80K /dev/urandom | split -b 4K - $writer & done; wait";
     let create_cost = cost(&first, || first.run(create));
@@ -106,12 +107,14 @@ fn small_files_are_created_read_listed_and_removed_with_few_requests() {
             fs::remove_file(second.root.join(name)).unwrap();
         }
     });
-    // The first 32 names are looked up one by one.
+    // Allow extra requests, because the mount looks up the first 32 names one by one.
     assert!(remove_cost.requests <= FILES + 35 + 4 * remove_cost.seconds, "{remove_cost:?}");
     assert!(remove_cost.entries <= FILES + 2 * remove_cost.seconds, "{remove_cost:?}");
 }
 
-/// Most of the files have no name, so that they cost no requests.
+/// The mount's peak memory stays below 256 MiB with 10,000 open files.
+///
+/// Most of them are unnamed temporary files, which need no requests to the cluster.
 #[test]
 fn memory_is_bounded_with_10000_open_files() {
     needs!("python3");
@@ -124,13 +127,15 @@ fn memory_is_bounded_with_10000_open_files() {
     ));
 }
 
-/// An inode cache of 64 KiB holds about thirty directories.
+/// Evicting cached inodes does not break working directories, mount points or later lookups.
+///
+/// The 64 KiB cache holds about thirty directories, and each `walk` lists fifty.
 #[test]
 fn nothing_in_use_is_dropped_when_more_directories_are_listed_than_fit_in_memory() {
     needs!();
     let first = Mounted::new(Cluster::shared(), &["--inode-cache", "64KiB"]);
     first.run_with(
-        &first.again(&[]),
+        &first.mount_again(&[]),
         r#"mkdir -p a/work a/point; echo old >a/f; is old cat a/f
         mkdir $OTHER/many{,/{1..50}}
         if mount -t tmpfs none a/point; then trap 'umount $ROOT/a/point' EXIT; fi; device=$(stat -c %d a/point)

@@ -3,8 +3,8 @@
 use dfs_csi::grpc::Code;
 use dfs_csi::message::*;
 use dfs_tests::cluster::{Cluster, bytes, suspend, wait_until};
-use dfs_tests::csi::{deletion_of, exercise_volume, start};
-use dfs_tests::kubelet::{Manner, PARTS, capability, size};
+use dfs_tests::csi::{delete_request, exercise_volume, start};
+use dfs_tests::kubelet::{CallMode, PARTS, capability, size};
 use rustix::process::{Signal, kill_process};
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -12,21 +12,26 @@ use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
 
 /// Tests guarantee A230 (`docs/GUARANTEES.md`).
+///
+/// The CSI driver is killed during every call, and a retry must complete the call.
 #[test]
 fn each_call_completes_what_a_killed_one_has_begun() {
     let Some(kubelet) = start(Cluster::shared, "csi-killed") else { return };
-    kubelet.manner.set(Manner::Interrupted);
+    kubelet.call_mode.set(CallMode::Interrupted);
     exercise_volume(&kubelet);
 }
 
 /// Tests guarantee A231 (`docs/GUARANTEES.md`).
+///
+/// Pods keep writing when the CSI driver's processes die, and a killed mount process is replaced.
 #[test]
 fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
     let Some(kubelet) = start(Cluster::shared, "csi-restarts") else { return };
     let volume = kubelet.create("v", None);
     let writer = kubelet.start_pod(&volume, "writer");
     let reader = kubelet.path("kubelet/reader");
-    kubelet.call(&NodePublishVolume { readonly: true, ..kubelet.publishing_of(&volume, "reader") });
+    kubelet
+        .call(&NodePublishVolume { readonly: true, ..kubelet.publish_request(&volume, "reader") });
 
     let mut file = File::create(writer.join("file")).unwrap();
     for part in PARTS {
@@ -35,7 +40,8 @@ fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
     }
     drop(file);
 
-    // The first mount process dies while no mounter runs. The later ones die while a mounter runs.
+    // Kill the volume's mount process three times. The mounter, which restarts it, is itself down
+    // the first time.
     for (round, signal) in [(1, Signal::KILL), (2, Signal::KILL), (3, Signal::TERM)] {
         kubelet.end_mount(&volume, signal);
         kubelet.start_parts();
@@ -56,7 +62,7 @@ fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
     let mount_process = kubelet.mount_process(&volume);
     suspend(mount_process);
     kubelet.fails(
-        &kubelet.publishing_of(&volume, "waiting"),
+        &kubelet.publish_request(&volume, "waiting"),
         Code::UNAVAILABLE,
         "does not respond",
     );
@@ -67,7 +73,7 @@ fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
     kubelet.kill("mounter");
     kubelet.end_mount(&volume, Signal::KILL);
     kubelet.fails(
-        &kubelet.publishing_of(&volume, "late"),
+        &kubelet.publish_request(&volume, "late"),
         Code::UNAVAILABLE,
         "the mounter of the node oak is not running",
     );
@@ -80,6 +86,8 @@ fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
 }
 
 /// Tests guarantee A231 (`docs/GUARANTEES.md`).
+///
+/// A Kubernetes `subPath` bind mount survives restarts of the mount process, and unmounts cleanly.
 #[test]
 fn a_pod_with_a_sub_path_ends_after_its_mount_has_come_back() {
     let Some(kubelet) = start(Cluster::shared, "csi-sub-path") else { return };
@@ -106,6 +114,7 @@ fn a_pod_with_a_sub_path_ends_after_its_mount_has_come_back() {
     assert_eq!(kubelet.mounts(), [""; 0]);
 }
 
+/// After a mount process dies, a `subPath` bind mount is detached if its source no longer exists.
 #[test]
 fn the_dead_mount_of_a_sub_path_that_was_replaced_or_removed_is_detached() {
     let Some(kubelet) = start(Cluster::shared, "csi-replaced") else { return };
@@ -135,17 +144,19 @@ fn the_dead_mount_of_a_sub_path_that_was_replaced_or_removed_is_detached() {
 }
 
 /// Tests guarantee A232 (`docs/GUARANTEES.md`).
+///
+/// A deleted volume's id does not affect a new volume of the same name.
 #[test]
 fn a_stale_id_and_a_static_volume_delete_nothing() {
     let Some(kubelet) = start(Cluster::shared, "csi-ids") else { return };
     let stale_id = kubelet.create("v", None);
     let cluster = &kubelet.cluster;
-    kubelet.call(&deletion_of(&stale_id));
+    kubelet.call(&delete_request(&stale_id));
     let volume = kubelet.create("v", None);
     cluster.put("csi-ids/v/file", b"new");
 
-    kubelet.call(&deletion_of(&stale_id));
-    kubelet.fails(&kubelet.staging_of(&stale_id), Code::NOT_FOUND, "was deleted or moved");
+    kubelet.call(&delete_request(&stale_id));
+    kubelet.fails(&kubelet.stage_request(&stale_id), Code::NOT_FOUND, "was deleted or moved");
     kubelet.fails(
         &ControllerExpandVolume { volume_id: stale_id.clone(), capacity_range: size(1 << 30) },
         Code::NOT_FOUND,
@@ -160,14 +171,14 @@ fn a_stale_id_and_a_static_volume_delete_nothing() {
     // The driver refuses a volume id of another cluster.
     let (cluster_id, rest) = volume.split_once(':').unwrap();
     kubelet.fails(
-        &deletion_of(&format!("{}:{rest}", "1".repeat(cluster_id.len()))),
+        &delete_request(&format!("{}:{rest}", "1".repeat(cluster_id.len()))),
         Code::FAILED_PRECONDITION,
         "but the Secret is for",
     );
     assert_eq!(cluster.get("csi-ids/v/file"), b"new");
 
     // A deleted volume comes back from the trash under its old id.
-    kubelet.call(&deletion_of(&volume));
+    kubelet.call(&delete_request(&volume));
     cluster.run(&["undelete", "-r", "csi-ids/v"]).succeeds();
     assert_eq!(fs::read(kubelet.start_pod(&volume, "undeleted").join("file")).unwrap(), b"new");
 
@@ -176,18 +187,21 @@ fn a_stale_id_and_a_static_volume_delete_nothing() {
     kubelet.fails(&kubelet.claim("shared", None), Code::ALREADY_EXISTS, "is not this volume");
     kubelet.call(&NodePublishVolume {
         volume_capability: capability("2000"),
-        ..kubelet.publishing_of("dfs:csi-ids/shared", "static")
+        ..kubelet.publish_request("dfs:csi-ids/shared", "static")
     });
     assert_eq!(kubelet.path("kubelet/static").metadata().unwrap().gid(), 0);
     kubelet.fails(
-        &kubelet.publishing_of(&volume, "static"),
+        &kubelet.publish_request(&volume, "static"),
         Code::ALREADY_EXISTS,
         "another volume",
     );
-    kubelet.call(&deletion_of("dfs:csi-ids/shared"));
+    kubelet.call(&delete_request("dfs:csi-ids/shared"));
     assert_eq!(fs::read(kubelet.path("kubelet/static/file")).unwrap(), b"old");
 }
 
+/// A volume gets the requested quota and replication, and the group id of its first pod.
+///
+/// Invalid requests get the matching gRPC errors.
 #[test]
 fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     let Some(kubelet) = start(Cluster::shared, "csi-limits") else { return };
@@ -200,7 +214,7 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     for (pod, group) in [("first", "2000"), ("second", "3000")] {
         kubelet.call(&NodePublishVolume {
             volume_capability: capability(group),
-            ..kubelet.publishing_of(&volume_id, pod)
+            ..kubelet.publish_request(&volume_id, pod)
         });
     }
     let pod = kubelet.path("kubelet/second");
@@ -251,7 +265,7 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     exclusive_capability.as_mut().unwrap().access_mode = Some(EnumValue { value: 6 });
     let exclusive_publishing = |pod| NodePublishVolume {
         volume_capability: exclusive_capability.clone(),
-        ..kubelet.publishing_of(&exclusive_volume, pod)
+        ..kubelet.publish_request(&exclusive_volume, pod)
     };
     kubelet.call(&exclusive_publishing("one"));
     kubelet.fails(&exclusive_publishing("other"), Code::FAILED_PRECONDITION, "ReadWriteOncePod");
@@ -291,7 +305,7 @@ fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
     input.write_all(b"ne").unwrap();
     // Retry, because the mount caches its root's attributes for a second.
     wait_until("a further pod is told why it cannot start", || {
-        let outcome = kubelet.try_call(&kubelet.publishing_of(&idle_volume, "further"));
+        let outcome = kubelet.try_call(&kubelet.publish_request(&idle_volume, "further"));
         kubelet.unpublish(&idle_volume, "further");
         outcome
             .is_err_and(|status| status.to_string().contains("the storage cluster is unavailable"))
@@ -299,13 +313,17 @@ fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
 
     kubelet.end_pod(&idle_volume, "idle");
     kubelet.unpublish(&busy_volume, "busy");
-    kubelet.fails(&kubelet.unstaging_of(&busy_volume), Code::UNAVAILABLE, "report is not stored");
+    kubelet.fails(
+        &kubelet.unstage_request(&busy_volume),
+        Code::UNAVAILABLE,
+        "report is not stored",
+    );
 
     kill_process(leader, Signal::CONT).unwrap();
     drop(input);
     assert!(writer.wait().unwrap().success());
     wait_until("the volume is unstaged", || {
-        kubelet.try_call(&kubelet.unstaging_of(&busy_volume)).is_ok()
+        kubelet.try_call(&kubelet.unstage_request(&busy_volume)).is_ok()
     });
     assert_eq!(
         (kubelet.cluster.get("csi/busy/report"), kubelet.mounts()),

@@ -2,7 +2,7 @@
 
 use super::{locks, model, programs, sharing};
 use dfs_tests::cluster::{Cluster, CommandResult, bytes, signal};
-use dfs_tests::mount::{INSERTS, MIB, Mounted, ended, repeat_during_a_chaos_tour};
+use dfs_tests::mount::{INSERTS, MIB, Mounted, repeat_during_a_chaos_tour, wait_for_exit};
 use dfs_tests::needs;
 use rustix::process::Signal;
 use std::io::Write;
@@ -23,12 +23,12 @@ fn the_death_of_a_storage_node_and_of_the_leader_is_only_a_pause() {
         "{{ {INSERTS}; {kill_storage}; {INSERTS}; {kill_leader}; {INSERTS}; }} | sqlite3 -bail db"
     ));
     writer.stdin.as_mut().unwrap().write_all(&content).unwrap();
-    ended(writer).succeeds();
+    wait_for_exit(writer).succeeds();
 
     assert_ne!(mount.cluster.leader(), leader);
     assert!(mount.stored("large") == content.repeat(2));
     mount
-        .again(&[])
+        .mount_again(&[])
         .run("is $'ok\\n120' sqlite3 db 'pragma integrity_check; select count(*) from t'");
 }
 
@@ -36,19 +36,22 @@ fn the_death_of_a_storage_node_and_of_the_leader_is_only_a_pause() {
 fn without_a_quorum_programs_wait_and_can_be_interrupted() {
     needs!();
     let patient_mount = Mounted::new(Cluster::start(3, 1), &["--timeout", "10m"]);
-    let hasty_mount = patient_mount.again(&["--timeout", "15s"]);
+    let hasty_mount = patient_mount.mount_again(&["--timeout", "15s"]);
     let mut patient_writer = patient_mount.writer("kept", b"con");
     let mut hasty_writer = hasty_mount.writer("late", b"con");
     let control = |verb| {
         ["metadata-1", "metadata-2"].map(|node| patient_mount.cluster.launcher(&[verb, node]))
     };
 
+    // Kill two of three metadata nodes. The mount with the short timeout fails its writer.
     control("kill");
     for writer in [&mut patient_writer, &mut hasty_writer] {
         writer.stdin.take().unwrap().write_all(b"tent").unwrap();
     }
     let blocked_reader = patient_mount.shell("exec cat missing").spawn().unwrap();
-    ended(hasty_writer).fails(1, "Input/output error");
+    wait_for_exit(hasty_writer).fails(1, "Input/output error");
+
+    // On the other mount, a signal kills a blocked reader (code -1), and the writer keeps waiting.
     signal(&blocked_reader, Signal::TERM);
     assert_eq!(
         (CommandResult::wait(blocked_reader).code, patient_writer.try_wait().unwrap()),
@@ -56,8 +59,9 @@ fn without_a_quorum_programs_wait_and_can_be_interrupted() {
     );
 
     control("restart");
-    ended(patient_writer).succeeds();
+    wait_for_exit(patient_writer).succeeds();
     assert_eq!(patient_mount.stored("kept"), b"content");
+    // The write that timed out also reaches the cluster in the end.
     patient_mount.run("soon grep -qs content late");
 }
 
@@ -69,7 +73,7 @@ fn a_killed_mount_loses_nothing_that_was_synced_and_can_be_started_again() {
     mount.run("sync f");
 
     mount.process.kill().and_then(|()| mount.process.wait()).unwrap();
-    ended(writer).fails(1, "not connected");
+    wait_for_exit(writer).fails(1, "not connected");
 
     let mut command =
         mount.cluster.command(&["mount", "-d", "--log", "/dev/null", "--prefix", &mount.prefix]);
@@ -78,6 +82,7 @@ fn a_killed_mount_loses_nothing_that_was_synced_and_can_be_started_again() {
     mount.run("is synced cat f");
 }
 
+/// Repeats several mount tests while `chaos` injects one fault after another into the cluster.
 #[test]
 #[ignore = "takes MOUNT_MINUTES, ten by default, and breaks the cluster that other tests share"]
 fn everything_works_during_a_chaos_tour() {

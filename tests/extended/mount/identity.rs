@@ -1,15 +1,18 @@
 //! Guarantee 111: files and directories keep their identity, in every mount and under every name.
 
 use dfs_tests::cluster::Cluster;
-use dfs_tests::mount::{Mounted, ended};
+use dfs_tests::mount::{Mounted, wait_for_exit};
 use dfs_tests::needs;
 use std::os::unix::net::{UnixListener, UnixStream};
 
+/// A working directory or an open file follows its inode, not its name.
+///
+/// The script makes its renames through a second mount, `$OTHER`.
 #[test]
 fn programs_keep_their_directories_and_files_when_another_machine_moves_them() {
     needs!();
     let first = Mounted::shared();
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
     first.run_with(
         &second,
         r#"mkdir cur new; echo old >cur/old; echo precious >new/precious
@@ -27,7 +30,7 @@ fn programs_keep_their_directories_and_files_when_another_machine_moves_them() {
 fn a_directory_that_another_machine_has_removed_does_not_come_back() {
     needs!();
     let first = Mounted::shared();
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
     first.run("mkdir d");
     let writer = first.writer("d/open", b"content");
 
@@ -38,8 +41,9 @@ fn a_directory_that_another_machine_has_removed_does_not_come_back() {
         is_gone mkdir below; is_gone dd if=/dev/zero of=new count=1"#,
     );
 
-    // If the file was stored before the removal, it is in the trash, and can still be written.
-    let result = ended(writer);
+    // The writer may succeed: if its file reached the cluster before the removal, the file is in
+    // the trash and still writable.
+    let result = wait_for_exit(writer);
     assert!(
         result.code == 0
             || ["No such file", "Stale file"].iter().any(|message| result.stderr.contains(message)),
@@ -48,6 +52,10 @@ fn a_directory_that_another_machine_has_removed_does_not_come_back() {
     assert_eq!(first.cluster.names(&format!("{}/", first.prefix)), [format!("{}/", first.prefix)]);
 }
 
+/// Inode numbers are the same in all mounts, and survive renames.
+///
+/// An edit advances the ctime even if the mtime is restored. A new entry advances its directory's
+/// mtime.
 #[test]
 fn inode_numbers_stay_and_times_show_changes() {
     needs!();
@@ -55,9 +63,9 @@ fn inode_numbers_stay_and_times_show_changes() {
     first.cluster.put(&format!("{}/implicit/uploaded", first.prefix), b"uploaded");
     let writer = first.writer("open", b"not stored yet");
     first.run("mkdir a b; echo old >a/f; ln -s a/f link; stat -c '%i %n' * */* >$LOCAL/numbers");
-    ended(writer).succeeds();
+    wait_for_exit(writer).succeeds();
     first.run_with(
-        &first.again(&[]),
+        &first.mount_again(&[]),
         r#"(cd $OTHER; is "$(<$LOCAL/numbers)" stat -c '%i %n' * */*)
         numbers=$(stat -c %i a a/f); mv $OTHER/a $OTHER/c; is "$numbers" stat -c %i c c/f
 
@@ -72,6 +80,7 @@ fn inode_numbers_stay_and_times_show_changes() {
     );
 }
 
+/// Undeleting a file also restores its deleted directory, with the original mode 700.
 #[test]
 fn a_restored_directory_can_be_used_and_keeps_protecting_its_files() {
     needs!();
@@ -83,12 +92,15 @@ fn a_restored_directory_can_be_used_and_keeps_protecting_its_files() {
     );
 }
 
+/// Uploads and unprivileged writes clear set-user-ID.
+///
+/// A write uses the file's current mode, even if another mount changed it after the `open`.
 #[test]
 fn a_write_clears_the_set_id_bits_that_the_file_has_now() {
     needs!();
     let first = Mounted::shared();
     first.run_with(
-        &first.again(&[]),
+        &first.mount_again(&[]),
         r#"echo x >$LOCAL/program; chmod 4755 $LOCAL/program; $DFS upload -q -f $LOCAL/program -n $PREFIX/uploaded
         is 755 stat -c %a uploaded; chmod u+s uploaded; is 4755 stat -c %a $OTHER/uploaded
         $DFS upload -q -f $LOCAL/program -n $PREFIX/uploaded --overwrite; is 755 stat -c %a uploaded
@@ -104,12 +116,15 @@ fn a_write_clears_the_set_id_bits_that_the_file_has_now() {
     );
 }
 
+/// Hard links share their inode number and content in all mounts.
+///
+/// `upload --overwrite` gives one name a new inode, with the old mode and owner.
 #[test]
 fn hard_links_are_names_of_one_inode() {
     needs!();
     let first = Mounted::shared();
     first.run_with(
-        &first.again(&[]),
+        &first.mount_again(&[]),
         r#"mkdir d; echo one >d/f; chmod 600 d/f; ln d/f d/g; cp -al d e; number=$(stat -c %i d/f)
         for name in {.,$OTHER}/{d,e}/{f,g}; do is "$number 4" stat -c '%i %h' $name; done
         fails exists ln d/f e/g; echo two >>$OTHER/e/g; is $'one\ntwo' cat d/f
@@ -122,6 +137,7 @@ fn hard_links_are_names_of_one_inode() {
     );
 }
 
+/// A second mount sees the same pipes, sockets, devices, and set-ID and sticky bits.
 #[test]
 fn special_files_and_mode_bits_are_stored() {
     needs!();
@@ -129,7 +145,7 @@ fn special_files_and_mode_bits_are_stored() {
     let _listener = UnixListener::bind(first.path("socket")).unwrap();
     UnixStream::connect(first.path("socket")).unwrap();
     first.run_with(
-        &first.again(&[]),
+        &first.mount_again(&[]),
         r#"mkfifo -m 640 pipe; echo through >pipe & is through cat pipe
         is $'fifo\nsocket' stat -c %F $OTHER/{pipe,socket}; is 640 stat -c %a $OTHER/pipe
         is 2 grep -c -E " ($ROOT|$OTHER) .*nosuid,nodev" /proc/self/mounts
@@ -147,9 +163,10 @@ fn special_files_and_mode_bits_are_stored() {
     );
 }
 
-/// The script commits by deleting a journal, as SQLite does.
+/// `undelete -r` restores the files of the last `rm -rf`, but not files deleted before it.
 ///
-/// If `undelete` restored that journal too, the database would roll the commit back.
+/// The script first commits by deleting a journal, as SQLite does. If that journal came back, the
+/// database would roll the commit back.
 #[test]
 fn undelete_undoes_only_the_last_removal() {
     needs!();
@@ -162,7 +179,9 @@ fn undelete_undoes_only_the_last_removal() {
     );
 }
 
-/// After the recovery, the file `log` grows to its old size again, but with different bytes.
+/// After the metadata is restored from a backup, a mount does not serve newer data from its cache.
+///
+/// The file `log` grows to its old size again with different bytes, so the size reveals nothing.
 #[test]
 fn a_mount_never_serves_bytes_that_a_recovery_has_lost() {
     needs!();

@@ -15,6 +15,9 @@ fn bucket(name: &str) -> (S3, Mounted) {
     (s3, mounted)
 }
 
+/// S3 derives the content type of a mount's file from its extension.
+///
+/// If only a symbolic link keeps a bucket from being deleted, the error names that link.
 #[test]
 fn s3_guesses_types_and_names_the_link_that_keeps_a_bucket() {
     needs!();
@@ -42,6 +45,9 @@ fn s3_guesses_types_and_names_the_link_that_keeps_a_bucket() {
     );
 }
 
+/// Renaming a file or its directory updates the S3 object's `LastModified`.
+///
+/// The file `mark` is written just before the renames, as a reference time.
 #[test]
 fn a_key_is_as_old_as_its_name() {
     needs!();
@@ -54,6 +60,7 @@ fn a_key_is_as_old_as_its_name() {
     assert!(time("moved") >= time("mark") && time("new/b") >= time("mark"));
 }
 
+/// A working directory stays usable when S3 deletes its last object and later adds another.
 #[test]
 fn a_program_in_a_directory_that_s3_has_emptied_sees_the_next_object() {
     needs!();
@@ -72,9 +79,12 @@ fn a_program_in_a_directory_that_s3_has_emptied_sees_the_next_object() {
 
     wait_until("the program has looked", || local.join("looked").exists());
     s3.put("/doors-inbox/in/box/second").body("2").send().succeeds();
-    dfs_tests::mount::ended(program).succeeds();
+    dfs_tests::mount::wait_for_exit(program).succeeds();
 }
 
+/// `undelete --as-of` restores overwritten, replaced and deleted files to their earlier content.
+///
+/// It leaves newer files alone, and a name to which an older file was moved.
 #[test]
 fn one_command_restores_a_tree_whose_files_were_overwritten() {
     needs!();
@@ -114,6 +124,7 @@ fn undelete_restores_a_tree_in_a_bucket_with_versioning() {
     mounted.run("$DFS undelete $PREFIX/d/b; is 2 cat d/b");
 }
 
+/// Overwritten bytes do not count against a quota, so a 700 kB file can be edited within 1 MiB.
 #[test]
 fn writes_in_place_fit_a_quota_that_their_file_fits() {
     needs!("python3");
@@ -122,6 +133,9 @@ fn writes_in_place_fit_a_quota_that_their_file_fits() {
     mounted.run_python(&mounted, "extended/mount/interfaces/overwrite_within_quota.py");
 }
 
+/// A piped upload fails if its length differs from `--size`.
+///
+/// The trash's size in `df` counts the 6 overwritten bytes, but not a deleted file's holes.
 #[test]
 fn the_trash_counts_stored_bytes_and_a_pipe_must_have_its_size() {
     needs!();
@@ -136,9 +150,10 @@ fn the_trash_counts_stored_bytes_and_a_pipe_must_have_its_size() {
 fn fsync_of_a_directory_stores_its_new_names() {
     needs!("python3");
     let mounted = Mounted::shared();
-    mounted.run_python(&mounted.again(&[]), "extended/mount/interfaces/sync_directory.py");
+    mounted.run_python(&mounted.mount_again(&[]), "extended/mount/interfaces/sync_directory.py");
 }
 
+/// File handles and directory offsets from one mount work in another, as NFS servers require.
 #[test]
 fn file_handles_and_positions_last_across_mounts() {
     needs!("python3");
@@ -150,9 +165,15 @@ fn file_handles_and_positions_last_across_mounts() {
         "mkdir -p list a/b; echo bytes > a/b/f; touch list/name-{10..69}; echo x | $DFS put -q - \
          $PREFIX-outside",
     );
-    mounted.run_python(&mounted.again(&[]), "extended/mount/interfaces/handles_and_positions.py");
+    mounted.run_python(
+        &mounted.mount_again(&[]),
+        "extended/mount/interfaces/handles_and_positions.py",
+    );
 }
 
+/// Restoring a metadata backup makes reads fail with EIO on a file that changed after the backup.
+///
+/// Only descriptors opened before the restore fail. Unchanged files stay readable.
 #[test]
 fn an_open_reader_gets_an_error_if_a_recovery_has_lost_its_bytes() {
     needs!();
@@ -165,6 +186,9 @@ fn an_open_reader_gets_an_error_if_a_recovery_has_lost_its_bytes() {
     );
 }
 
+/// With the option `bg`, `mount.dfs` mounts in the background once the cluster is up.
+///
+/// It also supports `remount`, and replaces a mount whose process was killed.
 #[test]
 fn the_helper_waits_for_a_late_cluster_and_repairs_a_dead_mount() {
     needs!();
@@ -182,6 +206,7 @@ fn the_helper_waits_for_a_late_cluster_and_repairs_a_dead_mount() {
     );
 }
 
+/// A truncated file still stores its cut-off bytes. If they fill a quota, `status` names the file.
 #[test]
 fn status_names_the_files_whose_unused_bytes_fill_a_quota() {
     needs!();
@@ -209,6 +234,7 @@ fn a_full_temporary_directory_fails_the_write_and_the_old_content_can_be_restore
     );
 }
 
+/// `mount -a` mounts an fstab entry only once, and mounts it again after its process was killed.
 #[test]
 fn mount_all_repairs_a_killed_mount_of_a_named_cluster() {
     needs!("unshare", "mount", "pkill");
@@ -236,6 +262,7 @@ fn a_gateway_stops_hashing_a_copy_when_its_client_has_gone() {
     let gateway = GatewayProcess::start(&s3, &[]);
     let mut connection = gateway.s3.connect();
 
+    // Request a copy with a checksum of 15 TiB, and detect the hashing by its CPU ticks (10 ms).
     let idle_ticks = gateway.cpu_ticks();
     let copy =
         gateway.s3.put("/doors-endless/copy").header("x-amz-copy-source", "doors-endless/holes");

@@ -3,7 +3,7 @@
 //! A program that has lost a lock can no longer change files.
 
 use dfs_tests::cluster::Cluster;
-use dfs_tests::mount::{Mounted, ended};
+use dfs_tests::mount::{Mounted, wait_for_exit};
 use dfs_tests::needs;
 
 /// Runs a script in two mounts at once. `$ME` is 0 in the first mount, and 1 in the second.
@@ -14,15 +14,16 @@ fn run_in_both(first: &Mounted, second: &Mounted, script: &str) {
     let children = [spawn(first, 0), spawn(second, 1)];
 
     for child in children {
-        ended(child).succeeds();
+        wait_for_exit(child).succeeds();
     }
 }
 
+/// Two mounts each increment two counters 25 times: `a` under a lock file, and `b` under `flock`.
 #[test]
 pub fn a_counter_is_exact_under_a_lock_file_and_under_flock() {
     needs!("flock");
     let first = Mounted::shared();
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
     first.run("echo 0 | tee a >b");
 
     let script = r#"for _ in {1..25}; do
@@ -38,7 +39,7 @@ pub fn a_counter_is_exact_under_a_lock_file_and_under_flock() {
 pub fn two_sqlite_writers_keep_every_row() {
     needs!("sqlite3");
     let first = Mounted::shared();
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
     first.run("sqlite3 db 'create table t(who, n, b); create index i on t(b)'");
 
     let script = r#"for n in {1..15}; do echo "insert into t values ($ME, $n, randomblob(2000));"; done |
@@ -55,7 +56,7 @@ pub fn two_sqlite_writers_keep_every_row() {
 pub fn two_mounts_commit_to_one_git_repository() {
     needs!("git");
     let first = Mounted::shared();
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
     first.run(
         "git init -q --template= -b main; git config user.name test; git config user.email \
          test@example.org",
@@ -79,7 +80,7 @@ pub fn two_mounts_commit_to_one_git_repository() {
 fn a_mount_that_is_paused_or_killed_loses_its_locks() {
     needs!("flock");
     let first = Mounted::new(Cluster::start(1, 1), &[]);
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
     let process = first.process.id();
 
     // The first mount loses a lock in three ways: it is paused beyond its lease, an operator ends
@@ -101,11 +102,12 @@ fn a_mount_that_is_paused_or_killed_loses_its_locks() {
     first.run_with(&second, &script);
 }
 
+/// A mount whose lease expired gets its locks back, if no other client used the files meanwhile.
 #[test]
 fn locks_return_after_their_lease_if_nobody_has_used_the_files() {
     needs!("flock");
     let first = Mounted::new(Cluster::start(1, 1), &[]);
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
     let process = first.process.id();
 
     // The lease expires twice. The lock returns the first time, but not after an operator has ended
@@ -124,6 +126,9 @@ fn locks_return_after_their_lease_if_nobody_has_used_the_files() {
     first.run_with(&second, &script);
 }
 
+/// A program that lost its lock cannot write, even if it unlocks or locks again right away.
+///
+/// It does so before the mount has learned that its session ended.
 #[test]
 fn a_lock_is_lost_also_if_its_program_locks_again_or_unlocks_before_the_mount_knows() {
     needs!("python3");
@@ -131,6 +136,7 @@ fn a_lock_is_lost_also_if_its_program_locks_again_or_unlocks_before_the_mount_kn
     Mounted::new(Cluster::start(1, 1), &[]).run(script);
 }
 
+/// An open file stays readable after another mount deletes it. `locks` lists it until it is closed.
 #[test]
 fn an_unlinked_file_is_held_while_it_is_open() {
     needs!();
@@ -140,5 +146,5 @@ fn an_unlinked_file_is_held_while_it_is_open() {
         is_free() { ! is_held; }
         (soon is_held) || soon is_held
         is kept cat <&9; exec 9<&-; soon is_free"#;
-    mount.run_with(&mount.again(&[]), script);
+    mount.run_with(&mount.mount_again(&[]), script);
 }

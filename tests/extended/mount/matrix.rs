@@ -1,4 +1,4 @@
-//! Runs a short form of the simulator's matrix with real commands, a mount and a gateway.
+//! Checks that the real command line, mount and S3 gateway agree with the simulator's file model.
 
 #[path = "../../../sim/src/workload/matrix/model.rs"]
 mod model;
@@ -11,7 +11,7 @@ use dfs_tests::needs;
 use dfs_tests::s3::S3;
 use futures_util::FutureExt;
 use model::{
-    ACL, CELLS, DIRECTORY_MODE, DIRECTORY_OWNER, Facts, Interface, Interfaces, Kind, METADATA,
+    ACL, CELLS, DIRECTORY_MODE, DIRECTORY_OWNER, FileState, Interface, Interfaces, Kind, METADATA,
     Operation, Place, Usage,
 };
 use std::fs::{self, Permissions};
@@ -39,7 +39,7 @@ struct MirrorTarget<'a> {
 }
 
 impl RealInterfaces<'_> {
-    /// Creates the test directory for `place`, and its mirror if it has one.
+    /// Creates a test directory of the kind `place`, such as a bucket or a mirror's source.
     fn new(s3: &S3, place: Place) -> RealInterfaces<'_> {
         let mut interfaces = RealInterfaces::named(s3, place, place.directory());
 
@@ -70,13 +70,16 @@ impl RealInterfaces<'_> {
             .block_on(async { work(&Client::connect(self.s3.cluster.path()).await.unwrap()).await })
     }
 
-    /// Creates the directory `name`, configures it as `place` requires, and mounts it.
+    /// Creates and mounts the directory `name`, with the quota or bucket settings that `place`
+    /// needs.
     fn named(s3: &S3, place: Place, name: String) -> RealInterfaces<'_> {
         let run = |line: String| s3.cluster.run(&line.split(' ').collect::<Vec<_>>()).succeeds();
         let set = |setting: &str, body: &str| {
             s3.put(&format!("/{name}?{setting}")).body(body).send().succeeds()
         };
 
+        // The kinds are ordered: each from `Bucket` on is a bucket, and from `Versioned` on
+        // versioned.
         run(format!("mkdir {name}"));
         if place == Place::Quota {
             run(format!("quota {name} --bytes 1MiB"));
@@ -158,17 +161,17 @@ impl RealInterfaces<'_> {
     }
 
     /// Reads a file with the command line. Returns `None` if it does not exist.
-    fn look_with_commands(&self, name: &str) -> Option<Facts> {
+    fn look_with_commands(&self, name: &str) -> Option<FileState> {
         let name = self.name(name);
         let output = self.s3.cluster.run(&["stat", "--json", &name]).stdout;
         let stat: serde_json::Value = serde_json::from_str(&output).ok()?;
         let mode = u32::from_str_radix(stat["mode"].as_str()?, 8).ok()?;
 
-        Some(Facts { bytes: self.s3.cluster.get(&name), mode, ..Facts::default() })
+        Some(FileState { bytes: self.s3.cluster.get(&name), mode, ..FileState::default() })
     }
 
     /// Reads a file through the mount. Returns `None` if it does not exist.
-    fn look_with_mount(&self, name: &str) -> Option<Facts> {
+    fn look_with_mount(&self, name: &str) -> Option<FileState> {
         let path = self.mounted.path(name);
         let stat = path.metadata().ok()?;
         let bytes = fs::read(&path).unwrap();
@@ -181,7 +184,7 @@ impl RealInterfaces<'_> {
             .filter(|key| has_attribute(&format!("{METADATA_ATTRIBUTE}{key}")))
             .collect();
 
-        Some(Facts {
+        Some(FileState {
             bytes,
             mode: stat.mode() & 0o7777,
             owner,
@@ -191,7 +194,7 @@ impl RealInterfaces<'_> {
     }
 
     /// Reads an object through the gateway. Returns `None` if it does not exist.
-    fn look_with_s3(&self, name: &str) -> Option<Facts> {
+    fn look_with_s3(&self, name: &str) -> Option<FileState> {
         let response = self.s3.get(&format!("/{}", self.name(name))).send();
         if response.status == 404 {
             return None;
@@ -201,7 +204,7 @@ impl RealInterfaces<'_> {
             .into_iter()
             .filter(|key| response.header(&format!("x-amz-meta-{key}")).is_some())
             .collect();
-        Some(Facts { bytes: response.succeeds().body, metadata, ..Facts::default() })
+        Some(FileState { bytes: response.succeeds().body, metadata, ..FileState::default() })
     }
 }
 
@@ -241,7 +244,11 @@ impl Interfaces for RealInterfaces<'_> {
         if result.code == 0 { Ok(()) } else { Err(result.stderr) }
     }
 
-    async fn look(&mut self, interface: Interface, name: &str) -> Result<Option<Facts>, String> {
+    async fn look(
+        &mut self,
+        interface: Interface,
+        name: &str,
+    ) -> Result<Option<FileState>, String> {
         Ok(match interface {
             Interface::Client => self.look_with_commands(name),
             Interface::Mount => self.look_with_mount(name),
@@ -262,6 +269,7 @@ impl Interfaces for RealInterfaces<'_> {
         Ok(())
     }
 
+    /// Runs one mirror round, and returns the interfaces of the target directory.
     async fn mirror(&mut self) -> Result<&mut Self, String> {
         let MirrorTarget { interfaces: target, client_file } =
             self.target.as_mut().ok_or("the place has no mirror")?;
@@ -283,6 +291,8 @@ impl Interfaces for RealInterfaces<'_> {
     }
 }
 
+/// Runs each operation once through the command line, a mount and S3, in each kind of directory,
+/// and compares the results with a model.
 #[test]
 fn all_interfaces_agree_with_one_model_in_each_kind_of_place() {
     needs!();
@@ -310,6 +320,7 @@ fn all_interfaces_agree_with_one_model_in_each_kind_of_place() {
     }
 }
 
+/// The table of supported operations in `docs/FILES.md` matches the model that the tests check.
 #[test]
 fn the_manual_has_the_table_of_the_matrix() {
     let mut table = "| interface | operation | directory | with a quota | bucket | with snapshots \

@@ -89,6 +89,7 @@ fn perform(path: &Path, file: &mut File, step: Step) -> io::Result<StepResult> {
     let new_bytes = |length| bytes(length, offset + kind);
     let mut buffer = vec![0; length_in_file];
 
+    // `kind` is random below 1000, so the width of each range is that operation's weight.
     match kind {
         0..250 => file.write_all_at(&new_bytes(length as usize), offset)?,
         250..330 if length_in_file > 0 => {
@@ -115,8 +116,8 @@ fn perform(path: &Path, file: &mut File, step: Step) -> io::Result<StepResult> {
         // Drop the page cache, or most reads would never reach the mount.
         566..660 => fadvise(&*file, 0, None, Advice::DontNeed)?,
         660..670 => fallocate(&*file, FallocateFlags::empty(), offset, length)?,
-        // Copy more than 64 KiB, because the mount shares only ranges of that size. Within one
-        // file, the ranges must not overlap.
+        // Copy more than 64 KiB, because the mount shares stored data only for ranges that large.
+        // Within one file, the ranges must not overlap.
         670..675 => copy(file, offset / 4, file, offset / 4 + 70_000 + length, 70_000)?,
         675..680 => copy(file, offset / 2 + 70_000, file, length.min(offset / 2), 70_000)?,
         680..685 => {
@@ -135,7 +136,7 @@ fn perform(path: &Path, file: &mut File, step: Step) -> io::Result<StepResult> {
 /// Performs the same random steps on a mounted and a local file, and compares the results.
 pub fn compare(seed: u64, steps: u64) {
     let mount = Mounted::shared();
-    let other_mount = mount.again(&[]);
+    let other_mount = mount.mount_again(&[]);
     let local_path = mount.local.path().join("model");
     let mounted_path = mount.path("f");
     let mut local_file = open(&local_path).unwrap();
@@ -143,6 +144,7 @@ pub fn compare(seed: u64, steps: u64) {
 
     for number in 1..=steps {
         let random = bytes(40, seed << 32 | number);
+        // Turns the `index`th 8-byte word of `random` into a number below `bound`.
         let draw = |index: usize, bound: u64| {
             (u64::from_le_bytes(random.as_chunks().0[index]) >> 8) % bound
         };

@@ -7,11 +7,12 @@ use rustix::io::Errno;
 use std::fs::File;
 use std::io::{Write, read_to_string};
 
+/// Names with invalid UTF-8 or newlines work in mounts and commands, and listings escape them.
 #[test]
 fn names_are_bytes_in_mounts_and_in_commands() {
     needs!();
     let first = Mounted::shared();
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
     first.run_with(
         &second,
         r#"d=$'caf\xe9'; mkdir $d; echo latin >$d/$'\xff'; echo line >$d/$'a\nb'; echo plain >$d/'\xff'; ln $d/$'\xff' $d/$'\xfe'
@@ -36,7 +37,7 @@ fn a_path_can_have_thousands_of_bytes() {
     const LEVELS: usize = 120;
     needs!();
     let first = Mounted::shared();
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
 
     let part = "x".repeat(255);
     let open = |directory: &File, name: &str, flags| {
@@ -57,6 +58,7 @@ fn a_path_can_have_thousands_of_bytes() {
     }
 
     assert_eq!(first.stored(&format!("{}7", format!("{part}/").repeat(LEVELS))), b"deep 7");
+    // Nine more levels would exceed the limit of 32,768 bytes for a path.
     assert_eq!(
         (0..9).try_fold(deepest_directory, make_subdirectory).err(),
         Some(Errno::NAMETOOLONG)

@@ -7,7 +7,7 @@ use dfs_tests::needs;
 #[track_caller]
 fn in_two_mounts(path: &str) {
     let first = Mounted::shared();
-    first.run_python(&first.again(&[]), path);
+    first.run_python(&first.mount_again(&[]), path);
 }
 
 #[test]
@@ -28,12 +28,14 @@ fn a_lock_on_one_file_brings_other_open_files_up_to_date() {
     in_two_mounts("extended/mount/ordering/refresh_on_lock.py");
 }
 
+/// An open reader sees another mount's writes after a `stat`, or else after two seconds.
 #[test]
 fn an_open_reader_sees_stored_bytes_after_stat_and_after_two_seconds() {
     needs!("python3");
     in_two_mounts("extended/mount/ordering/refresh_open_reader.py");
 }
 
+/// Memory mappings show another mount's writes right after a lock is taken, or else a bit later.
 #[test]
 fn mappings_see_stored_bytes_after_a_lock_and_soon_without_one() {
     needs!("python3");

@@ -3,7 +3,7 @@
 //! The simulator covers each task of the file system.
 
 use dfs_tests::cluster::{Cluster, wait_until};
-use dfs_tests::mount::{Mounted, ended};
+use dfs_tests::mount::{Mounted, wait_for_exit};
 use dfs_tests::needs;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
@@ -34,6 +34,7 @@ fn expect_failure(mount: &mut Mounted, task: &str) {
     );
 }
 
+/// A mount restarts its write-back task after a panic, and logs and counts the restart.
 #[test]
 fn a_mount_restarts_a_loop_and_reports_that() {
     needs!();
@@ -62,6 +63,7 @@ fn a_failed_mount_stores_its_files_and_exits() {
     assert!(!writer.wait_with_output().unwrap().status.success());
 }
 
+/// The mount exits if its client library's network task panics.
 #[test]
 fn a_mount_fails_with_its_client() {
     needs!();
@@ -83,7 +85,7 @@ fn umount_fails_if_the_mount_fails_before_its_files_are_stored() {
     wait_until("umount waits", || messages().contains("waiting until"));
 
     inject_panic(&mount);
-    ended(umount).succeeds();
+    wait_for_exit(umount).succeeds();
 
     assert!(messages().contains("changes may be lost"), "{}", messages());
     assert!(mount.log().contains("the changes of a file are lost"), "{}", mount.log());

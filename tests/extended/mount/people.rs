@@ -8,6 +8,9 @@ use dfs_tests::needs;
 const AS_USER: &str =
     r#"chmod 755 $LOCAL; as_user() { setpriv --reuid $1 --regid $1 --clear-groups "${@:2}"; }"#;
 
+/// A `--personal` mount shows every file as owned by the local user, and ignores mode bits.
+///
+/// Only the cluster's grants restrict access. Other mounts see the user's configured uid and gid.
 #[test]
 fn a_personal_mount_shows_all_files_as_its_own_and_only_grants_decide() {
     needs!();
@@ -38,6 +41,9 @@ fn a_personal_mount_shows_all_files_as_its_own_and_only_grants_decide() {
     );
 }
 
+/// A mount for several local users enforces modes and POSIX ACLs.
+///
+/// New files inherit default ACLs, and `cp -a` and `rsync` preserve them.
 #[test]
 fn a_shared_mount_enforces_homes_and_access_control_lists() {
     needs!("setfacl", "setpriv", "rsync");
@@ -47,7 +53,7 @@ fn a_shared_mount_enforces_homes_and_access_control_lists() {
 
     let mounted = Mounted::new(Cluster::start(1, 1), &["--allow-other"]);
     mounted.run_with(
-        &mounted.again(&["--allow-other"]),
+        &mounted.mount_again(&["--allow-other"]),
         &format!(
             r#"{AS_USER}; $DFS users add ann --uid 4001 --home $PREFIX/ann --no-file
             is '700 4001:4001' stat -c '%a %u:%g' ann; as_user 4001 touch ann/own; fails denied as_user 4002 ls ann
@@ -67,6 +73,8 @@ fn a_shared_mount_enforces_homes_and_access_control_lists() {
     );
 }
 
+/// If a mount in its own PID namespace loses a lock, writes to the locked descriptor fail, but the
+/// program's other changes still work.
 #[test]
 fn a_mount_in_a_container_fences_only_the_descriptor_of_a_lost_lock() {
     needs!("unshare", "flock");
@@ -87,6 +95,7 @@ fn a_mount_in_a_container_fences_only_the_descriptor_of_a_lost_lock() {
     );
 }
 
+/// `dfs-cli cp -r` preserves the access and default ACLs of directories.
 #[test]
 fn a_copy_of_a_tree_has_the_lists_and_the_attributes_of_its_directories() {
     needs!("setfacl", "getfacl");

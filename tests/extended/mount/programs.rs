@@ -16,8 +16,10 @@ pub fn tar_extracts_an_archive() {
     mount.run(&format!(
         "{TREE}; tar cf archive -C $LOCAL tree; tar xf archive; tar -g index -cf $LOCAL/full tree"
     ));
+    // A second mount sees the same tree. An incremental `tar` finds only the one edited file,
+    // although its size and mtime are unchanged.
 
-    mount.again(&[]).run(
+    mount.mount_again(&[]).run(
         r#"tar --compare -f archive; is 29 eval 'find tree | wc -l'; du tree
         tr 1 2 <tree/a/b/4 >$LOCAL/4; touch -r tree/a/b/4 $LOCAL/4; cp -p $LOCAL/4 tree/a/b/4
         is tree/a/b/4 eval "tar -g index --no-check-device -cvf $LOCAL/changes tree | grep -v '/$'"; rm -r tree"#,
@@ -36,7 +38,7 @@ pub fn git_keeps_a_repository() {
          switch main; git merge other; git gc"
     ));
 
-    mount.again(&[]).run(
+    mount.mount_again(&[]).run(
         "cd tree; git fsck --full --strict; is '' git status --short; is 2 git rev-list --count \
          HEAD",
     );
@@ -52,5 +54,5 @@ pub fn a_second_rsync_transfers_nothing() {
          $OTHER
         rsync -aH --link-dest=$OTHER $LOCAL/tree $OTHER/next; is 4 stat -c %h next/tree/a/b/hard"
     );
-    mount.run_with(&mount.again(&[]), &script);
+    mount.run_with(&mount.mount_again(&[]), &script);
 }

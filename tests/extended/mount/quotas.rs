@@ -37,6 +37,7 @@ fn a_write_fails_itself_if_it_exceeds_a_quota() {
     );
 }
 
+/// A `write` that reaches a quota is cut short, and returns the number of bytes really written.
 #[test]
 fn a_large_write_stops_at_a_quota_and_its_count_is_true() {
     needs!("python3");
@@ -44,10 +45,12 @@ fn a_large_write_stops_at_a_quota_and_its_count_is_true() {
     mount.run_python(&mount, "extended/mount/quotas/short_write.py");
 }
 
+/// Once a buffered write is lost, its file descriptor keeps failing until it is closed.
+///
 /// A second mount uses up the quota after the first has buffered a write.
 #[test]
 fn a_handle_that_has_lost_bytes_fails_until_it_is_closed() {
     needs!("python3");
     let first = Mounted::shared();
-    first.run_python(&first.again(&[]), "extended/mount/quotas/lost_write.py");
+    first.run_python(&first.mount_again(&[]), "extended/mount/quotas/lost_write.py");
 }

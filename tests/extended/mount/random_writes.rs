@@ -55,7 +55,7 @@ fn an_fsync_uploads_only_what_was_written_however_large_and_old_the_file_is() {
         "{blobs:?}"
     );
 
-    let other_mount = mount.again(&[]);
+    let other_mount = mount.mount_again(&[]);
     let file = File::open(other_mount.path("f")).unwrap();
     for number in (0..ROUNDS * WRITES).step_by(97) {
         let mut block = [0; BLOCK];
@@ -97,6 +97,7 @@ fn scattered_writes_are_merged_in_the_background_and_change_no_revision() {
     fs::write(mount.path("f"), &content).unwrap();
     let file = File::options().write(true).open(mount.path("f")).unwrap();
 
+    // Each one-byte write splits the file into two more extents, about 8,400 in all.
     // Make more separate writes than fit into one commit.
     for offset in (0..4200).map(|number| number * 13) {
         content[offset] ^= 1;

@@ -11,11 +11,12 @@ use std::io::{ErrorKind, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 
+/// A listing in one mount leaves no stale entry cached when another mount then replaces the file.
 #[test]
 fn stat_and_open_agree_about_a_file_that_was_replaced_after_a_listing() {
     needs!();
     let first = Mounted::shared();
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
 
     first.run_with(
         &second,
@@ -41,9 +42,10 @@ fn stat_and_open_agree_about_a_file_that_was_replaced_after_a_listing() {
 fn only_one_of_two_mounts_makes_the_same_rename() {
     needs!();
     let first = Mounted::shared();
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
     first.run("touch closed open replacing replacing-claimed; mkdir directory another");
 
+    // Each job is a file or a directory. For `replacing`, the new name already exists.
     for job in ["closed", "open", "replacing", "directory", "another"] {
         let mut listing = fs::read_dir(&second.root).unwrap();
         assert!(listing.by_ref().count() >= 5);
@@ -65,7 +67,7 @@ fn only_one_of_two_mounts_makes_the_same_rename() {
 fn files_and_directories_are_exchanged() {
     needs!();
     let first = Mounted::shared();
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
     let exchange = |mount: &Mounted, a, b| {
         renameat_with(CWD, mount.path(a), CWD, mount.path(b), RenameFlags::EXCHANGE)
     };
@@ -82,6 +84,7 @@ fn files_and_directories_are_exchanged() {
         done"#,
     );
 
+    // An exchange fails with a descendant, or with a missing name.
     assert_eq!(
         [exchange(&first, "b", "b/f/g"), exchange(&first, "a", "c")],
         [Err(Errno::INVAL), Err(Errno::NOENT)]
@@ -90,9 +93,10 @@ fn files_and_directories_are_exchanged() {
     let writer = first.writer("new", b"not stored yet");
     assert_eq!(exchange(&first, "new", "a/d"), Ok(()));
     assert_eq!([first.stored("a/d"), first.stored("new")], [&b"not stored yet"[..], b"file\n"]);
-    dfs_tests::mount::ended(writer).succeeds();
+    dfs_tests::mount::wait_for_exit(writer).succeeds();
 }
 
+/// Linking an `O_TMPFILE` file publishes its full content, even after an earlier link has failed.
 #[test]
 fn a_temporary_file_gets_its_name_whole_and_survives_a_refused_link() {
     needs!();
@@ -122,7 +126,9 @@ fn a_temporary_file_gets_its_name_whole_and_survives_a_refused_link() {
         );
 
         file.write_all(b" and more").and_then(|()| file.sync_all()).unwrap();
-        first.again(&[]).run(&format!("is '{inode_number} 1 400 16' stat -c '%i %h %a %s' {name}"));
+        first
+            .mount_again(&[])
+            .run(&format!("is '{inode_number} 1 400 16' stat -c '%i %h %a %s' {name}"));
     }
 
     first.run("is $'labelled\\nplain\\ntaken' ls d");

@@ -13,7 +13,7 @@ fn the_root_of_the_cluster_keeps_its_attributes() {
     first.run(&format!("{owner}; mkdir d; chown $owner .; chmod 1777 .; touch -d @1000 ."));
     setxattr(&first.root, "user.a", b"1", XattrFlags::empty()).unwrap();
 
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
     second.run(&format!(r#"{owner}; is "1777 $owner 1000 3" stat -c '%a %u:%g %Y %h' ."#));
     assert_eq!(getxattr(&second.root, "user.a", &mut [0_u8; 1]), Ok(1));
 }
@@ -26,6 +26,6 @@ fn a_directory_of_several_pages_is_listed_and_removed() {
     let writer = mount.writer("d/1201", b"not stored yet");
 
     mount.run("diff <(seq 1201) <(ls d | sort -n); rm -r d");
-    dfs_tests::mount::ended(writer).succeeds();
+    dfs_tests::mount::wait_for_exit(writer).succeeds();
     mount.run("is '' ls");
 }

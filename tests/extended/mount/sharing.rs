@@ -1,17 +1,18 @@
 //! Guarantees 102 and 104: when other clients see a mount's writes, and what the writes cost.
 
 use dfs_tests::cluster::{Cluster, bytes, wait_until};
-use dfs_tests::mount::{MIB, Mounted, ended};
+use dfs_tests::mount::{MIB, Mounted, wait_for_exit};
 use dfs_tests::needs;
 use std::fs::{self, File};
 use std::io::Read;
 use std::os::unix::fs::FileExt;
 
+/// Rewriting a file keeps its inode. Other clients see the old content or a prefix of the new one.
 #[test]
 pub fn others_see_a_new_content_grow_in_place() {
     needs!();
     let first = Mounted::shared();
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
     let old = bytes(3 * MIB, 1);
     let new = bytes(9 * MIB, 2);
     fs::write(first.path("f"), &old).unwrap();
@@ -23,7 +24,7 @@ pub fn others_see_a_new_content_grow_in_place() {
     let stored_bytes = first.stored("f");
     assert!(stored_bytes == [b"changed", &old[7..]].concat() || new.starts_with(&stored_bytes));
 
-    ended(writer).succeeds();
+    wait_for_exit(writer).succeeds();
     assert!(fs::read(second.path("f")).unwrap() == new);
     let mut bytes_read = Vec::new();
     assert!(
@@ -36,8 +37,9 @@ pub fn others_see_a_new_content_grow_in_place() {
 pub fn two_mounts_that_append_lose_nothing() {
     needs!();
     let first = Mounted::shared();
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
 
+    // Four processes, two in each mount, together append the numbers 0 to 199.
     let appenders = [(&first, 0), (&second, 1), (&first, 2), (&second, 3)].map(|(mount, start)| {
         mount
             .shell(&format!("for n in $(seq {start} 4 199); do printf '%0300d\\n' $n >>log; done"))
@@ -45,7 +47,7 @@ pub fn two_mounts_that_append_lose_nothing() {
             .unwrap()
     });
     for appender in appenders {
-        ended(appender).succeeds();
+        wait_for_exit(appender).succeeds();
     }
 
     for mount in &[first, second] {
@@ -65,7 +67,7 @@ fn a_new_file_is_uploaded_while_it_is_written_and_memory_is_bounded() {
         mount.cluster.json(&["nodes"])["storage"][0]["chunks"].as_u64() >= Some(12)
     });
     for writer in writers {
-        ended(writer).succeeds();
+        wait_for_exit(writer).succeeds();
     }
 
     mount.run("ls | xargs -P 7 -n 1 cmp 0");
@@ -78,11 +80,12 @@ fn a_new_file_is_uploaded_while_it_is_written_and_memory_is_bounded() {
     ));
 }
 
+/// Two mounts that create the same name share one file. With `O_EXCL`, the second one fails.
 #[test]
 fn two_mounts_can_create_the_same_file_unless_it_is_a_lock_file() {
     needs!();
     let first = Mounted::shared();
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
 
     let create = |mount: &Mounted| {
         File::options().write(true).create(true).truncate(false).open(mount.path("f")).unwrap()

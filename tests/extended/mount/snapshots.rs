@@ -7,6 +7,9 @@ use dfs_tests::needs;
 use dfs_tests::s3::S3;
 use std::sync::Arc;
 
+/// Restoring one path from a snapshot keeps the hard links within that path.
+///
+/// A link to the same file outside the path keeps its newer content.
 #[test]
 fn restoring_a_part_finds_its_hard_links_and_changes_nothing_outside() {
     needs!();
@@ -20,6 +23,7 @@ fn restoring_a_part_finds_its_hard_links_and_changes_nothing_outside() {
     Mounted::shared().run(script);
 }
 
+/// After `b` is renamed over `empty`, restoring a snapshot makes them separate files again.
 #[test]
 fn a_restored_file_does_not_stay_a_hard_link_of_the_one_that_had_replaced_it() {
     needs!();
@@ -29,6 +33,9 @@ fn a_restored_file_does_not_stay_a_hard_link_of_the_one_that_had_replaced_it() {
     Mounted::shared().run(script);
 }
 
+/// `ls`, `cat`, `get`, `sync` and `cp` work on paths below `.snapshots`.
+///
+/// The script also checks that snapshots are read-only, and that a held one cannot be deleted.
 #[test]
 fn commands_that_read_files_read_snapshots() {
     needs!("setfacl", "getfacl");
@@ -75,10 +82,12 @@ fn a_schedule_takes_its_first_snapshot_soon_and_a_versioned_bucket_gets_new_vers
         ),
         ("old", etag.as_deref(), Some("red"))
     );
+    // The restore added a third version of `a`, and a delete marker for `b`.
     assert_eq!(s3.get("/kept?versions").send().values("Key"), ["a", "a", "a", "b", "b"]);
     s3.put("/kept/.snapshots/x").body("x").send().fails(403, "AccessDenied");
 }
 
+/// The commands `why` and `replication` also cover a file that exists only in a snapshot.
 #[test]
 fn why_and_replication_reach_what_snapshots_keep() {
     needs!();
@@ -88,6 +97,9 @@ fn why_and_replication_reach_what_snapshots_keep() {
     Mounted::new(Cluster::start(1, 3), &[]).run(script);
 }
 
+/// A snapshot taken during `pgbench` restores to a consistent database.
+///
+/// PostgreSQL must recover every earlier transaction, with matching balances and valid checksums.
 #[test]
 #[ignore = "needs PostgreSQL and root; .ci/nightly runs it"]
 fn postgresql_starts_from_the_restored_snapshot_of_a_running_database() {
@@ -104,6 +116,7 @@ fn postgresql_starts_from_the_restored_snapshot_of_a_running_database() {
     Mounted::new(Cluster::start(1, 1), &["--allow-other"]).run(script);
 }
 
+/// With the Samba share from `docs/MOUNT.md`, SMB clients see snapshots as "Previous Versions".
 #[test]
 #[ignore = "needs Samba and root; .ci/nightly runs it"]
 fn samba_shows_previous_versions_with_the_settings_of_the_manual() {
@@ -139,6 +152,9 @@ fn samba_shows_previous_versions_with_the_settings_of_the_manual() {
     ));
 }
 
+/// A snapshot restore works within a nearly full quota, and continues after one path fails.
+///
+/// The file `a` cannot be restored because a directory with a quota has taken its name.
 #[test]
 fn a_restore_makes_space_in_a_quota_and_goes_on_after_a_name_that_it_cannot_restore() {
     needs!();

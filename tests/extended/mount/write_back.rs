@@ -1,19 +1,20 @@
-//! Guarantees 102 and 105: when a mount stores writes, and what programs see if it cannot.
+//! Guarantees 102 and 105: when a mount writes data back, and what programs see if it cannot.
 
 use dfs_nodes::fault::NodeFault;
 use dfs_tests::cluster::{Cluster, wait_until};
-use dfs_tests::mount::{Mounted, ended};
+use dfs_tests::mount::{Mounted, wait_for_exit};
 use dfs_tests::needs;
 use rustix::process::{Signal, kill_process};
 use std::fs::{self, File};
 use std::io::{Read, Write};
 
+/// Other mounts see writes to a file that is still open, and those writes survive a mount's crash.
 #[test]
 fn others_can_follow_an_open_log_and_it_survives_its_mount() {
     needs!();
     let mut first = Mounted::shared();
-    let second = first.again(&[]);
-    let third = first.again(&[]);
+    let second = first.mount_again(&[]);
+    let third = first.mount_again(&[]);
     first.run(": >log");
 
     let mut tail = second.shell("exec tail -s 0.1 -f log >$LOCAL/tailed").spawn().unwrap();
@@ -34,7 +35,7 @@ fn others_can_follow_an_open_log_and_it_survives_its_mount() {
     tail.kill().and_then(|()| tail.wait()).unwrap();
 
     first.process.kill().and_then(|()| first.process.wait()).unwrap();
-    ended(writer).fails(1, "not connected");
+    wait_for_exit(writer).fails(1, "not connected");
     assert_eq!(first.stored("log"), b"1\n2\n");
 }
 
@@ -42,11 +43,13 @@ fn others_can_follow_an_open_log_and_it_survives_its_mount() {
 fn a_full_cluster_is_reported_and_writes_work_again_when_there_is_space() {
     needs!();
     let mount = Mounted::new(Cluster::start(1, 1), &[]);
-    // Only the first mount is asked for its free space, so the second one finds out when it writes.
-    let unaware_mount = mount.again(&[]);
+    // The test calls `statvfs` only on the first mount, so the second one learns of the full disk
+    // only when it writes.
+    let unaware_mount = mount.mount_again(&[]);
     let cluster = &mount.cluster;
     mount.run("for name in conf late emptied; do echo old >$name; done");
 
+    // The node reads the fault to inject from a file when it receives SIGUSR1.
     let set_full = |is_full: bool| {
         let fault = if is_full { NodeFault::FullDisk as u8 } else { 0 };
         fs::write(cluster.data("storage-1").with_file_name("fault"), [fault]).unwrap();
@@ -78,12 +81,13 @@ fn stalled_writes_do_not_hold_up_other_files() {
     let mount = Mounted::new(Cluster::start(1, 1), &[]);
     mount.cluster.launcher(&["kill", "storage-1"]);
 
-    // When the forked child exits, it closes the file, and the mount starts to store it. The large
-    // write then waits for that.
+    // The forked child closes the file when it exits, which starts a write-back. That blocks
+    // without a storage node, and the large write waits behind it.
     let stall = r#"perl -e 'open F, ">", $ARGV[0]; syswrite F, "a"; fork or exit; sleep 1; syswrite F, "b" x 1e6; close F or die'"#;
     let stalled_writers =
         mount.shell(&format!("seq 12 | xargs -P 12 -n 1 {stall}")).spawn().unwrap();
 
+    // Wait until the mount has an unlinked temporary file open, and then use other files.
     let descriptors = format!("/proc/{}/fd", mount.process.id());
     mount.run(&format!(
         "is_parked() {{ [[ $(ls -l {descriptors}) == *deleted* ]]; }}; soon is_parked; mkdir d; \
@@ -92,9 +96,9 @@ fn stalled_writes_do_not_hold_up_other_files() {
     let other_writer = mount.writer("other", b"content");
 
     mount.cluster.launcher(&["restart", "storage-1"]);
-    ended(stalled_writers).succeeds();
-    ended(other_writer).succeeds();
-    mount.again(&[]).run(
+    wait_for_exit(stalled_writers).succeeds();
+    wait_for_exit(other_writer).succeeds();
+    mount.mount_again(&[]).run(
         "for name in {1..12}; do cmp $name <(printf a; head -c 1000000 /dev/zero | tr '\\0' b); \
          done",
     );

@@ -39,7 +39,7 @@ const SECRET: &str = "secret";
 enum By {
     Name,
     Id,
-    /// By the id of the bucket, and a key.
+    /// By the bucket's id and an object key.
     Bucket,
     /// By the nonce of the writer's upload.
     Upload,
@@ -66,6 +66,7 @@ struct Case {
     send: Send,
 }
 
+/// Wraps a request as a test case, to be sent directly or on behalf of an S3 user (a signer).
 fn case<R: Request<Reply: Debug> + Clone>(by: By, request: R) -> Case {
     let send: Send = Box::new(move |peer, node, signer| {
         let request = request.clone();
@@ -108,7 +109,7 @@ struct Fixture {
     /// Two multipart uploads of the admin.
     multiparts: Vec<Multipart>,
     now: ClusterTime,
-    /// Counts the calls of [`Fixture::number`].
+    /// The number of unique ids that [`Fixture::number`] has returned.
     requests: Cell<u128>,
 }
 
@@ -141,6 +142,7 @@ fn create_bucket(name: &str) -> CreateBucket {
 }
 
 impl Fixture {
+    /// Creates the bucket `secret`, with its grants, a file, a deleted file and open uploads.
     async fn new(cluster: &Cluster, admin: &TestPeer, writer: &TestPeer) -> Fixture {
         let run = |line: &str| cluster.run(&line.split(' ').collect::<Vec<_>>()).succeeds();
         cluster.put_replicated("secret/secret-file", b"bytes");
@@ -235,7 +237,7 @@ impl Fixture {
         1000 + self.requests.get()
     }
 
-    /// Wraps a request with a new request key.
+    /// Wraps a request with a new idempotency key.
     fn once<R>(&self, request: R) -> Once<R> {
         let id = RequestId(self.number());
         let time = FileTime(1);
@@ -660,10 +662,13 @@ fn is_expected(user: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
     let is_denied = matches!(refusal, Some(Refusal::AccessDenied { .. })) || is_one_denied(answer);
 
     match (user, row.requirement, by) {
+        // The first matching rule applies. The reader may list and read, the writer may also write,
+        // and the stranger has no rights.
         ("removed", ..) => {
             answer.is_err() && refusal.is_none_or(|refusal| *refusal == Refusal::Revoked)
         }
         _ if !row.roles.contains(&Role::Client) => refusal == Some(&Refusal::NotPermitted),
+        // A request for administrators must not be open to the client role at all.
         (_, Requirement::Admin, _) => false,
         (_, Requirement::Observer, _) => matches!(refusal, Some(Refusal::NotObserver { .. })),
         // A request without a case is sent as an empty message, so it may be refused as malformed.
@@ -683,6 +688,7 @@ fn is_expected(user: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
                     Some(Refusal::DirectoryGone | Refusal::Bucket(BucketRefusal::NoSuchBucket))
                 )
         }
+        // To a stranger, an id must look as if it did not exist.
         ("stranger", ..) => {
             matches!(refusal, Some(Refusal::NotFound | Refusal::DirectoryGone))
                 || answer

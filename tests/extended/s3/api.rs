@@ -35,6 +35,7 @@ fn an_unknown_operation_is_not_taken_for_a_put_or_a_delete() {
         request.send().fails(400, "InvalidArgument");
     }
 
+    // None of the refused requests changed anything. Cache-busting parameters are ignored.
     assert_eq!(s3.get(&format!("{object}?v=2&1700000000")).send().succeeds().text(), "precious");
     s3.head(&format!("/{empty_bucket}")).send().succeeds();
     s3.head("/never-made").send().fails(404, "");
@@ -63,6 +64,7 @@ fn what_sdks_add_to_a_request_is_accepted() {
     );
 }
 
+/// The gateway honours CDATA, and refuses unexpected text, attributes and elements in XML bodies.
 #[test]
 fn xml_is_read_as_xml_or_refused() {
     let s3 = S3::shared();
@@ -131,6 +133,7 @@ fn versions_and_delete_markers_are_listed_in_one_order() {
     assert_eq!(page.send().succeeds().values("VersionId"), newest_first[1..4]);
 }
 
+/// A user cannot name a bucket `home`, or after another user's deleted directory or bucket.
 #[test]
 fn a_user_gets_no_bucket_with_a_name_that_others_use() {
     let s3 = S3::shared();

@@ -127,9 +127,10 @@ fn aws_syncs_a_tree_in_both_directions() {
     );
 }
 
-/// `aws` sends such a request for an empty file, and gets no `100 Continue`.
+/// The gateway closes the connection after an empty PUT with `Expect: 100-continue`.
 ///
-/// If the connection stayed open, its next request on it would hang.
+/// `aws` sends this for an empty file and gets no `100 Continue`. Its next request on the same
+/// connection would hang.
 #[test]
 fn the_connection_ends_after_an_empty_body_that_expects_a_continue() {
     let s3 = dfs_tests::s3::S3::shared();

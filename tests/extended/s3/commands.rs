@@ -184,6 +184,8 @@ fn buckets_are_created_adopted_and_removed_within_a_limit() {
 }
 
 /// Tests guarantee 168 (`docs/GUARANTEES.md`).
+///
+/// Revoking a client's certificate also revokes the S3 access keys that were created with it.
 #[test]
 fn the_access_key_of_a_thief_ends_with_the_stolen_client_file() {
     let cluster = Cluster::with_gateways(1, 1, 1);

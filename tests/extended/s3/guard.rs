@@ -45,6 +45,8 @@ fn a_header_that_is_not_signed_cannot_turn_an_upload_into_a_copy() {
     s3.connect()
         .finish(&altered(binary_header_request, ";x-amz-date,", ";x-amz-date;x-amz-meta-a,"))
         .fails(400, "InvalidArgument");
+
+    // The list of signed headers must contain `host` exactly once.
     s3.connect().finish(&altered(put(), "=host;", "=host;host;")).fails(403, "AccessDenied");
     s3.connect().finish(&altered(put(), "=host;", "=")).fails(403, "AccessDenied");
 
@@ -56,6 +58,7 @@ fn a_header_that_is_not_signed_cannot_turn_an_upload_into_a_copy() {
         .succeeds();
 }
 
+/// The gateway refuses duplicate, outdated and wrong signatures, and large clock skew.
 #[test]
 fn a_request_has_one_signature_that_expires() {
     let s3 = S3::shared();
@@ -107,6 +110,7 @@ fn a_presigned_url_allows_one_request_for_at_most_seven_days() {
     s3.bucket("presigned");
     s3.put("/presigned/a b+c?x-amz-meta-color=red").presigned(60).body("text").send().succeeds();
 
+    // Builds a GET that was signed `age` seconds ago, and is valid for `seconds`.
     let get = |age: i64, seconds: i64| {
         s3.get("/presigned/a b+c").signed_by(signer(&s3, -age)).presigned(seconds as u64)
     };
@@ -216,7 +220,9 @@ fn signed_form(s3: &S3, bucket: &str, key: &str, field: Field<'_>, file: &[u8]) 
     form_with_prefix(s3, bucket, key, field, "", file)
 }
 
-/// Like [`signed_form`], but the policy requires the field's value to start with `prefix`.
+/// Returns a browser's POST upload that was signed an hour ago.
+///
+/// Its policy requires a key below `in/`, and a value of `field` that starts with `prefix`.
 fn form_with_prefix(
     s3: &S3,
     bucket: &str,
@@ -282,6 +288,7 @@ fn a_form_stores_its_file_if_its_policy_allows_that() {
     assert_eq!(s3.get("/forms").send().values("Key"), ["in/cat.jpg", "in/tagged"]);
 }
 
+/// Ambiguous multipart headers or a list of content types cannot bypass a POST upload's policy.
 #[test]
 fn a_form_cannot_hide_a_field_or_a_content_type_from_its_policy() {
     let s3 = S3::shared();
@@ -330,6 +337,8 @@ fn an_upload_of_a_range_is_not_taken_for_the_whole_object() {
         .fails(501, "NotImplemented");
 }
 
+/// Repeated overwrites fill a quota's trash. The gateway then returns `SlowDown` instead of
+/// waiting.
 #[test]
 fn an_upload_that_would_wait_long_for_the_trash_of_its_quota_is_told_to_slow_down() {
     let s3 = S3::shared();
@@ -370,6 +379,7 @@ fn a_form_with_signature_version_2_must_expire_within_a_week() {
             .contains("seven days")
     );
 
+    // The same form is invalid if its expiry date has a space in place of the `T`.
     let policy_with_space = BASE64_STANDARD
         .encode(r#"{"expiration":"2200-01-01 00:00:00+00:00","conditions":[{"key":"a"}]}"#);
     form(
@@ -420,6 +430,8 @@ fn forms_are_streamed_within_the_sizes_of_their_policy() {
 }
 
 /// Tests guarantee A153 (`docs/GUARANTEES.md`).
+///
+/// The same key id is imported with three secrets in turn. A cached old secret must never work.
 #[test]
 fn a_gateway_notices_at_once_that_a_key_it_remembers_was_revoked_or_replaced() {
     let s3 = S3::shared();
@@ -448,6 +460,7 @@ fn a_gateway_notices_at_once_that_a_key_it_remembers_was_revoked_or_replaced() {
     put(&third).fails(403, "InvalidAccessKeyId");
 }
 
+/// The gateway soon refuses a revoked key before `100 Continue`, so it buffers no body for it.
 #[test]
 fn a_revoked_key_soon_takes_no_memory_even_if_its_requests_never_reach_the_leader() {
     let s3 = import(&S3::shared(), "stolen", "a-stolen-secret");
@@ -461,6 +474,7 @@ fn a_revoked_key_soon_takes_no_memory_even_if_its_requests_never_reach_the_leade
     });
 }
 
+/// The gateway caches valid access keys, and rate-limits its lookups of unknown ones.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
 fn unknown_keys_reach_the_leader_at_a_bounded_rate_and_known_ones_seldom() {

@@ -5,6 +5,7 @@ use dfs_tests::s3::S3;
 use dfs_tests::s3::gateway::GatewayProcess;
 use rustix::process::Signal;
 
+/// A gateway that resumes after a pause drops the writes of clients that disconnected meanwhile.
 #[test]
 fn a_gateway_that_has_stood_still_changes_nothing_for_clients_that_have_gone() {
     let s3 = S3::shared();

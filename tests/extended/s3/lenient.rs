@@ -3,6 +3,7 @@
 use dfs_tests::s3::S3;
 use dfs_tests::s3::signature::Signer;
 
+/// Unusual header values, such as UTF-8 or invalid ranges, are tolerated but still authenticated.
 #[test]
 fn odd_headers_pass_and_still_need_a_right_signature() {
     let s3 = S3::shared();
@@ -56,6 +57,7 @@ fn odd_headers_pass_and_still_need_a_right_signature() {
     }
 }
 
+/// The gateway accepts the region `US` that s3cmd sends, and still checks the signature and body.
 #[test]
 fn the_region_of_s3cmd_passes_and_still_needs_a_right_signature_and_body() {
     let s3 = S3::shared();
@@ -75,6 +77,7 @@ fn the_region_of_s3cmd_passes_and_still_needs_a_right_signature_and_body() {
     assert_eq!(s3.get("/odd-region/a").send().text(), "signed-bytes");
 }
 
+/// The bucket policy that the MinIO client `mc` generates makes only the prefix `pub` public.
 #[test]
 fn a_prefix_is_public_as_mc_writes_it() {
     let s3 = S3::shared();

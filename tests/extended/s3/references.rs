@@ -6,7 +6,7 @@ use dfs_tests::s3::S3;
 use serde_json::Value;
 
 /// Creates a bucket with object lock.
-fn vault(s3: &S3, name: &str) {
+fn create_locked_bucket(s3: &S3, name: &str) {
     s3.put(&format!("/{name}"))
         .header("x-amz-bucket-object-lock-enabled", "true")
         .send()
@@ -35,12 +35,15 @@ fn json(s3: &S3, arguments: &[&str]) -> Value {
 }
 
 /// Tests guarantees A87 and A171 (`docs/GUARANTEES.md`).
+///
+/// `verify`, `fsck` and `why` report lost data in older versions, multipart parts and the trash.
+/// `give-up` accepts the loss, which clears the alarm.
 #[test]
 fn lost_versions_parts_and_trash_are_named_and_can_be_given_up() {
     let s3 = S3::start(1, 2, 1);
     let run = |line: &str| s3.cluster.run(&line.split(' ').collect::<Vec<_>>());
     let contents = [1, 2, 3].map(|seed| bytes(50_000, seed));
-    vault(&s3, "vault");
+    create_locked_bucket(&s3, "vault");
     let version = put(&s3, "/vault/db", &contents[0], true);
     put(&s3, "/vault/db", b"a later version", false);
     let upload = put_part(&s3, "/vault/big", &contents[1]);
@@ -54,6 +57,7 @@ fn lost_versions_parts_and_trash_are_named_and_can_be_given_up() {
     );
     run("give-up vault --yes").fails(3, "nothing to give up");
 
+    // `--keepers` splits the usage by the kind of reference. Entry 4 of `df` is the trash.
     let usage = run("du vault --keepers --json").succeeds().stdout;
     assert!(
         usage.contains(r#""keeper":"older_version","count":1,"stored_bytes":50000,"quota":"used""#),
@@ -117,7 +121,7 @@ fn older_versions_and_parts_follow_replication() {
             && report["under_replicated_chunks"] == 0
     };
 
-    vault(&s3, "vault");
+    create_locked_bucket(&s3, "vault");
     run("replication vault --copies 1").succeeds();
     let locked_version = put(&s3, "/vault/locked", b"one", true);
     for (object, content) in [("/vault/locked", "two"), ("/vault/gone", "three")] {

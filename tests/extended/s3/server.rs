@@ -158,6 +158,7 @@ fn a_gateway_does_not_start_on_a_used_address_or_with_http_for_other_machines() 
     start("0.0.0.0:0").fails(2, "allow_http");
 }
 
+/// With `--domains`, the gateway takes the bucket from a host name such as `BUCKET.s3.example.com`.
 #[test]
 fn a_host_below_a_domain_names_the_bucket() {
     let gateway = GatewayProcess::start(&S3::shared(), &["--domains", "s3.example.com"]);
@@ -181,6 +182,10 @@ fn a_host_below_a_domain_names_the_bucket() {
     }
 }
 
+/// A virtual-hosted request for an unconfigured domain is refused, not read as path-style.
+///
+/// Otherwise the key `misled/dump` would go to the bucket `misled`. The gateway refuses only if the
+/// host name starts with one of the caller's buckets.
 #[test]
 fn a_bucket_in_front_of_an_unknown_domain_does_not_lead_to_the_bucket_that_the_key_begins_with() {
     let s3 = S3::shared();
@@ -188,7 +193,8 @@ fn a_bucket_in_front_of_an_unknown_domain_does_not_lead_to_the_bucket_that_the_k
     s3.bucket("misled");
     s3.new_user("squatter").bucket("squatted");
 
-    // These hosts name a bucket that does not exist yet, and another user's bucket.
+    // These hosts start with a bucket that does not exist yet, and with another user's bucket. Both
+    // requests are therefore path-style.
     put("in-front.s3.example.test").succeeds();
     put("squatted.example.test").succeeds();
 
@@ -238,6 +244,8 @@ fn a_gateway_with_domains_also_serves_the_names_in_its_certificate() {
             .send_on(&mut connect_securely(&gateway.s3).0)
             .status
     };
+    // The certificate covers the first three hosts, but the third starts with the bucket's name, so
+    // it looks like a virtual-hosted request.
     let hosts = [
         "named.example.org",
         "any.wild.example.org",
@@ -359,6 +367,7 @@ fn neither_idle_connections_nor_one_user_keep_others_out() {
     let other = gateway.s3.new_user("patient");
     greedy.bucket("crowded");
 
+    // One user can keep only half of the six connections busy.
     let uploads = [(); 3].map(|()| begin_upload(greedy, "/crowded/a", 4));
     greedy.get("/").send().fails(503, "SlowDown");
 
@@ -374,6 +383,7 @@ fn neither_idle_connections_nor_one_user_keep_others_out() {
     drop(idle);
 }
 
+/// At its connection limit, a gateway closes anonymous connections to admit other clients.
 #[test]
 fn neither_busy_connections_nor_slow_forms_without_a_key_keep_others_out() {
     let gateway = GatewayProcess::start(&S3::shared(), &["--max-connections", "4"]);
@@ -397,7 +407,8 @@ fn neither_busy_connections_nor_slow_forms_without_a_key_keep_others_out() {
     });
 
     s3.get("/").send().succeeds();
-    // The gateway closed a form's connection early: a form that times out gets a response.
+    // At least one connection was closed without a response. It was evicted, because a timeout
+    // would have sent one.
     assert!(forms.into_iter().any(|form| form.rest().is_empty()));
 }
 

@@ -105,6 +105,8 @@ struct ChunkedUpload<'a> {
 }
 
 impl<'a> ChunkedUpload<'a> {
+    /// Builds the request head for `length` bytes. With `is_signed`, each chunk gets a signature
+    /// too.
     fn new(s3: &'a S3, target: &str, length: usize, is_signed: bool) -> ChunkedUpload<'a> {
         let kind = if is_signed { "AWS4-HMAC-SHA256" } else { "UNSIGNED" };
         let mut request = s3
@@ -259,6 +261,7 @@ fn an_upload_reaches_a_bucket_that_another_gateway_has_created_again() {
     other.bucket("created-again");
 
     for size in SIZES {
+        // The GET makes the first gateway cache the bucket, which the second one then recreates.
         s3.get("/created-again/a").send().fails(404, "NoSuchKey");
         other.delete("/created-again").send().succeeds();
         other.bucket("created-again");

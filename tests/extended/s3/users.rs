@@ -21,11 +21,13 @@ fn the_quota_of_a_user_covers_its_home_and_all_its_buckets() {
     assert_eq!(s3.cluster.json(&["quota", "bounded-two"])["used_bytes"], 800_000);
     assert_eq!(run(&s3, "quota").succeeds().stdout.matches("all else of bounded").count(), 1);
 
+    // Giving a bucket to another owner frees its share of the quota.
     run(&s3, "s3 bucket set bounded-one --owner dev").succeeds();
     put("bounded-one").fails(403, "AccessDenied");
     put("bounded-two").succeeds();
 }
 
+/// Using object lock needs a per-user permission, which also limits the retention period.
 #[test]
 fn object_lock_needs_a_permission_with_a_longest_retention() {
     let s3 = S3::shared().new_user("locker");
@@ -70,6 +72,7 @@ fn object_lock_needs_a_permission_with_a_longest_retention() {
     assert_eq!(s3.head("/locker-vault/b").send().header("x-amz-object-lock-mode"), None);
 }
 
+/// A disabled user can be enabled again, and a removed user's bucket stays usable for others.
 #[test]
 fn a_disabled_user_returns_and_a_bucket_outlasts_its_owner() {
     let owner = S3::shared().new_user("leaver");
@@ -100,6 +103,7 @@ fn a_disabled_user_returns_and_a_bucket_outlasts_its_owner() {
     assert_eq!(guest.get("/left-behind?acl").send().values("ID"), ["stayer", "stayer"]);
 }
 
+/// Only an administrator can purge a file that was deleted less than `purge_after_ms` ago.
 #[test]
 fn only_an_administrator_purges_what_is_young() {
     let s3 = S3::start(1, 1, 1);
@@ -120,6 +124,7 @@ fn only_an_administrator_purges_what_is_young() {
     run(&s3, "purge home/ann/a --yes").succeeds();
 }
 
+/// A user cannot evade its quota by removing buckets or grants. Removing the user lifts the quota.
 #[test]
 fn a_user_cannot_leave_its_quota_and_it_ends_with_the_user() {
     let s3 = S3::shared();

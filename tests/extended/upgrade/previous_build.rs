@@ -52,6 +52,7 @@ struct MixedCluster {
 }
 
 impl MixedCluster {
+    /// Starts three servers with the previous build, connects both builds, and writes initial data.
     fn start() -> MixedCluster {
         let mut mixed = MixedCluster {
             previous: previous_build(),
@@ -80,7 +81,7 @@ impl MixedCluster {
                 format!("{} --data a{machine} b{machine} --same-disk", join_command("metadata")),
             );
         }
-        site.until_whole(3, 6);
+        site.until_nodes_healthy(3, 6);
 
         mixed.run(&previous, "users add dev --no-file");
         mixed.run(&previous, "users set dev --buckets 5");
@@ -128,10 +129,12 @@ impl MixedCluster {
         mixed
     }
 
+    /// Returns the previous build's mount, command line and gateway.
     fn old_interfaces(&self) -> &[Interface] {
         &self.interfaces[..self.interfaces.len() / 2]
     }
 
+    /// Returns this build's mount, command line and gateway.
     fn new_interfaces(&self) -> &[Interface] {
         &self.interfaces[self.interfaces.len() / 2..]
     }
@@ -168,7 +171,7 @@ impl MixedCluster {
         });
 
         self.run(program, &format!("maintenance --host m{machine} --cancel"));
-        self.site.until_whole(3, 6);
+        self.site.until_nodes_healthy(3, 6);
     }
 
     fn s3(&self, gateway: &str, method: &str, target: &str) -> Request {
@@ -318,7 +321,7 @@ impl MixedCluster {
 
     /// Mirrors the bucket `plain` to a new cluster, and that cluster's `incoming` to this one.
     fn use_mirrors(&self) {
-        let other_site = Site::founded("a1");
+        let other_site = Site::with_disks("a1");
         other_site.follow(1, &self.site, "plain");
         for (index, interface) in self.old_interfaces().iter().enumerate() {
             self.write(interface, "plain/mirrored", format!("door {index}").as_bytes());
@@ -389,8 +392,7 @@ impl MixedCluster {
         }
     }
 
-    /// Waits until the nodes have compared their states, and checks that none has found a
-    /// difference.
+    /// Gives the metadata nodes time to compare their state digests, and checks that none diverged.
     fn assert_states_agree(&self) {
         // Keep adding log entries: the leader asks for the digests every ten seconds, and 0.1.0
         // computes one only every 64 entries.
@@ -418,6 +420,7 @@ impl Drop for MixedCluster {
     }
 }
 
+/// Runs a rolling upgrade, a rollback and a second upgrade under load, and then uses new features.
 #[test]
 #[ignore = "needs another build; run scripts/upgrade"]
 fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_each_new_feature() {
@@ -434,6 +437,7 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
         });
         mixed.work(2 * step + 1);
 
+        // Once the first file exists, hard-link it through the old mount, for the snapshot test.
         if let (0, Interface::Mount(root)) = (step, &mixed.interfaces[0]) {
             fs::hard_link(root.join("plain/0-0"), root.join(LINK)).unwrap();
         }

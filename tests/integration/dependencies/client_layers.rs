@@ -88,8 +88,8 @@ fn methods_above(sources: &[SourceFile], layer: usize) -> BTreeSet<&str> {
         functions.extend(file.words_after("fn "));
     }
 
-    // Skip the names that exist on both sides, because the text of a call does not show which one
-    // it means.
+    // Skip a method if this layer or a lower one has a function of the same name, because a text
+    // search cannot tell their calls apart.
     let higher_files = sources.iter().filter(|file| file.layer() > layer);
     higher_files
         .flat_map(|file| file.methods_of(&types))

@@ -82,6 +82,7 @@ fn the_links_between_documents_resolve() {
     }
     assert!(link_count > 0 && broken_links.is_empty(), "{broken_links:#?}");
 
+    // Make sure that the check itself detects a missing file and a missing heading.
     let readme = root().join("README.md");
     assert!(!resolves(&readme, "docs/absent.md") && !resolves(&readme, "docs/REFERENCE.md#absent"));
 }

@@ -108,7 +108,7 @@ impl User {
     }
 
     /// Returns true if all storage nodes are alive and `fsck` finds no problem.
-    fn is_cluster_whole(&self) -> bool {
+    fn is_cluster_healthy(&self) -> bool {
         let Ok(nodes) =
             serde_json::from_str::<serde_json::Value>(&self.run("dfs-cli nodes --json").stdout)
         else {
@@ -129,16 +129,16 @@ impl Drop for User {
 
 #[test]
 fn the_commands_of_the_readme_succeed() {
-    follow("README.md");
+    run_commands_of("README.md");
 }
 
 #[test]
 fn the_commands_of_the_longer_tour_succeed() {
-    follow("docs/COMMANDS.md");
+    run_commands_of("docs/COMMANDS.md");
 }
 
 /// Runs the commands of a document, and checks that each succeeds.
-fn follow(document: &str) {
+fn run_commands_of(document: &str) {
     // The document starts its own cluster. This empty one only counts towards the limit on running
     // clusters.
     let placeholder = Cluster::empty();
@@ -159,7 +159,7 @@ fn follow(document: &str) {
         }
 
         if NEED_WHOLE_CLUSTER.iter().any(|start| line.starts_with(start)) {
-            wait_until("all nodes and copies are there", || user.is_cluster_whole());
+            wait_until("all nodes and copies are there", || user.is_cluster_healthy());
         }
 
         if let Some((_, ready_text)) = ENDLESS.iter().find(|(start, _)| line.starts_with(start)) {

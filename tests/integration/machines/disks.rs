@@ -7,14 +7,14 @@ use std::fs;
 
 #[test]
 fn disks_are_added_replaced_and_removed_while_the_service_runs() {
-    let site = Site::founded("a b c");
-    site.until_whole(1, 3);
-    site.put(1);
+    let site = Site::with_disks("a b c");
+    site.until_nodes_healthy(1, 3);
+    site.put_test_file(1);
 
     site.run(1, "disks remove a").fails(6, "3 copies need 3 storage nodes");
     site.run(1, "disks add d").fails(2, "on the same disk");
     assert!(site.run(1, "disks add d --same-disk").succeeds().stderr.contains("storage-4"));
-    site.until_whole(1, 4);
+    site.until_nodes_healthy(1, 4);
 
     site.run(1, "disks replace b --same-disk").fails(4, "it has the data of storage-2");
     site.run(1, "disks replace b e --same-disk").fails(6, "still works");
@@ -28,15 +28,15 @@ fn disks_are_added_replaced_and_removed_while_the_service_runs() {
     site.until_state("storage-2", "dead");
 
     site.run(1, "disks replace storage-2 e --same-disk").succeeds();
-    site.until_whole(1, 4);
+    site.until_nodes_healthy(1, 4);
     wait_until("the disk is no longer new", || {
         site.path("e/NODE").exists() && !site.path("e/NEW").exists()
     });
 
     site.run(1, "disks remove a").succeeds();
-    site.until_whole(1, 3);
+    site.until_nodes_healthy(1, 3);
     site.until_repaired();
-    site.check(1);
+    site.check_test_file(1);
     let listing = site.run(1, "disks list").succeeds().stdout;
     assert!(
         !listing.contains("storage-1") && listing.contains(site.path("e").to_str().unwrap()),

@@ -11,9 +11,9 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
     site.run(1, "serve").fails(3, "this machine is in no cluster");
     drop(site);
 
-    let site = Site::founded("a1");
-    site.until_whole(1, 1);
-    site.put(1);
+    let site = Site::with_disks("a1");
+    site.until_nodes_healthy(1, 1);
+    site.put_test_file(1);
     let status = site
         .admin("status")
         .stdout
@@ -36,9 +36,9 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
             "{result:?}"
         );
         site.start(machine);
-        site.put(machine.into());
+        site.put_test_file(machine.into());
     }
-    site.until_whole(4, 4);
+    site.until_nodes_healthy(4, 4);
     site.until_repaired();
     assert_eq!(site.json("stat --name file-1")["replication"], 3);
     assert!(!site.problems().contains(&"incomplete".to_owned()));
@@ -50,9 +50,9 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
 
     // The client still finds the cluster, although its file was written when only machine 1
     // existed.
-    site.until_whole(3, 3);
+    site.until_nodes_healthy(3, 3);
     for seed in 1..=4 {
-        site.check(seed);
+        site.check_test_file(seed);
     }
     site.run(2, "leave --yes").fails(6, "3 copies need 3 storage nodes");
     assert!(
@@ -63,10 +63,11 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
             .all(|node| node["mode"] == "active")
     );
 
+    // The machine that left knew the certificate signing key, so `status` warns until a rotation.
     assert!(site.problems().contains(&"issuer_exposed".to_owned()));
     site.admin("certs rotate").succeeds();
     assert!(!site.problems().contains(&"issuer_exposed".to_owned()));
-    site.put(5);
+    site.put_test_file(5);
 
     // No log contains the invitation or a private key.
     assert!((1..=4).all(|machine| !site.log(machine).contains(&invitation[5..40])
@@ -75,7 +76,7 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
 
 #[test]
 fn a_user_joins_with_one_line_and_can_be_locked_out() {
-    let site = Site::founded("a1");
+    let site = Site::with_disks("a1");
     let invitation = site.admin("users add alice --quota 1GiB").succeeds();
     let alice = |line: &str| {
         let mut command = site.command(0, line);
@@ -96,6 +97,7 @@ fn a_user_joins_with_one_line_and_can_be_locked_out() {
         "{doctor}"
     );
 
+    // Revoke alice's key, whose id is the fourth word of her row.
     let listing = site.admin("certs list").succeeds().stdout;
     let key = listing
         .lines()

@@ -1,4 +1,4 @@
-//! Tests `dfs-cli mirror`, and the service that runs the rounds.
+//! Tests `dfs-cli mirror`, and the service that keeps mirrors up to date.
 
 use dfs_tests::cluster::{Cluster, CommandResult, bytes, two_clusters, wait_until, wait_within};
 use serde_json::Value;
@@ -116,6 +116,7 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     }
 }
 
+/// For each way in which a mirror can fail, `status` suggests a fix.
 #[test]
 fn a_mirror_that_cannot_go_on_says_what_to_do_and_that_helps() {
     let [source, target] = two_clusters();
@@ -171,6 +172,7 @@ fn the_key_of_the_other_site_can_only_read_its_directory() {
     run(&cluster, "grant / --group everyone --allow all").succeeds();
     dfs_tests::cluster::add_user(&cluster, "alice");
 
+    // An existing user or a reserved name cannot become a mirror's user.
     for user in ["alice", "local", "mirror-2-1"] {
         run(&cluster, &format!("mirror allow projects {user}")).fails(6, "ordinary user");
     }

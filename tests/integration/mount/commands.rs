@@ -1,10 +1,11 @@
 //! Tests `mount`, `umount` and `mount.dfs`.
 
 use dfs_tests::cluster::wait_until;
-use dfs_tests::mount::{Mounted, ended, is_mounted};
+use dfs_tests::mount::{Mounted, is_mounted, wait_for_exit};
 use dfs_tests::needs;
 use std::fs;
 
+/// `umount` waits until an open file's buffered writes have reached the cluster, and says so.
 #[test]
 fn umount_waits_for_what_is_not_stored() {
     needs!();
@@ -20,8 +21,8 @@ fn umount_waits_for_what_is_not_stored() {
             .is_ok_and(|message| message == b"waiting until f is stored\n")
     });
 
-    ended(writer).succeeds();
-    ended(umount).succeeds();
+    wait_for_exit(writer).succeeds();
+    wait_for_exit(umount).succeeds();
     assert!(mount.process.wait().unwrap().success() && !is_mounted(&mount.root));
     assert_eq!(mount.stored("f"), b"content");
 }

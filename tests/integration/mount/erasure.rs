@@ -39,7 +39,7 @@ fn disk_bytes(path: &Path) -> u64 {
 }
 
 impl CodedCluster {
-    /// Writes a file through each interface, and waits until all are coded.
+    /// Starts six disks on three hosts, writes four files, and waits until all are erasure coded.
     fn start() -> CodedCluster {
         let cluster = Cluster::empty();
         cluster.launcher(&["up", "-d", "--hosts", "3", "-s", "6"]).succeeds();
@@ -70,6 +70,7 @@ impl CodedCluster {
 
     /// Creates the bucket, and writes one file each through S3, `upload`, a pipe and a mount.
     fn write_files(&self) {
+        // The order of `files` is: put, uploaded, written, piped.
         self.s3.bucket(BUCKET);
         self.s3.put(&format!("/{BUCKET}/put")).body(&self.files[0].1).send().succeeds();
 
@@ -87,7 +88,7 @@ impl CodedCluster {
         }
     }
 
-    /// Lets the cluster code the files now, and waits until the disks have freed the space.
+    /// Starts erasure coding now, and waits until the disks have freed 1.4 times the files' size.
     fn code_files(&self) {
         let bytes_before = self.segment_bytes();
         self.cluster().run(&["settings", "set", "erasure_after_ms=0s"]).succeeds();
@@ -124,8 +125,8 @@ impl CodedCluster {
             .collect()
     }
 
-    /// Waits until the chunks take `factor` times the size of the files, and no group is being
-    /// converted.
+    /// Waits until the chunks take `factor` times the files' size, and no conversion to or from
+    /// erasure coding is running.
     fn wait_for_space(&self, factor: Range<f64>) {
         wait_within(6 * TIMEOUT, &format!("the files take {factor:?} times their size"), || {
             let nodes = self.cluster().json(&["nodes"]);

@@ -4,6 +4,7 @@ use super::{programs, semantics, sharing};
 use dfs_tests::mount::repeat_during_a_chaos_tour;
 use dfs_tests::needs;
 
+/// Repeats the basic mount tests while `chaos` injects one fault after another into the cluster.
 #[test]
 #[ignore = "takes MOUNT_MINUTES, ten by default, and breaks the cluster that other tests share"]
 fn the_basics_work_during_a_chaos_tour() {

@@ -15,7 +15,7 @@ fn an_flock_excludes_other_mounts_and_a_wait_for_it_can_be_interrupted() {
         "$DFS" locks | grep "$ROOT .* exclusive flock  *all  *$PREFIX/l$"
         flock -s 9; flock -n -s $OTHER/l true; fails '' flock -n $OTHER/l true
         flock $OTHER/l cp $OTHER/l $LOCAL/seen 9>&- & echo written >&9; exec 9>&-; wait $!; is written cat $LOCAL/seen"#;
-    mount.run_with(&mount.again(&[]), script);
+    mount.run_with(&mount.mount_again(&[]), script);
 }
 
 #[test]
@@ -23,5 +23,5 @@ fn record_locks_cover_ranges_and_end_with_their_owners() {
     needs!("python3");
     let mount = Mounted::shared();
     let script = r#"echo old >f; python3 "$TESTS/integration/mount/locks/record_locks.py""#;
-    mount.run_with(&mount.again(&[]), script);
+    mount.run_with(&mount.mount_again(&[]), script);
 }

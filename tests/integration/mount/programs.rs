@@ -8,11 +8,12 @@ use dfs_tests::needs;
 pub fn sqlite_keeps_a_database() {
     needs!("sqlite3");
     let mount = Mounted::shared();
+    // Each `INSERTS` adds 40 rows. A second mount must see all 80.
     mount.run(&format!(
         "{{ {INSERTS}; echo 'vacuum; pragma journal_mode=wal;'; {INSERTS}; }} | sqlite3 -bail db"
     ));
     mount
-        .again(&[])
+        .mount_again(&[])
         .run("is $'ok\\n80' sqlite3 db 'pragma integrity_check; select count(*) from t'");
 }
 
@@ -27,5 +28,5 @@ pub fn a_program_is_edited_built_and_run() {
         gcc main.c -o main; is old ./main; sed -i s/old/new/ main.c; gcc -c main.c; ar rcs main.a main.o; gcc main.a -o main"#,
     );
 
-    mount.again(&[]).run("is new ./main; is 640 stat -c %a main.c");
+    mount.mount_again(&[]).run("is new ./main; is 640 stat -c %a main.c");
 }

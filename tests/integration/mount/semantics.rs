@@ -11,6 +11,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt};
 
+/// Renames, removals and symbolic links follow POSIX, and a second mount sees the same result.
 #[test]
 pub fn names_behave_as_in_a_local_directory() {
     needs!();
@@ -26,11 +27,12 @@ pub fn names_behave_as_in_a_local_directory() {
         ln -s empty/b/f link; is 255 stat -f -c %l .; (($(stat -f -c %a .) > 0))"#,
     );
 
-    mount.again(&[]).run(
+    mount.mount_again(&[]).run(
         r#"is $'empty\nimplicit\nlink' ls; is $'two\nmore' cat link; is moved cat empty/b/open; rm -r *; is '' ls -A"#,
     );
 }
 
+/// Owners, modes, nanosecond times and extended attributes are visible in a second mount.
 #[test]
 pub fn attributes_are_stored() {
     needs!();
@@ -59,7 +61,7 @@ pub fn attributes_are_stored() {
         );
     }
 
-    let other = mount.again(&[]);
+    let other = mount.mount_again(&[]);
     other.run(&format!(r#"{owner}; for name in f d copy; do is "4750 $owner 1000.000000123" stat -c '%a %u:%g %.9Y' $name; done; echo y >f"#));
     for path in [other.path("f"), other.path("d")] {
         let mut names = [0_u8; 7];
@@ -110,7 +112,7 @@ pub fn holes_take_no_space() {
     mount.run(
         "truncate -s 1T f; printf end >>f; printf x | dd of=small bs=1 seek=200000 status=none",
     );
-    mount.again(&[]).run(
+    mount.mount_again(&[]).run(
         "is '1099511627779 1' stat -c '%s %b' f; is end tail -c 3 f; cmp -n 1000000 f /dev/zero; \
          rm f",
     );
@@ -131,5 +133,5 @@ pub fn what_is_not_supported_is_refused() {
         Err(Errno::INVAL)
     );
     assert_eq!(setxattr(mount.path("f"), "other.a", b"", XattrFlags::empty()), Err(Errno::NOTSUP));
-    mount.again(&["--read-only"]).run("cat f; fails Read-only touch f; fails Read-only rm f");
+    mount.mount_again(&["--read-only"]).run("cat f; fails Read-only touch f; fails Read-only rm f");
 }

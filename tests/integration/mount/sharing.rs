@@ -7,11 +7,12 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 
+/// Tests close-to-open consistency between two mounts, which take turns as writer and reader.
 #[test]
 pub fn every_open_sees_what_was_closed_before() {
     needs!();
     let first = Mounted::shared();
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
     let mut expected = Vec::new();
 
     for round in 0..60 {
@@ -19,7 +20,7 @@ pub fn every_open_sees_what_was_closed_before() {
         let path = writer.path("f");
         let content = bytes(5000 + round, round as u64);
         if round > 20 {
-            // A listing must not leave names in the cache.
+            // List the directory first, to check that cached entries do not hide the next change.
             fs::read_dir(&reader.root).unwrap().for_each(drop);
         }
 
@@ -56,7 +57,7 @@ pub fn every_open_sees_what_was_closed_before() {
 pub fn writes_of_two_mounts_to_one_file_are_combined() {
     needs!();
     let first = Mounted::shared();
-    let second = first.again(&[]);
+    let second = first.mount_again(&[]);
     fs::write(first.path("f"), "....").unwrap();
     let file = File::options().read(true).write(true).open(first.path("f")).unwrap();
 

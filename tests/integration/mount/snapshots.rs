@@ -31,6 +31,7 @@ fn one_command_undoes_all_that_a_stolen_key_has_done() {
     mounted.run(&format!("{DESCRIBE}ADMIN=$DFS_CLUSTER\n{script}"));
 }
 
+/// Users can read and copy old files from the hidden, read-only directory `.snapshots`.
 #[test]
 fn users_help_themselves_from_the_snapshots_in_a_mount() {
     needs!("setfacl", "getfacl", "sqlite3", "flock");

@@ -64,6 +64,7 @@ fn the_acl_of_a_bucket_gives_exactly_the_rights_that_it_names() {
     assert_eq!(rights(&guest, bucket, ""), "list");
 }
 
+/// Objects have no ACLs of their own. A request may only name the access that the bucket gives.
 #[test]
 fn the_acl_of_an_object_is_accepted_only_if_it_changes_nothing() {
     let s3 = S3::shared();

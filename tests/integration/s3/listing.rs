@@ -89,6 +89,7 @@ fn a_key_that_xml_cannot_have_is_listed_only_with_an_encoding() {
         ["a%20b%2Bc/%3C%26%3E%0D", "bell%07"]
     );
     assert!(list("prefix=a").succeeds().text().contains("<Key>a b+c/&lt;&amp;&gt;&#13;</Key>"));
+    // XML cannot represent the control character 0x07, not even in the error message.
     assert!(!list("prefix=b").fails(400, "InvalidArgument").body.contains(&7));
 }
 
@@ -108,6 +109,7 @@ fn a_page_of_versions_can_end_between_two_versions_of_a_key() {
     let marker = id(s3.delete(a).send());
     let other = id(s3.put(b).send());
 
+    // Read one version per page. The version from before versioning was enabled has the id `null`.
     let mut query = String::new();
     for (version, is_latest) in
         [(&*marker, true), (&second, false), ("null", false), (&other, true)]

@@ -35,6 +35,7 @@ fn complete(s3: &S3, upload: &str, parts: &[(u16, &str)], headers: &[(&str, &str
     s3.post(upload).headers(headers).body(body).send()
 }
 
+/// Completing a multipart upload joins only the listed parts, and can safely be retried.
 #[test]
 fn the_listed_parts_become_one_file_and_a_repetition_gets_the_same_result() {
     let s3 = S3::shared();
@@ -42,6 +43,7 @@ fn the_listed_parts_become_one_file_and_a_repetition_gets_the_same_result() {
     let object = &format!("/{bucket}/key");
     let upload = &start(&s3, object, &[("x-amz-meta-color", "red")]);
 
+    // Upload parts 7 (twice), 3 and 10,000, which is the highest valid number.
     let replaced = &etag(put_part(&s3, upload, 7, "replaced"));
     let last = &etag(put_part(&s3, upload, 7, LAST_PART));
     let first = &etag(put_part(&s3, upload, 3, first_part()));
@@ -175,6 +177,7 @@ fn a_copied_range_needs_only_its_own_size_of_a_quota() {
     complete(&s3, upload, &[(1, &part)], &[]).succeeds();
     assert_eq!(s3.get(object).send().succeeds().body, content[10..20]);
 
+    // Copying the whole source would exceed the quota.
     s3.put(object).header("x-amz-copy-source", source).send().fails(403, "QuotaExceeded");
 }
 

@@ -212,6 +212,8 @@ fn a_key_must_be_a_name_that_a_file_can_have() {
 }
 
 /// Tests guarantee A156 (`docs/GUARANTEES.md`).
+///
+/// A request for an unsupported feature, such as encryption, fails instead of being ignored.
 #[test]
 fn a_protection_that_is_not_built_is_refused_and_stores_nothing() {
     let s3 = S3::shared();

@@ -71,6 +71,7 @@ fn versioning_keeps_what_is_replaced_or_deleted() {
 
     set_versioning(&s3, bucket, "Suspended").succeeds();
     assert_eq!(status(), ["Suspended"]);
+    // While versioning is suspended, each write replaces the `null` version, at first "before".
     s3.put(object).body("third").send().succeeds();
     s3.put(object).body("fourth").send().succeeds();
     assert_eq!(history(&s3, bucket), ["fourth", "first"]);
@@ -128,6 +129,9 @@ fn object_lock_needs_versioning_and_its_default_applies_to_every_interface() {
     s3.delete(&version(object, s3.head(object).send())).send().fails(403, "AccessDenied");
 }
 
+/// A writer can extend an object lock, but only a user with `manage` can shorten or lift it.
+///
+/// `s3` is the bucket's owner, and so has that right.
 #[test]
 fn only_a_manager_ends_a_governance_retention_or_a_legal_hold() {
     let s3 = S3::shared();

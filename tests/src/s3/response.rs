@@ -46,7 +46,7 @@ impl Connection {
         self.response()
     }
 
-    /// Like [`Connection::finish`], but keeps the sending side open.
+    /// Sends the rest of a request and waits for the response. The sending side stays open.
     pub fn complete(mut self, bytes: &[u8]) -> Response {
         self.write(bytes);
         self.response()

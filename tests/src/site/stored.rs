@@ -11,7 +11,7 @@ use std::process::Command;
 /// The network of the addresses in the archives. No other site uses it.
 pub const RECORDED_NETWORK: &str = "127.251.0";
 
-/// The only machine of the second archived cluster, which is the first one's mirror partner.
+/// The number of the machine that runs the archive's second cluster, which exists to test mirrors.
 pub const OTHER_MACHINE: u8 = 5;
 
 pub fn read_json(path: &Path) -> Value {
@@ -61,16 +61,18 @@ impl Site {
         wait_until("the cluster has a new administrator", || self.admin(&admin).code == 0);
     }
 
+    /// Returns the address of the archived cluster's S3 gateway, which runs on machine 3.
     pub fn gateway_address(&self) -> String {
         format!("{}:7900", self.address(3))
     }
 
+    /// Starts machine 3, which runs the archived cluster's S3 gateway, and waits until it is ready.
     pub fn start_gateway(&self) {
         self.start(3);
         wait_until("the gateway serves", || self.log(3).contains("serving S3"));
     }
 
-    /// Returns a request with the stored access key.
+    /// Begins an S3 request that is signed with the archived cluster's access key.
     pub fn s3(&self, method: &str, target: &str) -> Request {
         let key = key_in(&read_json(&self.path("access-key.json")));
         Request::new(&self.gateway_address(), key.as_ref(), method, target)

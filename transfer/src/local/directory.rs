@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-/// The permissions of a new directory for which none are stored, before the umask applies.
+/// The default permissions of a new directory, before the umask applies.
 pub const NEW_DIRECTORY_MODE: u32 = 0o777;
 
 /// Opens the directory `relative` in `root`. Follows no symbolic link below `root`.
@@ -74,6 +74,7 @@ fn create_directory(
 mod tests {
     use super::*;
 
+    /// The root is created with its missing parents. It may be a symbolic link, but not a file.
     #[test]
     fn the_chosen_directory_is_made_with_those_above_it_and_may_be_a_link() {
         let directory = tempfile::tempdir().unwrap();
@@ -98,20 +99,20 @@ mod tests {
     #[test]
     fn links_and_files_in_the_way_are_not_followed() {
         let directory = tempfile::tempdir().unwrap();
-        let into = directory.path().join("into");
+        let root = directory.path().join("into");
         let outside = directory.path().join("outside");
-        create_directories(&into, Path::new("a/b"), 0o777).unwrap();
-        create_directories(&into, Path::new("a/b"), 0o777).unwrap();
-        assert!(into.join("a/b").is_dir());
+        create_directories(&root, Path::new("a/b"), 0o777).unwrap();
+        create_directories(&root, Path::new("a/b"), 0o777).unwrap();
+        assert!(root.join("a/b").is_dir());
 
         std::fs::create_dir(&outside).unwrap();
-        std::os::unix::fs::symlink(&outside, into.join("link")).unwrap();
-        std::fs::write(into.join("file"), "x").unwrap();
-        for way in ["link/c", "link", "file/c"] {
+        std::os::unix::fs::symlink(&outside, root.join("link")).unwrap();
+        std::fs::write(root.join("file"), "x").unwrap();
+        for blocked_path in ["link/c", "link", "file/c"] {
             assert_eq!(
-                create_directories(&into, Path::new(way), 0o777).unwrap_err().kind,
+                create_directories(&root, Path::new(blocked_path), 0o777).unwrap_err().kind,
                 FailureKind::LocalFile,
-                "{way}"
+                "{blocked_path}"
             );
         }
         assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);

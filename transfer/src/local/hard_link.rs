@@ -79,7 +79,10 @@ impl<K, V> Default for HardLinks<K, V> {
 }
 
 impl<K: Ord, V> HardLinks<K, V> {
-    /// Counts one of a file's `links` names, and waits for its earlier names' transfers.
+    /// Registers one name of a file that has `links` hard links, and locks the location of its
+    /// copy.
+    ///
+    /// Waits while another name of the same file is being transferred.
     pub async fn first_name(&self, file: K, links: u64) -> FirstName<V> {
         match self.count(file, links) {
             Some(first) => FirstName(Some(first.lock_owned().await)),
@@ -156,9 +159,12 @@ mod tests {
     use futures_util::FutureExt;
     use std::pin::pin;
 
+    /// A file's later hard links wait until its first one is copied. After the last one, the file
+    /// is no longer tracked.
     #[tokio::test]
     async fn further_names_wait_for_the_first_and_the_last_forgets_the_file() {
         let links = HardLinks::default();
+        // File 7 has three names.
         let mut first = links.first_name(7, 3).await;
         assert_eq!(first.get(), None);
         let mut second = pin!(links.first_name(7, 3));
@@ -169,6 +175,7 @@ mod tests {
         assert_eq!(second.await.get(), Some(&"a"));
         assert_eq!(links.first_name(7, 3).await.get(), Some(&"a"));
 
+        // File 8 has only one name, so it is never tracked.
         links.first_name(8, 1).await.set("b");
         assert!(links.files.borrow().is_empty());
     }
@@ -176,6 +183,7 @@ mod tests {
     #[tokio::test]
     async fn the_next_name_is_transferred_if_the_first_has_failed() {
         let links = HardLinks::<u64, &str>::default();
+        // File 7 has two names. Dropping the guard without a location means that the copy failed.
         drop(links.first_name(7, 2).await);
         assert_eq!(links.first_name(7, 2).await.get(), None);
     }
@@ -183,6 +191,7 @@ mod tests {
     #[tokio::test]
     async fn files_beyond_the_limit_are_not_remembered() {
         let links = HardLinks { files_max: 1, ..HardLinks::default() };
+        // Files 7 and 8 have two names each, but only one file can be tracked.
         links.first_name(7, 2).await.set("a");
         links.first_name(8, 2).await.set("b");
 

@@ -38,9 +38,10 @@ const SET_USER_ID: u32 = 0o4000;
 const SET_GROUP_ID: u32 = 0o2000;
 const GROUP_PERMISSIONS: u32 = 0o070;
 const OTHER_PERMISSIONS: u32 = 0o007;
-/// Mode of hidden files. They are private, because the finished file may be private too.
+/// The mode of unfinished downloads. They are private, because the finished file may be private
+/// too.
 const HIDDEN_MODE: u32 = 0o600;
-/// Mode of new files for which no permissions are stored.
+/// The mode of a new file if the cluster has no permissions for it.
 const NEW_FILE_MODE: u32 = 0o666;
 /// Maximum number of directories that [`Leftovers`] caches.
 ///
@@ -241,6 +242,7 @@ impl PartFile {
 
 impl Drop for PartFile {
     fn drop(&mut self) {
+        // Keep a partial download that is long enough for the next run to resume.
         if let Some(KeepPolicy { bytes_min, counter }) = &self.keep {
             let length = self.file.metadata().map_or(0, |metadata| metadata.len());
             if length >= *bytes_min {
@@ -254,7 +256,7 @@ impl Drop for PartFile {
 }
 
 impl Leftovers {
-    /// Deletes a target's hidden files, except `own` and files that another process uses.
+    /// Deletes a target's old partial downloads, except `own` and any that another process uses.
     fn remove_others(&self, hidden_names: &HiddenNames<'_>, own: &Path) {
         let mut cache = self.0.lock();
         let position = cache.iter().position(|(directory, _)| directory == hidden_names.directory);
@@ -326,7 +328,7 @@ impl HiddenNames<'_> {
     }
 }
 
-/// Returns the hidden names for a download target.
+/// Checks a download's target path, and returns the naming scheme for its temporary files.
 ///
 /// Fails if a regular file cannot be put there, for example because it is a directory.
 fn check_target(target: &Path) -> Result<HiddenNames<'_>, Failure> {
@@ -372,7 +374,7 @@ pub fn set_modified(file: &File, modified: FileTime) {
     let _ = file.set_times(FileTimes::new().set_modified(modified.into()));
 }
 
-/// Returns the permissions of a new file for which none are stored.
+/// Returns the default permissions of a new file: 0666 without the bits of the umask.
 pub fn new_file_mode() -> FileMode {
     (NEW_FILE_MODE & !umask()).into()
 }
@@ -397,7 +399,7 @@ fn take_owner(file: &File, replaced: &Metadata) -> io::Result<FileMode> {
     Ok(mode.into())
 }
 
-/// Opens or creates a hidden file, and locks it.
+/// Opens or creates the hidden file of a partial download, and locks it.
 ///
 /// Returns `None` if another process uses the file, or if it may belong to another user.
 fn claim(path: &Path) -> Option<File> {

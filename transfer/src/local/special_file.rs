@@ -142,6 +142,7 @@ mod tests {
             std::fs::write(&path, "old").unwrap();
             let create =
                 |file_type| replace(&path, &temporary, file_type, 0o662.into(), Some(modified));
+            // The first call replaces the regular file, and the second finds nothing to change.
             assert!(create(own_type).unwrap());
             assert!(!create(own_type).unwrap());
             create(other_type).unwrap_err();
@@ -155,6 +156,7 @@ mod tests {
 
     #[test]
     fn a_device_node_is_identified_by_its_number() {
+        // `/dev/null` has the major number 1 and the minor number 3.
         let null = |minor| {
             is_at(Path::new("/dev/null"), FileType::CharacterDevice(rustix::fs::makedev(1, minor)))
         };

@@ -37,6 +37,8 @@ impl<'a> Operands<'a> {
     /// Splits `paths` into sources and a target.
     ///
     /// The last path is the target, unless `out` is given or the command writes no files.
+    ///
+    /// `name` and `out` are the values of the options `--name` and `--out`.
     pub fn of(
         paths: &'a [OsString],
         name: Option<&FileName>,
@@ -131,6 +133,7 @@ mod tests {
                 ["new", "new/b", "./b"]
             );
         }
+        // An existing directory without a slash receives a file, but is itself the root of a tree.
         assert_eq!([false, true].map(|is_tree| target("/dev", is_tree)), ["/dev/b", "/dev"]);
     }
 }

@@ -54,6 +54,7 @@ impl<'a> Operands<'a> {
 
         let operands = Operands { sources, target, is_positional: last.is_some(), is_recursive };
         if operands.target.is_directory() {
+            // The names do not depend on the cluster in this case, so validate them now.
             operands.plan_with(true)?;
         }
         Ok(operands)
@@ -108,7 +109,9 @@ impl<'a> Operands<'a> {
         Ok(uploads)
     }
 
+    /// Returns true if `source` is uploaded recursively, as a directory.
     fn is_tree(&self, source: &Path) -> bool {
+        // Without a positional target, `-r` requires the source to be a directory.
         self.is_recursive && (!self.is_positional || source.is_dir())
     }
 }

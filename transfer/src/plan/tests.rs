@@ -24,7 +24,7 @@ fn tree(words: &str) -> VecDeque<Entry> {
             "excluded" => Node::Excluded,
             "unreadable" => Node::Unreadable(Failure::new(FailureKind::LocalFile, "unreadable")),
             "vanished" => Node::Vanished(Failure::new(FailureKind::LocalFile, "gone")),
-            "implicit" => Node::Directory(Stamp::default()),
+            "implicit" => Node::Directory(EntryAttributes::default()),
             _ if path.is_empty() || path.ends_with('/') => Node::Directory(attributes.into()),
             _ => {
                 let file = file_info(path, 1 + u64::from(has("larger")));
@@ -83,6 +83,8 @@ fn equal_trees_need_no_step() {
 
 #[test]
 fn size_and_time_decide_whether_contents_are_looked_at() {
+    // The strings are the source tree, the target tree and the expected steps. Only a file with the
+    // same size but another time needs its content compared.
     check(
         KEEP,
         "a=larger b=newer c=setuid d",
@@ -98,30 +100,37 @@ fn size_and_time_decide_whether_contents_are_looked_at() {
     check(Rules { ignores_set_id: true, ..KEEP }, "a=setuid", "a", "");
 }
 
+/// A hard-linked target file is replaced instead of updated, so its other names stay unchanged.
 #[test]
 fn attributes_do_not_reach_other_names_of_the_target() {
+    // The strings are the source tree, the target tree and the expected steps.
     check(KEEP, "a b=newer", "a=linked b=linked", "copy b");
     check(KEEP, "a=linked b=linked", "a", "nothing a, copy b");
 }
 
 #[test]
 fn only_delete_removes_what_the_source_lacks() {
+    // The strings are the source tree, the target tree and the expected steps.
     check(KEEP, "a", "a b c/ c/d", "");
     check(DELETE, "a", "a b c/ c/d c/e/", "delete b, delete c/d, delete c/e/, delete c/");
 }
 
+/// A deleting sync keeps the target's excluded entries and their parent directories.
 #[test]
 fn excluded_entries_stay_with_the_directories_above_them() {
+    // The strings are the source tree, the target tree and the expected steps.
     check(DELETE, "a=excluded", "b=excluded c/ c/d/ c/d/e=excluded c/f", "delete c/f");
 }
 
 #[test]
 fn nothing_changes_at_or_below_an_unreadable_directory() {
+    // The strings are the source tree, the target tree and the expected steps.
     check(DELETE, "a/=unreadable b", "a/ a/x a/y/ a/y/z", "fail a/, copy b");
     check(DELETE, "a/=unreadable", "a", "fail a/");
     check(DELETE, "a/ a/x", "a/=unreadable b/ b/c/=unreadable", "fail a/, fail b/c/");
 }
 
+/// The source's directory `a/` replaces the target's file `a`, although `a.b` sorts between them.
 #[test]
 fn a_directory_replaces_a_file_although_other_names_are_between_them() {
     check(
@@ -133,8 +142,10 @@ fn a_directory_replaces_a_file_although_other_names_are_between_them() {
     check(KEEP, "a/ a/x", "a=symlink", "clear a, mkdir a/, copy a/x");
 }
 
+/// A source file replaces a non-empty target directory only if the sync may delete all its entries.
 #[test]
 fn a_file_replaces_a_directory_with_entries_only_with_delete() {
+    // The strings are the source tree, the target tree and the expected steps.
     check(KEEP, "a", "a/", "clear a/, copy a");
     check(KEEP, "a b", "a/ a/x b/ b/c/", "fail a, fail b");
     check(
@@ -149,6 +160,7 @@ fn a_file_replaces_a_directory_with_entries_only_with_delete() {
 
 #[test]
 fn update_keeps_files_that_are_newer_in_the_target() {
+    // The strings are the source tree, the target tree and the expected steps.
     check(
         Rules { keeps_newer: true, ..KEEP },
         "a=larger b=larger c=newer,larger",
@@ -159,11 +171,14 @@ fn update_keeps_files_that_are_newer_in_the_target() {
 
 #[test]
 fn a_link_is_removed_before_a_file_takes_its_name() {
+    // The strings are the source tree, the target tree and the expected steps.
     check(KEEP, "a b=symlink", "a=symlink b", "clear a, copy a, copy b");
 }
 
 #[test]
 fn directories_get_their_attributes_after_changes_in_them() {
+    // The strings are the source tree, the target tree and the expected steps. An implicit
+    // directory has no attributes of its own, and "stamp" sets a directory's attributes.
     check(KEEP, "a/=newer b/=implicit c/", "a/ b/=newer c/=implicit", "mkdir c/, stamp a/");
 
     let plan = plan(KEEP, "p/ p/a p/a.d/ p/a.d/x q/", "p/ p/a.d/ p/a.d/x q/");
@@ -173,8 +188,10 @@ fn directories_get_their_attributes_after_changes_in_them() {
     );
 }
 
+/// A directory that vanishes from the source during the scan is not deleted from the target.
 #[test]
 fn the_target_keeps_what_has_vanished_from_the_source_and_loses_the_rest() {
+    // The strings are the source tree, the target tree and the expected steps.
     check(DELETE, "a/=vanished", "a/ a/x b", "delete b");
     assert_eq!(plan(DELETE, "a/=vanished", "").vanished.len(), 1);
     check(DELETE, "a/ a/x", "a/=vanished b/=vanished", "mkdir a/, copy a/x");

@@ -38,7 +38,7 @@ const BACKDATING: Duration = Duration::MAX;
 const SERIAL_NUMBER_BYTES: usize = 16;
 
 impl Authority {
-    /// Creates the root of a new cluster.
+    /// Creates a new cluster's root certificate authority, which allows one intermediate below it.
     ///
     /// # Errors
     /// [`AuthorityError::Creating`] if no key can be generated.
@@ -62,10 +62,14 @@ impl Authority {
             return Err(AuthorityError::NotARoot);
         }
 
+        // The same text contains both the certificate and the key.
         Authority::from_pem(text, text).map_err(|_| AuthorityError::NotARoot)
     }
 
-    /// Creates an issuer with a new key, for a cluster whose metadata has this `history`.
+    /// Creates an intermediate certificate authority (an issuer) with a new key.
+    ///
+    /// Its certificate records `history`, which changes with each disaster recovery of the
+    /// metadata. This lets the cluster revoke all issuers from before a recovery.
     ///
     /// # Errors
     /// The certificate cannot be created.
@@ -147,7 +151,9 @@ impl Issuer {
         self.certify_for(role, name, key, now, Duration::from_millis(CERTIFICATE_VALIDITY_MS))
     }
 
-    /// Like [`Issuer::certify`], but the certificate expires `validity` after `now`.
+    /// Signs a certificate for `key` that expires `validity` after `now`.
+    ///
+    /// Returns the chain: the new certificate, followed by this issuer's own.
     ///
     /// # Errors
     /// The name or the validity is invalid.

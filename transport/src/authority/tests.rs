@@ -19,6 +19,7 @@ async fn a_certificate_contains_identity_and_validity() {
         (summary.domain, summary.role, summary.name.as_str()),
         (authority.domain(), Some(Role::Storage), "7")
     );
+    // The times are whole seconds, and the validity starts an hour early.
     assert_eq!(summary.not_before, WallTime(1_800_000_000_000 - 3_600_000));
     assert_eq!(summary.not_after, WallTime(1_800_000_000_000 + 86_400_000));
     assert!(!summary.is_authority);
@@ -99,6 +100,7 @@ async fn impossible_names_and_validities_are_refused() {
 }
 
 proptest! {
+    /// Parsing arbitrary bytes as a certificate never panics.
     #[test]
     fn any_bytes_are_a_certificate_or_not(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         let _ = describe(&String::from_utf8_lossy(&bytes));

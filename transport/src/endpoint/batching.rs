@@ -69,10 +69,10 @@ impl BatchingSocket {
         has_matching_size && has_same_headers && total_bytes <= self.capacity(batch.packet_bytes)
     }
 
-    /// Returns true if `transmit` should wait for further packets.
+    /// Returns true if `transmit` should be held back, to be batched with the next send.
     ///
-    /// This requires a full send, which suggests that another follows, and space for both after the
-    /// `batched_bytes` that already wait.
+    /// If it has quinn's maximum number of packets, more data probably follows. The batch, which
+    /// holds `batched_bytes` so far, must also have space for this send and another of equal size.
     fn should_delay(&self, transmit: &Transmit<'_>, batched_bytes: usize) -> bool {
         let Some(packet_bytes) = transmit.segment_size else { return false };
         let send_bytes = transmit.contents.len();
@@ -85,8 +85,8 @@ impl BatchingSocket {
 impl Shared {
     /// Sends a batch to `destination`.
     ///
-    /// If the socket is busy, queues the first `accepted_bytes` again, because quinn regards them
-    /// as sent. quinn retries the rest itself.
+    /// The first `accepted_bytes` come from earlier sends that were already reported to quinn as
+    /// successful. If the socket is busy, they are queued again. quinn retries the rest itself.
     fn send(
         &self,
         destination: SocketAddr,
@@ -162,6 +162,7 @@ impl AsyncUdpSocket for BatchingSocket {
         self.shared.socket.clone().create_io_poller()
     }
 
+    /// Sends the packets, or adds them to the destination's batch if more are likely to follow.
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         let Transmit { destination, ecn, contents, segment_size, src_ip } = *transmit;
 
@@ -256,18 +257,24 @@ mod tests {
         recorder.sends.lock().clone()
     }
 
+    /// Consecutive ten-packet sends are merged, and the last batch is flushed too.
     #[tokio::test]
     async fn full_sends_are_joined_and_nothing_stays_behind() {
+        // A send is (total bytes, packet size). `None` means a single packet.
         let size = Some(1400);
         let full = (14_000, Some(1400));
 
+        // Four full sends fit into the kernel's limit of 64 KiB.
         assert_eq!(sends(&[full; 5]).await, [(56_000, size), full]);
+
+        // A shorter send joins the batch, and ends it.
         assert_eq!(sends(&[full, (50, None), (50, None)]).await, [(14_050, size), (50, None)]);
         assert_eq!(sends(&[full, (1500, size), full]).await, [(15_500, size), full]);
     }
 
     #[tokio::test]
     async fn packets_of_another_size_are_sent_apart_and_in_order() {
+        // A send is (total bytes, packet size). `None` means a single packet.
         for other in [(1450, None), (2400, Some(1200))] {
             assert_eq!(sends(&[(14_000, Some(1400)), other]).await, [(14_000, Some(1400)), other]);
         }

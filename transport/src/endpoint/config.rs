@@ -81,6 +81,7 @@ pub(crate) struct QuicConfigs {
 }
 
 impl QuicConfigs {
+    /// Builds the TLS and QUIC settings that all connections of an endpoint share.
     pub(super) fn new(
         world: &World,
         identity: &Identity,
@@ -162,6 +163,7 @@ impl QuicConfigs {
         large: Option<LargePackets>,
     ) -> Arc<ServerConfig> {
         let mut config = self.server.clone();
+        // Use the longest idle timeout and no keep-alives, so that the peer's settings decide.
         config.transport_config(Arc::new(self.transport(
             peer,
             large,
@@ -175,7 +177,8 @@ impl QuicConfigs {
     /// Enlarges a connection's windows to cover its bandwidth-delay product.
     ///
     /// The growth is limited by the endpoint's memory budget. The connection must hold the returned
-    /// permit, which reserves its part of that budget.
+    /// permit, which reserves its part of that budget. Returns `None` if the default windows
+    /// suffice, or the memory cannot be reserved.
     pub(crate) fn grow_windows(
         &self,
         connection: &quinn::Connection,

@@ -41,7 +41,8 @@ const FIRST_WINDOW_BYTES_MAX: u64 = 1024 * 1024;
 const CLEAN_WINDOW_BYTES: u64 = 2 * LARGE_WINDOW_BYTES_MIN;
 /// How long a lossy path stays ineligible for large packets.
 const LOSSY_TIME: Duration = Duration::from_secs(5);
-/// Large packets are abandoned after this many setbacks. See [`PathHistory::setbacks`].
+/// A connection stops using large packets after this many severe losses
+/// ([`PathHistory::setbacks`]).
 const SETBACKS_MAX: u32 = 4;
 /// Large packets are abandoned if none is acknowledged for this long.
 ///
@@ -66,11 +67,12 @@ pub(crate) struct LargePackets {
     /// The bytes in flight on the ordinary connection to the same peer.
     ordinary_bytes: Arc<AtomicU64>,
     /// Signals the connection's owner to close it, because the path proved slow, long or lossy.
-    pub(crate) unfit: Arc<Notify>,
+    pub(crate) path_unsuitable: Arc<Notify>,
 }
 
 impl LargePackets {
-    /// Returns the parameters for a large-packet connection that takes over from `ordinary`.
+    /// Returns the parameters for a large-packet connection that takes over the transfers of
+    /// `ordinary`, the existing connection to the same peer.
     pub(crate) fn beside(ordinary: &quinn::Connection, datagrams: DatagramSize) -> LargePackets {
         // Start with half of the ordinary connection's window. With the default window, the new
         // connection would run into the queue that the ordinary one has filled, and leave slow
@@ -81,7 +83,7 @@ impl LargePackets {
             datagrams,
             first_window,
             ordinary_bytes: controller(ordinary).in_flight,
-            unfit: Arc::default(),
+            path_unsuitable: Arc::default(),
         }
     }
 }
@@ -97,6 +99,7 @@ fn controller(connection: &quinn::Connection) -> ShortQueueCubic {
 
 /// Closes a connection, and notifies the peer even if the congestion window is full.
 pub(crate) fn close_connection(connection: &quinn::Connection, code: quinn::VarInt, reason: &[u8]) {
+    // This flag lifts the congestion window, which could otherwise hold back the close frame.
     controller(connection).closing.connection.store(true, Ordering::Relaxed);
     connection.close(code, reason);
 }
@@ -159,7 +162,7 @@ impl ControllerFactory for ShortQueueFactory {
             delayed_since: None,
             path: PathHistory::default(),
             in_flight: Arc::default(),
-            has_yielded: false,
+            has_ceded_bandwidth: false,
         })
     }
 }
@@ -178,7 +181,7 @@ struct ShortQueueCubic {
     /// The bytes that were not acknowledged yet, as of the last acknowledgement.
     in_flight: Arc<AtomicU64>,
     /// True if congestion reduced the window while the ordinary connection was still sending.
-    has_yielded: bool,
+    has_ceded_bandwidth: bool,
 }
 
 /// A connection's recent losses and delays, which decide whether its path suits large packets.
@@ -204,7 +207,9 @@ struct PathHistory {
 impl PathHistory {
     /// Records a packet loss that left a congestion window of `window` bytes.
     ///
-    /// Returns true if large packets must be abandoned.
+    /// A loss is a setback if the window became too small for large packets, or if none was
+    /// delivered since the previous loss. Returns true after too many setbacks: the connection must
+    /// then stop using large packets.
     fn handle_loss(&mut self, now: Instant, sent_at: Instant, window: u64) -> bool {
         let is_new_congestion = self.reduced_at.is_none_or(|reduced_at| sent_at > reduced_at);
         if is_new_congestion {
@@ -225,7 +230,10 @@ impl PathHistory {
         self.setbacks >= SETBACKS_MAX
     }
 
-    /// Records a packet's round trip. Returns true if large packets must be abandoned.
+    /// Records a packet's round trip.
+    ///
+    /// Returns true if all round trips have been slow for [`LONG_TIME`]. The connection must then
+    /// stop using large packets.
     fn handle_round_trip(&mut self, now: Instant, sent_at: Instant) -> bool {
         if now.saturating_duration_since(sent_at) <= LONG_ROUND_TRIP {
             self.long_since = None;
@@ -238,7 +246,8 @@ impl PathHistory {
 }
 
 impl ShortQueueCubic {
-    /// Returns true if this large-packet connection competes with a busy ordinary connection.
+    /// Returns true if this connection uses large packets, and the ordinary connection to the same
+    /// peer still has enough data in flight to compete with it.
     fn shares_path(&self) -> bool {
         self.large.as_ref().is_some_and(|large| {
             large.ordinary_bytes.load(Ordering::Relaxed) >= LARGE_WINDOW_BYTES_MIN
@@ -247,6 +256,7 @@ impl ShortQueueCubic {
 }
 
 impl Controller for ShortQueueCubic {
+    /// Detects a path that silently drops large packets, which span several datagrams.
     fn on_sent(&mut self, now: Instant, bytes: u64, _: u64) {
         let Some(large) = &self.large else { return };
 
@@ -254,9 +264,9 @@ impl Controller for ShortQueueCubic {
         // meanwhile.
         if let Some(since) =
             self.path.undelivered_since.take_if(|since| now >= *since + UNDELIVERED_TIME)
-            && !self.scope.stood_still_after(since.into())
+            && !self.scope.was_suspended_after(since.into())
         {
-            large.unfit.notify_one();
+            large.path_unsuitable.notify_one();
         }
 
         let is_large_packet = bytes > u64::from(self.mtu);
@@ -265,6 +275,7 @@ impl Controller for ShortQueueCubic {
         }
     }
 
+    /// Grows the window after a timely acknowledgement, and shrinks it after a lasting delay.
     fn on_ack(
         &mut self,
         now: Instant,
@@ -275,13 +286,14 @@ impl Controller for ShortQueueCubic {
     ) {
         let mtu = u64::from(self.mtu);
 
+        // Track whether the path still suits large packets, which span several datagrams.
         if let Some(large) = &self.large {
             if bytes > mtu {
                 self.path.has_delivered = true;
                 self.path.undelivered_since = None;
             }
             if self.path.handle_round_trip(now, sent_at) {
-                large.unfit.notify_one();
+                large.path_unsuitable.notify_one();
             }
         }
 
@@ -289,7 +301,7 @@ impl Controller for ShortQueueCubic {
         // explains the delay.
         let is_late = now.saturating_duration_since(sent_at)
             > rtt.min() + Duration::from_millis(QUEUE_DELAY_MAX_MS);
-        if !is_late || self.scope.stood_still_after(sent_at.into()) {
+        if !is_late || self.scope.was_suspended_after(sent_at.into()) {
             self.delayed_since = None;
 
             // Report a large packet to CUBIC as one acknowledgement per datagram.
@@ -307,23 +319,26 @@ impl Controller for ShortQueueCubic {
         }
     }
 
+    /// Records the bytes that are still in flight after a batch of acknowledgements.
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, _: bool, _: Option<u64>) {
         self.in_flight.store(in_flight, Ordering::Relaxed);
 
-        // Stop waiting once no large packet is in flight. The last packets of the handshake are
-        // never acknowledged.
+        // Stop the delivery timeout for large packets once none is in flight. The count need not
+        // reach zero, because the last handshake packets are never acknowledged.
         if in_flight <= u64::from(self.mtu) {
             self.path.undelivered_since = None;
         }
 
-        // Re-enter slow start when the ordinary connection falls idle, to claim its bandwidth.
-        // Congestion avoidance would take seconds.
-        if self.has_yielded && !self.shares_path() {
+        // If this connection slowed down for the ordinary connection to the same peer, and that is
+        // now idle, restart slow start. Congestion avoidance would take seconds to claim the freed
+        // bandwidth.
+        if self.has_ceded_bandwidth && !self.shares_path() {
             self.cubic = cubic(now, self.mtu, Some(self.cubic.window()));
-            self.has_yielded = false;
+            self.has_ceded_bandwidth = false;
         }
     }
 
+    /// Shrinks the window, and asks to close a large-packet connection if its path is too lossy.
     fn on_congestion_event(
         &mut self,
         now: Instant,
@@ -331,17 +346,19 @@ impl Controller for ShortQueueCubic {
         is_persistent: bool,
         lost_bytes: u64,
     ) {
-        self.has_yielded |= self.shares_path();
+        // Remember if our other connection to this peer may have caused the congestion.
+        self.has_ceded_bandwidth |= self.shares_path();
         self.cubic.on_congestion_event(now, sent_at, is_persistent, lost_bytes);
 
         if self.path.handle_loss(now, sent_at, self.cubic.window())
             && let Some(large) = &self.large
         {
-            large.unfit.notify_one();
+            large.path_unsuitable.notify_one();
         }
     }
 
     fn on_mtu_update(&mut self, mtu: u16) {
+        // A large-packet connection keeps the datagram size with which it was opened.
         if self.large.is_none() {
             self.mtu = mtu;
             self.cubic.on_mtu_update(mtu);
@@ -349,6 +366,7 @@ impl Controller for ShortQueueCubic {
     }
 
     fn window(&self) -> u64 {
+        // Never let a full window hold back the close frame.
         if self.closing.has_begun() {
             return UNLIMITED_WINDOW_BYTES;
         }
@@ -391,7 +409,7 @@ mod tests {
         has_delivered: bool,
     }
 
-    /// Returns the number of `losses` after which large packets are abandoned.
+    /// Replays `losses`, and returns how many it takes until large packets are abandoned, if ever.
     fn ends_after(losses: &[Loss]) -> Option<usize> {
         let mut path = PathHistory::default();
         let mut now = tokio::time::Instant::now().into_std();
@@ -408,6 +426,8 @@ mod tests {
         losses.iter().position(ends).map(|index| index + 1)
     }
 
+    /// Large packets are abandoned after four setbacks: losses that leave a window below 48 KiB, or
+    /// that follow no delivery. Otherwise, a window of 96 KiB or more resets the count.
     #[test]
     fn large_packets_end_if_the_window_stays_small_or_none_arrives() {
         let wide = Loss { window_kib: 200, has_delivered: true };
@@ -421,6 +441,7 @@ mod tests {
         assert_eq!(ends_after(&[dropped; 9]), Some(4));
     }
 
+    /// Large packets are abandoned once all round trips have exceeded 50 ms for two seconds.
     #[test]
     fn large_packets_end_if_all_round_trips_are_long_but_not_after_one_pause() {
         let mut path = PathHistory::default();
@@ -429,7 +450,10 @@ mod tests {
             path.handle_round_trip(start + (sent_ms + round_trip_ms) * MS, start + sent_ms * MS)
         };
 
+        // A single pause of 9 s, followed by a fast round trip, is tolerated.
         assert!(!ends(0, 60) && !ends(10, 9000) && !ends(9010, 1));
+
+        // Slow round trips are first seen at 10,080 ms, so a packet sent 2 s later hits the limit.
         assert!(!ends(10_000, 80) && !ends(12_000, 80) && ends(12_080, 80));
     }
 }

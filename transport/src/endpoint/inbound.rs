@@ -30,11 +30,12 @@ pub struct InboundRequest {
     pub peer: PeerIdentity,
     /// The id of the key in the sender's certificate.
     pub key: KeyId,
-    /// The start of the validity of the sender's certificate. Absent for a forwarded request.
+    /// When the sender's certificate became valid.
     ///
-    /// See [`PeerCertificate::signed_after`](crate::identity::PeerCertificate::signed_after).
+    /// Absent for a forwarded request, and if the cluster's intermediate authority signed the
+    /// certificate, because that date is not trusted.
     pub signed_after: Option<WallTime>,
-    /// The S3 signer on whose behalf a gateway sent the request.
+    /// The S3 client (an access key, or anonymous) on whose behalf a gateway sent the request.
     ///
     /// The [`Dispatch`] sets it when it unwraps the request.
     pub signer: Option<Signer>,

@@ -41,7 +41,7 @@ const OPEN_MAX: usize = 256;
 pub(crate) struct DatagramSize(u16);
 
 impl DatagramSize {
-    /// Returns `None` if pieces are not used with datagrams of this size.
+    /// Wraps a datagram size. Returns `None` if it is outside the range that large packets use.
     pub(crate) fn new(bytes: u16) -> Option<DatagramSize> {
         DATAGRAM_BYTES.contains(&bytes).then_some(DatagramSize(bytes))
     }
@@ -71,6 +71,8 @@ impl DatagramSize {
     ///
     /// The packet must not exceed [`PACKET_BYTES_MAX`].
     pub(super) fn cut(self, packet: &[u8]) -> impl Iterator<Item = ([u8; HEADER_BYTES], &[u8])> {
+        // Each header has the datagram size, the packet size, and the packet's last four bytes,
+        // which serve as its id.
         let [d0, d1] = self.0.to_be_bytes();
         let [p0, p1] = (packet.len() as u16).to_be_bytes();
         let [i0, i1, i2, i3] = packet.last_chunk().copied().unwrap_or_default();
@@ -97,8 +99,10 @@ struct Piece<'a> {
 }
 
 impl Piece<'_> {
-    /// Parses a datagram made by [`DatagramSize::cut`]. Returns `None` if it is malformed.
+    /// Parses a datagram that carries one piece of a large packet. Returns `None` if it is
+    /// malformed.
     fn decode(datagram: &[u8]) -> Option<Piece<'_>> {
+        // The header: marker, piece index, datagram size, packet size and packet id.
         let (&[_, index, d0, d1, p0, p1, id @ ..], content) =
             datagram.split_first_chunk::<HEADER_BYTES>()?;
         let datagrams = DatagramSize::new(u16::from_be_bytes([d0, d1]))?;
@@ -130,6 +134,7 @@ pub(super) struct JoinedPacket {
 }
 
 impl JoinedPacket {
+    /// Starts to reassemble a packet, with every piece marked as missing.
     fn new(label: PacketLabel, arrival: RecvMeta) -> JoinedPacket {
         let missing = (1 << label.datagrams.pieces(label.bytes)) - 1;
         JoinedPacket { label, missing, arrival, bytes: Vec::with_capacity(label.bytes.into()) }
@@ -172,7 +177,7 @@ pub(super) struct Joiner {
 }
 
 impl Joiner {
-    /// Consumes the pieces in a batch of received datagrams.
+    /// Extracts the pieces (fragments of large packets) from a buffer of received datagrams.
     ///
     /// Moves the ordinary datagrams to the front of the buffer, and returns their total length.
     /// Each datagram but the last has `arrival.stride` bytes.

@@ -9,7 +9,7 @@ use super::config::streams_max;
 use super::congestion::{LargePackets, suits_large_packets};
 use super::counters::Rejection;
 use super::inbound::{Dispatch, InboundRequest};
-use super::socket::pieces_of;
+use super::socket::piece_datagram_size;
 use super::{EndpointSettings, Shared};
 use crate::connection::{PeerConnection, WeakConnection};
 use crate::exchange::{CallError, Exchange};
@@ -54,7 +54,7 @@ struct ServerLimits {
     nodes: Mutex<BTreeMap<PeerIdentity, IpAddr>>,
     request_bytes: Arc<Semaphore>,
     /// The ordinary connections whose peers may also open a large-packet connection, by address.
-    announced: Mutex<BTreeMap<SocketAddr, WeakConnection>>,
+    large_packet_candidates: Mutex<BTreeMap<SocketAddr, WeakConnection>>,
 }
 
 impl ServerLimits {
@@ -71,11 +71,13 @@ impl ServerLimits {
             ),
             nodes: Mutex::default(),
             request_bytes: semaphore(settings.request_bytes_max),
-            announced: Mutex::default(),
+            large_packet_candidates: Mutex::default(),
         }
     }
 
-    /// Returns the peer's ordinary connection if the peer may also open a large-packet one.
+    /// Decides whether a peer may open a second connection that uses large packets.
+    ///
+    /// If so, returns the peer's existing, ordinary connection.
     fn admit_large_packets(
         &self,
         address: SocketAddr,
@@ -85,7 +87,8 @@ impl ServerLimits {
         // in use.
         let has_capacity = self.connections.available_permits() > settings.connections_max / 2
             && self.clients.available_permits() > settings.client_connections_max / 2;
-        let ordinary = self.announced.lock().get(&address).and_then(WeakConnection::upgrade)?;
+        let ordinary =
+            self.large_packet_candidates.lock().get(&address).and_then(WeakConnection::upgrade)?;
 
         if has_capacity && suits_large_packets(ordinary.quic()) { Some(ordinary) } else { None }
     }
@@ -161,8 +164,9 @@ pub(super) async fn serve(shared: Arc<Shared>, dispatch: Arc<dyn Dispatch>) {
         // The endpoint is busy once a quarter of the handshake permits are in use.
         let is_busy = free_handshakes + quarter_of_handshakes <= settings.handshakes_max;
 
-        // A handshake that arrives in pieces asks for a large-packet connection.
-        let large = match pieces_of(incoming.remote_address()) {
+        // If the handshake itself arrived as a fragmented large packet, the peer is opening a
+        // second, large-packet connection.
+        let large = match piece_datagram_size(incoming.remote_address()) {
             None => None,
             Some(datagrams) => match limits.admit_large_packets(address, settings) {
                 Some(ordinary) if !is_busy => {
@@ -223,7 +227,7 @@ async fn serve_connection(
         Ok(quic) => quic,
         Err(error) => {
             shared.rejections.add(Rejection::Handshake);
-            return log_end(address, None, &UnreachableReason::from(&error));
+            return log_connection_close(address, None, &UnreachableReason::from(&error));
         }
     };
 
@@ -237,7 +241,7 @@ async fn serve_connection(
             Ok(introduction) => introduction,
             Err(reason) => {
                 shared.rejections.add(Rejection::Hello);
-                log_end(address, None, &reason);
+                log_connection_close(address, None, &reason);
                 return reason.close(&quic);
             }
         };
@@ -264,14 +268,14 @@ async fn serve_connection(
 
     // From now on, the peer may open a large-packet connection in addition to this one.
     if large.is_none() && connection.allows_large_packets() {
-        limits.announced.lock().insert(address, connection.downgrade());
+        limits.large_packet_candidates.lock().insert(address, connection.downgrade());
     }
 
     // Close a large-packet connection as soon as its path proves unsuitable.
     let _close_task = large.map(|large| {
         let quic = quic.clone();
         let close_when_unfit = async move {
-            large.unfit.notified().await;
+            large.path_unsuitable.notified().await;
             UnreachableReason::Lost.close(&quic);
         };
         scope.spawn_request(close_when_unfit).owned()
@@ -282,12 +286,12 @@ async fn serve_connection(
     let close_reason = accept_streams(&session, &connection).await;
 
     // Forget this connection, unless a newer one from the same address has replaced it.
-    if let Entry::Occupied(entry) = session.limits.announced.lock().entry(address)
+    if let Entry::Occupied(entry) = session.limits.large_packet_candidates.lock().entry(address)
         && entry.get().is(&connection)
     {
         entry.remove();
     }
-    log_end(address, Some(&session.peer), &UnreachableReason::from(&close_reason));
+    log_connection_close(address, Some(&session.peer), &UnreachableReason::from(&close_reason));
 }
 
 /// Spawns a task for each stream that the peer opens. Returns why the connection closed.
@@ -313,7 +317,8 @@ async fn greet(
     let quic = connection.quic();
     let mut certificate = identify(shared, connection)?;
 
-    // Do not refuse a certificate from a revoked issuer yet: the hello may ask only for a renewal.
+    // If the certificate's issuer is revoked (`Superseded`), do not refuse the peer yet: it may be
+    // connecting only to renew that certificate.
     let watch = |certificate| shared.validator.watch(connection, certificate, Direction::Incoming);
     let is_superseded = match watch(certificate.clone()) {
         Ok(()) => false,
@@ -328,8 +333,8 @@ async fn greet(
     let mut peer_hello = receive_hello(&mut exchange, quic).await?;
 
     if peer_hello.only_renews {
-        // Identify the peer only by its key. The role and name could have been forged with a
-        // revoked issuer's key.
+        // Give the peer the restricted `Joiner` role, and identify it only by its key. Its claimed
+        // role and name could have been forged with a revoked issuer's key.
         certificate.peer = PeerIdentity {
             role: Role::Joiner,
             name: certificate.key.to_string(),
@@ -360,7 +365,11 @@ async fn greet(
 }
 
 /// Logs the end of a connection, as a warning if an operator has to change something.
-fn log_end(address: SocketAddr, peer: Option<&PeerIdentity>, reason: &UnreachableReason) {
+fn log_connection_close(
+    address: SocketAddr,
+    peer: Option<&PeerIdentity>,
+    reason: &UnreachableReason,
+) {
     let peer = peer.map(tracing::field::display);
 
     // Omit the port from warnings, because it changes each time that the peer retries.
@@ -414,7 +423,11 @@ async fn reject_request(session: &Session, exchange: Exchange, request: Rejected
     session.shared.rejections.add(request.rejection);
 
     if let Some(refusal) = request.refusal {
-        tracing::debug!(peer = %session.peer, address = %session.address, "refused a request: {refusal}");
+        tracing::debug!(
+            peer = %session.peer,
+            address = %session.address,
+            "refused a request: {refusal}"
+        );
         // Ignore a failure to send: the peer may have disconnected.
         let _ = exchange.refuse(refusal).await;
     }

@@ -35,7 +35,8 @@ const INTERRUPTED_MAX: usize = 64;
 
 /// Returns the IPv6 address under which quinn knows `peer`.
 ///
-/// For a large-packet connection, the flow label holds the datagram size `pieces`.
+/// If the connection cuts its packets into pieces, `pieces` is their datagram size. It is stored in
+/// the IPv6 flow label, because the address is all that quinn tells the socket about a connection.
 pub(crate) fn quic_address(peer: SocketAddr, pieces: Option<DatagramSize>) -> SocketAddr {
     let flow_label = pieces.map_or(0, |size| size.bytes().into());
     match peer {
@@ -49,8 +50,10 @@ pub(crate) fn quic_address(peer: SocketAddr, pieces: Option<DatagramSize>) -> So
     .into()
 }
 
-/// Extracts the datagram size from a [`quic_address`]. An ordinary connection has none.
-pub(crate) fn pieces_of(address: SocketAddr) -> Option<DatagramSize> {
+/// Returns the size of the datagrams into which a connection cuts its large packets.
+///
+/// [`quic_address`] stores it in the IPv6 flow label. Returns `None` for an ordinary connection.
+pub(crate) fn piece_datagram_size(address: SocketAddr) -> Option<DatagramSize> {
     let SocketAddr::V6(address) = address else { return None };
     DatagramSize::new(address.flowinfo().try_into().ok()?)
 }
@@ -103,7 +106,9 @@ impl PacketSocket {
         })
     }
 
-    /// Converts a [`quic_address`] back to the peer's real address.
+    /// Converts an address from quinn's form, which is always IPv6, to the peer's real address.
+    ///
+    /// This also clears the flow label, which [`quic_address`] uses for local data.
     pub(crate) fn peer_address(&self, address: SocketAddr) -> SocketAddr {
         match self.address {
             SocketAddr::V4(_) => SocketAddr::new(address.ip().to_canonical(), address.port()),
@@ -196,17 +201,19 @@ impl AsyncUdpSocket for PacketSocket {
         self.socket.clone().create_io_poller()
     }
 
+    /// Sends quinn's packets, either whole or cut into pieces. This can take several system calls.
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         let SendState { buffer, interrupted } = &mut *self.sending.lock();
 
-        // If quinn is retrying an interrupted send, resume where that stopped.
+        // If quinn is retrying an interrupted send, resume where that stopped. The last packet's
+        // authentication tag identifies the send.
         let tag = transmit.contents.last_chunk().copied().unwrap_or_default();
         let index = interrupted.iter().position(|send| send.tag == tag);
         let earlier_attempt = index.and_then(|index| interrupted.remove(index));
         let mut datagrams_sent = earlier_attempt.map_or(0, |send| send.datagrams_sent);
 
         let packet_bytes = transmit.segment_size.unwrap_or(transmit.contents.len()).max(1);
-        let outcome = match pieces_of(transmit.destination) {
+        let outcome = match piece_datagram_size(transmit.destination) {
             Some(size) => {
                 self.send_pieces(transmit, packet_bytes, size, buffer, &mut datagrams_sent)
             }
@@ -220,6 +227,7 @@ impl AsyncUdpSocket for PacketSocket {
         outcome
     }
 
+    /// Receives datagrams, and reassembles the large packets that arrive in several pieces.
     fn poll_recv(
         &self,
         cx: &mut Context<'_>,
@@ -334,9 +342,11 @@ pub(super) mod tests {
         }
     }
 
-    /// Returns the system calls that one send causes.
+    /// Sends `bytes` in packets of `segment_size`, cut into datagrams of size `pieces` if that is
+    /// set.
     ///
-    /// Also checks that they are the same wherever a full socket interrupts the send.
+    /// Returns the (total bytes, datagram size) of each system call. Also checks that these stay
+    /// the same if a full socket interrupts the send after any call.
     fn sends(
         bytes: usize,
         segment_size: Option<usize>,
@@ -378,6 +388,8 @@ pub(super) mod tests {
 
     #[test]
     fn an_oversized_send_is_split_between_packets() {
+        // `sends` takes the total bytes and the packet size, and returns this pair for each system
+        // call. One call carries less than 64 KiB.
         assert_eq!(
             sends(10 * 9000, Some(9000), None),
             [(63_000, Some(9000)), (27_000, Some(9000))]
@@ -390,19 +402,29 @@ pub(super) mod tests {
 
     #[test]
     fn a_send_that_fits_is_left_alone() {
+        // `sends` takes the total bytes and the packet size, and returns this pair for each system
+        // call. One call carries almost 64 KiB.
         assert_eq!(sends(10 * 6500, Some(6500), None), [(65_000, Some(6500))]);
         assert_eq!(sends(1200, None, None), [(1200, None)]);
     }
 
+    /// The pieces of large packets are batched into system calls, and a short piece ends a call.
+    ///
+    /// `sends` takes the total bytes, the packet size and the datagram size. It returns the (total
+    /// bytes, datagram size) of each call.
     #[test]
     fn pieces_leave_in_few_calls_of_which_only_the_last_datagram_is_short() {
+        // One call holds 44 datagrams, each with a 10-byte header and 1,462 bytes of a packet.
         let size = Some(1472);
         let full = (44 * 1472, Some(1472));
 
+        // Nine packets of ten pieces each, and one of 30 bytes.
         assert_eq!(
             sends(9 * 14_620 + 30, Some(14_620), Some(1472)),
             [full, full, (2 * 1472 + 40, size)]
         );
+
+        // Each of these packets ends in a short piece, so each needs its own call.
         assert_eq!(sends(2 * 2000, Some(2000), Some(1472)), [(2020, size); 2]);
         assert_eq!(sends(30, None, Some(1472)), [(40, None)]);
     }

@@ -64,6 +64,7 @@ async fn a_call_returns_the_reply() {
     let server = fixture.echo_server(1);
     let client = fixture.endpoint(Role::Client, "alice");
 
+    // The largest size leaves three bytes for the vector's length prefix.
     for size in [0, 1, 1000, 100_000, MESSAGE_BYTES_MAX - 3] {
         let request = Echo(vec![7; size]);
         let reply = client
@@ -363,6 +364,7 @@ async fn one_client_cannot_take_all_connections() {
         );
     }
 
+    // Alice's fourth connection is refused, which leaves the last one for Bob.
     assert_eq!(served, [true, true, true, false, true]);
 }
 
@@ -428,6 +430,7 @@ async fn a_renewed_certificate_is_used_without_a_restart() {
     call().await.unwrap();
 }
 
+/// A panic in the task that flushes batched packets is reported as a failure of its scope.
 #[tokio::test]
 async fn a_panic_before_held_packets_are_sent_fails_the_owner() {
     use quinn::AsyncUdpSocket;

@@ -67,6 +67,7 @@ impl Probe {
 
     /// Records how the exchange ended. Only the first call has an effect.
     pub(super) fn set(&self, outcome: ExchangeOutcome) {
+        // `Failed` is the initial value, so it also means that no outcome is set yet.
         let failed = ExchangeOutcome::Failed as u8;
         let _ =
             self.0.compare_exchange(failed, outcome as u8, Ordering::Relaxed, Ordering::Relaxed);

@@ -38,7 +38,7 @@ const MESSAGE_BYTES_AHEAD: usize = 64 * 1024;
 pub struct ReceiveHalf {
     stream: quinn::RecvStream,
     pub(super) timer: WaitTimer,
-    /// Another connection that is also credited with the progress reported on this stream.
+    /// A connection whose stall timeout is also reset when this stream's peer reports progress.
     dependent: Option<PeerConnection>,
     pub(super) message_max: usize,
     /// Data that was read from the stream but not yet returned to the caller.
@@ -173,13 +173,15 @@ impl ReceiveHalf {
         &self.timer.connection
     }
 
-    /// Counts the progress that the peer reports on this stream as progress of `dependent` too.
+    /// Makes the peer's progress reports on this stream also reset the stall timeout of
+    /// `dependent`.
     pub fn share_progress_with(&mut self, dependent: PeerConnection) {
         self.dependent = Some(dependent);
     }
 
     /// Receives the next message with its kind, or returns `None` at the end of the stream.
     pub(crate) async fn receive_frame(&mut self) -> Result<Option<(FrameKind, Bytes)>, CallError> {
+        // The caller must first read all raw payload that precedes the next frame.
         if self.payload_left > 0 {
             return Err(CallError::Broken);
         }
@@ -196,7 +198,7 @@ impl ReceiveHalf {
                     return Err(CallError::Broken);
                 }
 
-                self.timer.allow_for(header.length as usize);
+                self.timer.extend_deadline_for(header.length as usize);
                 *self.pending.insert(header)
             }
         };
@@ -204,6 +206,7 @@ impl ReceiveHalf {
         let bytes = self.receive_bytes(header.length as usize).await?;
         self.pending = None;
 
+        // A progress report from the peer resets the stall timeouts.
         if header.kind == FrameKind::Progress {
             self.timer.connection.record_progress();
             if let Some(dependent) = &self.dependent {

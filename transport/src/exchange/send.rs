@@ -86,7 +86,7 @@ impl SendHalf {
 
     /// Sends a request or a message with its header.
     pub(crate) async fn send_encoded(&mut self, message: Bytes) -> Result<(), CallError> {
-        self.timer.allow_for(message.len());
+        self.timer.extend_deadline_for(message.len());
         self.send_payload(message).await
     }
 
@@ -100,8 +100,11 @@ impl SendHalf {
             return Err(CallError::Broken);
         }
 
-        // The flag stays set if this write fails or is cancelled.
+        // Assume the worst until the write completes: if it fails or is cancelled halfway, the
+        // stream is unusable.
         self.torn = true;
+
+        // Finish any partly sent keep-alive first.
         self.send_unsent().await?;
 
         let length = payload.len() as u64;
@@ -206,16 +209,18 @@ impl SendHalf {
         let interval = Duration::from_millis(STILL_WORKING_INTERVAL_MS);
 
         while !self.torn {
+            // Send the frames that the previous iteration queued. Queuing them in `unsent` lets a
+            // later write complete them if this future is cancelled.
             self.send_unsent().await?;
 
             let stopwatch = self.timer.connection.scope().stopwatch();
             sleep(interval).await;
 
-            // Also report progress if a transfer has advanced, or if this process was waiting for a
-            // CPU: it is then slow, but does not hang.
+            // Add a progress report if a transfer has advanced. Do so too if this process was
+            // starved of CPU, so that the peer does not mistake it for a hung one.
             let progress = self.timer.connection.progress();
             let has_advanced =
-                progress != self.reported_progress || stopwatch.standstill() >= interval / 2;
+                progress != self.reported_progress || stopwatch.suspended_time() >= interval / 2;
             self.reported_progress = progress;
 
             let report =

@@ -21,7 +21,7 @@ where
     pair_at(fixture, 1, handler)
 }
 
-/// Like [`pair`], but gives the server the node id `id`.
+/// Starts storage node `id` with `handler`, and returns a client and the node's destination.
 fn pair_at<F>(
     fixture: &Fixture,
     id: u64,
@@ -51,6 +51,9 @@ async fn receive_all(exchange: &mut Exchange, length: u64) -> Result<Vec<u8>, Ca
     Ok(bytes)
 }
 
+/// A reply omits the fields that are too new for the client or for the server's level limit.
+///
+/// `Added<N, T>` is a field that format level N introduced. If omitted, it decodes as zero.
 #[tokio::test]
 async fn a_reply_has_the_fields_that_the_build_of_its_receiver_knows() {
     let fixture = Fixture::new();
@@ -348,6 +351,8 @@ async fn every_wait_ends_at_the_deadline() {
         tokio::time::sleep(Duration::from_secs(60)).await;
         drop(exchange);
     });
+
+    // Connect first, so that the handshake does not count against the short deadline.
     peers.open(&to, ConnectionClass::Control, &request(), within(10)).await.unwrap();
 
     let start = Instant::now();
@@ -403,6 +408,9 @@ async fn a_peer_that_sends_keep_alives_has_more_time() {
         exchange.keep_alive_while(sleep(Duration::from_millis(1500))).await;
         let _ = exchange.reply(&request).await;
     });
+
+    // The server needs 1.5 s. A call fails after `silence_ms` without a frame, or `total_ms`
+    // overall.
     let call = async |silence_ms, total_ms| {
         let silence = Duration::from_millis(silence_ms);
         let deadline = Instant::now() + Duration::from_millis(total_ms);
@@ -425,6 +433,7 @@ async fn a_peer_that_sends_keep_alives_has_more_time() {
     );
 }
 
+/// A keep-alive that flow control still blocks when the work ends does not break the reply.
 #[tokio::test]
 async fn a_reply_arrives_although_its_work_ended_while_a_keep_alive_waited_for_flow_control() {
     let fixture = Fixture::new();
@@ -469,6 +478,7 @@ async fn a_reply_arrives_although_its_work_ended_while_a_keep_alive_waited_for_f
 #[tokio::test]
 async fn a_forwarded_reply_arrives_like_a_direct_one() {
     let fixture = Fixture::new();
+    // The request's first byte tells the leader to reply (1), refuse (2) or drop the exchange.
     let leader = fixture.server(1, |request, mut exchange| async move {
         exchange.keep_alive_while(sleep(Duration::from_millis(600))).await;
         let _ = match request.0[..] {

@@ -67,10 +67,12 @@ impl WaitTimer {
 
     /// Returns the limits, with the deadline extended by the time this process was suspended.
     pub(super) fn limits(&self) -> WaitLimits {
-        let deadline = self.limits.deadline.map(|deadline| deadline + self.stopwatch.standstill());
+        let deadline =
+            self.limits.deadline.map(|deadline| deadline + self.stopwatch.suspended_time());
         WaitLimits { deadline, ..self.limits }
     }
 
+    /// Replaces the timeouts, and reschedules the next check of them.
     pub(super) fn set_limits(&mut self, limits: WaitLimits) {
         self.limits = limits;
         self.stopwatch = self.connection.scope().stopwatch();
@@ -82,7 +84,7 @@ impl WaitTimer {
     }
 
     /// Extends the deadline by the whole seconds that `bytes` take on the slowest supported link.
-    pub(super) fn allow_for(&mut self, bytes: usize) {
+    pub(super) fn extend_deadline_for(&mut self, bytes: usize) {
         if let Some(deadline) = &mut self.limits.deadline {
             *deadline += Duration::from_secs((bytes / LINK_BYTES_PER_SECOND_MIN) as u64);
         }
@@ -116,8 +118,8 @@ impl WaitTimer {
         .await
     }
 
-    /// Returns true if the deadline has passed, or the connection was silent or stalled for too
-    /// long.
+    /// Returns true if the deadline has passed, no packet arrived within the `silence` timeout, or
+    /// no transfer advanced within the `stall` timeout.
     fn has_expired(&self, packets: &mut CounterWatch, progress: &mut CounterWatch) -> bool {
         let WaitLimits { deadline, silence, stall } = self.limits;
         let connection = &self.connection;

@@ -19,6 +19,7 @@ fn the_layout_of_a_request_is_stable() {
 
 #[test]
 fn the_layout_of_a_frame_is_stable() {
+    // A frame is its kind (one byte), its length (four bytes, little-endian) and the message.
     let frame = encode_frame(FrameKind::Refusal, &Refusal::Unavailable, 100).unwrap();
     assert_eq!(&frame[..], [2, 1, 0, 0, 0, 1]);
 
@@ -30,12 +31,14 @@ fn the_layout_of_a_frame_is_stable() {
 fn unknown_headers_are_refused() {
     let good =
         RequestHeader { service: 1, method: 2, version: 1, deadline_ms: 1, length: 1 }.encode();
+    // Corrupt the magic byte, and each of the four bytes that must be zero.
     for index in [0, 12, 13, 14, 15] {
         let mut bad = good;
         bad[index] ^= 1;
         assert_eq!(RequestHeader::decode(bad), Err(Refusal::Malformed), "byte {index}");
     }
 
+    // There is no frame kind 5.
     assert_eq!(FrameHeader::decode([5, 0, 0, 0, 0]), Err(Refusal::Malformed));
 }
 
@@ -46,6 +49,7 @@ fn a_message_that_is_too_large_is_not_encoded() {
 }
 
 proptest! {
+    /// Arbitrary bytes either fail to decode as a header, or round-trip exactly.
     #[test]
     fn any_bytes_are_malformed_or_decode_to_a_header_that_encodes_to_them(
         request in any::<[u8; REQUEST_HEADER_BYTES]>(),

@@ -86,6 +86,8 @@ impl Identity {
     }
 
     /// Returns the metadata history in which the local certificate's issuer was created.
+    ///
+    /// Each disaster recovery of the metadata starts a new history.
     #[must_use]
     pub fn issuer_history(&self) -> Option<History> {
         self.0.current.lock().fields.history
@@ -137,7 +139,9 @@ pub fn certified_host(certificate: &[u8]) -> Option<String> {
     organizational_unit(certificate)
 }
 
-/// Reads from an issuer's certificate in which metadata history it was created.
+/// Reads the metadata history that is recorded in an intermediate authority's certificate.
+///
+/// Each disaster recovery starts a new history, so this shows if the authority predates one.
 pub(super) fn issuer_history(certificate: &[u8]) -> Option<History> {
     organizational_unit(certificate)?.strip_prefix(HISTORY_PREFIX)?.parse().ok().map(History)
 }
@@ -147,7 +151,8 @@ fn organizational_unit(certificate: &[u8]) -> Option<String> {
     x509.subject().iter_organizational_unit().next()?.as_str().ok().map(str::to_owned)
 }
 
-/// Returns true for a root certificate: a `dfs://` authority that may sign an issuer.
+/// Returns true for a cluster's root certificate: a `dfs://` authority that allows exactly one
+/// intermediate authority below it.
 pub(crate) fn is_recovery_root(certificate: &CertificateDer<'_>) -> bool {
     let Ok((_, x509)) = x509_parser::parse_x509_certificate(certificate) else { return false };
     let Ok(Some(constraints)) = x509.basic_constraints() else { return false };

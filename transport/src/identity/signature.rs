@@ -64,12 +64,14 @@ mod tests {
         let signature = leader.sign(b"a").unwrap();
         let now = fixture.world.wall_clock.now();
 
+        // The signature is valid, but not for another message or after the certificate expires.
         let signer = checker.signer(b"a", &signature, now).unwrap();
         assert_eq!((&signer.peer, signer.key), (leader.peer(), leader.key_id()));
         assert_eq!(checker.signer(b"b", &signature, now), None);
         assert_eq!(checker.signer(b"a", &signature, WallTime(leader.expires().0 + 1000)), None);
 
-        let authority = other.authority.pretending(fixture.authority.domain());
+        // A forger gets a certificate from another authority that claims the same trust domain.
+        let authority = other.authority.with_forged_domain(fixture.authority.domain());
         let issued = authority.issue(Role::Metadata, "1", crate::fixture::YEAR, now).unwrap();
         let forger = Identity::from_pem_unchecked(
             authority.certificate_pem(),
@@ -77,6 +79,7 @@ mod tests {
             &issued.key_pem,
         );
 
+        // Its signature fails with its own certificate and with the leader's. So does an empty one.
         let forged = forger.sign(b"a").unwrap();
         let borrowed = CertifiedSignature { chain: signature.chain, ..forged.clone() };
         let empty = CertifiedSignature { chain: Vec::new(), bytes: Vec::new() };

@@ -65,6 +65,7 @@ fn errors_name_the_file_that_is_not_pem() {
 }
 
 proptest! {
+    /// Parsing arbitrary text as a peer's URI never panics.
     #[test]
     fn any_text_is_a_name_or_not(text in "\\PC*") {
         let _ = PeerIdentity::from_uri(&text);

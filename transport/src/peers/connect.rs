@@ -44,7 +44,7 @@ pub(super) async fn connect(
         // Abandon the attempt after a long suspension. This needs no timer: the attempt's own
         // timeout wakes this task.
         let outcome = poll_fn(|cx| {
-            if stopwatch.standstill() >= HELLO_WAIT {
+            if stopwatch.suspended_time() >= HELLO_WAIT {
                 Poll::Ready(None)
             } else {
                 attempt.as_mut().poll(cx).map(Some)

@@ -21,7 +21,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-/// How much the ordinary connection must carry first, so that a lossy path shows losses.
+/// The bytes that a connection must carry before large packets are tried, so that a lossy path has
+/// time to show losses.
 const PROVEN_BYTES: u64 = 1024 * 1024;
 /// The throughput that the ordinary connection must reach for [`SAMPLE_TIME`]: 40 Mbit/s.
 const FAST_BYTES_PER_SECOND: f64 = 5e6;
@@ -45,7 +46,8 @@ pub(super) struct LargeConnection {
     _task: OwnedTask<()>,
 }
 
-/// The state through which the background task offers its connection to transfers.
+/// Shares the current large-packet connection between the task that maintains it and the transfers
+/// that use it.
 #[derive(Debug, Default)]
 struct Offer {
     /// The connection, while new transfers may use it.
@@ -80,7 +82,9 @@ impl PathSample {
 }
 
 impl LargeConnection {
-    /// Starts the background task. Returns `None` unless both sides support large packets.
+    /// Spawns a task that maintains a second, large-packet connection to the peer of `ordinary`.
+    ///
+    /// Returns `None` unless both sides support large packets.
     pub(super) fn beside(
         ordinary: &PeerConnection,
         shared: &Arc<Shared>,
@@ -163,7 +167,8 @@ impl Offer {
         }
     }
 
-    /// Offers `large` to new transfers until either side finds the path unfit, and then closes it.
+    /// Lets new transfers use the large-packet connection until either side finds the network path
+    /// too slow or lossy, and then closes it.
     async fn use_while_fit(
         &self,
         large: &PeerConnection,
@@ -176,13 +181,13 @@ impl Offer {
         tokio::select! {
             biased;
             _ = large.quic().closed() => {}
-            () = packets.unfit.notified() => {}
+            () = packets.path_unsuitable.notified() => {}
             never = self.withdraw_while_silent(large) => match never {},
         }
         *self.connection.lock() = None;
 
-        // Wait for a packet from the peer before closing. If the peer is dead, the open transfers
-        // must time out as usual instead.
+        // Close only after hearing from the peer, because closing makes the open transfers retry on
+        // the ordinary connection. If the peer is dead, they should time out instead.
         let packet_count = large.packets();
         while large.packets() == packet_count && large.quic().close_reason().is_none() {
             sleep(SAMPLE_TIME).await;
@@ -192,11 +197,12 @@ impl Offer {
         UnreachableReason::Lost.close(large.quic());
     }
 
-    /// Withholds `large` from new transfers whenever it is silent despite open transfers.
+    /// Keeps new transfers off the connection `large` while it has open transfers but receives no
+    /// packets.
     async fn withdraw_while_silent(&self, large: &PeerConnection) -> Infallible {
         // Each open transfer holds handles to the connection, so a higher count means that it is
         // busy.
-        let idle_clones = large.clones();
+        let idle_handle_count = large.handle_count();
 
         loop {
             self.new_transfer.notified().await;
@@ -204,7 +210,7 @@ impl Offer {
             let stopwatch = large.scope().stopwatch();
             let mut packets = CounterWatch::default();
             let mut is_silent = false;
-            while is_silent || large.clones() > idle_clones {
+            while is_silent || large.handle_count() > idle_handle_count {
                 is_silent = packets.observe(large.packets(), &stopwatch) >= SILENCE_MAX;
                 *self.connection.lock() = if is_silent { None } else { Some(large.clone()) };
                 sleep(SILENCE_MAX / 4).await;

@@ -31,7 +31,7 @@ const UNUSED_MAX: Duration = Duration::from_millis(CONNECTION_UNUSED_MS);
 /// A connection is replaced if this process was suspended for this long since its last use.
 ///
 /// The peer may have closed it meanwhile, although buffered packets make it look alive.
-const STANDSTILL_MAX: Duration = Duration::from_millis(STANDSTILL_ENDS_CONNECTIONS_MS);
+const SUSPENSION_MAX: Duration = Duration::from_millis(STANDSTILL_ENDS_CONNECTIONS_MS);
 
 type ConnectOutcome = Result<PeerConnection, UnreachableReason>;
 
@@ -44,7 +44,7 @@ pub(super) enum ConnectionStatus {
     Pending(watch::Receiver<Option<ConnectOutcome>>),
 }
 
-/// The fields of the local certificate that reveal a renewal.
+/// The fields of the local certificate that are compared to detect that it was renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct LocalCertificate {
     key: KeyId,
@@ -74,7 +74,7 @@ enum SlotState {
         certificate: LocalCertificate,
         used_at: Instant,
         /// The total time for which this process had been suspended as of `used_at`.
-        standstill: Duration,
+        suspended_time: Duration,
         /// Drops the connection once it has been unused for [`UNUSED_MAX`].
         #[allow(dead_code, reason = "held: it ends with the state")]
         idle_task: OwnedTask<()>,
@@ -147,17 +147,19 @@ impl ConnectionSlot {
 
     /// Returns the connection's status without waiting, and starts to connect if needed.
     pub(super) fn connect_if_needed(self: &Arc<Self>, shared: &Arc<Shared>) -> ConnectionStatus {
-        let total_standstill = shared.world.scope.standstill();
+        let total_suspended_time = shared.world.scope.suspended_time();
         let current_certificate = LocalCertificate::of(shared);
 
         let SlotInner { state, .. } = &mut *self.inner.lock();
         match state {
-            SlotState::Connected { connection, certificate, used_at, standstill, .. } => {
+            SlotState::Connected { connection, certificate, used_at, suspended_time, .. } => {
+                // Reuse the connection unless it is closed, our certificate was renewed, or this
+                // process was suspended for so long that the peer may have dropped it.
                 let is_open = connection.quic().close_reason().is_none();
-                let is_stale = total_standstill >= *standstill + STANDSTILL_MAX;
+                let is_stale = total_suspended_time >= *suspended_time + SUSPENSION_MAX;
                 if is_open && !is_stale && *certificate == current_certificate {
                     *used_at = Instant::now();
-                    *standstill = total_standstill;
+                    *suspended_time = total_suspended_time;
                     return ConnectionStatus::Open(connection.clone());
                 }
             }
@@ -201,7 +203,7 @@ impl ConnectionSlot {
         outcome: &ConnectOutcome,
     ) {
         let scope = &shared.world.scope;
-        let standstill = scope.standstill();
+        let suspended_time = scope.suspended_time();
 
         let SlotInner { state, failures } = &mut *self.inner.lock();
         match outcome {
@@ -215,7 +217,7 @@ impl ConnectionSlot {
                     large: LargeConnection::beside(connection, shared, self.to),
                     certificate,
                     used_at: Instant::now(),
-                    standstill,
+                    suspended_time,
                     idle_task,
                 };
             }

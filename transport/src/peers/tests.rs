@@ -87,8 +87,10 @@ fn forged(
     role: Role,
     name: &str,
 ) -> Identity {
-    let credentials =
-        issuer.pretending(domain).issue(role, name, YEAR, fixture.world.wall_clock.now()).unwrap();
+    let credentials = issuer
+        .with_forged_domain(domain)
+        .issue(role, name, YEAR, fixture.world.wall_clock.now())
+        .unwrap();
     Identity::from_pem_unchecked(
         fixture.authority.certificate_pem(),
         &credentials.certificate_pem,
@@ -505,6 +507,7 @@ async fn a_killed_world_leaves_no_task() {
     eventually("no task is left", || world.scope.task_count() == 0).await;
 }
 
+/// The connection cache, which has one slot per peer and class, evicts old slots when it is full.
 #[tokio::test]
 async fn slots_are_bounded() {
     let fixture = Fixture::new();

@@ -209,6 +209,10 @@ impl UnreachableReason {
 }
 
 impl From<&ConnectionError> for UnreachableReason {
+    /// Classifies a QUIC error.
+    ///
+    /// A TLS alert in a `TransportError` was raised locally, so it concerns the peer's certificate.
+    /// One in `ConnectionClosed` came from the peer, and concerns ours.
     fn from(error: &ConnectionError) -> UnreachableReason {
         match error {
             ConnectionError::TransportError(error) => certificate_fault(error.code.into())

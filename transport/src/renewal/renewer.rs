@@ -81,9 +81,10 @@ impl Renewer {
         }
     }
 
-    /// Waits for `time`, or until a peer reports that the certificate's issuer is revoked.
+    /// Waits until the certificate should be checked again.
     ///
-    /// Then waits for the rest of the back-off, again for at most `time`.
+    /// That is after `time`, or earlier if a peer reports that the certificate's issuer is revoked.
+    /// A back-off from the last renewal attempt can add up to `time` again.
     pub async fn wait(&self, time: Duration) {
         let _ = tokio::time::timeout(time, self.endpoint.credentials().superseded()).await;
 
@@ -115,14 +116,19 @@ impl Renewer {
     /// Renews the certificate now.
     ///
     /// # Errors
-    /// See [`RenewalError`]. The current certificate stays in use.
+    /// No socket can be opened, the request fails, or the new certificate is unusable. The current
+    /// certificate then stays in use.
     pub async fn renew(&self) -> Result<(), RenewalError> {
+        // Use a renewal-only endpoint, which is accepted even if our certificate's issuer is
+        // revoked.
         let renewal_endpoint = self.endpoint.for_renewal()?;
         let members = self.endpoint.members().into_iter().map(|member| member.address.into());
         let seeds = members.chain(self.seeds.clone()).collect();
         let leader =
             MetadataLeader::new(renewal_endpoint.clone(), seeds, Patience::only(CALL_WITHIN));
 
+        // A metadata node with a revoked issuer first asks its peers directly, because there may be
+        // no leader. In all other cases, ask the leader.
         let request = RenewCertificate { chain: self.endpoint.credentials().chain() };
         let reply = match self.ask_members(&renewal_endpoint, &request).await {
             Some(chain) => Ok(chain),

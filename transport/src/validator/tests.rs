@@ -47,7 +47,8 @@ async fn a_revocation_closes_and_refuses_only_the_connections_that_it_applies_to
         connections.push(connect(peer, &to).await);
     }
 
-    // These entries apply to the first three peers only.
+    // These entries apply to the first three peers only. `Member` applies to metadata nodes, so it
+    // does not affect storage node 7.
     let entries = [
         Revoked::Key(peers[0].key_id()),
         Revoked::User("7".to_owned()),
@@ -65,12 +66,14 @@ async fn a_revocation_closes_and_refuses_only_the_connections_that_it_applies_to
         assert_eq!((call(peer, &to).await, connection.close_reason()), (Ok(()), None));
     }
 
+    // The server revokes the gateway's key.
     server.validator().revoke(&[Revoked::Key(peers[5].key_id())]);
     assert_eq!(
         end(&connections[5]).await,
         UnreachableReason::OwnCertificate(CertificateFault::Revoked)
     );
 
+    // The storage node revokes the server's key.
     peers[4].validator().revoke(&[Revoked::Key(server.key_id())]);
     let reason = UnreachableReason::PeerCertificate(CertificateFault::Revoked);
     assert_eq!(
@@ -80,6 +83,7 @@ async fn a_revocation_closes_and_refuses_only_the_connections_that_it_applies_to
     );
 }
 
+/// A revoked metadata node can connect only while it is in the Raft membership.
 #[tokio::test]
 async fn a_removed_metadata_node_cannot_connect_unless_it_is_a_member() {
     let fixture = Fixture::new();
@@ -100,6 +104,7 @@ async fn a_removed_metadata_node_cannot_connect_unless_it_is_a_member() {
     assert_eq!(call(&node, &to).await, refused(CertificateFault::Removed));
     timeout(CHECK_INTERVAL, server.validator().refused_member()).await.unwrap();
 
+    // Calls to the removed node still work.
     serve(&fixture.world, &node, echo);
     call(&server, &Destination { role: Role::Metadata, ..storage(3, &node) })
         .await
@@ -118,6 +123,7 @@ impl WallClock for SetClock {
     }
 }
 
+/// After a renewal, calls use a new connection. The old one closes when its certificate expires.
 #[tokio::test]
 async fn a_connection_ends_with_its_certificate_and_a_renewed_one_takes_over_before() {
     let fixture = Fixture::new();

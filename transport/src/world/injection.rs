@@ -30,7 +30,9 @@ impl PanicInjector {
         self.armed.notified()
     }
 
-    /// Counts one step of `task`, and panics if the injected panic is due.
+    /// Panics if a test has injected a panic into `task`, and its countdown has reached zero.
+    ///
+    /// Called before each poll or job of the task. Each call counts down by one.
     pub(super) fn step(&self, task: TaskName) {
         if !self.is_armed.load(Ordering::Relaxed) {
             return;
@@ -50,6 +52,7 @@ impl PanicInjector {
         resume_unwind(Box::new("injected fault"));
     }
 
+    /// Sets or clears the pending panic, and updates the flag that tasks read without the lock.
     fn replace(&self, panic: Option<PendingPanic>) {
         let mut pending = self.pending.lock();
         self.is_armed.store(panic.is_some(), Ordering::Relaxed);

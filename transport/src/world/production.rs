@@ -147,6 +147,7 @@ impl Offload for Threads {
         self.0.post(scope.clone(), job);
     }
 
+    /// Starts a thread with its own single-threaded tokio runtime.
     #[allow(clippy::disallowed_methods, reason = "the one owner of threads")]
     fn thread(&self, scope: &Scope, name: &str) -> io::Result<TaskThread> {
         // The thread runs until `stop_sender` is dropped.
@@ -168,8 +169,8 @@ impl Offload for Threads {
             .name(name.to_owned())
             .spawn(move || owner.run_linked(TaskName::RuntimeThread, run))?;
 
-        // Give the thread its own scope, because suspensions are measured, and blocking jobs
-        // batched, per thread.
+        // Give the thread its own scope, because each thread measures its own suspensions and
+        // batches its own blocking jobs.
         let scope = scope.for_thread(Arc::new(Threads::default()));
         let runtime = handle_receiver.recv().map_err(io::Error::other)??;
         Ok(TaskThread { scope, runtime, _running: Some(stop_sender) })
@@ -190,7 +191,9 @@ impl WorkerQueue for ThreadQueue {
     }
 }
 
-/// Runs a job and returns its result, unless the scope is killed. Jobs catch their own panics.
+/// Runs a job, and returns the callback that delivers its result.
+///
+/// Returns `None` if the scope is killed before or during the job. Jobs catch their own panics.
 fn perform(scope: &Scope, job: Job) -> Option<Delivery> {
     if scope.is_killed() {
         return None;
@@ -209,6 +212,7 @@ mod tests {
 
     #[test]
     fn capped_socket_buffers_are_reported() {
+        // Linux reports twice the size that it granted.
         let full = 2 * SOCKET_BUFFER_BYTES;
         assert_eq!(buffer_warning(full, full), None);
         for (receive, send) in [(425_984, full), (full, 425_984)] {

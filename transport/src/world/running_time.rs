@@ -2,8 +2,8 @@
 //!
 //! A process can be suspended, swapped out, or starved of CPU. It then receives nothing, which must
 //! not count against its peers. While a [`Stopwatch`] exists, a task of the scope wakes up every
-//! [`TICK`]. The time by which this task is late is a *standstill*. Stopwatches exclude it, so a
-//! standstill uses up at most one tick of a timeout.
+//! [`TICK`]. The time by which this task is late counts as a *suspension*. Stopwatches exclude it,
+//! so a suspension uses up at most one tick of a timeout.
 //!
 //! Do not use running time for leases, caches or other periods that another machine also measures.
 
@@ -19,12 +19,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 /// How often the process checks whether it was suspended.
 const TICK: Duration = Duration::from_millis(100);
-/// A tick may be this late without counting as a standstill.
+/// A timer tick may be this late before the process counts as having been suspended.
 const LATENESS_MAX: Duration = Duration::from_millis(10);
 
-/// Tracks a scope's standstills: the periods during which its tasks could not run.
+/// Tracks the periods during which a scope's tasks could not run, for example for lack of CPU.
 #[derive(Debug, Default)]
-pub(super) struct Standstills(Mutex<Observations>);
+pub(super) struct Suspensions(Mutex<Observations>);
 
 #[derive(Debug, Default)]
 struct Observations {
@@ -32,16 +32,17 @@ struct Observations {
     stopwatches: usize,
     /// When the next tick is due. `None` while no task ticks.
     due: Option<Instant>,
-    /// The total duration of all standstills.
+    /// The total time for which the process was suspended.
     total: Duration,
-    /// When the latest standstill ended.
+    /// When the process last resumed after a suspension.
     last_end: Option<Instant>,
 }
 
 impl Observations {
-    /// Records a standstill if the tick is overdue, and returns the total duration of all.
+    /// Returns the total time for which this process was suspended, as of `now`.
     ///
-    /// Every reader does this, because after a standstill it may run before the ticker does.
+    /// If the periodic timer tick is overdue, its delay is first added as a new suspension. Every
+    /// reader checks this, because after a suspension it may run before the timer task does.
     fn update(&mut self, now: Instant) -> Duration {
         if let Some(due) = self.due
             && now > due + LATENESS_MAX
@@ -60,8 +61,8 @@ impl Observations {
 pub struct Stopwatch {
     scope: Scope,
     started_at: Instant,
-    /// The total duration of all standstills before `started_at`.
-    earlier_standstill: Duration,
+    /// The total time for which the process was suspended before `started_at`.
+    suspended_before_start: Duration,
 }
 
 /// The error of work that timed out.
@@ -70,28 +71,31 @@ pub struct Stopwatch {
 pub struct Expired;
 
 impl Scope {
-    /// Starts a stopwatch. Must be called inside a tokio runtime.
+    /// Starts a stopwatch that does not count time during which this process is suspended.
+    ///
+    /// Must be called inside a tokio runtime.
     #[must_use]
     pub fn stopwatch(&self) -> Stopwatch {
         let started_at = Instant::now();
         let first_tick = started_at + TICK;
 
-        let mut observations = self.standstills().0.lock();
-        let earlier_standstill = observations.update(started_at);
+        let mut observations = self.suspensions().0.lock();
+        let suspended_before_start = observations.update(started_at);
         let is_ticking = observations.due.is_some();
         observations.stopwatches += 1;
         observations.due.get_or_insert(first_tick);
         drop(observations);
 
+        // All stopwatches share one periodic task, which detects a suspension by waking up late.
         if !is_ticking {
-            let ticker = Ticker(Some(self.standstills().clone()));
+            let ticker = Ticker(Some(self.suspensions().clone()));
             self.spawn_transient(TaskName::StallDetector, ticker.run(first_tick));
         }
 
-        Stopwatch { scope: self.clone(), started_at, earlier_standstill }
+        Stopwatch { scope: self.clone(), started_at, suspended_before_start }
     }
 
-    /// Waits for `work` for at most `limit` of running time.
+    /// Waits at most `limit` for `work`, not counting time during which this process is suspended.
     ///
     /// # Errors
     /// [`Expired`] if the work has not ended by then.
@@ -115,20 +119,20 @@ impl Scope {
     }
 
     /// Returns the total time for which this process was suspended while a stopwatch ran.
-    pub(crate) fn standstill(&self) -> Duration {
-        self.standstills().0.lock().update(Instant::now())
+    pub(crate) fn suspended_time(&self) -> Duration {
+        self.suspensions().0.lock().update(Instant::now())
     }
 
     /// Returns true if this process was found to be suspended at any time after `since`.
-    pub(crate) fn stood_still_after(&self, since: Instant) -> bool {
-        let mut observations = self.standstills().0.lock();
+    pub(crate) fn was_suspended_after(&self, since: Instant) -> bool {
+        let mut observations = self.suspensions().0.lock();
         observations.update(Instant::now());
         observations.last_end.is_some_and(|end| end > since)
     }
 }
 
 impl Stopwatch {
-    /// Returns the running time since the start.
+    /// Returns the time since the start, minus the time for which this process was suspended.
     #[must_use]
     pub fn elapsed(&self) -> Duration {
         self.now().saturating_duration_since(self.started_at)
@@ -138,13 +142,13 @@ impl Stopwatch {
     #[must_use]
     pub fn now(&self) -> Instant {
         let now = Instant::now();
-        now - self.standstill_until(now)
+        now - self.suspended_time_until(now)
     }
 
     /// Returns how long this process was suspended since the stopwatch started.
     #[must_use]
-    pub fn standstill(&self) -> Duration {
-        self.standstill_until(Instant::now())
+    pub fn suspended_time(&self) -> Duration {
+        self.suspended_time_until(Instant::now())
     }
 
     /// Waits until [`Stopwatch::elapsed`] reaches `time`.
@@ -162,37 +166,40 @@ impl Stopwatch {
         }
     }
 
-    fn standstill_until(&self, now: Instant) -> Duration {
-        self.scope.standstills().0.lock().update(now) - self.earlier_standstill
+    /// Returns how long this process was suspended between the stopwatch's start and `now`.
+    fn suspended_time_until(&self, now: Instant) -> Duration {
+        self.scope.suspensions().0.lock().update(now) - self.suspended_before_start
     }
 }
 
 impl Clone for Stopwatch {
     fn clone(&self) -> Stopwatch {
-        self.scope.standstills().0.lock().stopwatches += 1;
+        self.scope.suspensions().0.lock().stopwatches += 1;
         Stopwatch { scope: self.scope.clone(), ..*self }
     }
 }
 
 impl Drop for Stopwatch {
     fn drop(&mut self) {
-        self.scope.standstills().0.lock().stopwatches -= 1;
+        self.scope.suspensions().0.lock().stopwatches -= 1;
     }
 }
 
-/// The task that detects standstills by waking up every [`TICK`] while stopwatches exist.
+/// A task that wakes up every [`TICK`] while stopwatches exist. If it wakes up late, the process
+/// was suspended.
 ///
 /// It holds `None` once it has finished normally.
-struct Ticker(Option<Arc<Standstills>>);
+struct Ticker(Option<Arc<Suspensions>>);
 
 impl Ticker {
+    /// Wakes up every [`TICK`] and records any delay as a suspension, until no stopwatch is left.
     async fn run(mut self, first_tick: Instant) {
         let mut due = Some(first_tick);
-        while let (Some(tick), Some(standstills)) = (due, &self.0) {
+        while let (Some(tick), Some(suspensions)) = (due, &self.0) {
             sleep_until(tick).await;
 
             let now = Instant::now();
-            let mut observations = standstills.0.lock();
+            let mut observations = suspensions.0.lock();
             observations.update(now);
             due = if observations.stopwatches > 0 { Some(now + TICK) } else { None };
             observations.due = due;
@@ -204,10 +211,11 @@ impl Ticker {
 }
 
 impl Drop for Ticker {
-    /// Cancels the next tick of a killed ticker, so that it is not mistaken for a standstill.
+    /// Clears the expected tick if the task is killed, so that the missing tick does not look like
+    /// a suspension of the process.
     fn drop(&mut self) {
-        if let Some(standstills) = &self.0 {
-            standstills.0.lock().due = None;
+        if let Some(suspensions) = &self.0 {
+            suspensions.0.lock().due = None;
         }
     }
 }
@@ -220,6 +228,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
+    /// Pausing the process for an hour extends a 5 s timeout by that hour, to within one tick.
     #[tokio::test(start_paused = true)]
     async fn a_standstill_costs_a_deadline_one_tick_at_most() {
         let scope = World::production("test").scope;
@@ -245,6 +254,7 @@ mod tests {
         assert_eq!(scope.task_count(), 0, "an idle process does not tick");
     }
 
+    /// Killing a scope's tasks does not count as a suspension, so its stopwatches keep running.
     #[tokio::test(start_paused = true)]
     async fn time_goes_on_in_a_killed_scope() {
         let scope = World::production("test").scope;

@@ -8,7 +8,7 @@
 
 use super::failure::{TaskFailure, TaskStatistics};
 use super::injection::PanicInjector;
-use super::running_time::Standstills;
+use super::running_time::Suspensions;
 use super::thread::TaskThread;
 use super::turns::Turns;
 use super::worker::{Delivery, Job, Worker, WorkerQueue};
@@ -49,7 +49,7 @@ pub trait Offload: Send + Sync + 'static {
     /// Runs a blocking job concurrently with other jobs. The job does not run if `scope` was
     /// killed.
     fn blocking(&self, scope: &Scope, job: Job);
-    /// Implements [`Scope::thread`].
+    /// Starts a thread for async tasks, whose failures are reported to the owner of `scope`.
     fn thread(&self, scope: &Scope, name: &str) -> io::Result<TaskThread>;
     /// Returns the number of threads that can run at the same time.
     fn cores(&self) -> usize;
@@ -85,7 +85,7 @@ struct Inner {
     /// It is read without a lock before every poll, but changed only while `tasks` is locked.
     paused: AtomicBool,
     tasks: Mutex<Tasks>,
-    standstills: Arc<Standstills>,
+    suspensions: Arc<Suspensions>,
     /// The lock that keeps tasks from running in parallel. Set only if another thread starts tasks.
     turns: OnceLock<Arc<Turns>>,
 }
@@ -98,7 +98,7 @@ impl Inner {
             process,
             paused: AtomicBool::new(false),
             tasks: Mutex::default(),
-            standstills: Arc::default(),
+            suspensions: Arc::default(),
             turns: OnceLock::new(),
         })
     }
@@ -126,9 +126,10 @@ impl Scope {
         Scope { inner, owner: self.owner.clone() }
     }
 
-    /// Returns a handle to the same scope for a new owner, which must wait in [`Scope::failed`].
+    /// Returns a handle to the same scope that reports the failures of its tasks separately.
     ///
-    /// Only failures are separate: pausing or killing either handle affects all tasks.
+    /// The handle's owner, such as an actor, must watch for them with [`Scope::failed`]. Pausing or
+    /// killing either handle still affects all tasks.
     #[must_use]
     pub fn with_new_owner(&self) -> Scope {
         Scope { inner: self.inner.clone(), owner: Arc::default() }
@@ -148,7 +149,7 @@ impl Scope {
         self.owner.borrow().clone()
     }
 
-    /// Returns the panics of requests and the restarts of tasks in the whole process.
+    /// Returns how many request handlers panicked in this process, and which tasks were restarted.
     #[must_use]
     pub fn task_statistics(&self) -> TaskStatistics {
         self.statistics().lock().clone()
@@ -186,10 +187,11 @@ impl Scope {
         &self.inner.process.injector
     }
 
-    pub(super) fn standstills(&self) -> &Arc<Standstills> {
-        &self.inner.standstills
+    pub(super) fn suspensions(&self) -> &Arc<Suspensions> {
+        &self.inner.suspensions
     }
 
+    /// Returns the lock that keeps this scope's tasks from running on two threads at once.
     pub(super) fn turns(&self) -> &OnceLock<Arc<Turns>> {
         &self.inner.turns
     }
@@ -240,6 +242,7 @@ impl Scope {
         let future = ScopedFuture { name, future: Some(future), registration };
         let handle = tokio::spawn(CURRENT.scope(self.clone(), future));
 
+        // Store the abort handle. An earlier `kill` could not see it, so abort the task here then.
         let is_killed = {
             let mut tasks = self.inner.tasks.lock();
             if let Some(abort_handle) = tasks.alive.get_mut(&id) {
@@ -290,7 +293,7 @@ impl Scope {
         self.run_blocking(Box::new(work))
     }
 
-    /// Implements [`Scope::blocking`].
+    /// Runs `work` on a blocking thread, and passes its result or panic on to the calling task.
     ///
     /// The work is boxed, so that this function is compiled once per result type, not once per
     /// caller.
@@ -432,6 +435,7 @@ struct ScopedFuture<T> {
 impl<T> Future for ScopedFuture<T> {
     type Output = Result<T, Killed>;
 
+    /// Polls the task unless its scope is paused. A panic is reported, and becomes [`Killed`].
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let ScopedFuture { name, future, registration: TaskRegistration { scope, id } } =
             &mut *self;
@@ -440,8 +444,8 @@ impl<T> Future for ScopedFuture<T> {
             return Poll::Pending;
         }
 
-        // Report a panic while still holding the turn lock, so that no other task runs before the
-        // owner has failed.
+        // `in_turn` locks out the scope's other tasks. Report a panic inside it, so that none of
+        // them runs before the failure is recorded.
         scope.in_turn(|| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
             Ok(poll) => poll.map(Ok),
             Err(payload) => Poll::Ready(Err(scope.report_panic(*name, &*payload))),
@@ -451,6 +455,7 @@ impl<T> Future for ScopedFuture<T> {
 
 impl<T> Drop for ScopedFuture<T> {
     fn drop(&mut self) {
+        // Run the future's destructors under the lock that excludes the scope's other tasks.
         self.registration.scope.in_turn(|| self.future = None);
     }
 }

@@ -88,12 +88,14 @@ impl Scope {
         self.spawn_task(None, Box::pin(future))
     }
 
-    /// Runs one step of a worker thread. If `work` panics, the scope's owner fails.
+    /// Runs `work` on the calling thread, and reports a panic as a failure of the background
+    /// `task`.
     ///
     /// # Errors
     /// [`Killed`] if `work` panicked.
     pub fn run_linked<T>(&self, task: TaskName, work: impl FnOnce() -> T) -> Result<T, Killed> {
         let outcome = catch_unwind(AssertUnwindSafe(|| {
+            // Tests can inject a panic here.
             self.injector().step(task);
             work()
         }));
@@ -110,7 +112,7 @@ impl Scope {
         catch_unwind(AssertUnwindSafe(work)).map_err(|payload| self.report_panic(None, &*payload))
     }
 
-    /// Spawns a background task whose panic fails the scope's owner.
+    /// Spawns a background task. If it panics, the failure is reported through [`Scope::failed`].
     fn spawn_linked<T: Send + 'static>(
         &self,
         task: TaskName,

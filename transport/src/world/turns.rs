@@ -45,7 +45,9 @@ impl Scope {
         }
     }
 
-    /// Calls `work` while no [`TaskStarter`] runs a task.
+    /// Calls `work` while no other thread runs one of this scope's tasks.
+    ///
+    /// The lock exists only if a [`TaskStarter`] lets a second thread run tasks.
     pub fn in_turn<T>(&self, work: impl FnOnce() -> T) -> T {
         let _turn = self.turns().get().map(|turns| turns.0.lock());
         work()
@@ -57,6 +59,7 @@ impl TaskStarter {
     pub fn start(&self, mut task: BoxFuture<'static, ()>) {
         let _runtime = self.runtime.enter();
 
+        // If another task is running or queued, hand this one to the runtime.
         let Some(_turn) = self.try_take_turn() else {
             let queue_guard = self.unstarted.enter();
             self.scope.spawn_request(async move {
@@ -81,7 +84,9 @@ impl TaskStarter {
         }
     }
 
-    /// Takes the turn lock if a new task may run on the calling thread now.
+    /// Tries to take the lock that allows the calling thread to run a task.
+    ///
+    /// Returns `None` if another task is running or waiting to start, or if the scope was killed.
     fn try_take_turn(&self) -> Option<ReentrantMutexGuard<'_, ()>> {
         let turn = self.turns.0.try_lock()?;
 
@@ -111,6 +116,7 @@ mod tests {
                 let start_order = shared_order.clone();
                 let end_sender = end_sender.clone();
                 starter.start(Box::pin(async move {
+                    // `try_lock` fails if two tasks ever run at the same time.
                     start_order.try_lock().expect("no other task runs").push(number);
                     tokio::task::yield_now().await;
                     let guard = start_order.try_lock().expect("no other task runs");

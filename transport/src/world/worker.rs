@@ -61,7 +61,8 @@ impl WorkerLink {
         outcome.ok()
     }
 
-    /// Wraps `job`, so that a panic in the job or in its delivery fails the worker's owner.
+    /// Wraps `job`, so that a panic in it or in its result callback is reported to the worker's
+    /// owner.
     fn guard(self: Arc<Self>, job: Job) -> Job {
         Box::new(move || {
             let delivery = self.run(job);
@@ -124,6 +125,7 @@ impl Worker {
         let waiting_guard = self.waiting.enter();
         let unfinished_guard = self.unfinished.enter();
 
+        // The job runs `work`, and returns a callback that delivers the result.
         let job: Job = Box::new(move || {
             drop(waiting_guard);
             let outcome = work();

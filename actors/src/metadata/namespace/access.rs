@@ -16,7 +16,7 @@ use dfs_core::wire::request::NAMESPACE;
 use futures_util::FutureExt;
 
 impl NamespaceServer {
-    /// Runs [`RaftHandle::look_up`](dfs_engine::raft::RaftHandle::look_up) with `caller`'s rights.
+    /// Runs a short, linearizable query with `caller`'s rights. After a cache miss, it runs twice.
     pub(super) fn look_up<T: Send + 'static>(
         &self,
         caller: &Caller,
@@ -26,7 +26,7 @@ impl NamespaceServer {
         self.raft.look_up(move |view: &dyn StateReader| query(&Access::of(view, &caller)?))
     }
 
-    /// Runs [`RaftHandle::read`](dfs_engine::raft::RaftHandle::read) with `caller`'s rights.
+    /// Runs a linearizable query with `caller`'s rights. The query may read many records.
     pub(super) fn read<T: Send + 'static>(
         &self,
         caller: &Caller,
@@ -36,7 +36,7 @@ impl NamespaceServer {
         self.raft.read(move |view| query(&Access::of(view, &caller)?))
     }
 
-    /// Checks that the caller is an observer, if `method` requires that.
+    /// If `method` is for observers only, checks that the caller may see the cluster's state.
     ///
     /// The check is here because actors answer most of these requests without asking the state
     /// machine.
@@ -47,6 +47,7 @@ impl NamespaceServer {
         self.look_up(caller, |access| Ok(access.require_observer()?)).await
     }
 
+    /// Adds a user, unless someone else already has a grant that covers the user's home directory.
     pub(super) async fn add_user(
         &self,
         request: Once<AddUser>,
@@ -57,6 +58,7 @@ impl NamespaceServer {
         self.record(client, request).await.map(drop)
     }
 
+    /// Sets up a new user, unless someone else already has a grant that covers the home directory.
     pub(super) async fn set_up_user(
         &self,
         request: Once<SetUpUser>,
@@ -96,7 +98,10 @@ impl NamespaceServer {
             .map(|outcome| C::outcome(outcome?).ok_or(Refusal::Internal))
     }
 
-    /// The non-generic part of [`Self::record`].
+    /// Writes a proposal to the Raft log, and ensures that its events reach the operators' event
+    /// log.
+    ///
+    /// At newer format levels, the state machine records the events itself.
     async fn record_proposal(
         &self,
         client: &Caller,

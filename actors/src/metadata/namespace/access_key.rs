@@ -36,6 +36,7 @@ impl NamespaceServer {
         }
     }
 
+    /// Returns the master secret behind all access keys, after recording who exported it.
     pub(super) async fn export_secret(&self, client: &Caller) -> Result<KeySecret, Refusal> {
         let secret = self.look_up(client, |access| access.export_key_secret()).await?;
         self.record_event(Decision::KeySecretExported { by: client.to_string() }).await?;

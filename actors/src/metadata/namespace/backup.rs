@@ -9,6 +9,7 @@ use dfs_core::wire::metadata::{BackupPage, NodeMode, ReadBackup};
 use dfs_transport::identity::PeerIdentity;
 
 impl NamespaceServer {
+    /// Returns a page of a metadata backup. Refuses storage nodes not chosen to keep backups.
     pub(super) async fn read_backup(
         &self,
         request: ReadBackup,

@@ -26,6 +26,8 @@ impl NamespaceServer {
             Some(UploadedBytes::Small(small) | UploadedBytes::Ahead(small)) => {
                 small_blob = Some(small.prepared.placement.blob.number);
                 let blob = self.confirm(*small, client).await?;
+                // A blob that was prepared before its file was known may have the wrong replica
+                // count.
                 if is_prepared_ahead {
                     self.check_prepared(
                         key.of(commit.clone().with_upload(None)),

@@ -238,6 +238,7 @@ impl NamespaceServer {
         }
     }
 
+    /// Returns a page of the trash.
     async fn list_deleted(
         &self,
         request: ListDeleted,

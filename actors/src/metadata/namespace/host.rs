@@ -53,13 +53,13 @@ impl NamespaceServer {
         // Restart the waiting period whenever the term changes.
         contacts.term.take_if(|(known_term, _)| *known_term != term);
         let (_, listening_since) = *contacts.term.get_or_insert((term, Instant::now()));
-        let is_complete = listening_since.elapsed() > SILENCE;
+        let is_grace_period_over = listening_since.elapsed() > SILENCE;
 
         contacts.hosts.retain(|_, contact| contact.received_at.elapsed() < SILENCE);
-        work(&mut contacts, is_complete)
+        work(&mut contacts, is_grace_period_over)
     }
 
-    /// Records a host's report, and returns its storage nodes that are silent or refuse chunks.
+    /// Records a host's report. Returns the host's storage nodes that are offline or refuse writes.
     pub(super) async fn report_host(
         &self,
         report: ReportHost,
@@ -124,13 +124,13 @@ impl NamespaceServer {
         self.with_contacts(|contacts, _| contacts.hosts.keys().cloned().collect())
     }
 
-    /// Returns the state of each gateway that the hosts have described.
+    /// Returns the state of each S3 gateway in `described`, the nodes that the hosts have reported.
     pub(super) async fn gateways(
         &self,
         described: &DescribedNodes,
     ) -> Result<Vec<GatewayInfo>, Refusal> {
         let now = self.raft.cluster_time();
-        let excused = self
+        let in_maintenance = self
             .raft
             .read_local(move |view| meta::excused_members(view, Role::Gateway, now))
             .await?;
@@ -140,12 +140,12 @@ impl NamespaceServer {
             .filter(|entry| entry.node.name.role == Role::Gateway)
             .take(DESCRIBED_NODES_MAX);
 
-        self.with_contacts(|contacts, is_complete| {
+        self.with_contacts(|contacts, is_grace_period_over| {
             let describe = |gateway: &DescribedNode| {
                 let id = gateway.node.name.id;
                 let is_running = match contacts.hosts.get(&gateway.host) {
                     Some(contact) => Some(contact.running_gateways.contains(&id)),
-                    None if is_complete || gateway.is_stopping => Some(false),
+                    None if is_grace_period_over || gateway.is_stopping => Some(false),
                     // The host has not had time to report to this leader.
                     None => None,
                 };
@@ -154,7 +154,7 @@ impl NamespaceServer {
                     address: NodeAddress { node: id, address: gateway.node.address },
                     host: gateway.host.clone(),
                     is_running,
-                    is_excused: excused.contains(&id),
+                    is_excused: in_maintenance.contains(&id),
                 }
             };
             Ok(gateways.map(describe).collect())

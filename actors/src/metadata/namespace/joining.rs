@@ -37,6 +37,7 @@ pub(super) struct Sender {
 }
 
 impl NamespaceServer {
+    /// Changes a storage node's mode, for example to drain it, for an admin or for the node's host.
     pub(super) async fn set_node_mode(
         &self,
         request: Once<SetNodeMode>,
@@ -52,6 +53,7 @@ impl NamespaceServer {
         self.record(&caller, request).await
     }
 
+    /// Adds a node to the Raft cluster, for an admin or for the node's host.
     pub(super) async fn add_metadata_node(
         &self,
         request: Once<AddMetadataNode>,
@@ -68,12 +70,14 @@ impl NamespaceServer {
         self.add_member(request, &caller).await
     }
 
+    /// Removes a node from the Raft cluster, for an admin or for the node's host.
     pub(super) async fn remove_metadata_node(
         &self,
         request: Once<RemoveMetadataNode>,
         sender: Sender,
         client: &Caller,
     ) -> Result<(), Refusal> {
+        // `true`: a host may always remove its own node.
         let caller = self
             .caller_for_node(sender, client, NodeName::metadata(request.request.node), true)
             .await?;
@@ -163,8 +167,8 @@ impl NamespaceServer {
         let now = self.now();
         let keys = || std::iter::once(&holder).chain(nodes.iter().map(|(_, key)| key));
 
-        // Only a host may send this with the holder's own key instead of an invitation, because a
-        // joiner's certificate may be forged.
+        // A host must connect with the key that it enrols. Anyone else must connect with an
+        // invitation's key, because a joiner's certificate may be forged.
         let is_host = sender.role == Role::Host;
         let uses_own_key = holder.key.id() == sender.key;
         if nodes.len() > JOINED_NODES_MAX || is_host != uses_own_key {
@@ -172,6 +176,7 @@ impl NamespaceServer {
         }
 
         self.check_sender(sender).await?;
+        // The sender must prove that it owns each key.
         if !keys().all(|key| is_proven(key, sender.key)) {
             return Err(Refusal::Malformed);
         }
@@ -202,7 +207,7 @@ impl NamespaceServer {
         Ok(Joined { cluster, members: leadership.members, certificates })
     }
 
-    /// Checks that a joiner has a valid invitation. For other roles, only confirms the leadership.
+    /// Checks that a joining sender has a valid invitation, and that this node is still the leader.
     ///
     /// An uninvited joiner must not be able to make the leader write or send anything.
     async fn check_sender(&self, sender: Sender) -> Result<(), Refusal> {
@@ -268,6 +273,7 @@ impl NamespaceServer {
             ))
         };
 
+        // A certificate is superseded if its issuer was rotated out.
         let is_superseded = self.endpoint.validator().check_certificate(&certificate)
             == Err(CertificateFault::Superseded);
         let local_result = if is_superseded {
@@ -309,7 +315,7 @@ impl NamespaceServer {
         chain.map_err(|_| Refusal::Internal)
     }
 
-    /// Records a key that the root key has certified.
+    /// Adds a key to the cluster's list, for a certificate that the root authority signed directly.
     async fn record_root_key(&self, presented: PresentedKey) -> Result<(), Refusal> {
         let key = presented.key;
         if !self.raft.state().level.has(Behaviour::KeyAdmission) {
@@ -322,11 +328,13 @@ impl NamespaceServer {
             return Ok(());
         }
 
+        // The state machine rejected the key. Find out why.
         let is_revoked =
             self.raft.read_local(move |view| meta::is_revoked(view, &Revoked::Key(key))).await?;
         Err(if is_revoked { Refusal::Revoked } else { Refusal::KeyNotAdmitted { key } })
     }
 
+    /// Revokes all certificate issuers older than the given one, and returns their keys.
     pub(super) async fn revoke_issuers(
         &self,
         request: RevokeIssuers,
@@ -359,6 +367,8 @@ impl NamespaceServer {
         });
         let trial = trial.ok().and_then(|chain| self.endpoint.credentials().verify(&chain, now));
 
+        // The certificate must name only this issuer, and the current history (each metadata
+        // recovery starts a new one).
         let history = self
             .raft
             .look_up(|view| meta::cluster(view))

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A runner loses its target if it sends no report for this long.
+/// The process that runs a mirror loses its claim on the target after this long without a report.
 const SILENCE: Duration = Duration::from_millis(MIRROR_SILENCE_MS);
 
 /// The latest report per target, with its arrival time. Kept in memory, and shared by clones.
@@ -24,7 +24,7 @@ const SILENCE: Duration = Duration::from_millis(MIRROR_SILENCE_MS);
 pub struct MirrorReports(Arc<Mutex<BTreeMap<InodeId, (Instant, MirrorActivity)>>>);
 
 impl MirrorReports {
-    /// Adds the runner's activity and the current time to `status`.
+    /// Adds the current time, and the last report of the mirror's running process, to `status`.
     ///
     /// The time in `status` may be old, because the state machine's clock only advances with log
     /// entries.
@@ -39,7 +39,10 @@ impl MirrorReports {
         MirrorStatus { activity, now: now.max(status.now), ..status }
     }
 
-    /// Stores a report, unless another runner holds the target and the sender does not take over.
+    /// Records a report from a runner (a process that runs a mirror), and applies its claim.
+    ///
+    /// Each mirror has one runner at a time. While that runner is active, reports from others are
+    /// ignored unless they take over.
     fn record(&self, ReportMirror { root, mut activity, claim }: ReportMirror) {
         activity.clean();
 
@@ -59,6 +62,7 @@ impl MirrorReports {
 }
 
 impl NamespaceServer {
+    /// Returns a mirror's stored state, with the latest activity of the process that runs it.
     pub(super) async fn show_mirror(
         &self,
         request: ShowMirror,
@@ -68,6 +72,7 @@ impl NamespaceServer {
         Ok(self.mirrors.add_to(status, self.raft.cluster_time()))
     }
 
+    /// Records a report from the process that runs a mirror, and returns the mirror's status.
     pub(super) async fn report_mirror(
         &self,
         report: ReportMirror,

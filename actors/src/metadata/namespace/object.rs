@@ -19,6 +19,7 @@ impl NamespaceServer {
         self.raft.write_for(client, request).await
     }
 
+    /// Looks up an S3 object, and adds the addresses and tokens needed to read its chunks.
     pub(super) async fn open_object(
         &self,
         request: OpenObject,

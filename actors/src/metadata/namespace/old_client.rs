@@ -1,4 +1,4 @@
-//! Records clients that are too old to decode stripes, because they hold back erasure coding.
+//! Records clients that are too old to read erasure-coded data. Erasure coding waits for them.
 
 use super::NamespaceServer;
 use dfs_core::format::FormatLevel;
@@ -20,7 +20,9 @@ const RECORD_INTERVAL: Duration = Duration::from_secs(3600);
 pub struct OldClientTimes(Arc<Mutex<BTreeMap<String, Instant>>>);
 
 impl NamespaceServer {
-    /// Records the sender in the background, if it reads chunks but cannot decode stripes.
+    /// Records the sender in the metadata if it is too old to read erasure-coded data.
+    ///
+    /// The write runs in the background, so the request does not wait for it.
     pub(super) fn note_old_client(&self, inbound: &InboundRequest) {
         let reads_chunks = inbound.peer.role.is_client() || inbound.peer.role == Role::Gateway;
         let decodes_stripes = inbound.build.levels.newest > FormatLevel::FIRST;

@@ -13,6 +13,7 @@ use dfs_core::wire::metadata::{
 use tokio::time::Instant;
 
 impl NamespaceServer {
+    /// Adds a node to the Raft cluster, if it responds and supports the cluster's format level.
     pub(super) async fn add_member(
         &self,
         request: Once<AddMetadataNode>,
@@ -29,6 +30,7 @@ impl NamespaceServer {
         self.change_members(request.key, client, add, decision).await
     }
 
+    /// Revokes a metadata node and removes it from the Raft cluster. Retrying is safe.
     pub(super) async fn remove_member(
         &self,
         request: Once<RemoveMetadataNode>,
@@ -53,6 +55,7 @@ impl NamespaceServer {
 
         change.await?;
         self.record_event(decision).await?;
+        // Store the request's key, so that a retry is recognised above.
         self.raft.write_for(client, key.of(RecordRequest)).await
     }
 

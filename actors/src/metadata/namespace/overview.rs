@@ -209,6 +209,7 @@ impl NamespaceServer {
         let storage = self.node_status(&records, deadline).await?;
 
         // Find the problems that affect whole hosts.
+        // Awaited nodes are on hosts that seem to be rebooting, so repair waits for them.
         let awaited_nodes = records
             .iter()
             .zip(&storage)

@@ -25,7 +25,7 @@ const QUOTA_COUNT_WITHIN: Duration = Duration::from_millis(300);
 
 /// The cached result of the last quota scan. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct QuotaCount(Arc<Mutex<Option<QuotaScan>>>);
+pub struct QuotaScanCache(Arc<Mutex<Option<QuotaScan>>>);
 
 #[derive(Clone, Debug)]
 struct QuotaScan {
@@ -73,7 +73,8 @@ impl NamespaceServer {
         let (cluster, settings) = cluster.ok_or(Refusal::Unavailable)?;
         let quorum = WriteQuorum::new(settings.replication, totals.topology, &settings);
 
-        // Storage nodes that know a newer metadata history refuse this leader.
+        // Count the storage nodes that refuse this leader because they know of a later metadata
+        // recovery.
         let newer_nodes = self.endpoint.newer_storage_nodes();
         let refusing_nodes =
             nodes.registered.iter().filter(|record| newer_nodes.contains(&record.node)).count()
@@ -133,9 +134,10 @@ impl NamespaceServer {
             .iter()
             .map(|node| (node.address.ip(), node.location.host.as_str()))
             .collect();
-        let full = self.raft.full_members();
+        let members_with_full_disks = self.raft.full_members();
         let applied = self.raft.state().applied;
-        let mut problems = health::member_problems(nodes.metadata, &full, applied, &hosts);
+        let mut problems =
+            health::member_problems(nodes.metadata, &members_with_full_disks, applied, &hosts);
         let loads: Vec<_> = nodes
             .alive()
             .map(|(record, load)| health::LiveDisk { node: record.node, mode: record.mode, load })

@@ -9,6 +9,7 @@ use dfs_core::wire::metadata::{
 use tokio::time::Instant;
 
 impl NamespaceServer {
+    /// Returns the locations and read tokens for the chunks of an unfinished upload.
     pub(super) async fn locate_open(
         &self,
         request: LocateOpenBlob,
@@ -18,7 +19,7 @@ impl NamespaceServer {
         self.with_tokens(groups, client)
     }
 
-    /// Abandons a reference to lost data.
+    /// Gives up on lost data: abandons one reference to it, such as a file or an old version.
     ///
     /// The command lists the nodes whose replicas may still be readable: every node that is in
     /// maintenance or not known to be dead. This includes nodes that have not yet reported to a new

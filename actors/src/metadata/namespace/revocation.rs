@@ -7,7 +7,9 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Once, RevokeKey, Revoked};
 
 impl NamespaceServer {
-    /// Revokes a key. `sender` is the client's own key, which it may not revoke.
+    /// Revokes a key. Returns false if it was already revoked.
+    ///
+    /// `sender` is the client's own key, which it may not revoke.
     pub(super) async fn revoke_key(
         &self,
         request: Once<RevokeKey>,

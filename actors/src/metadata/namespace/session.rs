@@ -24,6 +24,7 @@ impl NamespaceServer {
         self.sessions.renew(request.session).map(|()| lease)
     }
 
+    /// Restores an expired session with its locks, and restarts its lease.
     pub(super) async fn resume_session(
         &self,
         request: ResumeSession,
@@ -33,7 +34,7 @@ impl NamespaceServer {
         self.sessions.renew(request.session)
     }
 
-    /// Changes a session's claim on a file, and wakes the requests that wait for the file's locks.
+    /// Sets the locks that a session claims on a file, and wakes the requests that wait for them.
     pub(super) async fn set_claim(
         &self,
         request: SetClaim,
@@ -56,7 +57,8 @@ impl NamespaceServer {
         client: &Caller,
     ) -> Result<Option<Lock>, Refusal> {
         // Subscribe before the first test, so that no unlock is missed.
-        let mut waiter = if request.waits { self.sessions.watch(request.inode) } else { None };
+        let mut lock_changes =
+            if request.waits { self.sessions.watch(request.inode) } else { None };
         let deadline = Instant::now() + Duration::from_millis(LOCK_WAIT_MS);
 
         loop {
@@ -73,8 +75,8 @@ impl NamespaceServer {
             if conflict.is_none() || Instant::now() >= deadline {
                 return Ok(conflict);
             }
-            let Some(waiter) = &mut waiter else { return Ok(conflict) };
-            if timeout_at(deadline, waiter.changed()).await.is_err() {
+            let Some(lock_changes) = &mut lock_changes else { return Ok(conflict) };
+            if timeout_at(deadline, lock_changes.changed()).await.is_err() {
                 return Ok(conflict);
             }
         }

@@ -53,14 +53,15 @@ impl IdPool {
 
     /// Records that a client has committed a prepared blob.
     pub(super) fn handle_stored(&self, client: &Caller, blob: BlobNumber) {
-        self.prepared.lock().handle_stored(&preparer(client), blob);
+        self.prepared.lock().handle_stored(&accounting_name(client), blob);
     }
 }
 
 /// Returns the name under which a caller's prepared blobs are counted.
 ///
-/// Each S3 signer is counted separately, under a name that cannot clash with a user name.
-fn preparer(client: &Caller) -> Cow<'_, str> {
+/// Requests through an S3 gateway are counted per access key (signer), under a name that cannot
+/// clash with a user name.
+fn accounting_name(client: &Caller) -> Cow<'_, str> {
     match client {
         Caller::Signed { signer, .. } => format!("signer {signer}").into(),
         _ => client.name().into(),
@@ -83,10 +84,10 @@ impl NamespaceServer {
             .await?;
         self.raft.check_space().await?;
 
-        // Prepare no spare blobs until the upgrade is finalised. An older leader would commit a
-        // spare blob without checking that it suits its target.
+        // Prepare no spare blobs (for future files) until the upgrade is finalised. A leader of the
+        // old release would commit one without checking that it has the file's replica count.
         let spares_max = if self.raft.state().level >= FormatLevel::SECOND {
-            self.ids.prepared.lock().space_ahead(&preparer(client))
+            self.ids.prepared.lock().space_ahead(&accounting_name(client))
         } else {
             0
         };
@@ -98,7 +99,7 @@ impl NamespaceServer {
             let number = self.ids.draw(&self.raft, self.entropy.number()).await?;
             self.ids.prepared.lock().handle_prepared(
                 self.raft.cluster_time(),
-                &preparer(client),
+                &accounting_name(client),
                 number,
             )?;
             let blob = BlobId { number, random: self.entropy.number() };
@@ -114,7 +115,7 @@ impl NamespaceServer {
         Ok(blobs)
     }
 
-    /// Checks that a spare blob has the number of replicas that the commit's target needs.
+    /// Checks that a blob prepared in advance has the replica count that its file needs.
     ///
     /// A retry of a commit that was already executed always passes.
     pub(super) async fn check_prepared(
@@ -140,7 +141,7 @@ impl NamespaceServer {
         Ok(())
     }
 
-    /// Checks that a small blob was prepared for this client, and verifies its replicas' proofs.
+    /// Checks that a small blob was assigned to this client, and that storage nodes signed for it.
     pub(super) async fn confirm(
         &self,
         upload: SmallUpload,

@@ -41,8 +41,8 @@ impl NamespaceServer {
         {
             Ok(nodes) => nodes,
             Err(refusal) => {
-                // Rule out a lost quorum first. Such a leader receives no heartbeats, so the nodes
-                // only appear to be missing.
+                // Check the leadership before blaming the storage nodes. A leader that lost its
+                // majority receives no heartbeats, so they only appear to be offline.
                 self.raft.check_leadership()?;
                 return Err(self.explain_shortage(refusal, quorum, deadline).await);
             }
@@ -96,6 +96,7 @@ impl NamespaceServer {
             .await?;
 
         let upload = match need {
+            // This is a retry, and an earlier attempt already opened the upload.
             PlacementNeed::Done(upload) => upload,
             PlacementNeed::Needed { replication, write_quorum } => {
                 self.raft.check_space().await?;
@@ -114,7 +115,8 @@ impl NamespaceServer {
         Ok(CreatedBlob { blob, replication, first_group })
     }
 
-    /// Places a group of an open upload, and records the chunks that the client reports.
+    /// Chooses storage nodes for an upload's group of chunks, and records the chunks written so
+    /// far.
     pub(super) async fn allocate(
         &self,
         request: AllocateGroup,
@@ -130,6 +132,7 @@ impl NamespaceServer {
             .await?;
 
         let allocation = match need {
+            // This is a retry, and an earlier attempt already placed the group.
             PlacementNeed::Done(allocation) => allocation,
             PlacementNeed::Needed { replication, write_quorum } => {
                 let reports = self.check_reports(request.blob, request.reports).await?;
@@ -173,6 +176,7 @@ impl NamespaceServer {
         let query = command.clone();
         match self.read(client, move |access| access.resumption_state(&query)).await? {
             Some(reply) => Ok(reply),
+            // There is an upload to take over, which needs a log entry.
             None => self.raft.write_for(client, command).await,
         }
     }
@@ -194,7 +198,7 @@ impl NamespaceServer {
     }
 }
 
-/// Verifies the proofs in `reports`, and returns the reports without their proofs.
+/// Verifies the storage nodes' signatures in `reports`, and returns the reports without them.
 fn checked_reports(
     view: &dyn StateReader,
     nodes: &StorageNodes,
@@ -267,6 +271,7 @@ mod tests {
         }
     }
 
+    /// A client cannot slip in forged replicas by reporting them before it opens the upload.
     #[test]
     fn reports_cannot_avoid_their_check_by_arriving_before_the_upload() {
         let mut state = StateOverlay::new(&EmptyState);
@@ -277,6 +282,7 @@ mod tests {
             Initialise { level: Default::default(), cluster: ClusterId(1), settings, secret },
         );
 
+        // No upload has this blob number yet. The next one will get it.
         let blob = meta::counters(&state).unwrap().next_blob;
         assert_eq!(refusal_of_invented_copies(&state, blob), Some(Refusal::UploadGone));
 

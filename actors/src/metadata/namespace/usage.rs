@@ -75,6 +75,7 @@ impl NamespaceServer {
 
         let full = u32::try_from(full_count).unwrap_or(u32::MAX);
         let nodes = u32::try_from(records.len()).unwrap_or(u32::MAX);
+        // If snapshots take up space, say so in the error.
         match self
             .raft
             .read_local(|view| meta::counters(view))
@@ -108,7 +109,9 @@ impl NamespaceServer {
     }
 }
 
-/// Returns the loads of the nodes that refuse chunks, unless the others can meet `quorum`.
+/// Returns the load reports of the nodes whose disks block uploads by refusing chunks.
+///
+/// The result is empty if the remaining nodes can still meet `quorum`.
 fn blocking_disks(
     records: &[NodeRecord],
     status: &[NodeStatus],

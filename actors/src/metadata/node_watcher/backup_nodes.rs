@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// A backup node is replaced after this long without a heartbeat.
 const SILENCE_MAX: Duration = Duration::from_secs(10 * 60);
-/// How long a choice is reused. It must expire, because nodes may have gone silent.
+/// How long the choice of backup nodes is cached. It must expire, because nodes can go offline.
 const CHOICE_KEPT: Duration = Duration::from_secs(1);
 
 /// Tracks the candidates for keeping backups, and the chosen nodes. Clones share the data.
@@ -88,7 +88,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn backups_are_spread_over_zones_and_then_hosts() {
         let nodes = BackupNodes::default();
+        // The (zone, host) of nodes 1 to 6.
         let places = [(1, 1), (1, 1), (1, 2), (2, 3), (2, 3), (2, 4)];
+        // Sends a heartbeat from each node, and returns the nodes that are told to keep backups.
         let round = || -> Vec<u64> {
             let keeps = |(node, (zone, host))| {
                 nodes.choose(NodeId(node), Domains([zone, zone, host]), true).then_some(node)
@@ -96,6 +98,8 @@ mod tests {
             (1..).zip(places).filter_map(keeps).collect()
         };
 
+        // The first round only introduces the nodes. The choice then covers both zones and three
+        // hosts.
         round();
         assert_eq!(round(), [1, 3, 4]);
     }
@@ -103,6 +107,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn others_take_over_from_nodes_that_are_silent_or_full() {
         let nodes = BackupNodes::default();
+        // Returns the backup nodes among nodes 1 to 5. If `silent_node` is 0, all send heartbeats.
         let chosen = |has_space: fn(u64) -> bool, silent_node: u64| -> Vec<u64> {
             let live_nodes = || (1..=5).filter(|node| *node != silent_node);
             // Send two rounds of heartbeats, so that the second choice considers all nodes.

@@ -53,7 +53,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 const PARTS_MAX: usize = 256;
 /// Maximum age of metadata backups while storage nodes are low on space.
 const BACKUP_AGE_SHORT_MS: u64 = 60_000;
-/// Maximum age of a backup that lacks urgent entries of the freed list.
+/// Maximum age of a metadata backup while purged or overwritten data waits for a newer one.
 ///
 /// It is not zero, so that backups do not run back to back during a large purge or after a failure.
 const BACKUP_AGE_URGENT_MS: u64 = 15_000;
@@ -81,7 +81,7 @@ struct Progress {
     is_short: bool,
     /// True if storage nodes should take backups more often, so that entries are released sooner.
     needs_backups: bool,
-    /// All urgent entries are before this position in the freed list.
+    /// The position in the freed list after the last urgent entry (purged or overwritten data).
     urgent_before: u64,
     /// The last Raft log index in the newest reported backup.
     backed_up: Option<u64>,
@@ -90,10 +90,10 @@ struct Progress {
 }
 
 impl Progress {
-    /// Returns the log index that a backup must reach before the urgent entries are released.
+    /// Returns the log index that a backup must reach before urgently freed blobs may be deleted.
     ///
-    /// Returns `None` if no urgent entries are waiting.
-    fn urgent_waits_for(&self) -> Option<u64> {
+    /// Purged files and large overwrites are urgent. Returns `None` if no such blobs are waiting.
+    fn urgent_backup_index(&self) -> Option<u64> {
         // Also consider the nodes' positions. `released` starts at zero on a new leader, even if
         // the nodes deleted the entries long ago.
         let deleted_before = self.deleted.values().copied().min()?;
@@ -123,7 +123,7 @@ impl NodeSpace {
     }
 }
 
-/// A range of the freed list that is released as a unit.
+/// A range of the list of freed blobs, which storage nodes are allowed to delete as a unit.
 ///
 /// The leader adds a part whenever it sees the list grow, because it cannot know at which log index
 /// the next backup will end.
@@ -138,7 +138,7 @@ struct Part {
 }
 
 impl FreedSpace {
-    /// Records a heartbeat, and returns the position up to which the freed list is released.
+    /// Records a heartbeat, and returns how far into the list of freed blobs nodes may now delete.
     ///
     /// `deleted_before` is the node's position in the freed list, and `backup` is the last log
     /// index in its backup. `no_copies_at` is the last time at which repair was known to be idle.
@@ -153,6 +153,8 @@ impl FreedSpace {
         progress.deleted.insert(node, deleted_before);
         progress.backed_up = progress.backed_up.max(backup);
 
+        // A part of the list may be deleted once repair can no longer be copying its chunks, and a
+        // metadata backup lists it as freed.
         let is_ready = |part: &&Part| {
             let orders_ended = no_copies_at.is_some_and(|at| at >= part.since)
                 || part.since.elapsed() >= ORDERS_END_AFTER;
@@ -201,16 +203,17 @@ impl FreedSpace {
 
     /// Returns how old a node's metadata backup may get, in milliseconds.
     ///
-    /// `backup` is the last log index in the node's current backup.
+    /// `backup` is the last log index in the node's current backup. Freed blobs are only deleted
+    /// after a backup, so the limit is shorter while space is low or urgent deletions are waiting.
     pub fn backup_age_max_ms(&self, settings: &ClusterSettings, backup: Option<u64>) -> u64 {
         let progress = self.progress.lock();
         let low_space_limit = if progress.needs_backups { BACKUP_AGE_SHORT_MS } else { u64::MAX };
         let urgent_limit =
-            if backup < progress.urgent_waits_for() { BACKUP_AGE_URGENT_MS } else { u64::MAX };
+            if backup < progress.urgent_backup_index() { BACKUP_AGE_URGENT_MS } else { u64::MAX };
         settings.backup_interval_ms.min(low_space_limit).min(urgent_limit)
     }
 
-    /// Returns the lowest position in the freed list among the live storage nodes.
+    /// Returns the position in the list of freed blobs up to which all live nodes have deleted.
     fn deleted_by_live_nodes(&self) -> u64 {
         let mut progress = self.progress.lock();
         progress.space.retain(|_, (reported_at, _)| reported_at.elapsed() < SILENCE_MAX);
@@ -244,7 +247,7 @@ impl FreedSpace {
         is_short
     }
 
-    /// Records that the freed list had grown to position `end` at Raft log index `index`.
+    /// Records that the list of freed blobs had grown to position `end` at Raft log index `index`.
     fn listed(&self, end: u64, index: u64) {
         let mut progress = self.progress.lock();
         let previous_end = progress.parts.back().map_or(progress.released, |part| part.end);
@@ -266,7 +269,7 @@ impl FreedSpace {
         progress.parts.push_back(Part { end, index, since: Instant::now() });
     }
 
-    /// Returns the lowest position in the freed list among `nodes`.
+    /// Returns the position in the list of freed blobs up to which all of `nodes` have deleted.
     fn deleted_before(&self, nodes: impl IntoIterator<Item = NodeId>) -> u64 {
         let progress = self.progress.lock();
         nodes
@@ -280,28 +283,29 @@ impl FreedSpace {
     /// leader.
     pub async fn reclaim(self, raft: RaftHandle) -> Infallible {
         *self.progress.lock() = Progress::default();
-        let leads_since = Instant::now();
+        let elected_at = Instant::now();
         let mut last_upload_check: Option<Instant> = None;
         let mut had_work = false;
 
         loop {
             if last_upload_check.is_none_or(|checked_at| checked_at.elapsed() >= UPLOADS_INTERVAL) {
                 last_upload_check = Some(Instant::now());
-                let is_short = self.progress.lock().is_short;
-                if let Err(refusal) = close_expired_uploads(&raft, is_short).await {
+                let is_low_on_space = self.progress.lock().is_short;
+                if let Err(refusal) = close_expired_uploads(&raft, is_low_on_space).await {
                     tracing::debug!(%refusal, "expired uploads were not closed");
                 }
             }
 
             // A new leader judges the free space only after all storage nodes have had time to
             // report it.
-            let knows_space = leads_since.elapsed() >= SILENCE_MAX;
+            let has_space_reports = elected_at.elapsed() >= SILENCE_MAX;
             let started_at = Instant::now();
-            had_work =
-                self.reclaim_once(&raft, knows_space, had_work).await.unwrap_or_else(|refusal| {
+            had_work = self.reclaim_once(&raft, has_space_reports, had_work).await.unwrap_or_else(
+                |refusal| {
                     tracing::debug!(%refusal, "the space of deleted files was not freed");
                     false
-                });
+                },
+            );
 
             sleep((started_at.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
             if !had_work {
@@ -317,11 +321,12 @@ impl FreedSpace {
 
     /// Frees one batch of space. Returns false if there was nothing to free.
     ///
+    /// `has_space_reports` is true once all nodes have had time to report their free space.
     /// `had_work` is the result of the previous call.
     async fn reclaim_once(
         &self,
         raft: &RaftHandle,
-        knows_space: bool,
+        has_space_reports: bool,
         had_work: bool,
     ) -> Result<bool, Refusal> {
         let live_position = self.deleted_by_live_nodes();
@@ -333,12 +338,13 @@ impl FreedSpace {
         };
         let (totals, applied_index, replication, pending_bytes) = raft.read_local(read).await?;
 
-        let is_short = knows_space && self.check_space(replication, pending_bytes);
+        let is_low_on_space = has_space_reports && self.check_space(replication, pending_bytes);
         self.listed(totals.next_deletable, applied_index);
         self.progress.lock().urgent_before = totals.urgent_before;
 
         let deleted_before = self.deleted_before(raft.storage_nodes().iter().map(|node| node.node));
-        let command = ReclaimSpace { deleted_before, is_short, expired_uploads: Vec::new() };
+        let command =
+            ReclaimSpace { deleted_before, is_short: is_low_on_space, expired_uploads: Vec::new() };
         // After a batch with work, skip the dry run. There is probably more, and the dry run costs
         // as much as the work itself.
         if had_work { raft.write(command).await } else { propose(raft, command).await }
@@ -354,18 +360,23 @@ async fn propose(raft: &RaftHandle, command: ReclaimSpace) -> Result<bool, Refus
     if has_work { raft.write(command).await } else { Ok(false) }
 }
 
-/// Closes all uploads that have expired.
-async fn close_expired_uploads(raft: &RaftHandle, is_short: bool) -> Result<(), Refusal> {
+/// Closes all uploads that have expired. They expire sooner if the cluster is low on space.
+async fn close_expired_uploads(raft: &RaftHandle, is_low_on_space: bool) -> Result<(), Refusal> {
     let mut after = None;
     loop {
-        let (expired_uploads, next) =
-            raft.read_local(move |view| meta::expired_uploads(view, is_short, after)).await?;
+        let (expired_uploads, next) = raft
+            .read_local(move |view| meta::expired_uploads(view, is_low_on_space, after))
+            .await?;
         if !expired_uploads.is_empty() {
             tracing::info!(
                 uploads = expired_uploads.len(),
                 "closing uploads that have made no progress"
             );
-            propose(raft, ReclaimSpace { deleted_before: 0, is_short, expired_uploads }).await?;
+            propose(
+                raft,
+                ReclaimSpace { deleted_before: 0, is_short: is_low_on_space, expired_uploads },
+            )
+            .await?;
         }
 
         if next.is_none() {
@@ -379,10 +390,15 @@ async fn close_expired_uploads(raft: &RaftHandle, is_short: bool) -> Result<(), 
 mod tests {
     use super::*;
 
+    /// Nodes may delete a freed blob only after a backup lists it and earlier repairs have ended.
     #[tokio::test(start_paused = true)]
     async fn nodes_delete_what_a_backup_lists_as_freed_and_repair_no_longer_copies() {
         let freed = FreedSpace::default();
+        // Reports a node's position in the freed list, and its backup's log index. Returns the
+        // position up to which nodes may delete.
         let heartbeat = |node, deleted, backup| freed.record(NodeId(node), deleted, backup, None);
+
+        // The freed list has 7 entries at log index 100, and 9 at index 120.
         freed.listed(7, 100);
         freed.listed(9, 120);
 
@@ -407,6 +423,7 @@ mod tests {
             "no heartbeat from this node yet"
         );
 
+        // There is no need to wait for the timeout if repair was idle after the list grew.
         let no_copies_at = Instant::now();
         tokio::time::advance(Duration::from_secs(1)).await;
         freed.listed(11, 130);
@@ -415,32 +432,41 @@ mod tests {
         assert_eq!(heartbeat(Instant::now()), 11);
     }
 
+    /// A backup allows deleting the blobs freed before it, even after their ranges were merged.
     #[tokio::test(start_paused = true)]
     async fn one_backup_is_enough_for_all_content_that_was_listed_before() {
         let freed = FreedSpace::default();
         let count = 10 * PARTS_MAX as u64;
+        // Entry n is freed at log index 1000 + n.
         for number in 1..=count {
             freed.listed(number, 1000 + number);
         }
         assert!(freed.progress.lock().parts.len() <= PARTS_MAX);
 
         tokio::time::advance(ORDERS_END_AFTER).await;
+        // A backup from halfway releases at most half of the entries. A current one releases all.
         let released = freed.record(NodeId(1), 0, Some(1000 + count / 2), None);
         assert!(released <= count / 2 && released > count / 4, "{released} of {}", count / 2);
         assert_eq!(freed.record(NodeId(1), 0, Some(1000 + count), None), count);
     }
 
+    /// Urgently freed blobs shorten the backup interval until a backup lists them as freed.
     #[tokio::test(start_paused = true)]
     async fn urgent_content_asks_for_backups_until_they_list_it() {
         let freed = FreedSpace::default();
         let settings = ClusterSettings::default();
+        // True if a node whose backup ends at this log index must take a new one soon.
         let is_asked = |backup| freed.backup_age_max_ms(&settings, backup) == BACKUP_AGE_URGENT_MS;
 
+        // At log index 100, the freed list has 5 entries. The first 3 are urgent, but already
+        // deleted.
         freed.progress.lock().urgent_before = 3;
         freed.listed(5, 100);
         freed.record(NodeId(1), 3, Some(90), None);
         assert!(!is_asked(Some(90)), "the content was deleted under an earlier leader");
 
+        // More urgent entries follow, up to position 9 at log index 120. `record` takes a node's
+        // position and its backup's index, and returns how far nodes may delete.
         freed.progress.lock().urgent_before = 9;
         freed.listed(9, 120);
         freed.listed(11, 130);
@@ -474,6 +500,8 @@ mod tests {
             freed.record_space(NodeId(node), &load);
         };
 
+        // A node is low on space below 10% free. `check_space` takes the replication factor and the
+        // bytes about to be deleted.
         for node in 1..=4 {
             report_space(node, 90, 10);
         }

@@ -82,11 +82,11 @@ impl WatcherArguments {
                 Ok(page) => drop(inbound.exchange.reply(&page).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },
-            ReturnRevocations::METHOD => match self.take_revocations(node, &inbound).await {
+            ReturnRevocations::METHOD => match self.restore_revocations(node, &inbound).await {
                 Ok(()) => drop(inbound.exchange.reply(&()).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },
-            ReportRevocations::METHOD => match self.take_report(node, &inbound).await {
+            ReportRevocations::METHOD => match self.record_list_returned(node, &inbound).await {
                 Ok(()) => drop(inbound.exchange.reply(&()).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },
@@ -149,8 +149,9 @@ impl WatcherArguments {
 
     /// Returns true if no running storage node can know newer metadata than this leader.
     ///
-    /// This holds once `node` and all other nodes that are not dead have reported their positions.
-    /// Until then, an unknown chunk may belong to a newer state.
+    /// This holds once `node`, and every other node that is not dead, has sent a heartbeat, which
+    /// states the newest metadata that it has seen. Until then, an unknown chunk may belong to a
+    /// newer state.
     async fn is_proven_newest(&self, node: NodeId, deadline: Instant) -> Result<bool, Refusal> {
         let nodes: Vec<NodeId> =
             self.raft.storage_nodes().iter().map(|record| record.node).collect();
@@ -176,6 +177,8 @@ impl WatcherArguments {
 
         let OtherNodes { alive, has_six_hosts } =
             self.repair.alive_without_copies_to(node, inbound.deadline).await?;
+        // If no other node's replicas count right now, drop nothing, and return the node's
+        // unchanged counter of drops.
         if alive.is_empty() {
             let drops = self
                 .raft
@@ -186,6 +189,7 @@ impl WatcherArguments {
         }
 
         let command = UncountCopies { node, incarnation, records, alive };
+        // With enough hosts, also require the six shards of a stripe to stay on different hosts.
         if has_six_hosts {
             self.raft.write(UncountSpreadCopies(command)).await
         } else {
@@ -302,7 +306,12 @@ impl WatcherArguments {
             Health::Alive => {
                 let first = record.address;
                 let second = request.address;
-                tracing::warn!(%node, %first, %second, "a second process wants the number of a live storage node");
+                tracing::warn!(
+                    %node,
+                    %first,
+                    %second,
+                    "a second process wants the number of a live storage node"
+                );
                 Err(Refusal::NodeInUse {
                     address: first,
                     silent: status.silent.unwrap_or_default(),
@@ -374,11 +383,12 @@ impl WatcherArguments {
         } = heartbeat;
 
         // Record the node's health, space and reports.
-        let stays = self.raft.storage_nodes().get(node).is_some_and(|node| node.mode.stays());
+        let is_staying_in_cluster =
+            self.raft.storage_nodes().get(node).is_some_and(|node| node.mode.stays());
         let keeps_backups = self.backups.choose(
             node,
             self.raft.storage_nodes().domains(node),
-            stays && !load.refuses_chunks,
+            is_staying_in_cluster && !load.refuses_chunks,
         );
         let health_report = ReceivedHeartbeat { node, incarnation, load, leaving, slow, unreached };
         let _ = watcher.send_message(WatcherMessage::Heartbeat(health_report));
@@ -533,7 +543,7 @@ impl WatcherArguments {
     }
 }
 
-/// Returns the reports and receipts that have valid proofs from the replicas' holders.
+/// Keeps only the reports and receipts that the nodes storing those replicas have signed.
 fn confirm(
     view: &StateView,
     reporter: NodeId,

@@ -10,7 +10,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::token::SignedPosition;
 
 impl WatcherArguments {
-    /// Checks that this leader's history includes the position that `node` reports.
+    /// Checks that this leader has all metadata changes up to the position that `node` last saw.
     ///
     /// # Errors
     /// [`Refusal::RecoveryNeeded`] if this or another storage node has proved that the metadata is
@@ -34,10 +34,12 @@ impl WatcherArguments {
         self.raft.confirm_position(NodeName::storage(node), position).await
     }
 
-    /// Returns the leader's committed position, signed for a storage node to keep.
+    /// Returns a signed record of how far the metadata has advanced, for a storage node to keep.
+    ///
+    /// The node shows it to later leaders, which reveals a leader that runs on an old copy.
     pub(super) async fn position(&self) -> Result<SignedPosition, Refusal> {
-        // Commit an entry in this leadership first, so that no copy of the metadata from before the
-        // election contains the position.
+        // Commit an entry in this term first, so that the position is newer than any copy of the
+        // metadata from before the election.
         if self.raft.history().position.leadership != self.raft.leadership_id() {
             self.raft.write(Tick).await?;
         }

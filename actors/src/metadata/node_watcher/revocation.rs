@@ -45,7 +45,7 @@ impl WatcherArguments {
     /// Restores missing revocations from a page that a storage node sends back.
     ///
     /// The page must have a metadata node's signature.
-    pub(super) async fn take_revocations(
+    pub(super) async fn restore_revocations(
         &self,
         node: NodeId,
         inbound: &InboundRequest,
@@ -100,8 +100,8 @@ impl WatcherArguments {
             .filter(|signer| signer.peer.role == Role::Metadata)
             .ok_or(Refusal::NotPermitted)?;
 
-        // Ask the endpoint before the state machine, because the endpoint learns of a revocation
-        // later.
+        // Check the endpoint's revocation list first. It lags behind the state machine, so the read
+        // below includes any revocation that it reports.
         let key = signer.key;
         let validator = self.endpoint.validator();
         let mut result = validator.check_certificate(&signer);
@@ -117,8 +117,9 @@ impl WatcherArguments {
         result.map_err(|_| Refusal::NotPermitted)
     }
 
-    /// Records that a storage node has sent back its whole list, if the cluster is waiting for it.
-    pub(super) async fn take_report(
+    /// Records that a storage node has returned its revocation list, if a recovery is waiting for
+    /// it.
+    pub(super) async fn record_list_returned(
         &self,
         node: NodeId,
         inbound: &InboundRequest,

@@ -27,7 +27,7 @@ struct RunningRepair {
 
 impl Announcer {
     /// Returns true if a repair's start was announced, but not yet its end.
-    pub fn knows_of_repair(&self) -> bool {
+    pub fn has_announced_repair(&self) -> bool {
         self.repair.is_some()
     }
 
@@ -42,6 +42,7 @@ impl Announcer {
         self.last = summary;
     }
 
+    /// Adds an event when rebalancing begins, and one with the amount moved when it ends.
     fn announce_rebalancing(&mut self, summary: &RepairSummary, events: &EventLog) {
         let BalanceSummary { state, moves, bytes } = summary.balance;
         match (state, self.rebalancing) {
@@ -62,6 +63,7 @@ impl Announcer {
         }
     }
 
+    /// Adds an event when repair begins, when it gets stuck for a new reason, and when it ends.
     fn announce_repair(&mut self, summary: &RepairSummary, now: Duration, events: &EventLog) {
         let RepairSummary { copies_missing, copies_made, .. } = *summary;
         if copies_missing == 0 {
@@ -76,7 +78,8 @@ impl Announcer {
             return;
         }
 
-        // Chunks that wait for a host do not count as stuck, because that wait ends by itself.
+        // Chunks that wait for a rebooting host do not count as stuck, because that wait ends by
+        // itself.
         let stuck_waits = || {
             summary
                 .held_back

@@ -125,11 +125,13 @@ fn read(
     })
 }
 
+/// Reads the next page of chunk groups in a scan.
 fn read_page(view: &StateView, scan: &GroupScan) -> Result<ScannedPage, StateError> {
     let (group_ids, next) = meta::scan_groups(view, scan, REPAIR_PAGE_MAX)?;
     Ok(ScannedPage { groups: meta::group_facts(view, &group_ids)?, next })
 }
 
+/// Reads the counters and settings that are needed to plan erasure coding.
 fn read_coding_progress(view: &StateView) -> Result<CodingProgress, StateError> {
     let counters = meta::counters(view)?;
     Ok(CodingProgress {

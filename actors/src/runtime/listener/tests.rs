@@ -5,6 +5,7 @@ fn soon() -> Instant {
     Instant::now() + Duration::from_secs(1)
 }
 
+/// Closing the gate waits for running requests, and refuses new ones except for `Service::Node`.
 #[tokio::test(start_paused = true)]
 async fn a_gate_that_closes_waits_for_what_is_inside_and_lets_nothing_more_in() {
     let gate = Gate::new();

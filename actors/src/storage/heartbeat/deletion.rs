@@ -24,7 +24,7 @@ pub struct Deletion {
 }
 
 impl Deletion {
-    /// Resumes from the position that the previous process saved.
+    /// Resumes at the position in the list of freed blobs that the previous process saved.
     ///
     /// # Errors
     /// The chunk store is stopping or has failed.

@@ -16,7 +16,7 @@ pub struct KnownPosition {
 }
 
 impl KnownPosition {
-    /// Resumes from the position that the previous process saved.
+    /// Loads the newest known metadata position from disk, and starts a task that saves updates.
     ///
     /// # Errors
     /// The chunk store is stopping or has failed.
@@ -32,7 +32,9 @@ impl KnownPosition {
         *self.newest.borrow()
     }
 
-    /// Records a leader's position. That leader must have confirmed the previous position.
+    /// Records how far the metadata has advanced, according to the leader.
+    ///
+    /// The leader must have confirmed that its metadata includes the previous position.
     pub fn advance(&self, position: SignedPosition) {
         self.newest.send_if_modified(|known| known.replace(position) != Some(position));
     }

@@ -72,7 +72,8 @@ struct Inventory<'a> {
     arguments: &'a ScrubArguments,
     leader: MetadataLeader,
     incarnation: Incarnation,
-    /// The value for [`CopyOrder::drops`], from the latest reply of the leader.
+    /// How often this node was allowed to delete surplus replicas. Reports with an old count are
+    /// ignored.
     drops: u32,
     /// The chunks whose ids the current metadata never allocated.
     unknown: UnknownChunks,
@@ -139,8 +140,8 @@ impl ScrubArguments {
             for batch in keys.chunks(DROPPED_COPIES_MAX) {
                 if let Err(error) = inventory.drop_copies(batch.to_vec()).await {
                     tracing::debug!(%error, "surplus copies were not deleted");
-                    // Bring the next inventory forward. If the metadata already dropped these
-                    // replicas, nothing else will find them.
+                    // Run the next inventory sooner. If the metadata already dropped these
+                    // replicas, only an inventory will find them.
                     due = due.min(Instant::now() + FIRST_INVENTORY);
                     cached_inventory = None;
                     break;
@@ -362,6 +363,7 @@ impl Inventory<'_> {
     /// Reads the unverified replicas from disk and reports them, so that they count as verified.
     async fn read_back(self) {
         let node = &self.arguments.node;
+        // Report each replica as if repair had just copied it to this node.
         let copy = CopyOrder {
             target: node.id,
             incarnation: self.incarnation,

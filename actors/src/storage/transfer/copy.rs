@@ -21,7 +21,7 @@ use dfs_transport::exchange::{CallError, SendHalf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The pause before a retry after the connection was rerouted.
+/// The pause before retrying on the ordinary connection, after large packets failed.
 ///
 /// The target needs this time to abandon the interrupted write. Until then, it would refuse the
 /// same chunk.
@@ -73,6 +73,8 @@ pub async fn copy_to(
     let mut may_retry = true;
     loop {
         match copy_once(node, job.clone(), waiting_client).await {
+            // If the network path cannot carry large packets, retry once on the ordinary
+            // connection.
             Err(CopyError::Target(CallError::Rerouted)) if may_retry => {
                 may_retry = false;
                 sleep(REROUTE_WAIT).await;
@@ -82,7 +84,7 @@ pub async fn copy_to(
     }
 }
 
-/// Makes one attempt of [`copy_to`].
+/// Makes one attempt to copy a local chunk to the job's target, and returns its confirmation.
 async fn copy_once(
     node: &StorageNode,
     job: CopyJob,
@@ -96,7 +98,13 @@ async fn copy_once(
     let sums = reader.sums().clone();
     let checksum = sums.checksum();
     if expected_checksum.is_some_and(|expected_checksum| expected_checksum != checksum) {
-        tracing::error!(%chunk, %epoch, %checksum, expected = ?expected_checksum, "a stored copy has a wrong checksum");
+        tracing::error!(
+            %chunk,
+            %epoch,
+            %checksum,
+            expected = ?expected_checksum,
+            "a stored copy has a wrong checksum"
+        );
         return Err(CopyError::Source(Refusal::ChunkDamaged));
     }
 
@@ -136,7 +144,9 @@ async fn copy_once(
     if confirmation.checksum == checksum { Ok(confirmation) } else { Err(CopyError::Conflict) }
 }
 
-/// Like [`copy_to`], for a chunk that this node has computed and checked.
+/// Sends a shard that was rebuilt in memory to the job's target, unless the target already has it.
+///
+/// Returns the target's confirmation once the shard is durable there.
 pub async fn send_computed(
     node: &StorageNode,
     job: CopyJob,

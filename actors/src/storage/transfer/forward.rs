@@ -130,6 +130,7 @@ impl Forward {
         let bytes = u32::try_from(payload.len().min(FORWARD_BUFFER_BYTES)).unwrap_or(u32::MAX);
         // This fails if the task has ended. The primary then learns the reason from `events`.
         if let Ok(permit) = self.buffer_space.acquire_many(bytes).await {
+            // The sending task returns the permits once it has sent the data.
             permit.forget();
             let _ = self.pieces.send(Piece::Payload(payload));
         }
@@ -153,6 +154,8 @@ async fn offer(
         .open_transfer(&destination(replica), &chunk.request, limits, STALL)
         .await?
         .into_split();
+    // Count the replica's progress as progress of the client's upload, which then does not time
+    // out.
     receive.share_progress_with(chunk.client.clone());
     Ok((send, receive))
 }
@@ -185,6 +188,7 @@ async fn send_eagerly(
     // Ignore send errors: if the replica stopped the stream, its answer gives the reason.
     let _ = sending.await;
 
+    // Skip the keep-alives and the answer to the request. The confirmation comes next.
     while let WriteAnswer::Waiting = receive.receive_message().await? {}
     let confirmation = receive.receive_message().await?;
     node.record_latency(replica, start.elapsed());

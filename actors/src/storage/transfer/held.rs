@@ -40,7 +40,7 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
     };
 }
 
-/// Lists the chunks that this node stores for a placement, with a proof for each.
+/// Lists the chunks of a placed group that this node stores, each with a signed proof of storage.
 async fn list_chunks(
     node: &StorageNode,
     placement: &GroupPlacement,

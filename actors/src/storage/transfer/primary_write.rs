@@ -105,15 +105,27 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
                 // behalf.
                 node.reports.add(Report::Copies { report, proofs });
             } else if !request.may_be_small_file() {
+                // Let repair learn of the chunk before the client reports it. A small file is
+                // skipped, because it has no metadata until its commit.
                 node.reports.add(Report::Written { report, proofs });
             }
         }
         Err(TransferError::Refused(refusal)) => {
-            tracing::info!(chunk = %request.chunk, epoch = %request.epoch, %refusal, "chunk write refused");
+            tracing::info!(
+                chunk = %request.chunk,
+                epoch = %request.epoch,
+                %refusal,
+                "chunk write refused"
+            );
             let _ = send.refuse(refusal).await;
         }
         Err(TransferError::Lost(error)) => {
-            tracing::debug!(chunk = %request.chunk, epoch = %request.epoch, %error, "chunk write lost its client");
+            tracing::debug!(
+                chunk = %request.chunk,
+                epoch = %request.epoch,
+                %error,
+                "chunk write lost its client"
+            );
         }
     }
 }
@@ -243,6 +255,7 @@ async fn write(
     let begin = on_disk(node, node.store.begin_write(request.chunk, request.epoch, request.length));
 
     match send.send_while(&WriteAnswer::Waiting, begin).await {
+        // This node already has the chunk, so the client need not send it again.
         Ok(BeginWrite::Held { checksum, length }) => {
             send.send_message(&WriteAnswer::Held { checksum }).await?;
 
@@ -349,7 +362,13 @@ fn finish(
             .into());
     }
 
-    tracing::debug!(chunk = %request.chunk, epoch = %request.epoch, length, ?holders, "a chunk is durable");
+    tracing::debug!(
+        chunk = %request.chunk,
+        epoch = %request.epoch,
+        length,
+        ?holders,
+        "a chunk is durable"
+    );
     for replica in missing_replicas {
         node.replicator.catch_up(request.copy_job(*replica), length, checksum);
     }
@@ -458,13 +477,20 @@ impl<'a> Replication<'a> {
                 self.forwards[index] = None;
             }
             ForwardEvent::Failed(error) => {
+                // An outdated token, or a network path that drops large packets, is not the
+                // replica's fault.
                 if error.needs_new_token() || error == CallError::Rerouted {
                     self.blameless.push(node);
                 } else if error == CallError::TimedOut {
                     self.node.record_latency(self.request.replicas[index], self.request.patience);
                 }
 
-                tracing::info!(chunk = %self.request.chunk, replica = %node, %error, "a replica does not take the chunk");
+                tracing::info!(
+                    chunk = %self.request.chunk,
+                    replica = %node,
+                    %error,
+                    "a replica does not take the chunk"
+                );
                 self.forwards[index] = None;
             }
         }
@@ -554,7 +580,11 @@ impl<'a> Replication<'a> {
                 () = async { self.node.scope.stopwatch().reach(timeout).await }, if !is_needed => {}
             }
 
-            tracing::info!(chunk = %self.request.chunk, replica = %forward.node, "dropped a replica that is too slow");
+            tracing::info!(
+                chunk = %self.request.chunk,
+                replica = %forward.node,
+                "dropped a replica that is too slow"
+            );
             self.node.record_latency(*replica, timeout);
             self.forwards[index] = None;
         }
@@ -562,7 +592,7 @@ impl<'a> Replication<'a> {
         if self.is_quorum_possible() { Ok(()) } else { Err(self.no_quorum_error()) }
     }
 
-    /// Seals the local replica while the other nodes seal theirs, and waits for a write quorum.
+    /// Makes the local replica durable while the other nodes do the same, and waits for a quorum.
     async fn make_durable(
         mut self,
         writer: ChunkWriter,
@@ -612,8 +642,8 @@ impl<'a> Replication<'a> {
             }
         }
 
-        // Fail here rather than in `finish`, which would also list the blameless replicas as
-        // failed.
+        // Fail here rather than in `finish`, which would also blame healthy replicas that only had
+        // a token or network path problem.
         if !self.is_quorum_possible() && !self.blameless.is_empty() {
             return Err(self.no_quorum_error());
         }

@@ -63,12 +63,21 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
         }
         Err(TransferError::Refused(refusal)) => {
             if refusal == Refusal::ChunkDamaged {
-                tracing::error!(chunk = %request.chunk, epoch = %request.epoch, "a stored copy is damaged and is not served");
+                tracing::error!(
+                    chunk = %request.chunk,
+                    epoch = %request.epoch,
+                    "a stored copy is damaged and is not served"
+                );
             }
             let _ = exchange.refuse(refusal).await;
         }
         Err(TransferError::Lost(error)) => {
-            tracing::debug!(chunk = %request.chunk, epoch = %request.epoch, %error, "a read ended early");
+            tracing::debug!(
+                chunk = %request.chunk,
+                epoch = %request.epoch,
+                %error,
+                "a read ended early"
+            );
         }
     }
 }
@@ -111,13 +120,24 @@ async fn read(
         );
         send_result?;
         payload = next_payload.map_err(|error| {
-            tracing::error!(chunk = %request.chunk, epoch = %request.epoch, %error, "a stored copy is damaged and is not sent whole");
+            tracing::error!(
+                chunk = %request.chunk,
+                epoch = %request.epoch,
+                %error,
+                "a stored copy is damaged and is not sent whole"
+            );
             TransferError::Lost(CallError::Broken)
         })?;
         next_offset += payload.len() as u32;
     }
     exchange.send_payload(payload).await?;
 
-    tracing::debug!(chunk = %request.chunk, epoch = %request.epoch, offset, length, "a chunk was read");
+    tracing::debug!(
+        chunk = %request.chunk,
+        epoch = %request.epoch,
+        offset,
+        length,
+        "a chunk was read"
+    );
     Ok(ReadTrailer { length })
 }

@@ -31,10 +31,12 @@ pub async fn read_back(
     require_checksum(chunk, checksum, expected)
 }
 
-/// Like [`read_back`], but bypasses the page cache and retries, as [`read_from_disk`] does.
+/// Reads a whole local chunk from disk, checks that its checksum is `expected`, and returns it.
+///
+/// Bypasses the page cache, and retries failed reads.
 ///
 /// # Errors
-/// Any error of [`read_back`] or [`read_from_disk`].
+/// Fails if the chunk is missing, damaged or unreadable, or if the chunk store has failed.
 pub async fn read_back_from_disk(
     node: &StorageNode,
     key: RecordKey,
@@ -89,7 +91,7 @@ pub async fn read_from_disk(
         }
     }
 
-    // Test the disk with other chunks. If the store has none, read the store's identity instead.
+    // Test the disk by reading other chunks. If there are none, read the store's identity record.
     let first_keys =
         node.store.list(None, TEST_CHUNKS_MAX).await?.into_iter().map(|chunk| chunk.key);
     let last_key = node.store.last().await?;

@@ -159,10 +159,19 @@ async fn read_shard(
                 if shard_data.sums.checksum() == checksum {
                     return Some(shard_data);
                 }
-                tracing::error!(%chunk, holder = %holder.node, "a member of a stripe has a wrong checksum");
+                tracing::error!(
+                    %chunk,
+                    holder = %holder.node,
+                    "a member of a stripe has a wrong checksum"
+                );
             }
             Err(error) => {
-                tracing::info!(%chunk, holder = %holder.node, %error, "cannot read a member of a stripe")
+                tracing::info!(
+                    %chunk,
+                    holder = %holder.node,
+                    %error,
+                    "cannot read a member of a stripe"
+                )
             }
         }
     }

@@ -68,11 +68,21 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
             let _ = send.send_message(&confirmation).await.and_then(|()| send.finish());
         }
         Err(TransferError::Refused(refusal)) => {
-            tracing::info!(chunk = %request.chunk, epoch = %request.epoch, %refusal, "refused a replica write");
+            tracing::info!(
+                chunk = %request.chunk,
+                epoch = %request.epoch,
+                %refusal,
+                "refused a replica write"
+            );
             let _ = send.refuse(refusal).await;
         }
         Err(TransferError::Lost(error)) => {
-            tracing::debug!(chunk = %request.chunk, epoch = %request.epoch, %error, "a replica write lost its primary");
+            tracing::debug!(
+                chunk = %request.chunk,
+                epoch = %request.epoch,
+                %error,
+                "a replica write lost its primary"
+            );
         }
     }
 }
@@ -131,6 +141,7 @@ async fn write(
     }
 
     let checksum = send.keep_alive_while(pin!(store(node, request, receive, writer))).await?;
+    // Cancel any queued report that this replica is missing.
     node.reports.withdraw_missing(request.chunk, request.epoch);
 
     if is_eager {
@@ -163,7 +174,12 @@ async fn store(
     }
 
     on_disk(node, writer.seal(&sums)).await?;
-    tracing::debug!(chunk = %request.chunk, epoch = %request.epoch, length = request.length, "a replica is durable");
+    tracing::debug!(
+        chunk = %request.chunk,
+        epoch = %request.epoch,
+        length = request.length,
+        "a replica is durable"
+    );
 
     // For repair, also verify the stored replica.
     if let Some(expected) = request.permit.expected() {
@@ -203,6 +219,7 @@ enum ReceivedSums {
 }
 
 impl ReceivedSums {
+    /// Computes full hashes if there is an `expected` checksum (repair), and only CRCs otherwise.
     fn new(expected: Option<Digest>) -> ReceivedSums {
         match expected {
             None => ReceivedSums::Crcs(BlockCrcs::new()),

@@ -25,7 +25,7 @@ impl Tables {
         tables
     }
 
-    /// Adds an object's table, then a table for each form of the object or of a nested object.
+    /// Adds an object's table, and then a table for each enum variant ("form") in the object.
     fn add_table(&mut self, object: Schema<'_>, path: &str) {
         let mut rows = String::new();
         let mut forms = Vec::new();

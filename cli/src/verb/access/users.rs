@@ -231,6 +231,7 @@ impl UsersArgs {
 }
 
 impl AddArgs {
+    /// Adds the user, and gives them a client file or an invitation to join.
     async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
         let IssueArgs { name, file, cluster, .. } = &self.issue;
         let home = match &self.home {
@@ -373,16 +374,19 @@ async fn describe(client: &Client, name: &str, as_json: bool) -> Result<(), Fail
     let report = UserRightsReport::new(user, grants);
 
     let text = || {
-        let facts = [("user", report.user.name.clone()), ("groups", names(&report.user.groups))];
-        let facts = labelled(
-            facts.into_iter().chain(report.user.settings.facts()).chain(bucket_limit(&report.user)),
+        let fields = [("user", report.user.name.clone()), ("groups", names(&report.user.groups))];
+        let fields = labelled(
+            fields
+                .into_iter()
+                .chain(report.user.settings.labelled_lines())
+                .chain(bucket_limit(&report.user)),
         );
         let grants = if report.grants.is_empty() {
             "No grant applies.\n".into()
         } else {
             grant_table(&report.grants).to_string()
         };
-        format!("{facts}\n{grants}")
+        format!("{fields}\n{grants}")
     };
 
     show(as_json, || &report, text)

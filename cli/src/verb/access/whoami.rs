@@ -53,19 +53,19 @@ impl WhoamiArgs {
 fn text(WhoamiReport { rights, admin, key, .. }: &WhoamiReport, expires: String) -> String {
     let UserRightsReport { user: UserReport { name, groups, .. }, grants } = rights;
     let user = if *admin { format!("{name} (administrator)") } else { name.clone() };
-    let facts = [
+    let fields = [
         ("user", user),
         ("groups", names(groups)),
         ("key", key.clone()),
         ("expires", expires + " UTC"),
     ];
-    let facts = labelled(facts.into_iter().chain(bucket_limit(&rights.user)));
+    let fields = labelled(fields.into_iter().chain(bucket_limit(&rights.user)));
 
     if *admin {
-        format!("{facts}\nAn administrator has all rights everywhere.\n")
+        format!("{fields}\nAn administrator has all rights everywhere.\n")
     } else if grants.is_empty() {
-        format!("{facts}\nYou have no rights yet. Ask an administrator for a grant.\n")
+        format!("{fields}\nYou have no rights yet. Ask an administrator for a grant.\n")
     } else {
-        format!("{facts}\n{}", grant_table(grants))
+        format!("{fields}\n{}", grant_table(grants))
     }
 }

@@ -49,6 +49,7 @@ impl DashboardArgs {
                 let dashboard = Dashboard::connect(world, client).await?;
                 let mut tokens = dashboard.tokens();
 
+                // Each login token works once, so print a new link whenever one is used.
                 let announce = async {
                     let link = |token: &str| format!("http://127.0.0.1:{port}/?token={token}\n");
                     note("open the dashboard with this link, which works once:");

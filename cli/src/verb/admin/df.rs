@@ -57,12 +57,14 @@ impl DfArgs {
             |world| self.cluster.client(world),
             async |_, client| {
                 let mut report = match client.admin().status().await {
+                    // A user who may not see the cluster's status gets only their own directories.
                     Err(ClientError::Refused(Refusal::NotObserver { .. })) if !self.references => {
                         return self.show_own(client).await;
                     }
                     summary => SpaceReport::from(summary?),
                 };
 
+                // With `--keepers`, break the usage down into files, old versions, trash and so on.
                 if self.references {
                     let root_usage =
                         client.tree().usage(FileTarget::Inode(InodeId::ROOT)).await?.usage;
@@ -110,6 +112,7 @@ fn table<'a>(rows: impl IntoIterator<Item = (&'a str, &'a SpaceFigures)>) -> Tab
 }
 
 fn text(report: &SpaceReport) -> String {
+    // "4+2" is the erasure code: four data shards and two parity shards.
     let stripes = if report.coded_bytes > 0 { ", or 4+2" } else { "" };
     let files_label =
         format!("for files ({}{stripes})", count(report.replication.into(), "copy", "copies"));

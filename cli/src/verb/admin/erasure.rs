@@ -252,6 +252,7 @@ async fn turn_off(
     ErasureState { report, .. }: &ErasureState,
 ) -> Result<(), Failure> {
     let status = client.admin().status().await?;
+    // Stranded bytes are free, but the placement rules keep replicas from using them.
     let free_bytes = status.available_bytes.saturating_sub(status.usable.stranded_bytes);
     if report.saved_bytes > free_bytes {
         let message = format!(

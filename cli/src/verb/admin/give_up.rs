@@ -88,10 +88,10 @@ impl GiveUpArgs {
         )
     }
 
-    /// Abandons the lost references at or below `path`.
+    /// Abandons the references (files, versions and so on) at or below `path` whose data is lost.
     ///
-    /// It repeats the search until nothing new turns up, because one search finds only some of the
-    /// references that share a blob.
+    /// Repeats the search until nothing new turns up, because one search finds only some of the
+    /// references that share the same data.
     async fn give_up(
         &self,
         world: &World,
@@ -164,7 +164,7 @@ impl GiveUpArgs {
         Ok(())
     }
 
-    /// Prints what happened to a lost reference. `fate` is `None` in a dry run.
+    /// Prints what happened to a file or version whose data is lost. `fate` is `None` in a dry run.
     fn show(&self, loss: &LostReference, fate: Option<ReferenceFate>) -> Result<(), Failure> {
         let (result, description) = fate.map(describe).unzip();
         if self.json {
@@ -186,7 +186,7 @@ fn line(loss: &LostReference) -> String {
     format!("{}: {} without a live copy", loss.reference, count(loss.chunks, "chunk", "chunks"))
 }
 
-/// Formats the confirmation prompt, which lists the first of the lost references.
+/// Formats the confirmation prompt, which lists up to [`PROMPT_LINES_MAX`] lost items.
 fn question(losses: &[LostReference]) -> String {
     let lines: String =
         losses.iter().take(PROMPT_LINES_MAX).map(|loss| line(loss) + "\n").collect();
@@ -198,7 +198,7 @@ fn question(losses: &[LostReference]) -> String {
     format!("{lines}{remainder}give these up, and delete those that are not locked? [y/N] ")
 }
 
-/// Returns the name of a fate in JSON, and its description for the user.
+/// Returns the JSON name and the description of an outcome of `give-up`.
 fn describe(fate: ReferenceFate) -> (&'static str, &'static str) {
     match fate {
         ReferenceFate::NotLost => ("not_lost", "not given up"),

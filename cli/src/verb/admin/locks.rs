@@ -50,6 +50,7 @@ impl LocksArgs {
         )
     }
 
+    /// Prints each mount's session, with the files that it locks or holds open (its claims).
     async fn list(&self, client: &Client) -> Result<(), Failure> {
         let mut reports = Vec::new();
         for session in client.sessions().list().await? {
@@ -149,6 +150,7 @@ mod tests {
     use dfs_core::time::FileTime;
     use dfs_core::wire::metadata::{ClaimInfo, Lock, LockKind, LockMode, SessionInfo};
 
+    /// A held file is a deleted file that a mount still has open. Its row says `open`.
     #[test]
     fn each_lock_and_each_held_file_has_a_line() {
         let user = "alice".to_owned();

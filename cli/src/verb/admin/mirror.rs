@@ -217,6 +217,7 @@ impl AllowArgs {
 }
 
 impl StatusArgs {
+    /// Prints the status of the given directory's mirror, or of all mirrors.
     fn run(&self) -> Result<(), Failure> {
         let fetch = async |_: &World, client: &Client| match &self.directory {
             Some(path) => Ok(vec![client.mirrors(path.name.clone()).show().await?]),
@@ -273,7 +274,7 @@ impl ConfirmedArgs {
             return Err(MirrorError::from(MirrorRefusal::NotSource).into());
         }
 
-        // Ask for confirmation only if a mount locks or holds a file in the directory.
+        // Ask for confirmation only if a mount has a lock or an open deleted file in the directory.
         let mut is_used = false;
         for session in client.sessions().list().await? {
             let claims = client.sessions().claims(session.id).await?;

@@ -57,6 +57,9 @@ impl NodesArgs {
         }
     }
 
+    /// Prints all nodes, or the chosen node in detail.
+    ///
+    /// Without a leader, prints which metadata nodes respond, and fails.
     fn show(self) -> Result<(), Failure> {
         run_with_client(
             |world| self.cluster.status_client(world),
@@ -214,6 +217,7 @@ pub mod tests {
     use super::*;
     use dfs_client::sample::*;
 
+    /// Values that a node has not reported appear as `?`. Here, storage-2 has sent no heartbeat.
     #[test]
     fn what_is_not_known_is_shown_so() {
         let load = StorageLoad {
@@ -231,6 +235,7 @@ pub mod tests {
             load: Some(load),
             ..storage_node(3)
         };
+        // Node 1 is the leader, and last heard from node 2 1,200 ms ago.
         let metadata = vec![metadata_node(1, true, None), metadata_node(2, false, Some(1200))];
         let nodes = ClusterNodes {
             gateways: Default::default(),

@@ -64,7 +64,8 @@ impl RebalanceArgs {
 
 /// Prints the progress until the cluster is balanced.
 ///
-/// Fails if rebalancing is off, or if misplaced chunks remain.
+/// Fails if rebalancing is off, or if some chunks remain misplaced: their replicas needlessly share
+/// a host, rack or zone.
 async fn follow(client: &Client) -> Result<(), Failure> {
     let mut last_balance = None;
 

@@ -72,7 +72,7 @@ impl SettingsArgs {
                 |world| cluster.client(world),
                 async |_, client| {
                     let settings = client.admin().settings().await?;
-                    show(json, || SettingsReport::from(&settings), || screen(&settings))
+                    show(json, || SettingsReport::from(&settings), || settings_text(&settings))
                 },
             ),
             SettingsVerb::Set { changes, quiet, force, cluster } => {
@@ -116,7 +116,7 @@ fn check_unique(changes: &[SettingChange]) -> Result<(), Failure> {
 }
 
 /// Formats each setting with its value, default, description and bounds.
-fn screen(settings: &ClusterSettings) -> String {
+fn settings_text(settings: &ClusterSettings) -> String {
     let mut text = String::new();
     for setting in CLUSTER_SETTINGS {
         let value = setting.shown(settings.get(setting.key));
@@ -154,7 +154,7 @@ mod tests {
     fn values_are_shown_with_their_units_beside_their_defaults() {
         let settings =
             ClusterSettings { replication: 2, dead_after_ms: 90_000, ..ClusterSettings::default() };
-        let screen = screen(&settings);
+        let screen = settings_text(&settings);
         assert!(screen.contains("dead_after_ms = 90 s (default: 30 s)\n"), "{screen}");
         assert!(screen.contains("2 of 2 copies"), "{screen}");
 

@@ -53,6 +53,7 @@ pub struct StatusArgs {
 }
 
 impl StatusArgs {
+    /// Prints the cluster's status. If there is no leader, prints what is known and then fails.
     pub fn run(self) -> Result<(), Failure> {
         let connect = |world: &World| self.cluster.status_client(world);
         if self.actors {
@@ -67,7 +68,7 @@ impl StatusArgs {
         let status = status?;
         let print_result = print(if self.json { status.json() } else { status.screen() });
         match status.state {
-            ClusterState::Led { .. } => print_result,
+            ClusterState::WithLeader { .. } => print_result,
             ClusterState::Leaderless(_, failure) | ClusterState::Unreachable(failure) => {
                 Err(failure)
             }
@@ -100,7 +101,7 @@ struct Status {
 /// The variants without a leader hold the failure with which `status` exits.
 enum ClusterState {
     /// The metadata leader responded.
-    Led {
+    WithLeader {
         summary: Box<ClusterSummary>,
         /// How long a new leader waits for reports before it declares storage nodes dead.
         listen_ms: u64,
@@ -139,6 +140,7 @@ impl Status {
         })
     }
 
+    /// Builds the status from the leader's summary and the expiry dates of the certificates.
     async fn ask_leader(world: &World, client: &Client) -> Result<Status, ClientError> {
         let admin = client.admin();
         let (summary, nodes, settings) =
@@ -156,7 +158,10 @@ impl Status {
 
         Ok(Status {
             diagnosis,
-            state: ClusterState::Led { summary: summary.into(), listen_ms: settings.dead_after_ms },
+            state: ClusterState::WithLeader {
+                summary: summary.into(),
+                listen_ms: settings.dead_after_ms,
+            },
         })
     }
 
@@ -164,7 +169,7 @@ impl Status {
     fn screen(&self) -> String {
         let verdict = verdict::screen(&self.diagnosis);
         match &self.state {
-            ClusterState::Led { summary, listen_ms } => {
+            ClusterState::WithLeader { summary, listen_ms } => {
                 verdict + "\n" + &labelled(figures::all(summary, *listen_ms))
             }
             ClusterState::Leaderless(members, _) => verdict + "\n" + &leaderless::screen(members),
@@ -174,7 +179,7 @@ impl Status {
 
     fn json(&self) -> String {
         let text = match &self.state {
-            ClusterState::Led { summary, .. } => {
+            ClusterState::WithLeader { summary, .. } => {
                 json::indented(&StatusReport::new(summary, &self.diagnosis))
             }
             ClusterState::Leaderless(members, _) => json::indented(&members.report()),

@@ -78,6 +78,7 @@ impl TopArgs {
         measure(client, &mut samples).await?;
 
         for number in 0..self.count.unwrap_or(u64::MAX) {
+            // Show the first screen sooner than the others.
             sleep(if number == 0 { self.interval / 4 } else { self.interval }).await;
             let Reading { head, nodes } = match measure(client, &mut samples).await {
                 // Without `--count`, show the error and keep running.
@@ -154,6 +155,9 @@ async fn measure(client: &Client, samples: &mut Samples) -> Result<Reading, Clie
         // again.
         let previous =
             samples.remove(&name).filter(|previous| previous.uptime_ms < sample.uptime_ms);
+
+        // `growth` is a counter's increase since the previous sample, and `rate` is that per
+        // second.
         let growth = |counter: &dyn Fn(&NodeDescription) -> u64| {
             counter(&sample).saturating_sub(previous.as_ref().map_or(0, counter))
         };

@@ -72,7 +72,7 @@ impl UpgradeArgs {
                 |world| cluster.client(world),
                 async |_, client| {
                     let status = client.admin().upgrade_status().await?;
-                    show(json, || UpgradeReport::from(&status), || screen(&status))
+                    show(json, || UpgradeReport::from(&status), || status_text(&status))
                 },
             ),
             UpgradeVerb::Finalize { backup, cluster } => run_with_client(
@@ -119,7 +119,7 @@ async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Re
 }
 
 /// Formats the nodes grouped by build, and the next step of the upgrade.
-fn screen(status: &UpgradeStatus) -> String {
+fn status_text(status: &UpgradeStatus) -> String {
     let mut builds = BTreeMap::<_, Vec<NodeName>>::new();
     for (node, build) in &status.nodes {
         builds.entry(*build).or_default().push(*node);

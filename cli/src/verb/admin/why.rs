@@ -50,7 +50,8 @@ impl WhyArgs {
         show(self.json, || &answer, || labelled(answer.lines()))
     }
 
-    /// Explains the subject. It is parsed as a node, else as a chunk, else as a file name.
+    /// Explains the state of the storage node, chunk or file that the argument names, tried in that
+    /// order.
     async fn answer(&self, client: &Client) -> Result<WhyReport, Failure> {
         let subject = self.subject.as_deref().unwrap_or_default();
 

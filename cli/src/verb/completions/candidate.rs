@@ -26,12 +26,12 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The kind of value that an argument takes, which decides how it is completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Subject {
+enum ArgumentKind {
     /// A file or directory in the cluster.
     Remote,
-    /// An argument of `upload`: a local source or, after the first, the target in the cluster.
+    /// An argument of `upload`. The first is a local path; later ones may also be in the cluster.
     Upload,
-    /// An argument of `download`: a source in the cluster or, after the first, the local target.
+    /// An argument of `download`. The first is in the cluster; later ones may also be local paths.
     Download,
     /// A local path, or one in a cluster after `dfs:` or `CLUSTER:`.
     Anywhere,
@@ -45,45 +45,45 @@ enum Subject {
 pub fn with_completers(command: Command) -> Command {
     let verb = command.get_name().to_owned();
     command.mut_subcommands(with_completers).mut_args(|argument| {
-        match Subject::of(&verb, &argument) {
+        match ArgumentKind::of(&verb, &argument) {
             Some(subject) => argument.add(ArgValueCompleter::new(subject)),
             None => argument,
         }
     })
 }
 
-impl Subject {
+impl ArgumentKind {
     /// Classifies an argument of the command `verb`. Returns `None` if it needs no completer.
-    fn of(verb: &str, argument: &Arg) -> Option<Subject> {
+    fn of(verb: &str, argument: &Arg) -> Option<ArgumentKind> {
         let value_type = argument.get_value_parser().type_id();
         let remote_types =
             [TypeId::of::<RemotePath>(), TypeId::of::<FileName>(), TypeId::of::<NameBytes>()];
 
         match (verb, argument.is_positional()) {
-            ("upload", true) => Some(Subject::Upload),
-            ("download", true) => Some(Subject::Download),
-            ("copy" | "sync", true) => Some(Subject::Anywhere),
-            ("why", true) => Some(Subject::Remote),
-            _ if argument.get_long() == Some("cluster") => Some(Subject::Cluster),
-            _ if value_type == TypeId::of::<ClusterName>() => Some(Subject::ClusterName),
+            ("upload", true) => Some(ArgumentKind::Upload),
+            ("download", true) => Some(ArgumentKind::Download),
+            ("copy" | "sync", true) => Some(ArgumentKind::Anywhere),
+            ("why", true) => Some(ArgumentKind::Remote),
+            _ if argument.get_long() == Some("cluster") => Some(ArgumentKind::Cluster),
+            _ if value_type == TypeId::of::<ClusterName>() => Some(ArgumentKind::ClusterName),
             _ if value_type == TypeId::of::<NodeName>()
                 || value_type == TypeId::of::<dfs_client::NodeChoice>() =>
             {
-                Some(Subject::Node)
+                Some(ArgumentKind::Node)
             }
             _ if remote_types.iter().any(|remote_type| value_type == *remote_type) => {
-                Some(Subject::Remote)
+                Some(ArgumentKind::Remote)
             }
             _ => None,
         }
     }
 }
 
-impl ValueCompleter for Subject {
+impl ValueCompleter for ArgumentKind {
     fn complete(&self, input: &OsStr) -> Vec<CompletionCandidate> {
-        // Count the words ourselves, because `clap_complete` reports the same index for the first
-        // two arguments. Without `--` and options, the first argument follows the program, the
-        // program again, and the verb.
+        // Find out whether the first argument is being completed: `clap_complete` reports the same
+        // index for the first two. The shell runs `dfs-cli -- dfs-cli VERB ARGUMENT`, so the first
+        // argument is the fourth word that does not start with a dash.
         const WORDS_UP_TO_FIRST_ARGUMENT: usize = 4;
         let word_count =
             std::env::args_os().filter(|word| !word.as_bytes().starts_with(b"-")).count();
@@ -93,23 +93,23 @@ impl ValueCompleter for Subject {
         let has_cluster = split_cluster(input.as_bytes(), |name| name.path().is_ok()).is_some();
 
         match self {
-            Subject::Remote => remote_names(input),
-            Subject::Upload if is_first => local_paths(),
-            Subject::Download if is_first => remote_names(input),
-            Subject::Upload | Subject::Download => {
+            ArgumentKind::Remote => remote_names(input),
+            ArgumentKind::Upload if is_first => local_paths(),
+            ArgumentKind::Download if is_first => remote_names(input),
+            ArgumentKind::Upload | ArgumentKind::Download => {
                 remote_names(input).into_iter().chain(local_paths()).collect()
             }
-            Subject::Anywhere if has_cluster => remote_names(input),
-            Subject::Anywhere => {
+            ArgumentKind::Anywhere if has_cluster => remote_names(input),
+            ArgumentKind::Anywhere => {
                 let clusters =
                     cluster_names().chain([CURRENT_CLUSTER.to_owned()]).map(|name| name + ":");
                 beginning_with(input, clusters).chain(local_paths()).collect()
             }
-            Subject::Cluster => {
+            ArgumentKind::Cluster => {
                 beginning_with(input, cluster_names()).chain(local_paths()).collect()
             }
-            Subject::ClusterName => beginning_with(input, cluster_names()).collect(),
-            Subject::Node => beginning_with(input, node_names()).collect(),
+            ArgumentKind::ClusterName => beginning_with(input, cluster_names()).collect(),
+            ArgumentKind::Node => beginning_with(input, node_names()).collect(),
         }
     }
 }
@@ -138,6 +138,7 @@ fn cluster_to_query(name: Option<ClusterName>) -> ClusterArgs {
     ClusterArgs { choice: ClusterChoice { cluster }, timeout: Some(TIMEOUT) }
 }
 
+/// Asks the cluster for the names of its metadata and storage nodes. Returns none on failure.
 fn node_names() -> impl Iterator<Item = String> {
     let cluster = cluster_to_query(None);
     let nodes = run_with_client(

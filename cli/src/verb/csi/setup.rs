@@ -53,6 +53,8 @@ pub struct SetupArgs {
 }
 
 impl SetupArgs {
+    /// Adds the CSI driver's two users, and prints Kubernetes manifests with their keys and a
+    /// StorageClass.
     pub fn run(self) -> Result<(), Failure> {
         let controller = self.user_name("controller")?;
         let mounter = self.user_name("mounter")?;
@@ -106,7 +108,8 @@ impl SetupArgs {
         })
     }
 
-    /// Adds both users unless they exist, creates the volumes' directory, and grants them access.
+    /// Adds the CSI controller's and mounter's users, and grants them access to the volumes'
+    /// directory.
     async fn add_users(
         &self,
         world: &World,
@@ -135,11 +138,14 @@ impl SetupArgs {
                 .await?;
         }
 
+        // The controller may also take snapshots.
         client.users().set_membership(SNAPSHOTTERS, &[controller.to_owned()], true).await?;
         Ok(())
     }
 
-    /// Makes a client file with a new key at `path`, and returns its text.
+    /// Writes a client file with a new key for `user` to `path`, and returns its text.
+    ///
+    /// The key is signed either by the cluster, through an invitation, or by the operator's own CA.
     async fn issue(
         &self,
         world: &World,
@@ -152,8 +158,8 @@ impl SetupArgs {
                 .joining()
                 .invite(InvitedRole::User(user.to_owned()), 1, INVITATION_VALIDITY)
                 .await?;
-            // Pass a machine directory that does not exist: the key is for Kubernetes, and must
-            // stay valid when this machine leaves the cluster.
+            // Pass a nonexistent machine directory, so that the key is not tied to this machine.
+            // Otherwise it would be revoked when the machine leaves the cluster.
             dfs_machine::join::join_user(
                 world,
                 &invitation,

@@ -92,8 +92,8 @@ async fn abort_selected(tree: &Tree, selection: &Selection) -> Result<u64, Clien
         }
 
         for upload in &page.uploads {
-            // Count the upload even if this returns false, which it also does when a successful
-            // request is retried.
+            // Ignore the returned flag: it is also false if the abort succeeded but the request was
+            // retried.
             tree.abort_upload(upload.blob).await?;
             upload_count += 1;
         }

@@ -60,6 +60,7 @@ pub struct AppendArgs {
 }
 
 impl AppendArgs {
+    /// Appends a local file, or standard input for `-`, to a file in the cluster.
     pub fn run(self) -> Result<(), Failure> {
         let file = self.source.clone().or(self.file.clone()).unwrap_or_default();
         let target = self.target();

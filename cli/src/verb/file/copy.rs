@@ -1,8 +1,8 @@
 //! `copy`: copies files and directories within a cluster, between two clusters, or from and to this
 //! machine.
 //!
-//! A copy from or to this machine is an upload or a download. A directory is copied to another
-//! cluster with the code of `sync`.
+//! A copy from or to this machine is an upload or a download. Copying a directory to another
+//! cluster runs a `sync`.
 
 use super::download::DownloadArgs;
 use super::sync::{SyncOptions, synchronise};
@@ -167,18 +167,19 @@ impl CopyArgs {
         sources: &[RemotePath],
         target: &RemotePath,
     ) -> Result<(), Failure> {
-        // As in an upload, a single directory is copied into the target only if the target ends
-        // with a slash. Otherwise the target is the copy's exact name.
-        let is_exact = match sources {
+        // Decide whether the sources go into the target, or the target is the copy's name. With
+        // `--to` or a single source directory, only a trailing slash means "into". Otherwise an
+        // existing directory does too.
+        let needs_trailing_slash = match sources {
             [source] => self.to.is_some() || source.means_directory(clients.source).await?,
             _ => false,
         };
-        let is_directory = if is_exact {
+        let copies_into_target = if needs_trailing_slash {
             target.is_directory()
         } else {
             target.means_directory(clients.target).await?
         };
-        check_target(sources.len(), target, is_directory)?;
+        check_target(sources.len(), target, copies_into_target)?;
 
         // Choose all new names first, to detect collisions before anything is copied.
         let mut copies = Vec::new();
@@ -186,7 +187,7 @@ impl CopyArgs {
             let base = source.below_root()?.base();
             copies.push((
                 source,
-                if is_directory { target.join(base)? } else { target.below_root()?.clone() },
+                if copies_into_target { target.join(base)? } else { target.below_root()?.clone() },
             ));
         }
         check_distinct(copies.iter().map(|(_, name)| name), ToString::to_string)?;

@@ -71,6 +71,7 @@ struct Target {
 }
 
 impl DeleteArgs {
+    /// Deletes the files and directories that are selected by inode number, by prefix or by name.
     pub fn run(self) -> Result<(), Failure> {
         let paths = RemotePath::all(&self.target.paths, self.target.name.as_ref());
 
@@ -98,8 +99,8 @@ impl DeleteArgs {
                     return self.delete_all(tree, prefix).await;
                 }
 
-                // Decide only once which paths are directories, so that -r deletes no directory
-                // that the confirmation left out.
+                // Look up only once which paths are directories, so that `-r` deletes exactly the
+                // directories that the user confirmed.
                 let mut directories = Vec::new();
                 for path in &paths {
                     if self.recursive && path.means_directory(client).await? {
@@ -128,7 +129,8 @@ impl DeleteArgs {
         )
     }
 
-    /// Asks whether to delete all names that start with one of `prefixes`. Fails on a no.
+    /// Asks whether to delete all names that start with one of `prefixes`. Fails if the user
+    /// declines.
     async fn confirm(
         &self,
         world: &World,
@@ -181,7 +183,7 @@ fn deletion_note(file: &FileInfo) -> String {
     format!("deleted {} (id {})", file.name, file.inode)
 }
 
-/// Returns the name of a file. Fails if it has none, or several.
+/// Returns the name of a file that has exactly one hard link. Fails for any other file.
 fn only_name(file: &FileInfo) -> Result<FileName, Failure> {
     let FileInfo { inode, name, links, .. } = file;
     match links {

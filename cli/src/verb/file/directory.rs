@@ -53,6 +53,7 @@ struct CommonArgs {
 }
 
 impl MakeDirectoryArgs {
+    /// Creates each directory, after checking that no name has a mistyped `CLUSTER:` prefix.
     pub fn run(self) -> Result<(), Failure> {
         for path in self.common.names.paths() {
             path.check_new()?;
@@ -65,6 +66,7 @@ impl MakeDirectoryArgs {
 }
 
 impl RemoveDirectoryArgs {
+    /// Removes each directory. Fails for a directory that is not empty.
     pub fn run(self) -> Result<(), Failure> {
         self.common.change_each("removed", async |_, client, name| {
             client.tree().remove_directory(name, false, None).await

@@ -123,6 +123,7 @@ struct Download<'a> {
     client: &'a Client,
     arguments: &'a DownloadArgs,
     saver: Saver<'a>,
+    /// Counts the bytes of partial downloads that stay on disk for resuming.
     kept: &'a Kept,
 }
 
@@ -149,6 +150,7 @@ impl DownloadArgs {
         }
     }
 
+    /// Downloads each source to a local path or to standard output, or only verifies it.
     pub fn run(self) -> Result<(), Failure> {
         let operands =
             Operands::of(&self.paths, self.name.as_ref(), self.out.as_deref(), !self.verify_only)?;
@@ -160,6 +162,8 @@ impl DownloadArgs {
             ));
         }
 
+        // Count the bytes of partial downloads that stay on disk, so that an error can mention
+        // them.
         let kept = Kept::default();
         let outcome = run_with_client(
             |world| self.cluster.of(&operands.sources)?.client(world),
@@ -183,7 +187,7 @@ impl DownloadArgs {
     }
 
     /// Returns the word with which a finished file is reported.
-    fn goal(&self) -> &'static str {
+    fn past_verb(&self) -> &'static str {
         if self.verify_only { "verified" } else { "downloaded" }
     }
 
@@ -200,8 +204,8 @@ impl DownloadArgs {
 impl Download<'_> {
     /// Downloads one source, which may be a file or a directory.
     async fn run(&self, operands: &Operands<'_>, source: &RemotePath) -> Result<(), Failure> {
-        // With -r, a single source without a positional target always means a directory. Otherwise
-        // ask the cluster.
+        // In `download -r NAME` without further paths, NAME is always treated as a directory. With
+        // several paths, ask the cluster whether this one is a file.
         let implies_directory = !operands.is_positional && operands.sources.len() == 1;
         let is_tree = self.arguments.recursive
             && (implies_directory || !source.select(self.client).await?.is_file());
@@ -220,7 +224,7 @@ impl Download<'_> {
         let prefix = path.prefix();
         let display_name = if prefix.is_empty() { "/".to_owned() } else { prefix.to_string() };
         let progress = SharedProgress::new(arguments.verb(), &display_name, arguments.is_quiet());
-        let totals = TransferTotals::new(arguments.goal(), arguments.json);
+        let totals = TransferTotals::new(arguments.past_verb(), arguments.json);
 
         // Fail early if there is nothing below the directory.
         match client.tree().list(&prefix).next_entry().await {
@@ -258,6 +262,8 @@ impl Download<'_> {
             observer: &view,
             kept,
         };
+
+        // Run the transfer, and compute its total size for the progress bar at the same time.
         let failure = view.progress.counting(transfer.measure(), transfer.run()).await.err();
         view.totals.into_inner().conclude(&view.progress, failure)
     }
@@ -284,6 +290,7 @@ impl Download<'_> {
         // Collect any failure instead of returning it, because the JSON line reports it too.
         let download = async {
             let file = lookup.as_ref().map_err(Failure::clone)?;
+            // When downloading into a directory, create that directory if it is missing.
             if target.has_source_name
                 && let Some(out) = out
             {
@@ -294,7 +301,8 @@ impl Download<'_> {
             self.fetch(file, out, &progress).await
         };
 
-        // A directory download skips these files, but here the user asked for exactly this one.
+        // Treat a skipped symbolic link or device node as an error, because the user asked for it
+        // by name.
         let result = match download.await {
             Ok(Transferred { outcome: Outcome::SkippedLink, .. }) => {
                 let message =
@@ -314,7 +322,7 @@ impl Download<'_> {
             lines.print(
                 &self
                     .file_result(name, lookup.as_ref().ok(), out, &result)
-                    .report(arguments.goal()),
+                    .report(arguments.past_verb()),
             );
             return lines.conclude(result.map(drop));
         }
@@ -326,7 +334,7 @@ impl Download<'_> {
                     note(format_args!("{} is up to date", out.display()));
                 }
             }
-            _ => progress.finish(arguments.goal()),
+            _ => progress.finish(arguments.past_verb()),
         }
         Ok(())
     }
@@ -341,6 +349,9 @@ impl Download<'_> {
         progress: &dyn Progress,
     ) -> Result<Transferred, Failure> {
         let request = self.arguments.request();
+
+        // Create a local file, unless `out` is an existing pipe or device that should receive the
+        // bytes.
         if let Some(out) = out
             && (!is_stream(out) || is_special_file(out, file.attributes.file_type))
         {

@@ -76,6 +76,10 @@ struct UsageLines {
 }
 
 impl DuArgs {
+    /// Prints the space that each path uses.
+    ///
+    /// With `--keepers`, breaks it down by what refers to the data: files, older versions, the
+    /// trash and so on.
     pub fn run(self) -> Result<(), Failure> {
         let mut paths = RemotePath::all(&self.paths, self.name.as_ref());
         if paths.is_empty() {

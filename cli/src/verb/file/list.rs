@@ -121,6 +121,8 @@ impl<R> Format<'_, R> {
 }
 
 impl ListArgs {
+    /// Runs `list`: a long listing with full names, which is recursive unless `--delimiter` is
+    /// given.
     pub fn run(self) -> Result<(), Failure> {
         CommonArgs { long: true, recursive: self.delimiter.is_none(), ..self.common }
             .run(&NameBytes::default())
@@ -128,6 +130,7 @@ impl ListArgs {
 }
 
 impl LsArgs {
+    /// Runs `ls`. If exactly one directory is listed, names are shown relative to it.
     pub fn run(self) -> Result<(), Failure> {
         let directory =
             if let [path] = &self.common.paths[..] { path.prefix() } else { NameBytes::default() };
@@ -167,6 +170,7 @@ impl CommonArgs {
         )
     }
 
+    /// Prints the selected files in the trash. With `--json`, also opens the enclosing object.
     async fn list_deleted(&self, client: &Client, selections: &[Selection]) -> Result<(), Failure> {
         let fetch_page = async |selection: &Selection, after: Option<&Vec<u8>>, limit| {
             let prefix = selection.text();
@@ -185,6 +189,7 @@ impl CommonArgs {
         self.print_pages(&format, selections, fetch_page, if self.json { "{" } else { "" }).await
     }
 
+    /// Prints the selected files and directories, with names relative to `directory`.
     async fn list_existing(
         &self,
         client: &Client,
@@ -233,6 +238,7 @@ impl CommonArgs {
                     |entry| !matches!(entry, ListEntry::Directory(info) if info.entries > 0),
                 );
             }
+            // Leave out the listed directory itself.
             entries.retain(|entry| entry.text() != *directory);
             Ok((entries, next))
         };
@@ -252,6 +258,8 @@ impl CommonArgs {
         self.print_pages(&format, selections, fetch_page, if self.json { "{" } else { "" }).await
     }
 
+    /// Prints the unfinished uploads after the file listing. With `--json`, continues the same
+    /// object.
     async fn list_uploads(&self, client: &Client, selections: &[Selection]) -> Result<(), Failure> {
         let fetch_page = async |selection: &Selection,
                                 after: Option<&(FileName, BlobNumber)>,
@@ -444,6 +452,7 @@ mod tests {
 
     #[test]
     fn files_and_directories_are_listed_with_their_names_last() {
+        // The sample file is inode 7, with three replicas. Its size is one byte more than a chunk.
         let file = FileInfo {
             attributes: WallTime(1_795_336_565_000).into(),
             ..file_info("photos/cat.jpg", (4 << 20) + 1)
@@ -467,6 +476,8 @@ mod tests {
 
     #[test]
     fn a_deleted_file_shows_for_how_long_it_can_be_restored() {
+        // The sample file is inode 7 at commit 230. Each item was removed 250 s ago, and expires in
+        // an hour.
         let file = |reason| trash_item(ListEntry::File(file_info("photos/cat.jpg", 2048)), reason);
         let directory =
             trash_item(ListEntry::Directory(directory_info("photos", 0)), RemovalReason::Deleted);
@@ -499,6 +510,7 @@ mod tests {
         );
     }
 
+    /// The row of an unfinished upload shows its progress and its idle time.
     #[test]
     fn an_open_upload_shows_how_far_it_is_and_since_when_nothing_happens() {
         let with_size = OpenUpload {
@@ -525,6 +537,8 @@ mod tests {
         assert!(value(&OpenUploadReport::from(&without_size))["size_bytes"].is_null());
     }
 
+    /// A listing's JSON is split around its array, so that rows can be streamed between the two
+    /// parts.
     #[test]
     fn rows_are_printed_between_the_fields_of_the_report() {
         let empty_json = |more| json::line(&ListReport { entries: Vec::new(), more });

@@ -2,7 +2,7 @@
 
 pub mod fstab;
 
-use super::umount::waiting_for;
+use super::umount::pending_writes_message;
 use crate::command::bandwidth::BandwidthArgs;
 use crate::command::connect::ClusterChoice;
 use crate::command::name_argument::directory_name;
@@ -134,6 +134,7 @@ fn parse_cache_size(text: &str) -> Result<usize, String> {
 }
 
 impl MountArgs {
+    /// Mounts the cluster in the foreground or background, or changes an existing mount's options.
     pub fn run(mut self) -> Result<(), Failure> {
         // Ignore an existing mount whose process has died.
         let live_mount =
@@ -174,6 +175,7 @@ impl MountArgs {
             None => {}
         }
 
+        // With `--detach`, start a child process. It runs this function again, with `detached` set.
         if self.detach && !self.detached {
             return start_in_background();
         }
@@ -193,8 +195,8 @@ impl MountArgs {
             .with_writer(io::stderr);
         let _ = log.finish().with(Repeats::default()).try_init();
 
-        // Make the mount the owner of its own and its client's tasks, so that it can still store
-        // its files after a task fails.
+        // Have task failures reported to the mount instead of ending the process, so that it can
+        // still flush pending writes.
         runtime::run(async |world| {
             self.serve(&world.with_scope(world.scope.with_new_owner())).await
         })
@@ -221,6 +223,7 @@ impl MountArgs {
             self.directory.read_dir().is_ok_and(|mut entries| entries.next().is_some());
         let directory = absolute(&self.directory)?;
 
+        // With `--wait` or `--wait-in-background`, retry while the cluster is unavailable.
         let start_time = Instant::now();
         let start = async {
             loop {
@@ -270,8 +273,8 @@ impl MountArgs {
             () = interrupt.received() => {}
         }
 
-        // Store the remaining changes, unless another signal arrives first.
-        if let Some(pending_work) = waiting_for(&mount.status()) {
+        // Flush pending writes to the cluster, unless another signal arrives first.
+        if let Some(pending_work) = pending_writes_message(&mount.status()) {
             note(format_args!("{pending_work}; Ctrl-C gives up"));
         }
         tokio::select! {
@@ -289,8 +292,8 @@ impl MountArgs {
         let is_personal = self.personal
             || !(self.shared || self.allow_other || rustix::process::geteuid().is_root());
 
-        // Use a source other than the one in fstab: `mount -a` skips a line whose source is
-        // mounted, even if its process has died.
+        // The source name in the kernel's mount table must differ from the one in fstab. Otherwise
+        // `mount -a` would skip this mount even after its process has died.
         let source = self.source_name.clone().unwrap_or_else(|| {
             format!(
                 "{}:/{}",

@@ -98,6 +98,7 @@ impl MoveArgs {
         Ok(moves)
     }
 
+    /// Moves one file or directory to the name `to`, and reports it.
     async fn rename(
         &self,
         client: &Client,

@@ -162,6 +162,7 @@ mod tests {
         assert!(question.contains("and 1 directory named a or below a/?"), "{question}");
     }
 
+    /// Purging the root needs `--all`, and purging a directory needs `-r`.
     #[test]
     fn the_root_is_purged_only_with_all_and_a_directory_only_with_r() {
         for (name, is_recursive) in [("/", true), ("", true), ("a/", false)] {

@@ -96,7 +96,8 @@ impl QuotaArgs {
 
         match (tree.usage(path.target()).await, new_quota) {
             (Ok(usage), _) => Ok(Some(usage.quotas)),
-            // The change succeeded, but the right `manage` does not include `list`.
+            // The change succeeded, but this user may only manage the directory, not read its
+            // usage.
             (Err(error), Some(quota)) if error.kind() == ErrorKind::Denied => {
                 note(format_args!("the quota of {path} is now: {quota}"));
                 Ok(None)

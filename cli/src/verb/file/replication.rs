@@ -139,9 +139,10 @@ async fn change_files(client: &Client, directory: &FileName, copies: u8) -> Resu
     report(&outcome)
 }
 
-/// Prints how many references of each kind got the new replication factor.
+/// Prints how many files, older versions, trash items and so on got the new replication factor.
 ///
-/// Fails if a file or an older version keeps its old factor. Other kinds only cause a note.
+/// Fails if a file or an older version keeps its old factor. For the other kinds, it only prints a
+/// note.
 fn report(outcome: &AppliedReplication) -> Result<(), Failure> {
     if !outcome.changed.is_empty() {
         let counts: Vec<_> =
@@ -162,7 +163,7 @@ fn report(outcome: &AppliedReplication) -> Result<(), Failure> {
     for (&(kind, reason), &number) in &outcome.unchanged {
         let (explanation, hint) = reason.words();
         let message = format!("not applied to {}: {explanation}", counted(kind, number));
-        let is_lasting = match kind {
+        let is_error = match kind {
             ReferenceKind::File | ReferenceKind::OlderVersion => true,
             ReferenceKind::Part
             | ReferenceKind::Held
@@ -172,7 +173,7 @@ fn report(outcome: &AppliedReplication) -> Result<(), Failure> {
             | ReferenceKind::Snapshot => false,
         };
 
-        if is_lasting && failure.is_none() {
+        if is_error && failure.is_none() {
             failure = Some(Failure::new(FailureKind::Refused, message).hint(hint));
         } else if kind == ReferenceKind::Upload {
             note(format_args!("{message}; {hint}"));

@@ -208,6 +208,7 @@ impl SnapshotArgs {
 }
 
 impl ListArgs {
+    /// Prints a table for each directory that has snapshots (a snapshot root).
     async fn run(&self, client: &Client) -> Result<(), Failure> {
         let mut roots = client.tree().snapshot_roots().await?;
         if let Some(path) = &self.directory {
@@ -256,6 +257,7 @@ impl ListArgs {
 }
 
 impl RestoreArgs {
+    /// Rolls the directory back to a snapshot or, with `--to`, copies the snapshot to a new name.
     async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
         let NamedArgs { directory, name, .. } = &self.from;
         let snapshots = client.snapshots(directory.name.clone());

@@ -71,6 +71,7 @@ impl StatArgs {
         }
     }
 
+    /// Prints a file's attributes and, with `--chunks` or `--json`, the locations of its chunks.
     async fn show_file(&self, client: &Client, file: &FileInfo) -> Result<(), Failure> {
         let blobs =
             if self.json || self.chunks { FileBlob::of(client, file).await? } else { Vec::new() };
@@ -140,6 +141,7 @@ mod tests {
 
     #[test]
     fn the_heading_shows_the_inode_and_its_revision() {
+        // The sample file is inode 7 at commit 230, and was changed one second after the epoch.
         let mut file = FileInfo { links: 2, blob: None, ..file_info("a", 0) };
         file.attributes.file_type = FileType::CharacterDevice(rustix::fs::makedev(1, 3));
 
@@ -159,9 +161,13 @@ mod tests {
 
     #[test]
     fn a_group_shows_who_holds_which_chunk() {
+        // The file has 17 chunks. A group has up to 16, so group 1 contains only chunk 16.
         let chunk_size = ChunkSize::try_from(65_536_u64).unwrap();
         let file = FileInfo { chunk_size, ..file_info("a", (1 << 20) + (64 << 10)) };
         let location = ChunkLocation { epoch: Epoch(2), checksum: Digest([0xab; 32]) };
+
+        // `held` and `verified` are bit masks of chunks. Nodes 1 and 3 have the chunk, and only
+        // node 1 has verified it.
         let holder = |node, held, verified| GroupHolder {
             node: NodeId(node),
             held: ChunkMask(held),

@@ -1,5 +1,4 @@
-//! `sync`: makes a directory equal to another one. Each may be local or in a cluster, but not both
-//! local.
+//! `sync`: makes one directory equal to another. At least one of them must be in a cluster.
 
 pub mod report;
 
@@ -102,6 +101,8 @@ impl SyncArgs {
             ));
         }
 
+        // Count the bytes of partial downloads that stay on disk, so that an error can mention
+        // them.
         let kept = Kept::default();
         let outcome = run_interruptible(async |world| {
             synchronise(&world, &source, &target, &self.options, &self.cluster, &kept).await
@@ -116,7 +117,7 @@ impl SyncArgs {
 
 /// Makes the directory `target` equal to `source`, and prints the result.
 ///
-/// `kept` counts the unfinished downloads that stay on disk.
+/// `kept` counts the bytes of partial downloads that stay on disk for resuming.
 pub async fn synchronise(
     world: &World,
     source: &Location,

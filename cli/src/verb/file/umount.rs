@@ -1,4 +1,4 @@
-//! `dfs-cli umount`: waits until a mount has stored all changes, then unmounts it.
+//! `dfs-cli umount`: waits until a mount has flushed all changes to the cluster, then unmounts it.
 
 use crate::command::runtime;
 use crate::view::output::note;
@@ -34,6 +34,7 @@ pub struct UmountArgs {
 }
 
 impl UmountArgs {
+    /// Waits for pending writes, unmounts, and waits for the mount's process to exit.
     pub fn run(self) -> Result<(), Failure> {
         let directory = self.directory.display();
         let not_mounted = || {
@@ -54,11 +55,11 @@ impl UmountArgs {
         };
 
         runtime::run_interruptible(async |_| {
-            // Wait until the mount has stored all changes, and find its process.
+            // Wait until the mount has flushed all changes to the cluster, and find its process.
             let mut last_message = String::new();
             let process = loop {
                 let message = match mount.status() {
-                    Ok(Some(status)) => match waiting_for(&status) {
+                    Ok(Some(status)) => match pending_writes_message(&status) {
                         Some(message) => message,
                         None => break Process::with_pid(status.process),
                     },
@@ -70,6 +71,7 @@ impl UmountArgs {
                         );
                         return mount.unmount(true).map_err(unmount_failure);
                     }
+                    // The process died while this command was waiting for it.
                     Ok(None) => {
                         mount.unmount(true).map_err(unmount_failure)?;
                         return Err(Failure::new(
@@ -122,8 +124,8 @@ async fn unmount_with_retries(mount: &MountPoint) -> std::io::Result<()> {
     result
 }
 
-/// Returns a message about the files that the mount has yet to store, if there are any.
-pub fn waiting_for(status: &MountStatus) -> Option<String> {
+/// Returns a message about the files that the mount has yet to flush, if there are any.
+pub fn pending_writes_message(status: &MountStatus) -> Option<String> {
     let first = &status.first_unstored;
     match status.unstored_files {
         0 => None,

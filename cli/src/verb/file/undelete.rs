@@ -177,7 +177,8 @@ impl UndeleteArgs {
         Ok(())
     }
 
-    /// Restores the names that begin with `prefix`, and lists the earlier removals.
+    /// Restores deleted names that begin with `prefix`, and lists older deletions that were not
+    /// undone.
     async fn restore_all(
         &self,
         client: &Client,
@@ -267,6 +268,7 @@ mod tests {
         }
     }
 
+    /// Restoring inode 7 needs a link count of zero. Restoring its old contents (`7@230`) does not.
     #[test]
     fn an_inode_that_has_a_name_is_not_restored_but_its_old_revision_is() {
         let name =

@@ -178,6 +178,8 @@ impl UploadArgs {
         }
     }
 
+    /// Returns when to resume a partial upload. By default, the file's modification time must
+    /// match.
     fn resume(&self) -> Resume {
         match (self.no_resume, self.checksum) {
             (true, _) => Resume::Never,
@@ -277,6 +279,7 @@ impl UploadArgs {
             kept: &Kept::default(),
         };
 
+        // Run the transfer, and compute its total size for the progress bar at the same time.
         let fatal_error = view.progress.counting(transfer.measure(), transfer.run()).await.err();
         view.totals
             .into_inner()
@@ -454,6 +457,8 @@ mod tests {
         assert!(advice(&["-r", "a", "--no-resume"]).ends_with("complete files are skipped"));
     }
 
+    /// Opening a missing path, a directory or a device fails. The last two errors suggest an
+    /// alternative.
     #[tokio::test]
     async fn what_is_not_a_file_is_refused_with_another_way() {
         let world = World::production("test");

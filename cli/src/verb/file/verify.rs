@@ -76,6 +76,8 @@ struct Target {
 }
 
 impl VerifyArgs {
+    /// Checks all replicas of the selected files, and fails if any is damaged, missing or
+    /// unchecked.
     pub fn run(self) -> Result<(), Failure> {
         let results = Verification::default();
         let start_time = Instant::now();
@@ -97,7 +99,7 @@ impl VerifyArgs {
             ));
         }
 
-        // Print partial results too, also after an interruption.
+        // Print the results even if an error or Ctrl-C left them incomplete.
         let error = outcome.as_ref().err();
         let wants_report = self.json || !self.quiet;
         let has_failed = error.is_some_and(|error| error.kind != FailureKind::Interrupted);
@@ -117,7 +119,7 @@ impl VerifyArgs {
             Target { path: Some(path), .. } => match path.select(client).await {
                 // A deleted S3 key can still have older versions. Verify them if it does.
                 Err(failure) if failure.kind == FailureKind::NotFound => {
-                    path.kept(client).await?.ok_or(failure)?
+                    path.select_deleted(client).await?.ok_or(failure)?
                 }
                 selection => selection?,
             },
@@ -223,6 +225,7 @@ mod tests {
     use dfs_core::id::NodeId;
     use dfs_core::wire::metadata::ReferenceRole;
 
+    /// Returns a report in which all replicas are on storage node 1.
     fn report(copies: CopyCounts, lost_chunks: u64) -> VerificationReport {
         VerificationReport {
             nodes: [(NodeId(1), copies)].into(),
@@ -279,6 +282,8 @@ mod tests {
         let text = report_text(&report, Duration::from_secs(2));
         let lines: Vec<&str> = text.lines().collect();
 
+        // Check the node's row, the first of the 20 file rows, the line after them, and the
+        // summary.
         assert_eq!(lines[1], "storage-1       3  2 KiB        1        0            0");
         assert_eq!(lines[4], "a/b         1        0            0            0");
         assert_eq!(lines[24], "and 1 other file");

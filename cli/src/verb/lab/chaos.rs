@@ -71,6 +71,7 @@ fn faults() -> impl TypedValueParser<Value = Fault> {
 }
 
 impl ChaosArgs {
+    /// Injects the fault into a local cluster, prints the report, and fails if data was lost.
     pub fn run(self) -> Result<(), Failure> {
         let chaos = Chaos { fault: self.fault, node: self.node, time: self.time, seed: self.seed };
         chaos.check()?;
@@ -82,6 +83,7 @@ impl ChaosArgs {
         // A failed check takes precedence over an error that cut the run short.
         verdict.check()?;
         outcome?;
+        // Also fail if the data could not be checked.
         verdict.totals.unchecked.map_or(Ok(()), Err)
     }
 }

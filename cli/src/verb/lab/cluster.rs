@@ -177,7 +177,7 @@ impl DirectoryArgs {
         if self.dir.is_some() { None } else { self.choice.name() }
     }
 
-    /// Points the selected name at the directory for a new cluster, unless the name is in use.
+    /// If `--cluster` gives an unknown name, registers it as a link to a new cluster directory.
     fn reserve_name(&self) -> Result<(), Failure> {
         if let Some(name) = self.name()
             && name.path().is_err()
@@ -187,8 +187,10 @@ impl DirectoryArgs {
         Ok(())
     }
 
-    /// Undoes [`reserve_name`](Self::reserve_name) if the directory was never created, or is
-    /// deleted.
+    /// Forgets the cluster's name if it links to the directory that `cluster up` chose, and that is
+    /// missing.
+    ///
+    /// This happens after a failed start, and after `cluster down --purge`.
     fn release_name(&self) -> Result<(), Failure> {
         let Some(name) = self.name() else { return Ok(()) };
 
@@ -215,6 +217,7 @@ impl ClusterVerbArgs {
                 let outcome =
                     up::up(&directory.launcher(&world)?, directory.name(), shape.into(), detach)
                         .await;
+                // Forget the new name again if the cluster's directory was never created.
                 outcome.and(directory.release_name())
             }),
             verb => run_interruptible(async |world| verb.run(&world).await),
@@ -358,12 +361,13 @@ mod tests {
     #[test]
     fn a_directory_that_stays_is_not_said_to_be_deleted() {
         let directory = tempfile::tempdir().unwrap();
-        let stays = directory.path();
-        let gone = directory.path().join("gone");
+        let existing_path = directory.path();
+        let missing_path = directory.path().join("gone");
 
-        assert!(what_is_left(stays, false).starts_with("the data stays in"));
-        assert!(what_is_left(&gone, true).starts_with("deleted /"));
-        assert!(what_is_left(stays, true).ends_with("contains other files"));
+        // The second argument is `--purge`.
+        assert!(what_is_left(existing_path, false).starts_with("the data stays in"));
+        assert!(what_is_left(&missing_path, true).starts_with("deleted /"));
+        assert!(what_is_left(existing_path, true).ends_with("contains other files"));
     }
 
     #[test]

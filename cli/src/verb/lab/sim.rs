@@ -65,27 +65,30 @@ mod tests {
 
     #[test]
     fn the_simulator_is_found_beside_the_program_and_then_on_the_path() {
-        let place = tempfile::tempdir().unwrap();
+        let root = tempfile::tempdir().unwrap();
         let make = |directory: &str, mode: u32| {
-            let directory = place.path().join(directory);
+            let directory = root.path().join(directory);
             fs::create_dir_all(&directory).unwrap();
             fs::write(directory.join(PROGRAM), "").unwrap();
             fs::set_permissions(directory.join(PROGRAM), fs::Permissions::from_mode(mode)).unwrap();
             directory
         };
 
-        let beside = make("beside", 0o755);
-        let plain = make("plain", 0o644);
-        let listed = make("listed", 0o755);
-        let path = env::join_paths([&plain, &listed]).unwrap();
+        let program_directory = make("beside", 0o755);
+        let without_executable = make("plain", 0o644);
+        let path_directory = make("listed", 0o755);
+        let path = env::join_paths([&without_executable, &path_directory]).unwrap();
 
-        assert_eq!(find(Some(&beside), Some(&path)), Some(beside.join(PROGRAM)));
         assert_eq!(
-            find(Some(&plain), Some(&path)),
-            Some(listed.join(PROGRAM)),
+            find(Some(&program_directory), Some(&path)),
+            Some(program_directory.join(PROGRAM))
+        );
+        assert_eq!(
+            find(Some(&without_executable), Some(&path)),
+            Some(path_directory.join(PROGRAM)),
             "a file that cannot be run is none"
         );
-        assert_eq!(find(Some(&plain), None), None);
-        assert_eq!(find(None, Some(plain.as_os_str())), None);
+        assert_eq!(find(Some(&without_executable), None), None);
+        assert_eq!(find(None, Some(without_executable.as_os_str())), None);
     }
 }

@@ -101,6 +101,7 @@ struct ReplaceArgs {
 }
 
 impl DisksArgs {
+    /// Lists, adds, replaces or removes disks. `file` is this machine's configuration file.
     pub fn run(self) -> Result<(), Failure> {
         let (DisksVerb::List { machine, .. }
         | DisksVerb::Add { machine, .. }

@@ -43,22 +43,29 @@ pub struct DoctorArgs {
 }
 
 impl DoctorArgs {
+    /// Checks the system, the disks and the connection to the cluster. Fails if it finds a problem.
     pub fn run(self) -> Result<(), Failure> {
+        // With the hidden option `--probe`, only test one disk on behalf of another process.
         if let Some(request) = &self.probe {
             return print_lines([probe::respond(request)]);
         }
 
-        let is_machine = self.machine.dir.is_some()
+        // A machine that belongs to a cluster gets the full checks. Any other is checked as a
+        // client.
+        let is_cluster_machine = self.machine.dir.is_some()
             || (self.cluster.choice.cluster.is_none() && self.machine.has_joined());
         let mut findings = Vec::from(check_system());
-        let machine = if is_machine { Some(self.machine.open()?) } else { None };
+        let machine = if is_cluster_machine { Some(self.machine.open()?) } else { None };
 
-        let reserve = machine.as_ref().and_then(|directory| directory.read().ok()?.reserve());
+        let reserved_space =
+            machine.as_ref().and_then(|directory| directory.read().ok()?.reserve());
         let root = machine.as_ref().map(|directory| directory.root());
         let check_new_disks = || {
             runtime::block_on(async {
-                Ok(join_all(self.data.iter().map(|path| check_disk(path, None, reserve, root)))
-                    .await)
+                Ok(join_all(
+                    self.data.iter().map(|path| check_disk(path, None, reserved_space, root)),
+                )
+                .await)
             })
         };
         let disk_findings = match &machine {

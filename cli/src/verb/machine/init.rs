@@ -42,6 +42,8 @@ pub struct InitArgs {
 }
 
 impl InitArgs {
+    /// Creates a cluster on this machine, and writes the recovery key and an administrator's client
+    /// file.
     pub fn run(self) -> Result<(), Failure> {
         let directory = self.machine.create()?;
         let InitArgs {

@@ -137,6 +137,7 @@ impl InviteArgs {
         run_with_client(
             |world| terms.cluster.client(world),
             async |_, client| {
+                // Invitations only work in a cluster that signs and renews certificates itself.
                 if !client.joining().credentials().is_renewable() {
                     return Err(ClientError::Refused(JoinRefusal::NoIssuer.into()).into());
                 }
@@ -231,7 +232,8 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
 
 /// Revokes the invitation whose id begins with `id`. Fails unless exactly one matches.
 async fn revoke(client: &Client, id: &str) -> Result<(), Failure> {
-    // Accept a whole invitation too, but never print it: it is a secret.
+    // The user may pass the invitation's full text instead of its id. That is a secret, so never
+    // print it.
     let id = match id.parse::<dfs_client::Invitation>() {
         Ok(invitation) => invitation.id().to_string(),
         Err(_) => id.to_owned(),

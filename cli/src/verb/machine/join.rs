@@ -65,6 +65,7 @@ struct GatewayArgs {
 }
 
 impl JoinArgs {
+    /// Joins the cluster as a user or as a machine, depending on the invitation's role.
     pub fn run(self) -> Result<(), Failure> {
         let invitation = self.read_invitation()?;
         self.check_role(&invitation.role)?;

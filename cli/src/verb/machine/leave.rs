@@ -33,6 +33,9 @@ pub struct LeaveArgs {
 }
 
 impl LeaveArgs {
+    /// Moves all data off this machine and removes it from the cluster, after a confirmation.
+    ///
+    /// With `--force`, the machine only forgets the cluster, and no data moves.
     pub fn run(self) -> Result<(), Failure> {
         let directory = self.machine.open()?;
         let file = directory.read()?;

@@ -35,6 +35,7 @@ pub struct ServeArgs {
 }
 
 impl ServeArgs {
+    /// Runs the service that supervises this machine's nodes or, with `--mirror`, a single mirror.
     pub fn run(self) -> Result<(), Failure> {
         let directory = self.machine.open()?;
         let file = prepare(&directory)?;
@@ -49,13 +50,13 @@ impl ServeArgs {
             runtime::avoid_huge_pages();
 
             return runtime::run(async |world| {
-                let repeats = logging::start(
+                let repeated_log_lines = logging::start(
                     format!("mirror-{root}"),
                     &LogFilter::default(),
                     LogFormat::Text,
                     None,
                 )?;
-                let _reporting = report_repeats(&world.scope, repeats);
+                let _reporting = report_repeats(&world.scope, repeated_log_lines);
                 let mut interrupt = Interrupt::listen()?;
                 tokio::select! {
                     result = dfs_machine::mirror::run(&world, &directory, dfs_client::InodeId(root)) => result,
@@ -65,8 +66,9 @@ impl ServeArgs {
         }
 
         runtime::run(async |world| {
-            let repeats = logging::start("service", &LogFilter::default(), LogFormat::Text, None)?;
-            let _reporting = report_repeats(&world.scope, repeats);
+            let repeated_log_lines =
+                logging::start("service", &LogFilter::default(), LogFormat::Text, None)?;
+            let _reporting = report_repeats(&world.scope, repeated_log_lines);
             let mut interrupt = Interrupt::listen()?;
             serve(&world, &directory, file, Arc::default(), async || interrupt.received().await)
                 .await

@@ -36,6 +36,7 @@ pub struct SetAddressArgs {
 }
 
 impl SetAddressArgs {
+    /// Saves a new address for this machine or for the metadata nodes, and prints the next steps.
     pub fn run(self) -> Result<(), Failure> {
         let directory = self.machine.open()?;
         let client_file = default_path().ok();

@@ -63,6 +63,7 @@ pub struct NodeArgs {
 }
 
 impl NodeArgs {
+    /// Loads the node's settings, starts logging, and runs the node until it exits.
     pub fn run(self) -> Result<(), Failure> {
         if self.role == Role::Gateway {
             return self.run_gateway();
@@ -80,7 +81,7 @@ impl NodeArgs {
         if self.role == Role::Metadata {
             runtime::avoid_huge_pages();
         }
-        let repeats = logging::start(
+        let repeated_log_lines = logging::start(
             settings.name(),
             &settings.log_level,
             settings.log_format,
@@ -90,11 +91,17 @@ impl NodeArgs {
         let disk = machine.map(|machine| ServiceDisk::new(machine, &settings)).transpose()?;
         let threads =
             if self.role == Role::Metadata { METADATA_THREADS_MAX } else { runtime::THREADS_MAX };
-        let work = daemon::run(settings, disk.as_ref(), initialisation, build::current(), repeats);
+        let work = daemon::run(
+            settings,
+            disk.as_ref(),
+            initialisation,
+            build::current(),
+            repeated_log_lines,
+        );
 
         runtime::block_on_with(threads, work).map_err(|failure| match &disk {
-            // Name the node in the error: the nodes of a service share one log, except in a local
-            // cluster.
+            // Name the node in the error, because all nodes of a service share one log. Only nodes
+            // of a local test cluster, which have a `home`, log separately.
             Some(ServiceDisk { label, path, home: None, .. }) => Failure {
                 message: format!("{} in {}: {}", label.node, path.display(), failure.message),
                 ..failure
@@ -168,11 +175,11 @@ impl NodeArgs {
         }
         runtime::avoid_huge_pages();
         let lock = machine.map(|machine| machine.node_lock(settings.name()));
-        let repeats =
+        let repeated_log_lines =
             logging::start(settings.name(), &settings.log_level, settings.log_format, None)?;
 
         runtime::run(async |world| {
-            let _reporting = report_repeats(&world.scope, repeats);
+            let _reporting = report_repeats(&world.scope, repeated_log_lines);
             gateway::run(&world, &settings, lock).await
         })
     }

@@ -180,6 +180,9 @@ impl KeyArgs {
 }
 
 impl CreateArgs {
+    /// Creates an S3 access key, and prints settings for S3 clients.
+    ///
+    /// If the caller is an administrator without a user account, adds that account first.
     async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
         let key = match client.access_keys().create(self.user.as_deref()).await {
             Err(ClientError::Refused(Refusal::UnknownUser { user })) if self.user.is_none() => {

@@ -62,8 +62,9 @@ impl PresignArgs {
 
     /// Returns the gateway's URL and the access key to sign with.
     ///
-    /// Either the user supplies both or the local cluster does, so another service's key is not
-    /// used by accident.
+    /// With an explicit endpoint, the key comes from the `AWS_*` variables. Otherwise both come
+    /// from the local cluster, and those variables are ignored: they may hold another service's
+    /// key.
     fn gateway(&self, world: &World) -> Result<(Endpoint, Credentials), Failure> {
         let endpoint = match &self.endpoint {
             None if !self.directory.has_option() => variable("AWS_ENDPOINT_URL")?,

@@ -74,6 +74,7 @@ impl SecretArgs {
     }
 }
 
+/// Writes the master secret of all S3 access keys to a new file, or to standard output for `-`.
 async fn export(client: &Client, path: &Path) -> Result<(), Failure> {
     let is_stdout = path == Path::new("-");
     // Never overwrite a file: it may hold the only copy of an earlier secret.
@@ -95,6 +96,7 @@ async fn export(client: &Client, path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Restores the master secret of all S3 access keys from a file, after a metadata recovery.
 async fn import(world: &World, client: &Client, path: &Path) -> Result<(), Failure> {
     let secret = decode(&read_secret(world, path).await?).ok_or_else(|| {
         Failure::new(FailureKind::Usage, "the secret must have 64 hexadecimal digits")

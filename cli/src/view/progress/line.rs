@@ -6,19 +6,19 @@ use dfs_client::report::moment::span;
 use dfs_core::unit::ByteCount;
 use std::time::Duration;
 
-/// Columns reserved for the title before the bar, the rate and the remaining time get any.
+/// Width that is reserved for the title. The bar, the rate and the remaining time share the rest.
 const TITLE_COLUMNS_MIN: usize = 20;
 const BAR_COLUMNS_MIN: usize = 8;
 const BAR_COLUMNS_MAX: usize = 30;
 
 /// The amount done so far, and the total if it is known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Share {
+pub struct Completion {
     pub done: u64,
     pub total: Option<u64>,
 }
 
-impl Share {
+impl Completion {
     /// Scales the progress to `0..=scale`. Returns `None` if the total is unknown or zero.
     fn scaled_to(self, scale: usize) -> Option<usize> {
         let total = self.total?;
@@ -32,9 +32,9 @@ impl Share {
 /// A transfer's progress at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Position {
-    pub bytes: Share,
+    pub bytes: Completion,
     /// The numbers of finished and expected files. `None` for a single file.
-    pub files: Option<Share>,
+    pub files: Option<Completion>,
     pub bytes_per_second: u64,
 }
 
@@ -52,18 +52,18 @@ impl Position {
     /// Returns text such as `3 of 7 files, 512 MiB of 1 GiB`.
     fn figures(&self) -> String {
         let files = match self.files {
-            Some(Share { done, total: Some(total) }) => {
+            Some(Completion { done, total: Some(total) }) => {
                 format!("{done} of {}, ", count(total.max(done), "file", "files"))
             }
-            Some(Share { done, total: None }) => format!("{}, ", count(done, "file", "files")),
+            Some(Completion { done, total: None }) => format!("{}, ", count(done, "file", "files")),
             None => String::new(),
         };
 
         match self.bytes {
-            Share { done, total: Some(total @ 1..) } => {
+            Completion { done, total: Some(total @ 1..) } => {
                 format!("{files}{} of {}", ByteCount(done), ByteCount(total.max(done)))
             }
-            Share { done, .. } => format!("{files}{}", ByteCount(done)),
+            Completion { done, .. } => format!("{files}{}", ByteCount(done)),
         }
     }
 
@@ -125,9 +125,10 @@ impl Position {
 mod tests {
     use super::*;
 
+    /// Returns a transfer that is halfway through 1 GiB, at 128 MiB/s.
     fn half() -> Position {
         Position {
-            bytes: Share { done: 512 << 20, total: Some(1 << 30) },
+            bytes: Completion { done: 512 << 20, total: Some(1 << 30) },
             files: None,
             bytes_per_second: 128 << 20,
         }
@@ -135,11 +136,11 @@ mod tests {
 
     #[test]
     fn plain_lines_say_how_far_a_transfer_is() {
-        let of = |done, total| Position { bytes: Share { done, total }, ..half() }.plain();
+        let of = |done, total| Position { bytes: Completion { done, total }, ..half() }.plain();
         assert_eq!(half().plain(), "512 MiB of 1 GiB (50 %)");
         assert_eq!((of(3 << 20, None).as_str(), of(0, Some(0)).as_str()), ("3 MiB", "0 B"));
 
-        let files = Some(Share { done: 3, total: Some(7) });
+        let files = Some(Completion { done: 3, total: Some(7) });
         assert_eq!(Position { files, ..half() }.plain(), "3 of 7 files, 512 MiB of 1 GiB (50 %)");
     }
 
@@ -148,7 +149,7 @@ mod tests {
         let line = half().with_bar("uploading a", 62);
         assert_eq!(line, "uploading a [====    ] 512 MiB of 1 GiB, 128 MiB/s, 4.0 s left");
 
-        let tree = Position { files: Some(Share { done: 3, total: Some(7) }), ..half() };
+        let tree = Position { files: Some(Completion { done: 3, total: Some(7) }), ..half() };
         for columns in 0..200 {
             let line = tree.with_bar(&"写真/".repeat(30), columns);
             assert!(width(&line) <= columns, "{line}");

@@ -1,4 +1,4 @@
-//! Lists credentials, revokes them along with their ancestor, and admits keys after a recovery.
+//! Lists credentials, revokes the descendants of a revoked key, and admits keys after a recovery.
 //!
 //! A credential *descends* from the key that created it.
 
@@ -23,7 +23,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// created ones.
 const ROUNDS_MAX: usize = 16;
 
-/// A [`Descent`] with the list of credentials, taken before the ancestor is revoked or removed.
+/// The input for revoking the credentials that a key, user or host (the *ancestor*) created.
+///
+/// The credentials are listed before the ancestor itself is revoked or removed.
 #[derive(Clone, Debug)]
 pub struct PreparedDescent {
     descent: Descent,
@@ -31,7 +33,7 @@ pub struct PreparedDescent {
 }
 
 impl PreparedDescent {
-    /// Returns the descendants, with what will happen to them.
+    /// Returns the credentials that descend from the ancestor, and whether each will be revoked.
     #[must_use]
     pub fn plan(&self) -> Vec<Descendant> {
         let credentials: Vec<_> = self.credentials.values().cloned().collect();
@@ -73,9 +75,10 @@ impl Admin<'_> {
         Ok(Joining(self.0).holders().await?.into_iter().map(describe).collect())
     }
 
-    /// Finds the credentials that descend from a key, user or host.
+    /// Finds the credentials that a key, user or host created, directly or indirectly.
     ///
-    /// Call this before the ancestor is revoked or removed.
+    /// Call this before `ancestor` is revoked or removed. Descendants created at or after
+    /// `made_since` are selected for revocation too.
     pub async fn prepare_descent(
         self,
         ancestor: Ancestor,
@@ -98,9 +101,10 @@ impl Admin<'_> {
         Ok(PreparedDescent { descent, credentials })
     }
 
-    /// Revokes the descendants that the plan selects, and returns all descendants.
+    /// Revokes the selected credentials that descend from a key, user or host (the *ancestor*).
     ///
-    /// Call this after the ancestor is revoked or removed. It can be repeated after an error.
+    /// Returns all descendants, revoked or not. Call this after the ancestor is revoked or removed.
+    /// It can be repeated after an error.
     ///
     /// # Errors
     /// [`Refusal::Overloaded`] if new descendants keep appearing.
@@ -121,6 +125,8 @@ impl Admin<'_> {
             let mut is_done = true;
             for Descendant { info, fate } in &mut descendants {
                 let id = info.credential.id();
+                // A user, node or host key needs a request only if its creation time selected it.
+                // Otherwise the cluster already revoked it with the ancestor.
                 let needs_request = *fate == Fate::EndsByTime
                     || (fate.ends() && info.credential.held_key().is_none());
                 if needs_request && !outcomes.contains_key(&id) {
@@ -174,7 +180,7 @@ impl Admin<'_> {
         }
     }
 
-    /// Returns what the cluster waits for after a recovery.
+    /// Returns the revocation lists and key admissions that are still pending after a recovery.
     pub async fn admission_waits(self) -> Result<AdmissionWaits, ClientError> {
         match self.0.leader.ask(&ShowAdmission {}, Subject::Cluster).await {
             Err(ClientError::Refused(Refusal::UnknownMethod)) => Ok(AdmissionWaits::default()),

@@ -103,7 +103,7 @@ impl Admin<'_> {
     /// Fails if the cluster has several zones, but fewer than `copies`.
     pub async fn check_zones(self, copies: u64) -> Result<(), PrecautionError> {
         let status = match self.status().await {
-            // Skip the check, because only observers may see the zones.
+            // Skip the check if this user lacks the right to see the cluster's status.
             Err(ClientError::Refused(Refusal::NotObserver { .. })) => return Ok(()),
             status => status?,
         };

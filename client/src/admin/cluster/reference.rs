@@ -24,7 +24,7 @@ pub struct LostReference {
 }
 
 impl Admin<'_> {
-    /// Returns the first references of a blob. A leader of release 0.1.0 returns none.
+    /// Returns a limited number of a blob's references. A leader of release 0.1.0 returns none.
     pub async fn references_of(self, blob: BlobNumber) -> Result<Vec<BlobReference>, ClientError> {
         match self.0.leader.ask(&FindReferences { blob }, Subject::Cluster).await {
             Err(ClientError::Refused(Refusal::UnknownMethod)) => Ok(Vec::new()),
@@ -47,6 +47,8 @@ impl Admin<'_> {
         let mut references = BTreeMap::<BlobReference, LostReference>::new();
         let mut are_all_identified = true;
 
+        // Sum the lost chunks of each reference. `found` is empty if the cluster cannot identify
+        // the reference.
         let add = |FileAtRisk { found, totals, .. }, _| match found.0 {
             None => are_all_identified &= totals.unavailable == 0,
             Some(ReferenceAtRisk { reference, lost: Some(group), is_given_up: false })
@@ -68,7 +70,7 @@ impl Admin<'_> {
         if are_all_identified { Ok(Some(references.into_values().collect())) } else { Ok(None) }
     }
 
-    /// Abandons a lost reference, unless its chunk has a live replica again.
+    /// Accepts the loss of a file or other reference, unless its chunk has a live replica again.
     ///
     /// Returns `None` if the reference no longer exists.
     pub async fn give_up(self, lost: &LostReference) -> Result<Option<ReferenceFate>, ClientError> {

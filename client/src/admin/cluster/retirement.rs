@@ -41,8 +41,8 @@ pub struct DrainProgress {
     pub staying: usize,
     /// True if the drain must wait for the node's next heartbeat, or for its death.
     ///
-    /// The node may have chunks of open uploads that it has not reported yet. Or it is suspect and
-    /// has the only replicas of abandoned references, which are lost only if it is dead.
+    /// The node may have chunks of open uploads that it has not reported yet. Or it is silent but
+    /// not yet dead, and has the only replicas of data that an operator has given up as lost.
     pub awaits_heartbeat: bool,
 }
 
@@ -58,7 +58,7 @@ impl Admin<'_> {
     /// Begins to drain these storage nodes, if the cluster can do without all of them.
     ///
     /// # Errors
-    /// The same as for [`Admin::set_node_mode`].
+    /// A node does not exist, or too few nodes would remain for the default number of replicas.
     pub async fn begin_drains(self, nodes: &[NodeId]) -> Result<(), ClientError> {
         self.check_retirement(nodes, NodeMode::Draining).await?;
         for node in nodes {
@@ -72,7 +72,7 @@ impl Admin<'_> {
     /// The cluster itself checks only one node at a time.
     ///
     /// # Errors
-    /// The refusal that the last of them would get.
+    /// The remaining nodes would be too few for the default replica count or its write quorum.
     pub async fn check_retirement(
         self,
         nodes: &[NodeId],
@@ -193,7 +193,8 @@ impl Admin<'_> {
         };
         let totals = self.count_all_copies(Some(node), collect_examples).await?;
 
-        // The drain may leave the chunks of abandoned references behind only if the node is dead.
+        // The totals skip data that an operator has given up as lost. The drain may leave that data
+        // behind only once the node is dead.
         let is_suspect =
             skips_chunks && find(&self.nodes().await?.storage, node)?.health != Health::Dead;
         let awaits_heartbeat = may_have_unreported_chunks || is_suspect;
@@ -210,8 +211,7 @@ impl Admin<'_> {
 
     /// Puts a storage node into maintenance for `time`, if that is safe.
     ///
-    /// Unlike [`Admin::set_node_mode`], this checks that chunks and writes stay available without
-    /// the node.
+    /// It is safe if chunks can still be read and written without the node.
     ///
     /// # Errors
     /// [`ClientError::NodeIndispensable`], or the node does not exist.
@@ -273,7 +273,8 @@ impl Admin<'_> {
             storage.contains(&node.address.node)
         });
 
-        // Search the key holders too: a host without storage nodes is named only there.
+        // Also search the owners of the certified keys: a host without storage nodes appears only
+        // in that list.
         if host.is_some() {
             let holders = match Joining(self.0).holders().await {
                 Err(ClientError::Refused(Refusal::NotPermitted)) => Vec::new(),
@@ -298,8 +299,8 @@ impl Admin<'_> {
     /// If one of them is refused, the changes to the others are undone.
     ///
     /// # Errors
-    /// [`ClientError::NodeIndispensable`] if chunks, writes or the majority would be unavailable,
-    /// or a node does not exist.
+    /// [`ClientError::NodeIndispensable`] if chunks would become unreadable, writes would fail, or
+    /// Raft would lose its majority. Also fails if a node does not exist.
     pub async fn begin_joint_maintenance(
         self,
         storage: &[NodeId],
@@ -309,6 +310,8 @@ impl Admin<'_> {
         let until = self.status().await?.cluster_time.plus(time);
         let old_nodes = self.nodes().await?.storage;
         let mut changed_nodes = Vec::new();
+
+        // With an empty list, the request only returns the metadata nodes already in maintenance.
         let excused_before =
             if members.is_empty() { Vec::new() } else { self.excuse_members([], until).await? };
         self.check_members(members, &excused_before).await?;
@@ -380,6 +383,8 @@ impl Admin<'_> {
     }
 
     /// Records a maintenance of metadata nodes or gateways. Does nothing before format level 2.
+    ///
+    /// Returns all metadata nodes that are in maintenance.
     async fn excuse(
         self,
         nodes: Vec<NodeName>,
@@ -393,7 +398,9 @@ impl Admin<'_> {
         }
     }
 
-    /// Checks that the `leaving` metadata nodes can go offline in addition to the `excused` ones.
+    /// Checks that the cluster can do without the `leaving` metadata nodes.
+    ///
+    /// The `excused` metadata nodes are already in maintenance.
     async fn check_members(
         self,
         leaving: &BTreeSet<NodeId>,
@@ -440,7 +447,7 @@ impl Admin<'_> {
         }
     }
 
-    /// Checks that chunks and writes stay available while a storage node is offline.
+    /// Checks that chunks can still be read and written while a storage node is offline.
     async fn check_maintenance(self, node: NodeId) -> Result<(), ClientError> {
         let totals = self.count_copies(Some(node), drop).await?;
         match find_risk(node, &self.nodes().await?.storage, totals, &self.settings().await?) {

@@ -51,9 +51,10 @@ struct CopiedFile {
 }
 
 impl Walk<'_> {
-    /// Makes `path` at the target a copy of `goal`.
+    /// Makes `path` at the target a copy of the source file `goal`.
     ///
-    /// `live_file` is the file at `path`, if any. The caller has already moved a wrong file aside.
+    /// `known_file` describes the copy from the previous round, if there is one. `live_file` is the
+    /// file now at `path`, if any; the caller has already moved an unrelated file away.
     pub(super) async fn place_file(
         &self,
         path: &FilePath,
@@ -69,7 +70,8 @@ impl Walk<'_> {
             let inode = self.update_file(goal, &known_file).await?;
             CopiedFile { inode, has_name: live_file.is_some() }
         } else if let Some(live_file) = live_file {
-            // The file was adopted, or created by an earlier run, so it has the right bytes.
+            // The file already has the right bytes: `adopt` compared them, or an interrupted
+            // attempt at this round wrote them.
             if !has_equal_attributes(&live_file, goal.info) {
                 self.write_attributes(live_file.inode, goal).await?;
             }
@@ -84,7 +86,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Tries to reuse a file from before the round as the copy of `goal`.
+    /// Tries to reuse an existing target file as the copy of the source file `goal`.
     ///
     /// Returns false if the files differ in type or contents, or if either has hard links.
     pub(super) async fn adopt(
@@ -110,7 +112,9 @@ impl Walk<'_> {
         Ok(true)
     }
 
-    /// Updates the copy of a known file in place, so that all its hard links see the change.
+    /// Brings the previous round's copy of a file up to date, and returns its inode.
+    ///
+    /// The copy changes in place, so that all its hard links see the change.
     async fn update_file(
         &self,
         goal: GoalFile<'_>,
@@ -155,7 +159,8 @@ impl Walk<'_> {
                 let path =
                     if is_direct { path.clone() } else { self.make_work_path(work_name).await? };
 
-                // Flip one bit of the mtime, so that the file does not look complete yet.
+                // Set a slightly wrong mtime for now, because matching attributes mean that a copy
+                // is complete.
                 let modified = FileTime(goal.info.attributes.modified.0 ^ 1);
                 let target = CommitTarget::Path(
                     path,
@@ -247,7 +252,10 @@ impl Walk<'_> {
         Ok(piece)
     }
 
-    /// Compares a file's first page of extents in `span` between the base and the goal.
+    /// Returns the ranges in `span` that changed in a source file since the previous round.
+    ///
+    /// Compares one page of extents from the previous snapshot (the base) with one from the new
+    /// snapshot (the goal), so the result may end before `span` does.
     async fn diff_extents(
         &self,
         original: &FileInfo,
@@ -294,15 +302,20 @@ impl Walk<'_> {
             Box::pin(writer.write(&mut RemoteCopy { walk: self, original, commit })).await?;
         self.progress.bytes.fetch_add(bytes, Ordering::Relaxed);
 
+        // Defragment the file if the commit left it in too many pieces.
         if let Some(mut merge) = FileMerge::after(&outcome)
             && let Err(error) = Box::pin(merge.run(client, false)).await
         {
-            tracing::warn!(name = %outcome.file.name, %error, "the bytes are mirrored, but the file could not be merged");
+            tracing::warn!(
+                name = %outcome.file.name,
+                %error,
+                "the bytes are mirrored, but the file could not be merged"
+            );
         }
         Ok(outcome.file)
     }
 
-    /// Gives a copy the attributes and digests of `goal`, which marks it as complete.
+    /// Gives a copy the source file's attributes and digests, which marks it as complete.
     async fn write_attributes(
         &self,
         inode: InodeId,
@@ -315,7 +328,7 @@ impl Walk<'_> {
             digests: goal.trace.and_then(|trace| trace.digests.clone()),
             is_kept: true,
         };
-        Ok(self.target.set_mirrored_facts(request).await?)
+        Ok(self.target.set_mirrored_attributes(request).await?)
     }
 }
 
@@ -342,6 +355,7 @@ impl FileChange for RemoteCopy<'_> {
         Ok(self.commit.clone())
     }
 
+    /// Streams the commit's data ranges from the source cluster into an upload at the target.
     async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, MirrorError> {
         let spans: Vec<_> = commit
             .ranges
@@ -380,6 +394,7 @@ impl FileChange for RemoteCopy<'_> {
         )
     }
 
+    /// Allows a new upload, because the bytes can be read from the source again.
     fn discard_upload(&mut self, _: ClientError) -> Result<(), MirrorError> {
         Ok(())
     }

@@ -92,7 +92,7 @@ impl<'c> SourceRoot<'c> {
     /// Deletes this mirror's snapshots from before `checkpoint`, and returns the rest of them.
     ///
     /// Held snapshots stay. So do newer ones, because another run may be copying one.
-    async fn release_before(
+    async fn delete_snapshots_before(
         &self,
         mut snapshots: Vec<SnapshotInfo>,
         checkpoint: CommitNumber,
@@ -144,14 +144,16 @@ impl<'c> SourceRoot<'c> {
         Ok(differences.map(|differences| ChangedNames::new(&differences)))
     }
 
-    /// Returns the goal for a new round, which is normally a new snapshot.
+    /// Returns the source snapshot for the next round to copy. Normally takes a new one.
+    ///
+    /// `own_snapshots` are this mirror's snapshots, and `base` is the last one that it copied.
     async fn next_goal(
         &self,
         own_snapshots: &[SnapshotInfo],
         base: CommitNumber,
     ) -> Result<MirrorGoal, MirrorError> {
-        // Earlier runs may have taken snapshots without recording them as goals. At the limit,
-        // reuse the newest.
+        // Interrupted attempts may have left snapshots that were never copied. If no more are
+        // allowed, reuse the newest.
         let is_at_limit = own_snapshots.len() >= MIRROR_SNAPSHOTS_MAX;
         if is_at_limit
             && let Some(newest) = own_snapshots.last()
@@ -193,10 +195,11 @@ pub(super) async fn source_snapshots(
 }
 
 impl Mirrors {
-    /// Finishes the open round, or else copies the source's current state.
+    /// Copies a new snapshot of the source to the target, or finishes an interrupted copy.
     ///
-    /// Returns the source snapshot that [`LATEST_SNAPSHOT`] then equals. The future can be dropped
-    /// at any time; the next call resumes the round.
+    /// The *base* is the source snapshot that was copied last, and the *goal* is the one to copy
+    /// now. Returns the goal, which the target's [`LATEST_SNAPSHOT`] then equals. The future can be
+    /// dropped at any time; the next call resumes the round.
     ///
     /// # Errors
     /// Any name that cannot be copied fails the round.
@@ -214,13 +217,13 @@ impl Mirrors {
         let base = self.find_base(role, &snapshots).await?;
         let goal = self.choose_goal(&source_root, role, snapshots).await?;
 
-        // List the snapshots again, because the goal may be a new one.
+        // List the snapshots again, because `choose_goal` may have taken a new one.
         let snapshots = source_root.snapshots().await?;
         let goal_snapshot = find_snapshot(&snapshots, goal.id).ok_or(MirrorRefusal::Superseded)?;
 
         let copy = async |target: Snapshots| {
-            // Read the role again, because a restore may have replaced the checkpoint. It cannot
-            // change while this session owns the round.
+            // Read the target's state again, because a rollback may have replaced its latest
+            // snapshot (`checkpoint`). That cannot happen while this session owns the round.
             let TargetRole { checkpoint, round, .. } = self.role().await?;
             let round =
                 round.filter(|round| round.goal.id == goal.id).ok_or(MirrorRefusal::Superseded)?;
@@ -254,11 +257,11 @@ impl Mirrors {
         let first_step = RoundStep::Begin { from: base.as_ref().map(|base| base.id), goal };
         self.in_round(first_step, copy).await?;
 
-        source_root.release_before(snapshots, goal_snapshot.number).await?;
+        source_root.delete_snapshots_before(snapshots, goal_snapshot.number).await?;
         Ok(goal)
     }
 
-    /// Finds the base among the source's snapshots.
+    /// Finds the base: the source snapshot that the last complete round copied.
     ///
     /// Returns `None` in the first round and after a resync, which have no base.
     async fn find_base(
@@ -271,17 +274,17 @@ impl Mirrors {
             return Ok(Some(snapshot));
         }
 
-        // Another run may have completed a round since the role was read, and released the old
-        // base.
+        // The snapshot is missing. Check whether another process completed a round meanwhile, and
+        // deleted it as obsolete.
         if self.role().await?.base() != role.base() {
             return Err(MirrorRefusal::Superseded.into());
         }
         Err(MirrorError::NoCommonSnapshot)
     }
 
-    /// Returns the open round's goal if that round can be resumed, or else a new goal.
+    /// Chooses the source snapshot to copy: an unfinished round's if possible, or else a new one.
     ///
-    /// Also rolls back an open round if necessary, and deletes obsolete source snapshots.
+    /// Also rolls back an unfinished round if necessary, and deletes obsolete source snapshots.
     async fn choose_goal(
         &self,
         source_root: &SourceRoot<'_>,
@@ -297,13 +300,16 @@ impl Mirrors {
             RoundStart::Fresh => None,
         };
 
-        // Without a checkpoint, release nothing: another run can make any of the snapshots the
-        // first checkpoint. Use the checkpoint even after a resync, so that it never becomes the
-        // goal again: such a round would only roll back.
+        // Delete the source snapshots that are older than the last one copied. If none was copied
+        // yet, delete nothing, because another process may be copying any of them.
+        //
+        // The last copied snapshot counts even after a resync, so that it is never chosen again:
+        // copying it would only roll the target back.
         let last_goal =
             role.checkpoint.and_then(|checkpoint| find_snapshot(&snapshots, checkpoint.goal.id));
         let last_goal_number = last_goal.map_or(CommitNumber(0), |snapshot| snapshot.number);
-        let own_snapshots = source_root.release_before(snapshots, last_goal_number).await?;
+        let own_snapshots =
+            source_root.delete_snapshots_before(snapshots, last_goal_number).await?;
 
         match open_goal {
             Some(goal) => Ok(goal),
@@ -311,7 +317,7 @@ impl Mirrors {
         }
     }
 
-    /// Copies the last state of a demoted source.
+    /// Copies the final state of a source that was demoted, which made it read-only.
     ///
     /// # Errors
     /// [`MirrorError::NotDemoted`], or any error of [`Mirrors::run_round`].
@@ -321,9 +327,8 @@ impl Mirrors {
         limits: RoundLimits,
         progress: &RoundProgress,
     ) -> Result<(), MirrorError> {
-        // Run rounds until one copies a snapshot taken during this call. The goal of an open round,
-        // or a snapshot that no round has recorded, may predate the demotion. The source may also
-        // have been writable again since an earlier demotion.
+        // Run rounds until one copies a snapshot taken during this call. An older snapshot may lack
+        // writes from before the source's latest demotion.
         let old_snapshots = source_snapshots(source, &self.role().await?).await?;
         loop {
             let goal = self.run_round(source, limits, progress).await?;
@@ -333,7 +338,7 @@ impl Mirrors {
         }
     }
 
-    /// Abandons the open round's goal, if the source has changed since that snapshot.
+    /// Abandons an unfinished round and its source snapshot, if the source has changed since.
     ///
     /// The next round then copies the source's current state.
     pub(super) async fn abandon_goal(&self, source: &Client) -> Result<(), MirrorError> {
@@ -346,7 +351,7 @@ impl Mirrors {
         };
         let goal = find_snapshot(&snapshots, goal.id).ok_or(MirrorRefusal::Superseded)?;
 
-        // Allow the diff no memory, because it only has to show whether anything changed.
+        // With a memory limit of 0, the diff is empty if nothing changed, and `None` otherwise.
         let directory = FileTarget::Inode(role.source.root);
         let changes = source
             .tree()
@@ -368,12 +373,14 @@ impl Mirrors {
         SourceRoot::new(source, &role).delete(&goal).await
     }
 
-    /// Undoes the open round by rolling the target back to its checkpoint.
+    /// Undoes an unfinished round by rolling the target back to the last complete round's snapshot.
     pub(super) async fn restore(&self) -> Result<(), MirrorError> {
         let request =
             RollbackRequest { snapshot: LATEST_SNAPSHOT.to_owned(), part: None, to: None };
         let restore = async |target: Snapshots| {
             let report = target.roll_back(&request, &|| ()).await?;
+
+            // A mirror refusal means that this session no longer owns the round.
             if report
                 .failed
                 .values()
@@ -421,16 +428,16 @@ impl Mirrors {
 
     /// Aborts a failed run's uploads if that is safe, and returns the error to report.
     async fn clean_up_after(&self, error: MirrorError, session: SessionId) -> MirrorError {
-        // After a mirror refusal, the uploads may belong to another run. Leave them for the next
-        // run to abort, and do the same if the target is unavailable.
+        // Leave the uploads for the next attempt to abort if the target is unavailable, or if it
+        // refused this attempt: they may then belong to another process.
         let is_target_unavailable =
             error.local().is_some_and(|cause| cause.kind() == ErrorKind::Unavailable);
         if error.refusal().is_some() || is_target_unavailable {
             return error;
         }
 
-        // A run that takes over deletes snapshots, files and uploads, which can cause any error
-        // here.
+        // If another process took over the round, report that instead. It deletes snapshots, files
+        // and uploads, which can cause any error here.
         if self.has_lost_round(session).await {
             return MirrorRefusal::Superseded.into();
         }

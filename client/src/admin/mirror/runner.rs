@@ -34,9 +34,9 @@ const VERIFICATION_INTERVAL: Duration = Duration::from_secs(7 * 24 * 3600);
 const VERIFICATION_RETRY: Duration = Duration::from_secs(3600);
 /// A retry that runs this long and makes progress clears the reported failure.
 const RECOVERED_AFTER: Duration = Duration::from_secs(120);
-/// The first try after which the runner may abandon a goal that the target refuses.
+/// The first try after which the runner may abandon a snapshot that the target refuses.
 const ABANDON_TRIES_MIN: u32 = 4;
-/// Maximum number of tries between two chances to abandon a goal.
+/// Maximum number of tries between two chances to abandon a snapshot that the target refuses.
 const ABANDON_TRIES_MAX: u32 = 64;
 /// After this many failed tries in a row, even a conflict is reported as a failure.
 const CONFLICTS_MAX: u32 = 5;
@@ -77,9 +77,9 @@ struct Retry {
 }
 
 impl Retry {
-    /// Returns true if the next try may abandon a goal that the target refuses.
+    /// Returns true if the next try may abandon a source snapshot that the target refuses.
     ///
-    /// That happens only at growing intervals, because it discards the work done on the goal.
+    /// That happens only at growing intervals, because it discards what was already copied.
     fn may_abandon_goal(&self) -> bool {
         let tries = self.failures + 1;
         tries >= ABANDON_TRIES_MIN
@@ -153,8 +153,8 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
             };
             last_warning = None;
 
-            // Start the first round at once, because after a failback the checkpoint is older than
-            // its lag suggests.
+            // Start the first round at once: after a failback, the target's data is older than
+            // `lag` reports.
             let is_caught_up =
                 has_run && retry.failures == 0 && target.round.is_none() && target.base().is_some();
             let wait = if is_caught_up {
@@ -275,10 +275,10 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         outcome
     }
 
-    /// Runs `work`, and reports its progress.
+    /// Runs a round or verification (`work`), and sends its progress to the leader and to `show`.
     ///
-    /// Except in a takeover, it cancels `work` if this process may no longer run the target, or if
-    /// the pace or the source changes.
+    /// Unless `claim` is a takeover, cancels `work` if this process may no longer run the mirror,
+    /// or if the mirror's source, interval or bandwidth limit changes.
     async fn perform<T>(
         &mut self,
         status: &MirrorStatus,

@@ -1,4 +1,4 @@
-//! Compares a target's checkpoint with the source snapshot that it was copied from.
+//! Compares a mirror's last complete copy with the source snapshot that it was made from.
 //!
 //! Both snapshots are listed in full, so a verification also detects bugs in snapshot diffs.
 
@@ -126,7 +126,7 @@ struct LinkedFiles {
 }
 
 impl Mirrors {
-    /// Compares the checkpoint with its source, and records the result in the cluster.
+    /// Compares the last complete copy (the checkpoint) with its source, and records the result.
     ///
     /// Checks all names, attributes and hard links, and the contents that `bytes` selects. No round
     /// may complete meanwhile; see [`MirrorRunner`](super::MirrorRunner). Keeps two ids in memory

@@ -1,4 +1,4 @@
-//! Makes the target's live tree equal to the goal, a snapshot of the source.
+//! Makes the target's live tree equal to a snapshot of the source, called the *goal*.
 //!
 //! The walk handles parents before their children. Every step can be repeated, so a later run can
 //! resume an interrupted round.
@@ -50,11 +50,11 @@ pub(super) struct RoundPlan {
     pub goal_root: Revision,
     /// The directory that receives the copy.
     pub target_root: InodeId,
-    /// Target files with this commit number or a higher one were written for this goal.
+    /// Target files with this commit number or a higher one were written by this round.
     pub first_commit: CommitNumber,
     /// The last round's snapshots. `None` in the first round and after a resync.
     pub common: Option<CommonSnapshots>,
-    /// The names that may differ between the base and the goal. `None` compares all names.
+    /// The names that may have changed since the last round. With `None`, all names are compared.
     pub changed_names: Option<ChangedNames>,
 }
 
@@ -79,7 +79,7 @@ pub(super) struct Walk<'p> {
     work_directory: OnceCell<InodeId>,
     /// Serializes moves, so that a directory keeps its name between its lookup and its move.
     move_lock: Mutex<()>,
-    /// Make the other names of a hard-linked file wait while it is copied. Chosen by inode id.
+    /// Locks that let only one name of a hard-linked file be copied at a time. Indexed by inode id.
     pub link_locks: [Mutex<()>; LINK_LOCKS],
     /// Has a permit for each byte that transfers may keep in memory.
     pub memory: Semaphore,
@@ -87,9 +87,9 @@ pub(super) struct Walk<'p> {
 
 /// A target directory that is at its final path, but whose entries may still differ.
 struct PlacedDirectory {
-    /// The source directory's metadata in the goal.
+    /// The directory's metadata in the source snapshot.
     original: DirectoryInfo,
-    /// The source directory's revision in the goal.
+    /// The directory's revision in the source snapshot.
     in_goal: Revision,
     /// The path below the root, which is empty or ends with a slash.
     path: NameBytes,
@@ -108,25 +108,25 @@ struct WalkStep {
 
 /// What a [`WalkStep`] does.
 enum StepAction {
-    /// Lists the next page of the directory in the goal.
+    /// Lists the next page of the directory in the source snapshot.
     ListGoal { after: Option<NameBytes> },
-    /// Lists the next page of the live directory, to find names that the goal lacks.
+    /// Lists the next page of the target's directory, to find names that the source lacks.
     ListLive { after: Option<NameBytes> },
-    /// Looks a name up in the goal, and makes the target match.
+    /// Looks a name up in the source snapshot, and makes the target match.
     SyncName(NameBytes),
-    /// Makes the target match an entry from a listing of the goal.
+    /// Makes the target match an entry that was listed in the source snapshot.
     SyncEntry(Box<ListEntry>),
-    /// Moves a live name aside if the goal lacks it.
+    /// Moves a name at the target to the work directory if the source snapshot lacks it.
     RemoveIfSurplus(FileName),
 }
 
-/// A source file or directory that exists in the base, so the target has a copy of it.
+/// A source file or directory that the previous round left a copy of at the target.
 pub(super) struct Known<T> {
-    /// The source inode's revision in the base.
+    /// The source inode's revision in the previous round's snapshot.
     pub in_base: Revision,
-    /// The last source commit that changed a file's bytes, as of the base.
+    /// The last source commit that changed a file's bytes, as of the previous round.
     pub commit: Option<CommitNumber>,
-    /// The copy, as the target's checkpoint shows it.
+    /// The copy, as the previous round left it.
     pub copy: T,
 }
 
@@ -165,7 +165,7 @@ impl<'p> Walk<'p> {
         }
     }
 
-    /// Changes the target until it equals the goal. Stops at the first error.
+    /// Changes the target until it equals the source snapshot. Stops at the first error.
     pub async fn run(self) -> Result<(), MirrorError> {
         let Some(ListEntry::Directory(original)) =
             self.find_at_source(self.plan.goal_root, None).await?
@@ -267,7 +267,7 @@ impl<'p> Walk<'p> {
         Ok(next_steps)
     }
 
-    /// Lists a page of a directory in the goal, and returns a step for each entry.
+    /// Lists a page of a directory in the source snapshot, and returns a step for each entry.
     async fn list_goal(
         &self,
         directory: &Arc<PlacedDirectory>,
@@ -291,7 +291,7 @@ impl<'p> Walk<'p> {
         Ok(steps_in(directory, actions))
     }
 
-    /// Lists a page of a live directory, and returns a step for each name that may be surplus.
+    /// Lists a page of a target directory, and returns steps that remove names the source lacks.
     async fn list_live(
         &self,
         directory: &Arc<PlacedDirectory>,
@@ -323,9 +323,10 @@ impl<'p> Walk<'p> {
         Ok(steps_in(directory, actions))
     }
 
-    /// Makes a name at the target match `goal_entry`, or moves it aside if that is `None`.
+    /// Makes a name at the target match `goal_entry`, its entry in the source snapshot.
     ///
-    /// For a directory, returns the steps that compare its entries.
+    /// If the source lacks the name, it moves to the work directory, which is deleted later. For a
+    /// directory, returns the steps that compare its entries.
     async fn sync_name(
         &self,
         parent: &PlacedDirectory,
@@ -345,8 +346,7 @@ impl<'p> Walk<'p> {
             }
             return Ok(Vec::new());
         };
-        let (known_entry, trace) =
-            tokio::try_join!(biased; self.find_known(&goal_entry), self.trace_file(&goal_entry))?;
+        let (known_entry, trace) = tokio::try_join!(biased; self.find_previous_copy(&goal_entry), self.trace_file(&goal_entry))?;
 
         // Free the name if the wrong inode has it.
         if let Some(entry) = &live_entry {
@@ -373,14 +373,18 @@ impl<'p> Walk<'p> {
         }
     }
 
-    /// Returns true if a live entry can serve as the copy of a source inode that is not known.
+    /// Returns true if the target's `live_entry` can serve as the copy of the source's
+    /// `goal_entry`.
+    ///
+    /// Called only for source inodes that have no copy from the previous round.
     async fn try_reuse(
         &self,
         live_entry: &ListEntry,
         goal_entry: &ListEntry,
         trace: Option<&TracedInode>,
     ) -> Result<bool, MirrorError> {
-        // Without a base, keep a file if this round wrote it, or if it has the right bytes.
+        // In a first round or a resync, keep a file if this round wrote it, or if it has the right
+        // bytes.
         if self.plan.common.is_none()
             && let ListEntry::File(live_file) = live_entry
             && let ListEntry::File(info) = goal_entry
@@ -389,16 +393,16 @@ impl<'p> Walk<'p> {
             return Ok(is_from_this_round || self.adopt(live_file, GoalFile { info, trace }).await?);
         }
 
-        // Keep an entry of the right type that the checkpoint lacks: an earlier run of this round
-        // created it.
+        // Keep an entry of the right type that is newer than the previous round: an interrupted
+        // attempt at this round created it.
         let has_same_type = is_directory(live_entry) == is_directory(goal_entry);
         Ok(has_same_type && !self.is_in_checkpoint(live_entry).await?)
     }
 
     /// Puts the copy of a directory at `path`, and returns the steps that compare its entries.
     ///
-    /// `live_entry` is the directory at `path`, if any. The caller has already moved a wrong entry
-    /// aside.
+    /// Uses `live_entry`, the directory already at `path`, if there is one. Otherwise moves the
+    /// previous round's copy (`known_entry`) there, or creates a directory.
     async fn place_directory(
         &self,
         parent: &PlacedDirectory,
@@ -445,24 +449,28 @@ impl<'p> Walk<'p> {
         Ok(reply.entry)
     }
 
-    /// Fetches the last commit and the digests of a file in the goal, which its entry lacks.
+    /// Fetches a source file's last commit and digests, which its directory entry lacks.
     async fn trace_file(&self, goal_entry: &ListEntry) -> Result<Option<TracedInode>, MirrorError> {
         let ListEntry::File(file) = goal_entry else { return Ok(None) };
         self.source.trace(file.revision()).await.map_err(MirrorError::Source)
     }
 
-    /// Finds the target's copy of a source inode. Returns `None` if the base lacks the inode.
-    async fn find_known(&self, goal_entry: &ListEntry) -> Result<Option<KnownEntry>, MirrorError> {
+    /// Finds the copy of a source inode that the previous round left at the target, if any.
+    async fn find_previous_copy(
+        &self,
+        goal_entry: &ListEntry,
+    ) -> Result<Option<KnownEntry>, MirrorError> {
         let Some(common) = self.plan.common else { return Ok(None) };
 
-        // Ask the source for the inode's path in the base.
+        // The clusters use different inode ids, so get the inode's path in the source's previous
+        // snapshot.
         let in_base = Revision { inode: goal_entry.inode(), commit: common.base };
         let Some(trace) = self.source.trace(in_base).await.map_err(MirrorError::Source)? else {
             return Ok(None);
         };
         let name = FileName::new(trace.name.without_slash()).map_err(ClientError::from)?;
 
-        // The checkpoint must have the copy at the same path.
+        // The target's snapshot of the previous round must have the copy at the same path.
         let start =
             Revision { inode: self.plan.target_root.in_snapshots(), commit: common.checkpoint };
         let request = OpenInSnapshot { start, name: Some(name) };
@@ -474,6 +482,7 @@ impl<'p> Walk<'p> {
         }
     }
 
+    /// Returns true if a target inode already existed at the end of the previous round.
     async fn is_in_checkpoint(&self, live_entry: &ListEntry) -> Result<bool, ClientError> {
         let Some(common) = self.plan.common else { return Ok(false) };
 
@@ -481,7 +490,7 @@ impl<'p> Walk<'p> {
         Ok(self.target.trace(revision).await?.is_some())
     }
 
-    /// Moves `inode` from the path `from` to the work directory.
+    /// Moves `inode` from `from` to the work directory, which is deleted at the end of the round.
     async fn move_aside(&self, from: &FilePath, inode: InodeId) -> Result<(), MirrorError> {
         let work_name = format!("old-{:032x}", self.target.client.world.entropy.wide_number());
         let to = self.make_work_path(work_name).await?;
@@ -500,8 +509,8 @@ impl<'p> Walk<'p> {
             .await;
         drop(guard);
 
-        // The paths below a directory can become too long in the work directory. If the goal lacks
-        // that directory, only its entries need to be saved.
+        // The move fails if it makes the paths below a directory too long. If the source has
+        // deleted that directory, move its entries instead: only they may still be needed.
         let Err(error) = result else { return Ok(()) };
         let is_too_long =
             matches!(error, ClientError::Refused(Refusal::TooDeep | Refusal::NameTooLong));
@@ -511,7 +520,7 @@ impl<'p> Walk<'p> {
         Err(error.into())
     }
 
-    /// Moves a directory's entries aside one by one, and then removes the directory.
+    /// Moves a directory's entries to the work directory one by one, and then removes it.
     async fn dismantle_directory(
         &self,
         path: &FilePath,
@@ -537,11 +546,11 @@ impl<'p> Walk<'p> {
         }
     }
 
-    /// Returns true if a target inode is in the checkpoint, but the goal lacks its original.
+    /// Returns true if the source has deleted a target inode's original since the previous round.
     async fn is_deleted_at_source(&self, inode: InodeId) -> Result<bool, MirrorError> {
         let Some(common) = self.plan.common else { return Ok(false) };
 
-        // The original has the same path in the base as the copy has in the checkpoint.
+        // Find the original by its path, which is the same in both snapshots of the previous round.
         let in_checkpoint = Revision { inode, commit: common.checkpoint };
         let Some(trace) = self.target.trace(in_checkpoint).await? else { return Ok(false) };
         let name = FileName::new(trace.name.without_slash()).map_err(ClientError::from)?;
@@ -594,7 +603,7 @@ impl<'p> Walk<'p> {
             digests: None,
             is_kept: original.is_kept,
         };
-        Ok(self.target.set_mirrored_facts(request).await?)
+        Ok(self.target.set_mirrored_attributes(request).await?)
     }
 
     fn work_directory_path(&self) -> Result<FilePath, ClientError> {
@@ -680,7 +689,7 @@ impl Tree {
     /// Sets the attributes and digests of an inode in a mirror target.
     ///
     /// This tree must use the session that owns the round.
-    pub(crate) async fn set_mirrored_facts(
+    pub(crate) async fn set_mirrored_attributes(
         &self,
         facts: SetMirroredFacts,
     ) -> Result<(), ClientError> {

@@ -47,7 +47,7 @@ impl Tree {
         Ok(totals)
     }
 
-    /// Returns true if the last deletion at `name` was of a file, not inside a directory.
+    /// Returns true if a file `name` was deleted more recently than anything below `name/`.
     ///
     /// Deletions that are older than `since` are ignored.
     pub async fn was_file_deleted_last(

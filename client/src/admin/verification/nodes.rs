@@ -77,7 +77,11 @@ impl CheckingNodes {
                 Err(error) => error,
             };
 
-            tracing::debug!(node = %address.node, %error, "a storage node did not check its copies");
+            tracing::debug!(
+                node = %address.node,
+                %error,
+                "a storage node did not check its copies"
+            );
             if is_probe || stopwatch.elapsed() >= client.settings.read_timeout {
                 *node.skipped_since.lock() = Some(Instant::now());
                 return Err(error);

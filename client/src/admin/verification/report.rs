@@ -147,7 +147,7 @@ impl Verification {
     }
 
     /// Counts bytes whose replicas were already checked for another file.
-    pub(super) fn add_known(&self, bytes: u64) {
+    pub(super) fn add_already_checked(&self, bytes: u64) {
         self.0.lock().bytes += bytes;
     }
 
@@ -351,9 +351,10 @@ impl CheckedGroup {
         }
     }
 
-    /// Like [`CheckedGroup::new`], for an erasure-coded group and its parity.
+    /// Compares the nodes' replies for an erasure-coded group and its parity with the metadata.
     ///
-    /// A chunk without an intact replica is lost only if it cannot be decoded.
+    /// A chunk without an intact replica is lost only if it cannot be decoded. With `is_given_up`,
+    /// an operator has accepted the loss, so lost chunks are counted separately.
     pub(super) fn of_stripes(
         data: &GroupReplies<'_>,
         parity: &GroupReplies<'_>,
@@ -399,7 +400,7 @@ impl CheckedGroup {
         }
     }
 
-    /// Like [`CheckedGroup::new`], for an abandoned reference.
+    /// Summarizes the nodes' replies for data that an operator has given up as lost.
     ///
     /// Chunks without an intact replica are counted, but not reported as problems.
     pub(super) fn without_lost(
@@ -475,10 +476,11 @@ mod tests {
 
     #[test]
     fn copies_are_counted_by_their_state_and_node() {
-        let other = Some(CopyState::Intact { checksum: Digest([2; 32]) });
+        // Two nodes (rows) have three 100-byte chunks (columns). A wrong checksum counts as damage.
+        let wrong_checksum = Some(CopyState::Intact { checksum: Digest([2; 32]) });
         let group = checked(&[
             [GOOD, GOOD, Some(CopyState::Damaged)],
-            [other, Some(CopyState::Missing), GOOD],
+            [wrong_checksum, Some(CopyState::Missing), GOOD],
         ]);
 
         let first =
@@ -486,6 +488,8 @@ mod tests {
         let second =
             CopyCounts { intact: 1, intact_bytes: 100, damaged: 1, missing: 1, unchecked: 0 };
         assert_eq!(group.nodes, [(NodeId(1), first), (NodeId(2), second)]);
+
+        // The fixture's metadata lists no replicas of the last two chunks, which need two each.
         assert_eq!(
             (group.chunks, group.bytes, group.lost_chunks, group.copies_to_make),
             (3, 300, 0, 4)
@@ -497,13 +501,17 @@ mod tests {
     fn a_chunk_is_lost_only_if_every_copy_was_checked_and_none_is_intact() {
         let damaged = Some(CopyState::Damaged);
         let missing = Some(CopyState::Missing);
+
+        // Rows are nodes, and columns are chunks. `None` and `Unreadable` count as unchecked, so
+        // only the first chunk is lost.
         let group = checked(&[
             [damaged, damaged, missing, GOOD],
             [missing, None, Some(CopyState::Unreadable), damaged],
         ]);
 
         assert_eq!(group.lost_chunks, 1);
-        assert_eq!(group.nodes[1].1.unchecked, 2);
+        let (_, second_node_counts) = group.nodes[1];
+        assert_eq!(second_node_counts.unchecked, 2);
         assert_eq!(checked::<2>(&[]).lost_chunks, 2, "no node has a copy");
     }
 
@@ -511,6 +519,8 @@ mod tests {
     fn a_report_lists_files_with_damaged_copies() {
         let name = FileName::new("a").unwrap();
         let verification = Verification::default();
+
+        // Add 1000 files each whose only replica is intact, unchecked or damaged.
         for state in [GOOD, None, Some(CopyState::Damaged)] {
             let problems = checked(&[[state]]).problems();
             for _ in 0..AFFECTED_FILES_MAX {

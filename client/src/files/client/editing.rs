@@ -53,7 +53,7 @@ impl Client {
         self.read_located(file, GroupPage::default(), spans, request)
     }
 
-    /// Like [`Client::read_revision`], but saves a request by reusing known chunk locations.
+    /// Reads ranges of a file, and saves a request by using chunk locations that are already known.
     ///
     /// Pass the locations from [`Tree::open`](crate::Tree::open). If they are empty or outdated,
     /// they are requested again.

@@ -27,6 +27,9 @@ pub(super) struct Comparison {
 
 impl Comparison {
     /// Returns the node whose read of `length` bytes should continue alone, once that is known.
+    ///
+    /// `received` is each read's progress. The same reads must run for a full interval before one
+    /// wins.
     pub(super) fn winner(
         &mut self,
         now: Instant,
@@ -68,7 +71,10 @@ impl Comparison {
 mod tests {
     use super::*;
 
-    /// Returns the winner of two 1000-byte reads, given their progress around one interval.
+    /// Returns the winner of two 1000-byte reads from nodes 1 and 2.
+    ///
+    /// `before` and `after` are the bytes received from each node at the start and end of an
+    /// interval.
     fn winner(before: [u32; 2], after: [u32; 2]) -> Option<u64> {
         let mut comparison = Comparison::default();
         let now = Instant::now();
@@ -81,6 +87,8 @@ mod tests {
 
     #[test]
     fn the_read_that_will_end_first_goes_on() {
+        // Nodes 1 and 2 each send 1000 bytes. The arrays hold their progress at the start and at
+        // the end of an interval. A stalled read never wins.
         assert_eq!(winner([300, 0], [400, 100]), Some(1));
         assert_eq!(winner([300, 0], [310, 100]), Some(2));
         assert_eq!(winner([900, 0], [900, 1]), Some(2));

@@ -168,18 +168,20 @@ async fn race_once(
             continue;
         }
 
+        // Decide whether one more read may start. A hedge backs up a slow read, and a rescue backs
+        // up a stalled one.
         let may_add = |reason, late_nodes: &[NodeId], next_node: NodeId| match reason {
             ExtraRead::Hedge => {
                 reserve_memory(running.len(), &mut extra_memory, budget, length)
                     && (is_healthier(&client.peer_health.ranks(), late_nodes, next_node)
                         || client.hedging.spend())
             }
-            // Other nodes respond quickly, so the client's link is not congested and rescues need
-            // not take turns.
+            // Stalled reads normally take turns to try another replica, in case the client's link
+            // is congested. It is not if other nodes respond quickly.
             ExtraRead::Rescue
                 if client
                     .peer_health
-                    .others_serve_within(late_nodes, client.settings.read_patience) =>
+                    .others_served_read_within(late_nodes, client.settings.read_patience) =>
             {
                 true
             }
@@ -236,7 +238,12 @@ async fn race_once(
             Ok((bytes, timing)) => {
                 report_progress(&mut race, &running);
                 for slow_node in race.overtaken_by(node, now) {
-                    tracing::debug!(chunk = %location.chunk, node = %slow_node, by = %node, "another replica was faster");
+                    tracing::debug!(
+                        chunk = %location.chunk,
+                        node = %slow_node,
+                        by = %node,
+                        "another replica was faster"
+                    );
                     let has_sent_nothing =
                         running.get(&slow_node).is_some_and(|read| read.progress.received() == 0);
                     record_overtaken(client, slow_node, node == STRIPE && has_sent_nothing);
@@ -249,7 +256,12 @@ async fn race_once(
                 return Some(bytes);
             }
             Err(failure) => {
-                tracing::info!(chunk = %location.chunk, %node, %failure, "could not read a replica; trying the next");
+                tracing::info!(
+                    chunk = %location.chunk,
+                    %node,
+                    %failure,
+                    "could not read a replica; trying the next"
+                );
                 if node != STRIPE && is_fault_of_node(&failure) {
                     client.peer_health.record_failure(node);
                 }
@@ -294,6 +306,7 @@ async fn read_or_decode(
 /// then counts as failed, so that reads of its other chunks start decoding immediately.
 fn record_overtaken(client: &ClientContext, node: NodeId, is_silent: bool) {
     match node {
+        // Decoding involves no single node to blame.
         STRIPE => {}
         _ if is_silent => client.peer_health.record_failure(node),
         _ => client.peer_health.record_overtaken(node),

@@ -66,7 +66,7 @@ pub(super) struct Locations {
 }
 
 impl Locations {
-    /// Returns the locations that came with the lookup of a file, if there are any.
+    /// Converts the locations of a small file's only chunk group, if its lookup returned them.
     pub(super) fn of_only_group(
         inode: InodeId,
         blob: BlobNumber,
@@ -255,6 +255,7 @@ mod tests {
 
     #[test]
     fn a_chunk_is_found_with_the_addresses_of_its_holders() {
+        // Groups 3 and 4 each have one chunk, on nodes 1 and 2. Only node 1 has an address.
         let locations = add(3, &[3, 4]).unwrap();
 
         let location = locations.find(GroupIndex(4).chunk(0), &BTreeMap::new()).unwrap();
@@ -272,6 +273,7 @@ mod tests {
 
     #[test]
     fn pages_with_other_groups_than_requested_are_refused() {
+        // Each list is a wrong reply to a request for two groups, starting at group 3.
         for groups in [&[][..], &[4], &[3, 5], &[3, 4, 5]] {
             assert!(add(3, groups).is_err(), "{groups:?}");
         }

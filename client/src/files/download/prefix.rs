@@ -115,9 +115,9 @@ pub(crate) async fn verified_prefix(
                 _ => {
                     let count = groups_in_page(chunk_size.chunk_count(blob_size), index.group());
                     match Locations::of(client, file.inode, blob, index.group(), count).await {
-                        // Either the revision is gone, and listing it fails, or a merge replaced
-                        // the blob. After a merge, the download of the remaining bytes finds the
-                        // new blob.
+                        // The blob is gone. Fail if the revision is gone too, which listing it
+                        // shows. Otherwise a merge replaced the blob, and the caller downloads the
+                        // rest.
                         Err(ClientError::NotFound { .. }) => {
                             list_page(client, file.revision(), (0..1).into()).await?;
                             return Ok(verified_bytes);

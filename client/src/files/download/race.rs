@@ -24,7 +24,7 @@ pub(super) struct Replica {
     pub(super) readable: Option<ReadableNode>,
 }
 
-/// How long the race waits before it asks again for a rescue that the caller refused.
+/// How long the race waits before it asks again to back up stuck reads, after a refusal.
 const RETRY_INTERVAL: Duration = Duration::from_millis(READ_STILL_MIN_MS);
 
 /// Why a race wants to read from one more replica.
@@ -88,7 +88,7 @@ impl Race {
         }
     }
 
-    /// Returns what to do next.
+    /// Decides whether to start a read from another replica, to wait, or to fail.
     ///
     /// If all running reads are late, the race asks `may_add` for permission to start another read.
     /// It passes the reason, the nodes of the late reads, and the next node.
@@ -127,7 +127,8 @@ impl Race {
             self.is_hedge_refused = true;
         }
 
-        // Without a hedge, wait until all reads seem to be stuck, and then ask for a rescue.
+        // The caller refused a hedged read. Wait until all reads seem stuck, and then ask for a
+        // rescue, which ignores the hedging budget.
         let Some(stuck_at) = self.latest(Race::stuck_at) else { return RaceStep::Wait(None) };
         if now < stuck_at {
             RaceStep::Wait(Some(stuck_at))
@@ -162,7 +163,7 @@ impl Race {
         self.running.remove(&node);
     }
 
-    /// Records that `winner` won the comparison, and that all other reads were aborted.
+    /// Records that the read from `winner` proved the fastest, and that the others were aborted.
     pub(super) fn keep_only(&mut self, winner: NodeId) {
         self.running.retain(|node, _| *node == winner);
         self.is_decided = true;
@@ -204,6 +205,9 @@ impl Race {
     }
 
     /// Returns when `read` becomes late enough to be hedged.
+    ///
+    /// A read is late when it stalls, or when it takes too long in total. The total no longer
+    /// counts once the read has proved the fastest of several (`is_decided`).
     fn late_at(&self, read: &RunningRead) -> Instant {
         let stall_deadline = read.last_progress + self.patience.stall;
         if self.is_decided {
@@ -213,7 +217,7 @@ impl Race {
         }
     }
 
-    /// Returns when `read` counts as stuck and should be rescued.
+    /// Returns when `read` counts as stuck, which justifies another read beyond the hedging budget.
     ///
     /// A read is stuck after `stall_max` without progress. If the usual duration of reads is known,
     /// a read is also stuck when it has taken too long in total.
@@ -255,12 +259,13 @@ mod tests {
         Replica { node: NodeId(node), readable: None }
     }
 
+    /// Returns a race between replicas on nodes 1 to `nodes`.
     fn race(nodes: u64) -> Race {
         let replicas: Vec<Replica> = (1..=nodes).map(replica).collect();
         Race::new(&replicas, PATIENCE, STALL_MAX)
     }
 
-    /// Permits rescues, and fails the test if the race asks for a hedge.
+    /// Permits an extra read if all reads are stuck. Fails the test if they are merely late.
     fn no_hedge_expected(reason: ExtraRead, _: &[NodeId], _: NodeId) -> bool {
         assert_eq!(
             reason,
@@ -270,7 +275,7 @@ mod tests {
         true
     }
 
-    /// Refuses hedges, and permits rescues.
+    /// Permits an extra read if all reads are stuck, but not if they are merely late.
     fn rescue_only(reason: ExtraRead, _: &[NodeId], _: NodeId) -> bool {
         reason == ExtraRead::Rescue
     }
@@ -280,6 +285,9 @@ mod tests {
         true
     }
 
+    /// No second replica is read while the first read makes progress in time.
+    ///
+    /// Here a read is late after 100 ms without progress, or after 300 ms in total.
     #[tokio::test(start_paused = true)]
     async fn while_the_first_moves_nobody_else_is_asked() {
         let mut race = race(3);
@@ -311,6 +319,7 @@ mod tests {
         );
     }
 
+    /// After a read stalls for 100 ms, the next replica is read too, if the caller permits it.
     #[tokio::test(start_paused = true)]
     async fn one_that_stands_still_is_joined_by_the_next_with_leave() {
         let mut race = race(3);
@@ -336,6 +345,7 @@ mod tests {
         assert!(race.overtaken_by(NodeId(1), now).is_empty());
     }
 
+    /// If the caller refuses a hedge at 100 ms, the next read starts only after `STALL_MAX`.
     #[tokio::test(start_paused = true)]
     async fn without_leave_the_next_is_begun_when_all_have_stood_still_for_too_long() {
         let mut race = race(2);
@@ -352,6 +362,7 @@ mod tests {
         );
         assert_eq!(race.least_active(), Some(NodeId(1)));
 
+        // At `STALL_MAX`, the race asks for a rescue until the caller permits it.
         let retry_at = start + STALL_MAX + RETRY_INTERVAL;
         assert_eq!(
             race.next_step(start + STALL_MAX, |_, _, _| false),
@@ -364,6 +375,7 @@ mod tests {
         assert_eq!(race.next_step(start + STALL_MAX, no_hedge_expected), RaceStep::Wait(None));
     }
 
+    /// With hedging refused, a slow but progressing read is backed up only if read times are known.
     #[tokio::test(start_paused = true)]
     async fn one_that_moves_is_replaced_without_leave_only_if_it_is_known_how_long_reads_take() {
         let step = |is_measured| {
@@ -372,6 +384,7 @@ mod tests {
             let start = Instant::now();
             race.next_step(start, no_hedge_expected);
 
+            // The read makes progress just before `STALL_MAX`, which is 600 ms.
             let now = start + milliseconds(590);
             race.handle_progress(NodeId(1), now, false);
             assert!(matches!(race.next_step(now, rescue_only), RaceStep::Wait(_)));
@@ -385,6 +398,7 @@ mod tests {
         assert_eq!(step(true), RaceStep::Start(replica(2)));
     }
 
+    /// A failed read is replaced at once, without the caller's permission.
     #[tokio::test(start_paused = true)]
     async fn one_that_fails_is_replaced_at_once_and_without_leave() {
         let mut race = race(3);
@@ -403,13 +417,15 @@ mod tests {
         assert_eq!(race.next_step(late, no_hedge_expected), RaceStep::AllFailed);
     }
 
+    /// A read whose bytes have all arrived is never late, however long their verification takes.
     #[tokio::test(start_paused = true)]
     async fn one_whose_bytes_are_being_checked_is_not_late() {
         let mut race = race(2);
         let start = Instant::now();
         race.next_step(start, no_hedge_expected);
 
-        race.handle_progress(NodeId(1), start, true);
+        let has_arrived = true;
+        race.handle_progress(NodeId(1), start, has_arrived);
         assert_eq!(
             race.next_step(start + milliseconds(9000), no_hedge_expected),
             RaceStep::Wait(None)

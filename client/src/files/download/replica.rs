@@ -51,7 +51,7 @@ impl ReadProgress {
         }
     }
 
-    /// Creates a tracker that also reports each progress to `parent`.
+    /// Creates a tracker whose progress also counts as progress of `parent`.
     pub(super) fn part_of(parent: &Arc<ReadProgress>) -> ReadProgress {
         ReadProgress {
             parent: Some(Arc::clone(parent)),
@@ -160,6 +160,7 @@ impl ReplicaRead {
         }
     }
 
+    /// Requests the blocks, validates the node's list of checksums, and receives the bytes.
     async fn receive_once(
         &self,
         client: &ClientContext,

@@ -43,6 +43,7 @@ mod tests {
     use super::*;
     use dfs_core::mask::ChunkMask;
 
+    /// Returns a node that holds the chunks whose bits are set in `held`.
     fn holder(node: u64, held: u16) -> GroupHolder {
         GroupHolder {
             node: NodeId(node),
@@ -52,6 +53,7 @@ mod tests {
         }
     }
 
+    /// Returns the read order for chunk `index`, which nodes 1, 2 and 3 hold and node 9 does not.
     fn order(index: u32, ranks: &[(u64, PeerRank)]) -> Vec<u64> {
         let holders = [holder(3, 0xffff), holder(1, 0xffff), holder(2, 0xffff), holder(9, 0)];
         let ranks = ranks.iter().map(|(node, rank)| (NodeId(*node), *rank)).collect();
@@ -63,22 +65,25 @@ mod tests {
 
     #[test]
     fn consecutive_chunks_begin_at_different_holders() {
+        // Nodes 1, 2 and 3 hold every chunk. `order` takes a chunk index, and returns node ids.
         assert_eq!(
             [order(0, &[]), order(1, &[]), order(2, &[])],
             [[1, 2, 3], [2, 3, 1], [3, 1, 2]]
         );
     }
 
+    /// Reads of small files rotate through the nodes, with 256 consecutive blobs for each.
     #[test]
     fn all_holders_serve_small_files_and_neighbours_share_one() {
         let holders = [holder(1, 1), holder(2, 1), holder(3, 1)];
-        let first =
+        let first_node_for_blob =
             |blob| order_replicas(BlobNumber(blob), ChunkIndex(0), &holders, &BTreeMap::new())[0].0;
-        assert_eq!([0, 255, 256, 511, 512, 768].map(first), [1, 1, 2, 2, 3, 1]);
+        assert_eq!([0, 255, 256, 511, 512, 768].map(first_node_for_blob), [1, 1, 2, 2, 3, 1]);
     }
 
     #[test]
     fn nodes_that_were_slow_or_failed_lately_come_last() {
+        // With all nodes healthy, the order is [2, 3, 1] for chunk 1, and [1, 2, 3] for chunk 0.
         assert_eq!(order(1, &[(2, PeerRank::Failed)]), [3, 1, 2]);
         assert_eq!(order(1, &[(2, PeerRank::Failed), (3, PeerRank::Slow)]), [1, 3, 2]);
         assert_eq!(
@@ -89,6 +94,8 @@ mod tests {
 
     #[test]
     fn only_nodes_that_hold_the_chunk_are_asked() {
+        // Each mask has a bit for each of a group's 16 chunks. Chunk 17 is bit 1, which node 1 has.
+        // Chunk 18 is bit 2, which no node has.
         let holders = [holder(1, 0b10), holder(2, 0b01)];
         assert_eq!(
             order_replicas(BlobNumber(1), ChunkIndex(17), &holders, &BTreeMap::new()),

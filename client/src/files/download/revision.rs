@@ -127,7 +127,7 @@ impl FileRevision {
         Ok(())
     }
 
-    /// Implements [`Client::find_in_revision`](crate::Client::find_in_revision).
+    /// Returns the offset of the first data or the first hole in `span`, depending on `kind`.
     pub(crate) async fn find(
         &self,
         client: &ClientContext,

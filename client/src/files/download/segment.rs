@@ -125,6 +125,9 @@ mod tests {
             chunk_size,
             span: FileSpan { offset, length },
         };
+
+        // In the file, 0..100 is from blob 1, 100..110 is from blob 2, 110..115 is a hole, and
+        // 115..215 is from blob 1 again.
         let extents = [extent(0, 1, 0, 100), extent(100, 2, 50, 10), extent(115, 1, 100, 100)];
 
         let split = |offset, length| segments(&extents, FileSpan { offset, length });
@@ -137,6 +140,7 @@ mod tests {
         assert_eq!(split(205, 11), [part(1, 190, 10), Segment::Hole(1)]);
         assert_eq!(split(0, 0), []);
 
+        // Find the offsets of the first data and of the first hole in a range.
         let first = |range: std::ops::Range<u64>| {
             [SpanKind::Data, SpanKind::Hole].map(|kind| find(&extents, range.clone().into(), kind))
         };

@@ -95,6 +95,8 @@ mod tests {
             let pacer = pacer(rate);
             let began = Instant::now();
             let slice = pacer.slice_bytes() as u64;
+            // Each transfer sends one second's worth of bytes, so three take three seconds
+            // together.
             let transfer = async || {
                 for _ in 0..rate / slice {
                     let asked = Instant::now();
@@ -124,6 +126,7 @@ mod tests {
 
     #[test]
     fn reads_are_whole_blocks_at_any_rate() {
+        // A read is 100 ms worth of the rate, rounded down to between 1 and 1024 blocks of 64 KiB.
         let blocks = |rate| f64::from(pacer(rate).read_bytes()) / f64::from(BLOCK_BYTES);
         assert_eq!([1, 2 << 20, u64::MAX].map(blocks), [1.0, 3.0, 1024.0]);
     }

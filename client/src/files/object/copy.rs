@@ -46,7 +46,7 @@ impl Objects<'_> {
         Box::pin(self.copy_bytes(source, span, target, &download, upload)).await
     }
 
-    /// Like [`Objects::copy`], but only shares the source's blobs and never transfers bytes.
+    /// Copies an object, or the range `span` of it, by sharing its blobs. Transfers no bytes.
     ///
     /// Returns `None`, and changes nothing, if the blobs cannot be shared.
     pub async fn copy_shared(
@@ -70,6 +70,8 @@ impl Objects<'_> {
         };
 
         match Box::pin(FileWriter::new(self.0).write(&mut SharedCopy(commit))).await {
+            // Blobs cannot be shared across this directory boundary, or would make too many
+            // extents.
             Err(ClientError::Refused(Refusal::CrossesMark | Refusal::TooManyExtents { .. })) => {
                 Ok(None)
             }
@@ -80,7 +82,9 @@ impl Objects<'_> {
         }
     }
 
-    /// Like [`Objects::copy`], but reads the bytes and stores them again, with these options.
+    /// Copies an object, or the range `span` of it, by downloading and uploading its bytes.
+    ///
+    /// `download` and `upload` supply the options for the two transfers.
     pub async fn copy_bytes(
         self,
         source: &OpenedObject,
@@ -155,6 +159,7 @@ impl FileChange for SharedCopy {
         Ok(StagedUpload::default())
     }
 
+    /// Fails with `cause`, because this copy has no upload to repeat.
     fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
         Err(cause)
     }

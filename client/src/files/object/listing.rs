@@ -24,7 +24,7 @@ impl Objects<'_> {
         .await
     }
 
-    /// Lists versions and delete markers, like [`Objects::list`].
+    /// Lists a page of object versions and delete markers.
     ///
     /// If `after` is given, the page begins with the versions of the key `keys.after` that are
     /// older than `after`.
@@ -42,7 +42,7 @@ impl Objects<'_> {
         .await
     }
 
-    /// Lists open multipart uploads, like [`Objects::list`].
+    /// Lists a page of open multipart uploads.
     ///
     /// If `after` is given, the page begins with the uploads of the key `keys.after` that are newer
     /// than `after`.

@@ -61,6 +61,7 @@ impl Objects<'_> {
         let mut change = BodyCommit { stager: &mut upload.stager, commit, staged: Some(staged) };
         match Box::pin(FileWriter::new(self.0).write(&mut change)).await {
             Ok(committed) => {
+                // Disarm the abort that dropping `upload` would trigger.
                 upload.abort_sender = None;
                 Ok(stored_object(committed)?)
             }
@@ -127,6 +128,7 @@ impl<'a, S: Source> BodyUpload<'a, S> {
         }
     }
 
+    /// Aborts the upload if the leader has opened one, and disarms the abort on drop.
     async fn abort(&mut self) {
         if let Some(upload) = self.stager.opened() {
             self.client.abort(upload).await;
@@ -175,6 +177,7 @@ impl<S: Source> FileChange for BodyCommit<'_, '_, S> {
         Ok(self.commit.clone())
     }
 
+    /// Returns the finished upload, or uploads the body again if that was discarded.
     async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
         if let Some(upload) = &self.staged {
             return Ok(upload.clone());
@@ -185,6 +188,7 @@ impl<S: Source> FileChange for BodyCommit<'_, '_, S> {
         Ok(upload)
     }
 
+    /// Forgets the unusable upload. Fails with `cause` unless the body can be uploaded again.
     fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
         self.staged = None;
         if self.stager.can_stage_again() { Ok(()) } else { Err(cause) }

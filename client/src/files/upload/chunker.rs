@@ -175,6 +175,7 @@ mod tests {
         ChunkSize::try_from(CHUNK as u64).unwrap()
     }
 
+    /// A pipe's chunks add up to its content, and no chunk is empty, whatever its length.
     #[tokio::test]
     async fn chunks_tile_a_pipe_without_an_empty_tail() {
         let world = World::production("test");
@@ -205,6 +206,7 @@ mod tests {
         }
     }
 
+    /// With memory for two chunks, the third is read only after one of them is dropped.
     #[tokio::test(start_paused = true)]
     async fn no_more_is_read_than_may_be_in_flight() {
         let world = World::production("test");
@@ -226,6 +228,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_source_that_gives_another_size_than_it_said_is_an_error() {
+        /// A source with a declared size, and the bytes that it really delivers.
         struct Liar(u64, Bytes);
         impl Source for Liar {
             fn size(&self) -> Option<u64> {

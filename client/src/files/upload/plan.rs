@@ -169,6 +169,7 @@ impl OpenGroup {
         let Some(placement) = &self.placement else { return };
 
         let uses_blamed_node = placement.nodes.iter().any(|node| blamed.contains(&node.node));
+        // A group without pending chunks has yet to read some, and any node may be their primary.
         let may_send_to_it = self.pending.is_empty()
             || self.pending.keys().any(|index| self.has_primary_in(*index, blamed));
         if self.epoch_to_request.is_none() && uses_blamed_node && may_send_to_it {
@@ -332,8 +333,8 @@ impl UploadPlan {
 
     /// Records that the next chunk is stored with different bytes.
     ///
-    /// `epoch` is the current epoch of its group. The caller then calls `handle_missing` for the
-    /// same chunk.
+    /// The chunk must be rewritten under a new placement, so this plans the one after its group's
+    /// current `epoch`. The caller then calls `handle_missing` for the same chunk.
     pub(super) fn handle_differs(&mut self, index: ChunkIndex, epoch: Epoch) {
         self.open_group(index.group(), epoch.next());
     }
@@ -461,6 +462,7 @@ impl UploadPlan {
             chunk.retries = 0;
         }
 
+        // Plan a new placement for the group, unless an earlier failure already did.
         if group.epoch_to_request.is_none() {
             group.epoch_to_request = Some(write.request.placement.epoch.next());
             group.changes += 1;
@@ -472,6 +474,7 @@ impl UploadPlan {
             };
         }
 
+        // Move the other groups away from the failed nodes too.
         let Reaction::Replace { blamed } = reaction else { return Ok(Vec::new()) };
         for (other_index, other_group) in &mut self.groups {
             if *other_index != index.group() {

@@ -52,6 +52,7 @@ impl Reaction {
 mod tests {
     use super::*;
 
+    /// Returns the reaction when the primary, node 1, refuses a write.
     fn to_refusal(refusal: Refusal) -> Reaction {
         Reaction::to(&TransferFailure::Call(CallError::Refused(refusal)), NodeId(1))
     }
@@ -78,6 +79,7 @@ mod tests {
         assert_eq!(Reaction::to(&TransferFailure::Stalled, NodeId(1)), replace_primary);
     }
 
+    /// The primary, node 1, is not blamed when other replicas fail or the placement is outdated.
     #[test]
     fn a_primary_is_not_blamed_for_its_replicas() {
         let refusal =

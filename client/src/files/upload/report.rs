@@ -51,6 +51,7 @@ mod tests {
 
     #[test]
     fn reports_of_one_group_and_epoch_travel_together_and_once() {
+        // A group has 16 chunks, so chunks 0 and 1 are in group 0, and chunk 17 is in group 1.
         let mut reports = PendingReports::default();
         reports.add(Epoch(1), report(0));
         reports.add(Epoch(1), report(17));
@@ -66,6 +67,7 @@ mod tests {
 
     #[test]
     fn an_urgent_group_is_in_the_first_request() {
+        // Report one chunk in each of 20 groups, which takes three requests.
         let mut reports = PendingReports::default();
         for group in 0..20 {
             reports.add(Epoch(1), report(group * 16));

@@ -67,11 +67,11 @@ pub struct StageRequest<'a> {
     pub target: UploadTarget,
     /// Expected size in bytes, for a source of unknown size. This is only a hint.
     pub size_hint: Option<u64>,
-    /// Size of the chunks into which the bytes are split, as in [`UploadRequest::chunk_size`].
+    /// The chunk size. The default is 4 MiB, or less if that fills erasure-coding stripes better.
     pub chunk_size: Option<ChunkSize>,
     /// Number of replicas of each chunk. `None` uses the target's setting.
     pub replication: Option<u8>,
-    /// Number of chunks to send at the same time, as in [`UploadRequest::parallel`].
+    /// Number of chunks to send at once. The default grows with the round-trip time.
     pub parallel: Option<usize>,
     /// An additional limit on the memory for chunks, which other transfers can share.
     pub memory: Option<TransferMemory>,

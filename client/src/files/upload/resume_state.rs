@@ -80,6 +80,8 @@ impl ResumeState {
             next_group += u32::try_from(page.len()).unwrap_or(u32::MAX);
             let node_lists = ask_nodes(client, interrupted, &page).await;
 
+            // Combine the leader's records with the nodes' lists. `there` has the stored chunks,
+            // and `reports` has those that the leader does not know yet.
             for group in page {
                 let no_lists = Vec::new();
                 let lists = node_lists.get(&group.placement.group).unwrap_or(&no_lists);
@@ -271,7 +273,11 @@ async fn ask_node(
                 lists.push(NodeChunks { node: node.node, group: request.placement.group, chunks })
             }
             failed => {
-                tracing::info!(node = %node.node, ?failed, "a storage node did not list its chunks of the upload");
+                tracing::info!(
+                    node = %node.node,
+                    ?failed,
+                    "a storage node did not list its chunks of the upload"
+                );
                 // An outdated token is not the node's fault.
                 if !matches!(&failed, Err(error) if error.needs_new_token()) {
                     client.peer_health.record_failure(node.node);

@@ -70,7 +70,7 @@ pub(super) async fn stage(
     };
 
     let Some(report) = send(client, &prepared.placement, chunk, patience, admission).await else {
-        // The spare blobs may be placed on the same failed node.
+        // Drop the blobs that were prepared in advance, which may use the same failed node.
         client.prepared.clear();
         return Ok(None);
     };
@@ -106,7 +106,12 @@ async fn send(
             Some(ChunkReport { index, length, checksum, holders, proofs })
         }
         Err(failure) => {
-            tracing::info!(chunk = %write.request.chunk(), primary = %primary.node, %failure, "could not write a small file");
+            tracing::info!(
+                chunk = %write.request.chunk(),
+                primary = %primary.node,
+                %failure,
+                "could not write a small file"
+            );
             if let Reaction::Replace { blamed } = Reaction::to(&failure, primary.node) {
                 for node in blamed {
                     client.peer_health.record_failure(node);

@@ -22,7 +22,9 @@ impl StagedUpload {
         }
     }
 
-    /// Implements [`Client::abort`](crate::Client::abort).
+    /// Aborts the upload, so that its bytes no longer count against quotas.
+    ///
+    /// Does nothing for a small or empty upload, which the leader never opened.
     pub(crate) async fn abort(&self, client: &ClientContext) {
         if let Some(UploadedBytes::Open(upload)) = &self.0 {
             client.abort(AbortUpload { blob: upload.blob, nonce: Some(upload.nonce) }).await;

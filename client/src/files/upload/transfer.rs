@@ -34,8 +34,8 @@ pub(super) async fn write_chunk(
     chunk: &Chunk,
     admission: Option<Admission<'_>>,
 ) -> Result<ChunkWritten, TransferFailure> {
-    // Pace an eager chunk before sending it. The client does not read the primary's keep-alives
-    // while it sends such a chunk, so it must not pause then.
+    // A small (eager) chunk is sent in one go, without reading the primary's keep-alives. So wait
+    // for the bandwidth limit now, and not in the middle of sending.
     if is_eager(chunk)
         && let Some(pacer) = &client.sending.pacer
     {
@@ -49,7 +49,7 @@ pub(super) async fn write_chunk(
     let primary = write.primary.node;
     let nodes = write.request.placement.nodes.iter().map(|assigned| assigned.node);
     let patience =
-        write.patience.max(health.patience_with(nodes).min(client.settings.stall_timeout));
+        write.patience.max(health.min_write_timeout(nodes).min(client.settings.stall_timeout));
 
     // The transfer may run on another thread, so it needs its own clones.
     let owned_write = write.clone();
@@ -63,11 +63,11 @@ pub(super) async fn write_chunk(
 
     // Give the nodes that did not respond in time a longer timeout for the next write.
     match &outcome {
-        Err(TransferFailure::Stalled) => health.record_impatience(&[primary], patience),
+        Err(TransferFailure::Stalled) => health.record_write_timeout(&[primary], patience),
         Err(TransferFailure::Call(CallError::Refused(
             Refusal::TooFewCopies { failed, .. } | Refusal::CopiesNotSpread { failed, .. },
         ))) => {
-            health.record_impatience(failed, patience);
+            health.record_write_timeout(failed, patience);
         }
         _ => {}
     }
@@ -132,6 +132,7 @@ async fn deliver(
         let _ = send_bytes(&mut to_primary, chunk, None).await;
     }
 
+    // Wait until the primary asks for the bytes, or reports that it already has the chunk.
     let must_send = loop {
         match from_primary.receive_message().await? {
             WriteAnswer::Waiting => {}

@@ -24,7 +24,7 @@ pub(crate) struct FileCopy<'a> {
     to: ExpectedName<'a>,
     /// The copy's data ranges and holes. Empty if the copy shares the source's blobs.
     ranges: Vec<EditedRange>,
-    /// The finished upload, which later rounds reuse.
+    /// The finished upload, which later attempts reuse.
     staged: Option<StagedUpload>,
 }
 
@@ -94,6 +94,7 @@ impl FileChange for FileCopy<'_> {
         Ok(Commit { ranges: self.ranges.clone(), ..copy })
     }
 
+    /// Uploads the source's data ranges once. A copy that shares blobs has none.
     async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
         if let Some(staged) = &self.staged {
             return Ok(staged.clone());
@@ -105,6 +106,8 @@ impl FileChange for FileCopy<'_> {
         Ok(self.staged.insert(staged).clone())
     }
 
+    /// Forgets the unusable upload. Fails with `cause` if the copy shares blobs and uploads
+    /// nothing.
     fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
         self.staged = None;
         if self.ranges.is_empty() { Err(cause) } else { Ok(()) }

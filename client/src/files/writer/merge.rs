@@ -35,7 +35,7 @@ pub struct FileMerge {
 }
 
 impl FileMerge {
-    /// Returns the merge that the file needs after a commit, if any.
+    /// Returns a merge if a commit left its file with too many extents or too much wasted space.
     #[must_use]
     pub fn after(Committed { file, crowded, .. }: &Committed) -> Option<FileMerge> {
         let crowded: BTreeMap<_, _> = crowded.iter().map(|span| (span.offset, *span)).collect();
@@ -48,7 +48,10 @@ impl FileMerge {
         self.crowded.extend(later.crowded);
     }
 
-    /// Implements [`Client::merge`](crate::Client::merge).
+    /// Joins the file's small extents, and then frees its mostly unused blobs.
+    ///
+    /// A background merge pauses while the file is being written. If the file is replaced or
+    /// deleted, the merge ends without an error.
     pub(crate) async fn run(
         &mut self,
         client: &Arc<ClientContext>,
@@ -56,13 +59,13 @@ impl FileMerge {
     ) -> Result<(), ClientError> {
         let merge = async {
             let file = Tree::new(Arc::clone(client)).stat(FileTarget::Inode(self.inode)).await?;
-            let mut merger = Merger { client, file, is_background, is_written: false };
+            let mut merger = Merger { client, file, is_background, has_concurrent_write: false };
 
             // Remove each range only after it is merged, so that an interrupted merge can resume.
             while let Some((offset, span)) =
                 self.crowded.first_key_value().map(|(offset, span)| (*offset, *span))
             {
-                merger.join_if_crowded(span).await?;
+                merger.join_if_fragmented(span).await?;
                 self.crowded.remove(&offset);
             }
 
@@ -74,6 +77,8 @@ impl FileMerge {
 }
 
 /// Reduces the number of extents in `span`, after a commit was refused for having too many.
+///
+/// Returns the merged file, or `None` if the file is gone or the span was not merged.
 pub(super) fn make_space<'a>(
     writer: FileWriter<'a>,
     commit: &'a Commit,
@@ -85,8 +90,9 @@ pub(super) fn make_space<'a>(
         let file = Tree::new(Arc::clone(client)).stat(target).await?;
 
         if !removes_span(commit, span) {
-            let mut merger = Merger { client, file, is_background: false, is_written: false };
-            merger.join_if_crowded(span).await?;
+            let mut merger =
+                Merger { client, file, is_background: false, has_concurrent_write: false };
+            merger.join_if_fragmented(span).await?;
             return Ok(Some(merger.file));
         }
 
@@ -126,7 +132,7 @@ pub(super) fn free_unused<'a>(
         let Some(target) = edited_file(target) else { return Ok(None) };
         let file = Tree::new(Arc::clone(client)).stat(target).await?;
 
-        let mut merger = Merger { client, file, is_background: false, is_written: false };
+        let mut merger = Merger { client, file, is_background: false, has_concurrent_write: false };
         merger.rewrite_if_wasteful().await?;
         Ok(Some(merger.file))
     };
@@ -166,17 +172,17 @@ struct Merger<'a> {
     /// True if no write is waiting for the merge, so that it may pause.
     is_background: bool,
     /// True if another write changed the file during the last step.
-    is_written: bool,
+    has_concurrent_write: bool,
 }
 
 impl Merger<'_> {
     /// Joins the small extents in `span`, unless another merge has already done so.
-    async fn join_if_crowded(&mut self, span: FileSpan) -> Result<(), ClientError> {
+    async fn join_if_fragmented(&mut self, span: FileSpan) -> Result<(), ClientError> {
         let mut extent_count = 0;
         self.visit_extents(span, |page| extent_count += page.extents.len() as u64).await?;
 
-        let is_still_crowded = extent_count >= RANGE_EXTENTS_CROWDED / 2;
-        if is_still_crowded { self.merge(span, plan_join).await } else { Ok(()) }
+        let is_still_fragmented = extent_count >= RANGE_EXTENTS_CROWDED / 2;
+        if is_still_fragmented { self.merge(span, plan_join).await } else { Ok(()) }
     }
 
     /// Rewrites the used parts of mostly unused blobs, if the file wastes too much space.
@@ -227,7 +233,7 @@ impl Merger<'_> {
 
             self.commit(spans).await?;
 
-            if self.is_background && self.is_written {
+            if self.is_background && self.has_concurrent_write {
                 // Another writer is active, so pause to leave it most of the bandwidth.
                 let pause = step_start.elapsed() * MERGE_PAUSE_FACTOR;
                 sleep(pause.min(Duration::from_millis(MERGE_PAUSE_MAX_MS))).await;
@@ -265,7 +271,7 @@ impl Merger<'_> {
         }
 
         let merged_file = result?.file;
-        self.is_written = merged_file.commit != self.file.commit;
+        self.has_concurrent_write = merged_file.commit != self.file.commit;
         self.file = merged_file;
         Ok(())
     }
@@ -276,7 +282,7 @@ struct Rewrite<'a> {
     client: &'a Arc<ClientContext>,
     file: Arc<FileRevision>,
     commit: Commit<()>,
-    /// The upload of the last round.
+    /// The upload of the last attempt.
     staged: StagedUpload,
 }
 
@@ -298,6 +304,7 @@ impl FileChange for Rewrite<'_> {
         Ok(self.staged.clone())
     }
 
+    /// Allows a new upload, because the bytes can be read from the file again.
     fn discard_upload(&mut self, _: ClientError) -> Result<(), ClientError> {
         Ok(())
     }

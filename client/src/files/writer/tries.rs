@@ -21,8 +21,7 @@ use std::collections::BTreeSet;
 #[derive(Debug)]
 pub struct CommitTries {
     id: RequestId,
-    /// A cluster time from before the last refused commit, or the `first_tried` of a commit without
-    /// a reply.
+    /// A cluster time before which no commit of this write can have taken effect.
     refused_at: ClusterTime,
     /// The uploads of the failed commits that could still succeed. `None` stands for commits
     /// without an upload.
@@ -48,7 +47,10 @@ impl CommitTries {
         self.id
     }
 
-    /// Returns `first_tried` for the next commit. `now` is the latest known cluster time.
+    /// Returns the first-attempt time for the next commit's idempotency key.
+    ///
+    /// That is `now`, the latest known cluster time, unless an earlier commit may still take
+    /// effect.
     pub(super) fn first_tried(&self, now: ClusterTime) -> ClusterTime {
         if self.undecided.is_empty() { now } else { self.refused_at }
     }
@@ -80,12 +82,14 @@ impl CommitTries {
             }
         });
 
+        // A refusal proves that nothing took effect until `before`. A missing reply proves nothing,
+        // so keep the time that this commit carried.
         self.refused_at =
             if error.kind() == ErrorKind::Unavailable { self.first_tried(before) } else { before };
 
         match error {
-            // The commit stays undecided: a delayed duplicate can succeed if the target's
-            // replication is changed back.
+            // The blob had the wrong replica count. A delayed duplicate of this commit can still
+            // succeed if the target's count is changed back.
             ClientError::Refused(Refusal::PreparedForOtherTarget) => {
                 self.undecided.insert(blob);
             }
@@ -93,14 +97,15 @@ impl CommitTries {
             _ if error.needs_new_upload() && blob.is_some() => {
                 self.undecided.remove(&blob);
             }
-            // This commit can never succeed. A file can return to an old name, but not to an old
-            // revision.
+            // This commit can never succeed: it expects an old revision of an inode, which never
+            // comes back. A commit to a path could, because the old file can be renamed back.
             ClientError::Replaced { .. } if matches!(commit.target, CommitTarget::Inode(_)) => {}
             _ => {
                 self.undecided.insert(blob);
             }
         }
 
+        // With this refusal, the leader has nevertheless recorded the commit's chunk reports.
         if matches!(error, ClientError::Refused(Refusal::CopiesPending { .. })) {
             self.reported = blob;
         }
@@ -141,11 +146,14 @@ mod tests {
         tries
     }
 
+    /// While an earlier commit can still succeed, a retry carries the time of the last refusal.
     #[test]
     fn a_commit_is_dated_before_the_last_refusal_while_an_earlier_one_can_succeed() {
         let first_tried = |refusals: &[(u64, Refusal)]| after(refusals).first_tried(NOW).0;
         let pending = Refusal::CopiesPending { chunks: 1 };
 
+        // Each pair is a blob number and its commit's refusal, at the times 1, 2 and so on.
+        // `CopiesLost` rules out all commits of that blob, and `Replaced` rules out that commit.
         assert_eq!(first_tried(&[]), NOW.0);
         assert_eq!(first_tried(&[(7, pending.clone()), (7, pending.clone())]), 2);
         assert_eq!(first_tried(&[(7, pending), (7, Refusal::CopiesLost)]), NOW.0);
@@ -161,6 +169,8 @@ mod tests {
 
     #[test]
     fn commits_after_one_without_a_reply_keep_its_time() {
+        // Blob 7 is committed at the times 1, 2 and 3. The outcomes of the last two are unknown, so
+        // retries keep the time 2.
         let tries = after(&[
             (7, Refusal::Replaced),
             (7, Refusal::DeadlineExceeded),
@@ -171,6 +181,8 @@ mod tests {
 
     #[test]
     fn recorded_reports_are_not_sent_again() {
+        // `CopiesPending` means that the leader recorded the chunk reports of blob 7. So they are
+        // removed from its next commit, but not from that of blob 8.
         let tries = after(&[(7, Refusal::CopiesPending { chunks: 1 }), (7, Refusal::Replaced)]);
         assert_ne!(tries.without_recorded_reports(&commit(7)), commit(7));
         assert_eq!(tries.without_recorded_reports(&commit(8)), commit(8));

@@ -68,6 +68,7 @@ impl<'a> ExpectedName<'a> {
     /// Handles a conflict. The write continues only if the name has become free.
     pub(super) async fn rebase(&mut self, conflict: ClientError) -> Result<(), ClientError> {
         match self.precondition {
+            // Only `Replace::Unchanged` has a precondition that can be updated.
             None => Err(conflict),
             Some(Expect::Revision(_)) if self.look_up().await? == Expect::Absent => {
                 self.precondition = Some(Expect::Absent);
@@ -131,7 +132,7 @@ pub(crate) struct SourceUpload<'a, S> {
     /// The file offsets of the source's bytes, if the source skips its holes.
     layout: Option<SparseLayout>,
     destination: Place<'a>,
-    /// The finished upload, which later rounds reuse.
+    /// The finished upload, which later attempts reuse.
     staged: Option<StagedUpload>,
 }
 
@@ -194,6 +195,7 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
         })
     }
 
+    /// Uploads the source unless an earlier attempt did, and adds its ranges and size to `commit`.
     async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
         let staged = match self.staged.clone() {
             Some(staged) => staged,
@@ -220,11 +222,13 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
         Ok(staged)
     }
 
+    /// Forgets the unusable upload. Fails with `cause` unless the source is still in memory.
     fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
         self.staged = None;
         if self.stager.can_stage_again() { Ok(()) } else { Err(cause) }
     }
 
+    /// Handles a conflicting write. Only a write to a name that has become free can continue.
     async fn rebase(&mut self, conflict: ClientError) -> Result<(), ClientError> {
         match &mut self.destination {
             Place::Name(name, _) => name.rebase(conflict).await,

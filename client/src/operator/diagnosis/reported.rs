@@ -50,7 +50,10 @@ pub(super) fn explain(problem: &Reported, summary: &ClusterSummary) -> Problem {
     Problem { cause: problem.clone(), message, advice, command }
 }
 
-/// Describes a mirror's fault. `status` is `None` if the summary omits the mirror.
+/// Returns the message and the remedy for a mirror's fault.
+///
+/// `status` is `None` if the cluster summary omits the mirror. Its directory is then unknown, so
+/// the suggested command ends with `--help` instead.
 fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, Remedy) {
     let name = status.map_or("a directory".to_owned(), mirror_name);
     let directory = match status.and_then(|status| status.directory.as_ref()) {
@@ -423,6 +426,7 @@ fn advise_on_first(nodes: &[NodeId], summary: &ClusterSummary, advice: &str, ver
     }
 }
 
+/// Returns the message and the remedy for a storage node whose disk has failed.
 fn failed_disk(node: NodeId, summary: &ClusterSummary) -> (String, Remedy) {
     let Some(disk) = summary.disks.get(&node) else {
         let message = format!("the disk of {} has failed", NodeName::storage(node));
@@ -435,6 +439,7 @@ fn failed_disk(node: NodeId, summary: &ClusterSummary) -> (String, Remedy) {
     (disk_failure(disk), advise(advice).run(command))
 }
 
+/// Returns the message and the remedy for S3 gateways that are down.
 fn gateways_down(nodes: &[NodeId], summary: &ClusterSummary) -> (String, Remedy) {
     let gateways = summary.gateways.iter().filter(|gateway| nodes.contains(&gateway.address.node));
     let names = list(
@@ -447,6 +452,7 @@ fn gateways_down(nodes: &[NodeId], summary: &ClusterSummary) -> (String, Remedy)
     (format!("no S3 requests are served by {names}"), remedy)
 }
 
+/// Returns the message and the remedy for a metadata backup that is missing or too old.
 fn no_recent_backup(summary: &ClusterSummary) -> (String, Remedy) {
     let message = match summary.backup_age_ms {
         Some(age_ms) => format!(
@@ -462,6 +468,7 @@ fn no_recent_backup(summary: &ClusterSummary) -> (String, Remedy) {
     (message, advise(advice).run("meta backup metadata.backup"))
 }
 
+/// Returns the message and the remedy for a host outage. `members` are its metadata nodes.
 fn host_down(HostOutage { host, disks, members, repair_in }: &HostOutage) -> (String, Remedy) {
     let members = if members.is_empty() {
         String::new()
@@ -486,7 +493,7 @@ fn host_down(HostOutage { host, disks, members, repair_in }: &HostOutage) -> (St
     )
 }
 
-/// Formats a duration in whole minutes, or in whole hours from two hours on.
+/// Formats a duration in whole minutes, or in whole hours if it is two hours or longer.
 fn rough_time(time_ms: u64) -> String {
     let minutes = time_ms / 60_000;
     if minutes < 120 {
@@ -528,6 +535,7 @@ fn free_space(summary: &ClusterSummary) -> Remedy {
     }
 }
 
+/// Returns the remedy for a cluster that refuses uploads for this reason.
 fn refused_uploads(reason: &Refusal, summary: &ClusterSummary) -> Remedy {
     match reason {
         Refusal::MetadataFull => advise(
@@ -543,6 +551,7 @@ fn refused_uploads(reason: &Refusal, summary: &ClusterSummary) -> Remedy {
     }
 }
 
+/// Returns the remedy for a storage node's drain that makes no progress.
 fn stuck_drain(summary: &ClusterSummary) -> Remedy {
     if summary.has(ProblemKind::StorageDisksFull) {
         return free_space(summary);
@@ -584,6 +593,8 @@ fn missing_copies(summary: &ClusterSummary) -> Remedy {
         .filter(|(reason, _)| reason.is_stuck() && !is_lost(**reason));
     let reason = obstacles.max_by_key(|(_, chunks)| **chunks).map(|(reason, _)| *reason);
 
+    // If disks are full although all nodes are alive, blame the lack of space, unless repair is
+    // making progress or has no replica to copy from.
     let all_nodes_alive = summary.storage_alive == summary.storage_nodes;
     let needs_space = match reason {
         Some(reason) => reason != WaitReason::NoSource,
@@ -655,7 +666,9 @@ fn faulty_member(node: NodeName, fault: MemberFault) -> (String, Remedy) {
     }
 }
 
-/// Describes the degraded storage nodes. The remedy is for the worst one, which is first.
+/// Returns a message that lists the degraded storage nodes, and the remedy for the worst one.
+///
+/// The summary lists the worst node first.
 fn degraded_storage(summary: &ClusterSummary) -> (String, Remedy) {
     let nodes: Vec<&UnhealthyNode> = summary.degraded_storage().collect();
     let name = |node: &UnhealthyNode| summary.label(node.address.node);
@@ -688,6 +701,7 @@ struct StorageFault {
 }
 
 impl StorageFault {
+    /// Chooses the phrases for the node's most serious fault.
     fn of(node: &UnhealthyNode) -> StorageFault {
         let (state, advice) = match node.health {
             Health::Dead => ("is dead", "start it again, or remove it if it will not return"),

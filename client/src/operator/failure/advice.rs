@@ -207,6 +207,7 @@ fn hint(error: &ClientError) -> Option<String> {
     Some(advice.to_owned())
 }
 
+/// Returns the advice for a refused mirror request, if there is any.
 fn mirror_hint(refusal: &MirrorRefusal) -> Option<&'static str> {
     Some(match refusal {
         MirrorRefusal::ReadOnly => {
@@ -238,6 +239,7 @@ fn mirror_hint(refusal: &MirrorRefusal) -> Option<&'static str> {
     })
 }
 
+/// Returns the advice for a refused bucket or access key request, if there is any.
 fn bucket_hint(refusal: &BucketRefusal) -> Option<String> {
     let advice = match refusal {
         BucketRefusal::TooManyBuckets { user, .. } => {
@@ -262,6 +264,8 @@ fn bucket_hint(refusal: &BucketRefusal) -> Option<String> {
     Some(advice.to_owned())
 }
 
+/// Returns the advice for a refused request about invitations or cluster membership, if there is
+/// any.
 fn join_hint(refusal: &JoinRefusal) -> Option<&'static str> {
     Some(match refusal {
         JoinRefusal::UnknownInvitation
@@ -325,6 +329,7 @@ mod tests {
     use super::*;
     use dfs_core::name::FileName;
 
+    /// A client error keeps its message when it becomes a `Failure`, and may gain a hint.
     #[test]
     fn the_library_says_what_is_wrong_and_the_command_line_what_to_do() {
         let failure = Failure::from(ClientError::NameExists { name: FileName::new("a").unwrap() });

@@ -29,10 +29,12 @@ impl From<MirrorError> for Failure {
             MirrorError::Local(error) => error.into(),
             MirrorError::Snapshot(error) => error.into(),
             MirrorError::Rollback(error) => error.into(),
+            // The error came from the caller's own code, and may already be a `Failure`.
             MirrorError::Caller(error) => match error.downcast::<Failure>() {
                 Ok(failure) => *failure,
                 Err(_) => Failure::new(FailureKind::Other, message),
             },
+            // Keep the outer message, which names the file, but use the cause's advice.
             MirrorError::Name { cause, .. } => {
                 Failure { kind: FailureKind::Other, message, ..Failure::from(*cause) }
             }

@@ -27,7 +27,7 @@ impl BaseDirectory {
         })
     }
 
-    /// Like [`BaseDirectory::path`], but reads the environment through `variable`.
+    /// Returns the directory's absolute path, using `variable` to look up environment variables.
     fn path_in(self, variable: impl Fn(&str) -> Option<OsString>) -> Result<PathBuf, Failure> {
         let (xdg_variable, below_home) = match self {
             BaseDirectory::Configuration => ("XDG_CONFIG_HOME", ".config"),

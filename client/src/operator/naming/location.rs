@@ -76,6 +76,7 @@ mod tests {
             assert_eq!(parse(local), Ok(Location::Local(local.into())));
         }
 
+        // Each case is an argument and the form in which it is displayed.
         for (text, shown) in
             [("dfs:a/b", "dfs:a/b"), ("dfs:/a/", "dfs:a"), ("dfs:a:b", "dfs:a:b"), ("dfs:", "dfs:")]
         {

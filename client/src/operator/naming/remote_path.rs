@@ -76,7 +76,7 @@ impl RemotePath {
         })
     }
 
-    /// Returns the positional arguments together with the value of `--name`.
+    /// Returns a command's path arguments, followed by the value of its `--name` option, if any.
     pub fn all(paths: &[RemotePath], name: Option<&FileName>) -> Vec<RemotePath> {
         paths.iter().cloned().chain(name.cloned().map(RemotePath::from)).collect()
     }
@@ -124,7 +124,7 @@ impl RemotePath {
         if self.has_slash { None } else { self.name.as_ref() }
     }
 
-    /// Returns the name. Fails for the root.
+    /// Returns the file or directory name, or a usage error if the path is the root.
     pub fn below_root(&self) -> Result<&FileName, Failure> {
         self.name.as_ref().ok_or_else(|| {
             Failure::new(
@@ -145,7 +145,7 @@ impl RemotePath {
         self.name.as_ref().map(FileName::prefix).unwrap_or_default()
     }
 
-    /// Returns the name of an entry of this directory.
+    /// Returns the full name of the entry `base` in this directory.
     pub fn join(&self, base: &[u8]) -> Result<FileName, Failure> {
         let name = NameBytes::concat(&[&self.prefix()[..], base]);
         FileName::new(&name).map_err(|error| {
@@ -243,11 +243,11 @@ impl Selection {
 }
 
 impl RemotePath {
-    /// Like [`RemotePath::select`], for a path that no longer exists but still has references.
+    /// Determines whether a deleted path was a file or a directory, from the data that remains.
     ///
-    /// Examples of such references are older versions and the trash. Returns `None` if there are
-    /// none.
-    pub async fn kept(&self, client: &Client) -> Result<Option<Selection>, Failure> {
+    /// Looks for references under the path, such as older versions and files in the trash. Returns
+    /// `None` if there are none.
+    pub async fn select_deleted(&self, client: &Client) -> Result<Option<Selection>, Failure> {
         for selection in self.selections() {
             let names = ReferenceNames { prefix: selection.text(), is_whole: selection.is_file() };
             if client.tree().references(names).next().await?.is_some() {
@@ -262,7 +262,7 @@ impl RemotePath {
 mod tests {
     use super::*;
 
-    /// Parses an argument of a user whose only cluster is `prod`.
+    /// Parses a path argument, assuming that `prod` is the only known cluster.
     fn path(text: &str) -> RemotePath {
         RemotePath::parse(text.as_bytes(), |name| name.to_string() == "prod").unwrap()
     }
@@ -293,6 +293,7 @@ mod tests {
         }
     }
 
+    /// A new file's name is rejected if it looks like `CLUSTER:PATH` with a mistyped cluster.
     #[test]
     fn a_new_name_does_not_begin_like_a_cluster() {
         assert!(
@@ -303,6 +304,7 @@ mod tests {
         assert!(["prdo:x", "prdo:", "prdo:a/"].iter().all(|text| path(text).check_new().is_err()));
     }
 
+    /// The path `a` selects the file `a` and the directory `a/`, but not a name such as `ab`.
     #[test]
     fn a_name_does_not_select_names_that_only_begin_like_it() {
         let file = Selection::File("a".parse().unwrap());

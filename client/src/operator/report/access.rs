@@ -58,35 +58,38 @@ impl From<UserSettings> for UserSettingsReport {
 impl UserSettingsReport {
     /// Returns a label and a text for each setting that differs from the default.
     #[must_use]
-    pub fn facts(self) -> Vec<(&'static str, String)> {
+    pub fn labelled_lines(self) -> Vec<(&'static str, String)> {
         let quota = Quota { bytes: self.limit_bytes, files: self.limit_files };
         let days = self.object_lock_days;
 
-        let mut facts = Vec::new();
+        let mut lines = Vec::new();
         if self.disabled {
-            facts.push(("state", "disabled".to_owned()));
+            lines.push(("state", "disabled".to_owned()));
         }
         if let (Some(uid), Some(gid)) = (self.uid, self.gid) {
-            facts.push(("uid:gid", format!("{uid}:{gid}")));
+            lines.push(("uid:gid", format!("{uid}:{gid}")));
         }
         if quota != Quota::default() {
-            facts.push(("limits", format!("{quota} for the home and all buckets")));
+            lines.push(("limits", format!("{quota} for the home and all buckets")));
         }
         if days > 0 {
-            facts.push(("object lock", format!("for up to {}", count(days.into(), "day", "days"))));
+            lines.push(("object lock", format!("for up to {}", count(days.into(), "day", "days"))));
         }
-        facts
+        lines
     }
 
     /// Describes the settings in one phrase.
     #[must_use]
     pub fn phrase(self) -> String {
-        let facts: Vec<String> =
-            self.facts().into_iter().map(|(label, text)| format!("{label} {text}")).collect();
-        if facts.is_empty() {
+        let settings: Vec<String> = self
+            .labelled_lines()
+            .into_iter()
+            .map(|(label, text)| format!("{label} {text}"))
+            .collect();
+        if settings.is_empty() {
             "enabled, without a uid, a quota or object lock".to_owned()
         } else {
-            facts.join("; ")
+            settings.join("; ")
         }
     }
 }

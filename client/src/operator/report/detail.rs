@@ -157,7 +157,7 @@ fn storage_values(
     values
 }
 
-/// Describes the times that the storage node `observer` measured for a slow peer.
+/// Describes the latencies that the storage node `observer` measured for a slow peer.
 fn slowness_line(observer: NodeId, peer: &SlowPeer) -> String {
     let SlowPeer { times, usual, .. } = peer;
     let copy = format!("{} ms per copy (usual: {} ms)", times.copy_ms, usual.copy_ms);
@@ -220,6 +220,7 @@ mod tests {
             .collect()
     }
 
+    /// A dead node's details show why it counts as dead, and mark missing values as unknown.
     #[test]
     fn a_node_that_is_gone_is_shown_with_the_evidence_and_nothing_invented() {
         let change = |at, from, to, cause| HealthChange { at: ClusterTime(at), from, to, cause };
@@ -270,6 +271,7 @@ mod tests {
         };
         assert!(json.node.state == "dead" && !json.process.responding, "{json:?}");
 
+        // A metadata leader whose log index is unknown shows a question mark for it.
         let leader_view = LeaderView::Metadata(metadata_node(1, true, None));
         let leader = NodeDetail { leader_view, report: report("metadata-1") };
         assert!(

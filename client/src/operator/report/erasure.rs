@@ -68,7 +68,10 @@ pub fn coding_shortage(nodes: &[StorageNodeInfo]) -> Option<SpreadShortage> {
     SpreadShortage::of(&usable_domains(nodes))
 }
 
-/// Returns how many host failures a stripe on these nodes survives.
+/// Returns how many host failures an erasure-coded stripe on these nodes survives.
+///
+/// A stripe tolerates the loss of two shards. That is two hosts if each shard has its own host, and
+/// otherwise one.
 #[must_use]
 pub fn survived_hosts(nodes: &[StorageNodeInfo]) -> u8 {
     let limit = SpreadLimit::of(usable_domains(nodes).into_iter()).one_per_host();
@@ -76,7 +79,7 @@ pub fn survived_hosts(nodes: &[StorageNodeInfo]) -> u8 {
     if fits_one_shard_per_host { 2 } else { 1 }
 }
 
-/// Describes how many more disks or hosts a chunk can lose.
+/// Describes how many more disk or host failures a chunk survives.
 #[must_use]
 pub fn margin_text(Margin { disks, hosts }: Margin) -> String {
     match (disks, hosts) {
@@ -139,8 +142,8 @@ impl ErasureReport {
             .push(UncodedData { reason: "is deleted".to_owned(), bytes: survey.deleted_bytes });
         uncoded_data.retain(|data| data.bytes > 0);
 
-        // Coding sends the parity (half the data's size) and a quarter of the data. Each disk has
-        // its own rebalancing budget.
+        // Estimate the network traffic as 3/4 of the data's size: 1/2 for the parity, and 1/4 for
+        // data chunks that move. The bandwidth limit applies to each disk separately.
         let bytes_to_send = survey.waiting_bytes / 4 * 3;
         let bytes_per_ms =
             (settings.rebalance_mib_per_s << 20) * usable_domains(nodes).len() as u64 / 1000;

@@ -269,6 +269,8 @@ pub fn repair(repair: &RepairSummary, pending_copies: u64, listen_ms: u64) -> St
         _ => String::new(),
     };
 
+    // No chunk is known to be under-replicated. That is conclusive only after a complete scan
+    // (`swept`).
     if repair.chunks_below == 0 {
         return match repair.swept {
             Some(_) if repair.copies_under_way > 0 => {

@@ -79,7 +79,7 @@ fn type_word(file_type: FileType) -> &'static str {
 
 /// Returns the number of chunks in a file.
 ///
-/// Returns `None` if the file has extents, because they can cover parts of chunks.
+/// Returns `None` for an appended or edited file, because its extents can cover parts of chunks.
 #[must_use]
 pub fn chunk_count(file: &FileInfo) -> Option<u64> {
     match file.blob {

@@ -40,7 +40,10 @@ pub struct FsckReport {
 }
 
 impl FsckReport {
-    /// Combines the cluster's totals with the lists of references at risk.
+    /// Combines the cluster's chunk totals with the lists of files that lack replicas.
+    ///
+    /// `others` lists the items that raise no alarm, such as the trash and open uploads.
+    /// `wrong_usage` lists the directories whose recorded usage is wrong.
     #[must_use]
     pub fn new(
         totals: ChunkTotals,

@@ -70,7 +70,10 @@ pub struct FileBlob {
 }
 
 impl FileBlob {
-    /// Returns the distinct blobs that a file uses.
+    /// Returns the distinct blobs that store a file's contents.
+    ///
+    /// A file that was uploaded whole has one blob. An appended or edited file has extents, each of
+    /// which points into a blob.
     pub async fn of(client: &Client, file: &FileInfo) -> Result<Vec<FileBlob>, Failure> {
         let mut blobs = Vec::new();
         if let Some(number) = file.blob {

@@ -148,7 +148,7 @@ impl From<&MirrorStatus> for MirrorReport {
     }
 }
 
-/// Describes the progress of a round or a verification.
+/// Describes how many files and bytes a mirror has copied or verified so far.
 #[must_use]
 pub fn mirror_progress(
     MirrorWork { is_verification, files, bytes, total_files }: MirrorWork,
@@ -161,7 +161,7 @@ pub fn mirror_progress(
     format!("{files}, {} {verb}", ByteCount(bytes))
 }
 
-/// Describes the role and the state of a directory in one line.
+/// Describes in one line whether a directory is a mirror's source or target, and its state.
 #[must_use]
 pub fn mirror_line(status: &MirrorStatus) -> String {
     let MirrorReport { state, users, .. } = status.into();

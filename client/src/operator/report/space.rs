@@ -31,9 +31,10 @@ pub struct ReferenceUsageReport {
     pub words: &'static str,
 }
 
-/// Sums up the references that match `names`, with one report for each kind.
+/// Sums up the space used under `names` by each kind of reference: files, trash and so on.
 ///
-/// The listing omits ordinary files, so the caller passes their usage in `files`.
+/// The cluster's listing of references omits ordinary files, so the caller passes their usage in
+/// `files`.
 pub async fn reference_usage(
     tree: &Tree,
     names: ReferenceNames,
@@ -46,6 +47,7 @@ pub async fn reference_usage(
 
     let mut listing = tree.references(names);
     while let Some(entry) = listing.next().await? {
+        // If the listing has no size, add up the entry's blobs, which needs read access.
         let bytes = match entry.stored_bytes {
             Some(bytes) => bytes,
             None if entry.may_read => {
@@ -73,6 +75,7 @@ pub async fn reference_usage(
     Ok(sums.into())
 }
 
+/// Returns a usage report with zero counts for one kind of reference.
 fn empty_usage(name: &NameBytes, kind: ReferenceKind) -> ReferenceUsageReport {
     let quota = match kind.quota_effect() {
         QuotaEffect::Used => "used",

@@ -13,7 +13,7 @@ use dfs_core::wire::metadata::{
 use rustix::fs::{major, minor};
 use std::time::Duration;
 
-/// Returns the chunks that an extent uses.
+/// Returns the range of chunks that an extent covers in its blob.
 pub fn chunk_range(extent: &Extent) -> ExplainChunks {
     let chunk_at = |offset: u64| {
         ChunkIndex(u32::try_from(offset / u64::from(extent.chunk_size.bytes())).unwrap_or(u32::MAX))
@@ -25,7 +25,7 @@ pub fn chunk_range(extent: &Extent) -> ExplainChunks {
     }
 }
 
-/// Returns the recommended next step for a chunk.
+/// Returns advice for the operator about a chunk's missing, misplaced or surplus replicas.
 pub fn next_for_chunk(explanation: &ChunkExplanation) -> &'static str {
     match explanation.waits {
         Some(reason) => repair_advice(reason),
@@ -119,7 +119,7 @@ pub fn disk_failure(host_disk: &HostDisk) -> String {
     format!("{host_disk} has failed{fault}{device}")
 }
 
-/// Says whether a gateway runs.
+/// Returns an S3 gateway's state for display. A planned outage shows as `in maintenance`.
 pub fn gateway_state(gateway: &GatewayInfo) -> &'static str {
     match gateway.is_running {
         None => "unknown",
@@ -168,7 +168,7 @@ pub fn storage_state(node: &StorageNodeInfo) -> String {
     format!("{}{mode}{disk_state}{network_state}", node.health)
 }
 
-/// Names a type of file.
+/// Returns the display name of a file type.
 pub fn type_text(file_type: FileType) -> String {
     match file_type {
         FileType::Regular => "regular file".to_owned(),
@@ -184,7 +184,7 @@ pub fn type_text(file_type: FileType) -> String {
     }
 }
 
-/// Says whether an actor runs.
+/// Returns an actor's state for display.
 pub fn actor_state(actor: &ActorInfo) -> &'static str {
     if actor.running { "running" } else { "stopped" }
 }
@@ -208,7 +208,7 @@ pub fn member_state(member: &NodeReport) -> String {
     }
 }
 
-/// Maximum number of nodes that a list names.
+/// Maximum number of node names in a message.
 const NAMES_MAX: usize = 4;
 
 /// Lists the first few nodes, and counts the others.
@@ -238,7 +238,7 @@ pub fn per_second(bytes: u64, duration: Duration) -> u64 {
     u64::try_from(u128::from(bytes) * 1000 / duration.as_millis().max(1)).unwrap_or(u64::MAX)
 }
 
-/// Formats the percentage of a node's space for chunks that is in use.
+/// Formats how full a storage node is, as a percentage of its chunk bytes plus its free space.
 pub fn fill(load: &StorageLoad) -> String {
     let capacity_bytes = load.chunk_bytes.saturating_add(load.available_bytes).max(1);
     format!("{:.1} %", 100.0 * load.chunk_bytes as f64 / capacity_bytes as f64)

@@ -1,9 +1,9 @@
-//! Explains why a reference's replication was not changed.
+//! Explains why the replication factor of a file, version or upload could not be changed.
 
 use crate::admin::references::KeptCopies;
 
 impl KeptCopies {
-    /// Returns the reason as text, followed by advice for the user.
+    /// Returns why the number of replicas was left unchanged, and advice for the user.
     #[must_use]
     pub fn words(self) -> (&'static str, &'static str) {
         match self {

@@ -10,7 +10,7 @@ use dfs_core::unit::{ByteCount, count};
 const EARLIER_SHOWN_MAX: usize = 10;
 
 impl Restoration {
-    /// Lists the operations that were not undone, if there are any.
+    /// Lists the older delete operations that this restore did not undo, if there are any.
     #[must_use]
     pub fn earlier_operations(&self) -> Option<String> {
         let earlier = &self.earlier;
@@ -93,6 +93,7 @@ mod tests {
         let operation = |items| EarlierOperation { age: Duration::from_secs(250), items };
         assert_eq!(Restoration::default().earlier_operations(), None);
 
+        // A long list is truncated, and has two extra lines: the heading and "and more".
         let many: Vec<EarlierOperation> = (1..50).map(operation).collect();
         let text = Restoration { earlier: many.clone(), ..Restoration::default() }
             .earlier_operations()
@@ -103,6 +104,7 @@ mod tests {
             ("  4 min 10 s ago: 2 names removed", EARLIER_SHOWN_MAX + 2)
         );
 
+        // If nothing was restored but older deletions exist, the error points to the time range.
         let too_recent = Restoration { earlier: many, ..Restoration::default() }
             .summary(&"a/".into())
             .unwrap_err();

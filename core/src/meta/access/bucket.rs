@@ -64,6 +64,7 @@ pub fn create(
         account::check_removed(&tx.state, &owner, user.settings.quota)?;
     }
 
+    // Create or adopt the directory, and flag it as a bucket.
     let mut make_directory =
         MakeDirectory { path, attributes: tx.request.time.into(), is_exclusive: true };
     make_directory.attributes.owner = user.settings.owner;
@@ -108,6 +109,7 @@ pub fn set_owner(
 
     unregister(tx, &old_bucket)?;
     register(tx, &new_bucket)?;
+    // If the bucket limits object lock retention, the new owner's limit now applies.
     if LOCK_LIMITS.contains(&tx.state, id)? {
         tx.put(LOCK_LIMITS, id, &lock_days.into());
     }
@@ -131,7 +133,7 @@ fn register(tx: &mut Transaction<'_>, bucket: &BucketInfo) -> Result<(), StateEr
     account::update(tx, &bucket.owner)
 }
 
-/// Undoes [`register`].
+/// Deletes a bucket's record and index keys, and stops counting it against its owner's limits.
 fn unregister(tx: &mut Transaction<'_>, bucket: &BucketInfo) -> Result<(), StateError> {
     tx.delete(BUCKETS, bucket.directory);
     for key in index_keys(bucket) {
@@ -160,9 +162,13 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
     if request.keeps_files && account.is_some() && !tx.request.is_privileged {
         return Err(Refusal::NotPermitted.into());
     }
+
+    // The bucket must have no files to lose, no older versions, and no more multipart uploads than
+    // one log entry can abort.
     let would_lose_files =
         !request.keeps_files && inodes::referred_directory(&tx.state, id)?.1.entries > 0;
-    if would_lose_files || has_kept_versions(tx, id)? || uploads.len() > FREED_PARTS_PER_ENTRY_MAX {
+    if would_lose_files || has_older_versions(tx, id)? || uploads.len() > FREED_PARTS_PER_ENTRY_MAX
+    {
         return Err(BucketRefusal::NotEmpty.into());
     }
 
@@ -182,6 +188,7 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
         return Ok(());
     }
 
+    // Remove the directory. Its trash still counts for the owner, and its name stays reserved.
     if let Some(account) = account {
         account::remember_removed(tx, &account.user, id);
     }
@@ -196,8 +203,8 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
     Ok(former_name::keep_for_owner(tx, &bucket)?)
 }
 
-/// Returns true if the bucket has any row in [`KEPT_VERSIONS`].
-fn has_kept_versions(tx: &Transaction<'_>, bucket: InodeId) -> Result<bool, MetadataError> {
+/// Returns true if the bucket has any older object versions or delete markers.
+fn has_older_versions(tx: &Transaction<'_>, bucket: InodeId) -> Result<bool, MetadataError> {
     let first_key = |id| (InodeId(id), NameBytes::default(), Reverse(CommitNumber(u64::MAX)));
     let versions =
         KEPT_VERSIONS.range(first_key(bucket.0)..first_key(bucket.0 + 1)).keys(&tx.state, 1)?;
@@ -252,7 +259,7 @@ impl Access<'_> {
             Ok(bucket)
         } else if self.is_signed()
             || !rights.is_empty()
-            || self.is_on_the_way(&FileTarget::Inode(id))?
+            || self.leads_to_grant(&FileTarget::Inode(id))?
         {
             let name = NameBytes::concat(&[bucket.name.as_str().as_bytes(), b"/", path]);
             Err(self.requester.lacks(right, name.without_slash().into()).into())
@@ -273,10 +280,13 @@ impl Access<'_> {
         &self,
         FindBucket { name }: &FindBucket,
     ) -> Result<FoundBucket, MetadataError> {
+        // Bucket names are public through an S3 gateway. Other callers must be able to see the
+        // directory.
         if !self.is_signed() {
-            self.look_at(&name.directory().into())?;
+            self.check_visible(&name.directory().into())?;
         }
 
+        // The index lists every bucket under the empty owner name.
         let id = OWNED_BUCKETS
             .get(self.view, (String::new(), name.to_string()))?
             .ok_or(BucketRefusal::NoSuchBucket)?;
@@ -287,7 +297,8 @@ impl Access<'_> {
         );
 
         let rights = self.requester.in_directory(self.view, id)?;
-        let has_grant_below = !rights.has(Right::List) && !self.own_ways()?.through(id).is_empty();
+        let has_grant_below =
+            !rights.has(Right::List) && !self.paths_to_own_grants()?.through(id).is_empty();
 
         Ok(FoundBucket {
             info: BUCKETS.referred(self.view, id)?,
@@ -316,6 +327,7 @@ impl Access<'_> {
     /// # Errors
     /// Fails if the state cannot be read.
     pub fn list_buckets(&self, request: &ListBuckets) -> Result<Vec<BucketInfo>, MetadataError> {
+        // Administrators, and callers with a non-public grant on the root, see all buckets.
         let root_grants = grants::on(self.view, InodeId::ROOT)?.0;
         let sees_all = self.requester.is_privileged
             || root_grants.keys().any(|principal| self.is_own(principal));
@@ -329,7 +341,7 @@ impl Access<'_> {
             owned_buckets.rows(self.view, LIST_PAGE_MAX)?.into_iter().map(|(_, id)| id).collect();
         if !sees_all {
             // Add the top-level directories that lead to the caller's grants.
-            ids.extend(self.own_ways()?.through(InodeId::ROOT).into_values());
+            ids.extend(self.paths_to_own_grants()?.through(InodeId::ROOT).into_values());
         }
 
         let buckets = ids.into_iter().filter_map(|id| BUCKETS.get(self.view, id).transpose());

@@ -51,8 +51,8 @@ pub fn change(
             }
             editor.replace(tx, id, acl)?;
 
-            // That also replaced the policy's rights on the bucket's directory, so grant them
-            // again.
+            // Replacing the ACL also dropped the policy's rights on the bucket's directory. Grant
+            // them again.
             let (mut on_bucket, on_subdirectories): (Vec<_>, Vec<_>) =
                 record.granted.into_iter().partition(|rights| rights.directory == id);
             for rights in &mut on_bucket {

@@ -27,25 +27,37 @@ impl Access<'_> {
         Ok(Permit::ALL)
     }
 
+    /// Checks that the caller may remove a directory.
+    ///
+    /// This needs `write` on the parent, and also `manage` if the directory is a bucket or has
+    /// grants, a quota or snapshots.
     pub(in crate::meta) fn may_remove(
         &self,
         request: &RemoveDirectory,
     ) -> Result<Permit, MetadataError> {
         self.require_above(&request.path, Right::Write)?;
-        self.require_for_marks(&request.path, [&request.path])
+        self.require_manage_if_marked(&request.path, [&request.path])
     }
 
+    /// Checks that the caller may rename a file or directory.
+    ///
+    /// This needs `write` on both parents, and `read` on the old one. Moving or replacing a tree
+    /// with buckets, grants, quotas or snapshots also needs `manage`.
     pub(in crate::meta) fn may_move(&self, request: &MoveName) -> Result<Permit, MetadataError> {
         let MoveName { from, to, replaces, .. } = request;
         self.require_above(from, Right::Read | Right::Write)?;
         self.require_above(to, Right::Write)?;
 
         if *replaces {
-            self.require_for_marks(to, [to])?;
+            self.require_manage_if_marked(to, [to])?;
         }
-        self.require_for_marks(from, [from, to])
+        self.require_manage_if_marked(from, [from, to])
     }
 
+    /// Checks that the caller may swap two paths.
+    ///
+    /// This needs `read` and `write` on both parents, and also `manage` if either tree has buckets,
+    /// grants, quotas or snapshots.
     pub(in crate::meta) fn may_exchange(
         &self,
         request: &ExchangeNames,
@@ -54,8 +66,8 @@ impl Access<'_> {
         self.require_above(first, Right::Read | Right::Write)?;
         self.require_above(second, Right::Read | Right::Write)?;
 
-        self.require_for_marks(first, [first, second])?;
-        self.require_for_marks(second, [first, second])
+        self.require_manage_if_marked(first, [first, second])?;
+        self.require_manage_if_marked(second, [first, second])
     }
 
     /// Checks a hard link as strictly as a move.
@@ -66,6 +78,7 @@ impl Access<'_> {
         let source = FileTarget::Inode(request.inode);
         self.require(&source, Right::Read | Right::Write)?;
 
+        // A directory tree with buckets, grants, quotas or snapshots also needs `manage`.
         if self.has_marks(request.inode)? {
             self.require(&source, Right::Manage)?;
             self.require_above(&request.path, Right::Manage)?;
@@ -74,7 +87,9 @@ impl Access<'_> {
     }
 
     /// Requires `manage` on the parents of `paths` if `tree` is or contains a marked directory.
-    fn require_for_marks<const N: usize>(
+    ///
+    /// A directory is marked if it is a bucket, or has grants, a quota or snapshots.
+    fn require_manage_if_marked<const N: usize>(
         &self,
         tree: &FilePath,
         paths: [&FilePath; N],
@@ -90,7 +105,8 @@ impl Access<'_> {
         Ok(Permit::ALL)
     }
 
-    /// Returns true if the inode is or contains a marked directory.
+    /// Returns true if the inode's tree has a bucket, or a directory with grants, a quota or
+    /// snapshots.
     ///
     /// Always false for an administrator, who needs no further check.
     fn has_marks(&self, id: InodeId) -> Result<bool, MetadataError> {
@@ -99,10 +115,10 @@ impl Access<'_> {
         }
 
         let Some(record) = inodes::get(self.view, id)? else { return Ok(false) };
-        Ok(mark::is_in_tree(self.view, id, &record)?)
+        Ok(mark::contains_marked(self.view, id, &record)?)
     }
 
-    /// Requires `manage` on the directory of the prefix.
+    /// Checks that the caller may purge the trash below a prefix, which needs `manage` there.
     ///
     /// The command itself skips individual items that the caller may not purge.
     pub(in crate::meta) fn may_purge(&self, request: &Purge) -> Result<Permit, MetadataError> {

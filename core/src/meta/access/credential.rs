@@ -22,7 +22,7 @@ use crate::wire::metadata::{Credential, CredentialInfo, CredentialState, Grant, 
 use std::collections::BTreeMap;
 use std::ops::BitOr;
 
-/// Bytes that a listed credential takes beyond the allowance of [`PageBudget`].
+/// Estimated size of a listed credential in bytes, on top of [`PageBudget`]'s per-entry overhead.
 ///
 /// This excludes the directory name of a grant.
 const INFO_BYTES: usize = 256;
@@ -149,7 +149,7 @@ impl Access<'_> {
 }
 
 impl CredentialPage<'_> {
-    /// Looks up a credential's origin, and adds the credential to the page.
+    /// Looks up who created a credential and when, and adds the credential to the page.
     fn add(&mut self, credential: Credential, state: CredentialState) -> Result<(), StateError> {
         let origin = if self.is_full { None } else { ORIGINS.get(self.view, credential.id())? };
         self.add_with_origin(credential, state, origin);
@@ -225,6 +225,7 @@ impl CredentialPage<'_> {
         Ok(())
     }
 
+    /// Adds the valid certificate issuers in key order, and flags the one that currently signs.
     fn add_issuers(&mut self) -> Result<(), StateError> {
         let mut issuers: Vec<KeyId> =
             issuer::issuers(self.view)?.iter().map(|issuer| issuer.id).collect();
@@ -278,7 +279,7 @@ impl CredentialPage<'_> {
         while !self.is_full
             && let Some((directory, grants)) = rows.next(self.view)?
         {
-            let name = description::whole_name_of(
+            let name = description::path_bytes_of(
                 self.view,
                 directory,
                 &inodes::referred(self.view, directory)?,

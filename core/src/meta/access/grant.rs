@@ -34,10 +34,10 @@ pub fn change(
         grants::set(tx, id, principal, after)?;
     }
     // Granting a right that already exists makes the caller its granter.
-    grants::record_maker(tx, id, principal, added & before & after)?;
+    grants::record_granter(tx, id, principal, added & before & after)?;
 
     Ok(ChangedGrant {
-        place: EventPlace::new(id, &description::whole_name_of(&tx.state, id, &record)?),
+        place: EventPlace::new(id, &description::path_bytes_of(&tx.state, id, &record)?),
         before,
         after,
     })
@@ -67,7 +67,7 @@ impl Access<'_> {
                 continue;
             }
 
-            let name = description::whole_name_of(self.view, directory, &record)?;
+            let name = description::path_bytes_of(self.view, directory, &record)?;
             if !budget.take(name.len()) {
                 break;
             }
@@ -81,7 +81,7 @@ impl Access<'_> {
     /// # Errors
     /// The caller has no right there, or the target does not exist.
     pub fn show_grants(&self, request: &ShowGrants) -> Result<Vec<Grant>, MetadataError> {
-        self.look_at(&request.target)?.ok_or(Refusal::NotFound)?;
+        self.check_visible(&request.target)?.ok_or(Refusal::NotFound)?;
         let (id, _, record) = path::resolve(self.view, None, &request.target)?;
         let nearest_directory = path::nearest_directory(self.view, &request.target, id, &record)?;
         let is_manager =
@@ -90,6 +90,7 @@ impl Access<'_> {
         let mut page = Vec::new();
         let mut budget = PageBudget::new(u32::MAX);
         let mut remaining_skips = request.skipped as usize;
+        // Visit each ancestor directory that can have grants.
         for directory in mark::above(self.view, nearest_directory)?.0 {
             // A manager sees all grants. Other callers see only their own.
             let mut visible_grants = grants::on(self.view, directory)?.0;
@@ -102,7 +103,7 @@ impl Access<'_> {
                 continue;
             }
 
-            let name = description::whole_name_of(
+            let name = description::path_bytes_of(
                 self.view,
                 directory,
                 &inodes::referred(self.view, directory)?,

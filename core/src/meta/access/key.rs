@@ -34,7 +34,9 @@ pub fn revoke(
 }
 
 impl Access<'_> {
-    /// Returns true if the request comes through a gateway.
+    /// Returns true if the request comes through an S3 gateway.
+    ///
+    /// Only such callers are members of the anonymous group, with or without an access key.
     pub(super) fn is_signed(&self) -> bool {
         self.requester.groups.contains(ANONYMOUS)
     }
@@ -68,7 +70,9 @@ impl Access<'_> {
         Ok(Permit::ALL)
     }
 
-    /// Returns the command that adds a key. `salt` must be random.
+    /// Builds the log command that adds an S3 access key, encrypting its secret if it is imported.
+    ///
+    /// `salt` must be random.
     ///
     /// # Errors
     /// The caller may not add this key.

@@ -24,7 +24,7 @@ impl Access<'_> {
     /// # Errors
     /// The caller may not list the directory, and has no grant below it.
     pub fn list_level(&self, request: &ListLevel) -> Result<EntryPage, MetadataError> {
-        if self.knows_snapshots
+        if self.supports_snapshots
             && let Some(path) = self.snapshot_path(request.start, &request.prefix, true)?
         {
             return self.list_level_in_snapshots(&path, request.after.as_ref(), request.limit);
@@ -37,9 +37,9 @@ impl Access<'_> {
 
         // Without `list`, show only the subdirectories that lead to the caller's grants.
         let walk = self.descend(request.start, path)?;
-        let ways = self.ways()?;
+        let grant_paths = self.grant_paths()?;
         let subdirectories =
-            walk.directory.map(|directory| ways.through(directory)).unwrap_or_default();
+            walk.directory.map(|directory| grant_paths.through(directory)).unwrap_or_default();
         if subdirectories.is_empty() {
             return Err(self.deny(request.start, path, Right::List));
         }
@@ -70,7 +70,7 @@ impl Access<'_> {
     /// # Errors
     /// The caller may not list the directory of the prefix, and has no grant below it.
     pub fn list(&self, request: &ListFiles) -> Result<EntryPage, MetadataError> {
-        if self.knows_snapshots
+        if self.supports_snapshots
             && let Some(path) = self.snapshot_path(InodeId::ROOT, &request.prefix, true)?
         {
             return self.list_in_snapshots(&path, request);
@@ -95,7 +95,7 @@ impl Access<'_> {
     /// Returns one page of the trash items that can be restored at `now`.
     ///
     /// # Errors
-    /// Those of [`Access::list`].
+    /// The caller may not list the prefix's directory, and has no grant below it.
     pub fn list_deleted(
         &self,
         now: ClusterTime,
@@ -123,7 +123,7 @@ impl Access<'_> {
     /// Returns one page of the open uploads.
     ///
     /// # Errors
-    /// Those of [`Access::list`].
+    /// The caller may not list the prefix's directory, and has no grant below it.
     pub fn list_uploads(&self, request: &ListUploads) -> Result<UploadList, MetadataError> {
         // Return the first non-empty page among the subtrees that the caller may list.
         let mut prefixes = self.listable(&request.prefix)?.into_iter();
@@ -148,7 +148,7 @@ impl Access<'_> {
         }
 
         // Fall back to the directories further down on which the caller has `list`.
-        let mut prefixes = self.ways()?.listable();
+        let mut prefixes = self.grant_paths()?.listable();
         if !prefixes.iter().any(|listable| listable.starts_with(path)) {
             return Err(self.deny(InodeId::ROOT, path, Right::List));
         }

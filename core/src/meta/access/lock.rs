@@ -27,11 +27,12 @@ pub(super) fn needed_for<'l>(locks: impl IntoIterator<Item = &'l Lock>) -> Right
 }
 
 impl Access<'_> {
-    /// Checks that the caller may hold a file with the requested locks.
+    /// Checks that the caller's session may hold a file open with the requested locks.
     ///
     /// Holding a file needs `read` or `write`. Locks that the session already has need no rights,
     /// so that it can always release them one by one.
     pub(in crate::meta) fn may_claim(&self, request: &SetClaim) -> Result<Permit, MetadataError> {
+        // `None` releases the file, which is always allowed.
         let Some(locks) = &request.locks else { return Ok(Permit::ALL) };
         if self.requester.is_privileged {
             return Ok(Permit::ALL);
@@ -98,10 +99,10 @@ impl Access<'_> {
         Ok(claim::find_conflict(self.view, request)?)
     }
 
-    /// Like [`Access::find_conflict`], but also checks the locks of expired sessions.
+    /// Looks for a conflicting lock in live sessions, and then in expired but resumable ones.
     ///
-    /// If no live lock conflicts, returns the expired sessions that do. The leader must forget them
-    /// before it replies.
+    /// If no live lock conflicts, returns the expired sessions that do. The leader must delete them
+    /// before it replies, so that they cannot resume and get their locks back.
     ///
     /// # Errors
     /// The caller may neither read nor write the file.

@@ -15,17 +15,17 @@ use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Lock, Right};
 use serde::{Deserialize, Serialize};
 
-/// A session, and a file that it claims.
+/// A session, and a file that it locks or holds open.
 type ClaimId = (SessionId, InodeId);
 
-/// Revokes each listed claim if its user still lacks the rights when the entry is applied.
+/// Revokes sessions' locks and holds on files, if their users still lack the rights when applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeClaims {
     /// At most [`CLAIMS_CHECKED_AT_ONCE`](crate::limit::CLAIMS_CHECKED_AT_ONCE) claims.
     pub claims: Vec<ClaimId>,
 }
 
-/// One pass of the leader's scan over all claims.
+/// One pass of the leader's scan that rechecks the rights for all claims (locks and held files).
 ///
 /// It checks only the claims that existed at its start, so new claims cannot prolong it.
 #[derive(Debug, Default)]
@@ -36,7 +36,8 @@ pub struct ClaimPass {
 }
 
 impl ClaimPass {
-    /// Checks the next batch of claims, and returns the ones to revoke.
+    /// Checks the next batch of claims (locks and held files). Returns those whose users lack
+    /// rights.
     ///
     /// Starts a new pass if the previous one is finished.
     ///
@@ -62,7 +63,7 @@ impl ClaimPass {
     }
 }
 
-/// Applies [`TakeClaims`]: checks each claim again, and revokes it if it is still forbidden.
+/// Revokes each listed session's locks and hold on a file, if its user still lacks the rights.
 pub fn take(tx: &mut Transaction<'_>, command: &TakeClaims) -> Result<(), MetadataError> {
     for &(session, inode) in &command.claims {
         if let Some(locks) = forbidden_locks(&tx.state, session, inode)? {
@@ -72,9 +73,10 @@ pub fn take(tx: &mut Transaction<'_>, command: &TakeClaims) -> Result<(), Metada
     Ok(())
 }
 
-/// Returns a claim's locks if its user no longer has the rights for the claim.
+/// Returns a session's locks on a file if its user may no longer open the file or hold them.
 ///
-/// Returns `None` if the claim is allowed or gone. A file that is not stored yet needs no rights.
+/// Returns `None` if the user still has the rights, or the session no longer holds the file. A file
+/// that is not stored yet needs no rights.
 fn forbidden_locks(
     view: &dyn StateReader,
     session: SessionId,

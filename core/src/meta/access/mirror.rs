@@ -37,6 +37,7 @@ pub fn all_mirrors(view: &dyn StateReader) -> Result<Vec<MirrorStatus>, Metadata
 fn status(view: &dyn StateReader, root: InodeId) -> Result<MirrorStatus, MetadataError> {
     let cluster = query::cluster(view)?.ok_or(Refusal::Unavailable)?.0.id;
     let counters = query::counters(view)?;
+    // Check whether the directory is in a bucket with versioning or, as the root, contains one.
     let has_versions = counters.versioned_buckets > 0
         && (root == InodeId::ROOT
             || bucket::versioned_among(view, &mark::above(view, root)?)?.is_some());

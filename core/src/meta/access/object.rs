@@ -125,7 +125,7 @@ impl Access<'_> {
     /// Returns one page of all versions and delete markers.
     ///
     /// # Errors
-    /// Those of [`Access::list_objects`].
+    /// There is no such bucket, or the caller may not list the prefix's directory.
     pub fn list_versions(
         &self,
         request: &ListVersions,
@@ -136,7 +136,7 @@ impl Access<'_> {
     /// Returns one page of the open multipart uploads.
     ///
     /// # Errors
-    /// Those of [`Access::list_objects`].
+    /// There is no such bucket, or the caller may not list the prefix's directory.
     pub fn list_multiparts(
         &self,
         request: &ListMultiparts,

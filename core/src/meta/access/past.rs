@@ -25,7 +25,7 @@ use crate::wire::metadata::{
 };
 use std::ops::Bound;
 
-/// A name or a prefix that leads into the snapshots of a root.
+/// A path or path prefix that leads into a directory's snapshots.
 pub(super) struct SnapshotPath<'p> {
     /// The live directory from which error messages resolve `text`.
     start: InodeId,
@@ -105,7 +105,9 @@ impl PageBuilder {
 }
 
 impl Access<'_> {
-    /// Like [`Access::open_entry`], for an inode in a snapshot or a name below it.
+    /// Looks up an inode in a snapshot, or a path below it.
+    ///
+    /// Also returns the chunk locations of a readable file that fits in one chunk group.
     ///
     /// # Errors
     /// The caller has no right on the name, or its directory is gone.
@@ -126,7 +128,7 @@ impl Access<'_> {
         self.with_locations(entry)
     }
 
-    /// Like [`Access::list_level`], for a directory in a snapshot that is given by id.
+    /// Returns one page of the entries of a directory in a snapshot. The directory is given by id.
     ///
     /// # Errors
     /// The directory is gone, or the caller may not list it and has no grant below it.
@@ -147,11 +149,13 @@ impl Access<'_> {
         &self,
         Revision { inode, commit: number }: Revision,
     ) -> Result<Option<(PastFile, Rights)>, MetadataError> {
+        // Snapshots are not visible through S3 gateways.
         if !inode.is_in_snapshots() || self.is_signed() {
             return Ok(None);
         }
 
         let id = inode.original();
+        // `NOW` stands for the virtual directory that lists the snapshots of `id`.
         let root = match number {
             CommitNumber::NOW => ROOTS.contains(self.view, id)?.then_some(id),
             _ => SNAPSHOTS.get(self.view, number)?.map(|info| info.root),
@@ -168,7 +172,7 @@ impl Access<'_> {
         }
 
         let rights = file.rights(self.view, &self.requester)?;
-        let is_visible = !rights.is_empty() || self.ways()?.contains(id);
+        let is_visible = !rights.is_empty() || self.grant_paths()?.contains(id);
         Ok(is_visible.then_some((file, rights)))
     }
 
@@ -196,7 +200,7 @@ impl Access<'_> {
                 && let Some(root) = path::directory_at(self.view, start, parent_path)?
                 && ROOTS.contains(self.view, root)?
             {
-                if self.look_at(&FileTarget::Inode(root))?.is_none() {
+                if self.check_visible(&FileTarget::Inode(root))?.is_none() {
                     return Ok(None);
                 }
                 let snapshot = Snapshot { root, number: CommitNumber::NOW };
@@ -212,13 +216,14 @@ impl Access<'_> {
         Ok(None)
     }
 
-    /// Like [`Access::find_entry`], for a path that leads into snapshots.
+    /// Looks up a file or directory by a path into snapshots, with the caller's rights on it.
     pub(super) fn find_in_snapshots(
         &self,
         path: &SnapshotPath<'_>,
         name: &FileName,
     ) -> Result<FoundEntry, MetadataError> {
-        if !self.knows_snapshots {
+        // Snapshots do not exist for a client whose build predates them.
+        if !self.supports_snapshots {
             return Ok(FoundEntry {
                 rights: self.requester.in_directory(self.view, path.directory)?,
                 ..NOT_FOUND
@@ -251,7 +256,8 @@ impl Access<'_> {
             },
         };
 
-        if rights.is_empty() && !self.ways()?.contains(id.unwrap_or(ABSENT)) {
+        // Without any right, the caller may see only directories that lead to its grants.
+        if rights.is_empty() && !self.grant_paths()?.contains(id.unwrap_or(ABSENT)) {
             return Err(self.deny(path.start, path.text, Right::Read));
         }
         match id {
@@ -287,7 +293,7 @@ impl Access<'_> {
         Ok(FoundEntry { entry: Some(entry), rights, ..NOT_FOUND })
     }
 
-    /// Like [`Access::list_level`], for a prefix that leads into snapshots.
+    /// Returns one page of a single directory's entries, for a prefix that leads into snapshots.
     pub(super) fn list_level_in_snapshots(
         &self,
         path: &SnapshotPath<'_>,
@@ -312,7 +318,7 @@ impl Access<'_> {
         if !rights.has(Right::List) {
             let deny = || self.deny(path.start, parent_path, Right::List);
             let Some(directory) = directory else { return Err(deny()) };
-            let subdirectories = self.ways()?.through(directory);
+            let subdirectories = self.grant_paths()?.through(directory);
             if subdirectories.is_empty() {
                 return Err(deny());
             }
@@ -378,7 +384,7 @@ impl Access<'_> {
         Ok(listing.page)
     }
 
-    /// Like [`Access::list`], for a prefix that leads into snapshots.
+    /// Returns one page of a recursive listing, for a prefix that leads into snapshots.
     ///
     /// The caller needs `list` on the prefix's directory.
     pub(super) fn list_in_snapshots(
@@ -490,7 +496,7 @@ impl Access<'_> {
         Ok(Some(SnapshotLocation { snapshot, directory: path.directory, outer, inner }))
     }
 
-    /// Like [`Access::rights_at`] in a snapshot, which allows at most `list` and `read`.
+    /// Returns the caller's rights on a path in a snapshot, which are at most `list` and `read`.
     fn rights_in_snapshot(
         &self,
         view: &PastView<'_>,
@@ -501,6 +507,7 @@ impl Access<'_> {
         Ok(access.rights_at(start, path)? & (Right::List | Right::Read))
     }
 
+    /// Reads an inode as it was in a snapshot. The snapshot must contain it.
     fn past_file(&self, snapshot: Snapshot, inode: InodeId) -> Result<PastFile, StateError> {
         PastFile::referred(&PastView::new(self.view, snapshot), snapshot, inode)
     }

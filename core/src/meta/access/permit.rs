@@ -35,7 +35,7 @@ impl Permit {
         }
     }
 
-    /// Like [`Permit::conceal`] for a file.
+    /// Hides a file's name and extended attributes, unless the caller may see them.
     pub fn conceal_file(self, file: &mut FileInfo) {
         if !self.shows_name {
             file.name = FileName::of_nameless(file.inode);
@@ -43,7 +43,7 @@ impl Permit {
         self.conceal_extended(&mut file.extended);
     }
 
-    /// Like [`Permit::conceal`] for a directory.
+    /// Clears the fields of a directory that the caller may not see.
     ///
     /// A caller without any right sees its id and its parent, but no counts, times or attributes.
     pub fn conceal_directory(self, directory: &mut DirectoryInfo) {

@@ -49,7 +49,7 @@ impl Access<'_> {
             return Ok(reply);
         }
 
-        let Some(permit) = self.look_at(target)? else {
+        let Some(permit) = self.check_visible(target)? else {
             return Ok(NOT_FOUND);
         };
 
@@ -97,6 +97,7 @@ impl Access<'_> {
             return Ok(WriteRestrictions::default());
         };
 
+        // Look for a bucket with versioning, or a read-only mirror, among the inode's ancestors.
         let marks = mark::of_inode(self.view, id, &record)?;
         Ok(WriteRestrictions {
             is_sealed: may_be_sealed && bucket::versioned_among(self.view, &marks)?.is_some(),
@@ -106,7 +107,7 @@ impl Access<'_> {
         })
     }
 
-    /// Like [`Access::find_entry`] for a name in a snapshot. Returns `None` for any other target.
+    /// Looks up a path that leads into snapshots. Returns `None` for any other target.
     fn find_in_snapshot(&self, target: &FileTarget) -> Result<Option<FoundEntry>, MetadataError> {
         let FileTarget::Path(FilePath { start, name, .. }) = target else { return Ok(None) };
         let Some(path) = self.snapshot_path(*start, name.as_bytes(), false)? else {
@@ -119,9 +120,12 @@ impl Access<'_> {
     ///
     /// The caller needs any right on the target, or a grant below it. A hidden path is refused, and
     /// a hidden id returns `None`.
-    pub(super) fn look_at(&self, target: &FileTarget) -> Result<Option<Permit>, MetadataError> {
+    pub(super) fn check_visible(
+        &self,
+        target: &FileTarget,
+    ) -> Result<Option<Permit>, MetadataError> {
         let permit = self.permit(target)?;
-        if !permit.rights.is_empty() || self.is_on_the_way(target)? {
+        if !permit.rights.is_empty() || self.leads_to_grant(target)? {
             return Ok(Some(permit));
         }
 
@@ -134,7 +138,7 @@ impl Access<'_> {
     /// Returns the metadata of a file.
     ///
     /// # Errors
-    /// Those of [`Access::find_entry`], and [`Refusal::NotFound`] if there is no such file.
+    /// The caller has no right on the path, or [`Refusal::NotFound`] if there is no such file.
     pub fn stat(&self, target: &FileTarget) -> Result<FileInfo, MetadataError> {
         if let Some(reply) = self.find_in_snapshot(target)? {
             return match reply.entry {
@@ -143,16 +147,17 @@ impl Access<'_> {
             };
         }
 
-        let permit = self.look_at(target)?.ok_or(Refusal::NotFound)?;
+        let permit = self.check_visible(target)?.ok_or(Refusal::NotFound)?;
         let mut info = attribute::stat(self.view, target)?;
         permit.conceal_file(&mut info);
         Ok(info)
     }
 
-    /// Like [`Access::find_entry`], but also locates a readable file that fits in one group.
+    /// Looks up a file or directory, and locates the chunks of a readable file with one chunk
+    /// group.
     ///
     /// # Errors
-    /// Those of [`Access::find_entry`].
+    /// The caller has no right on the path, or the directory where it starts is gone.
     pub fn open_entry(
         &self,
         target: &FileTarget,
@@ -186,7 +191,7 @@ impl Access<'_> {
 
         let request = LocateGroups { inode: file.inode, blob, first: GroupIndex(0), limit: 1 };
         if file.inode.is_in_snapshots() {
-            self.locate_kept(&request)
+            self.locate_snapshot_blob(&request)
         } else {
             content::locate(self.view, &request)
         }
@@ -195,10 +200,9 @@ impl Access<'_> {
     /// Returns the replication factor of a file, or of new files below a directory.
     ///
     /// # Errors
-    /// Those of [`Access::find_entry`], and [`Refusal::NotFound`] if there is no such file or
-    /// directory.
+    /// The caller has no right on the path, or [`Refusal::NotFound`] if the target does not exist.
     pub fn show_replication(&self, target: &FileTarget) -> Result<Replication, MetadataError> {
-        self.look_at(target)?.ok_or(Refusal::NotFound)?;
+        self.check_visible(target)?.ok_or(Refusal::NotFound)?;
         replication::show_replication(self.view, target)
     }
 
@@ -224,7 +228,7 @@ impl Access<'_> {
                 request.blob,
             )?;
             return if can_read {
-                self.locate_kept(request)
+                self.locate_snapshot_blob(request)
             } else {
                 Err(Refusal::NotFound.into())
             };
@@ -236,8 +240,11 @@ impl Access<'_> {
         content::locate(self.view, request)
     }
 
-    /// Locates the groups of a blob that a snapshot is known to keep.
-    fn locate_kept(&self, request: &LocateGroups) -> Result<Vec<GroupLocations>, MetadataError> {
+    /// Locates the chunk groups of a blob that a snapshot refers to. Does not check rights.
+    fn locate_snapshot_blob(
+        &self,
+        request: &LocateGroups,
+    ) -> Result<Vec<GroupLocations>, MetadataError> {
         Ok(locations::of_groups(self.view, request, &BLOBS.referred(self.view, request.blob)?)?)
     }
 
@@ -295,7 +302,7 @@ impl Access<'_> {
         copy_count::count_copies(self.view, &self.requester, request, live)
     }
 
-    /// Finds the files that use these blobs.
+    /// Finds the files that use these under-replicated blobs.
     ///
     /// # Errors
     /// [`Refusal::NotObserver`].

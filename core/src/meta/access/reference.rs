@@ -17,10 +17,10 @@ use crate::wire::metadata::{
 };
 
 impl Access<'_> {
-    /// Returns one page of the references of one kind.
+    /// Returns one page of the references to blobs of one kind, such as files or older versions.
     ///
     /// # Errors
-    /// Those of [`Access::list`].
+    /// The caller may not list the prefix's directory, and has no grant below it.
     pub fn list_references(
         &self,
         request: &ListReferences,
@@ -97,7 +97,10 @@ impl Access<'_> {
         Ok(descriptions)
     }
 
-    /// Requires `manage` on the reference. Only an administrator may change a snapshot's.
+    /// Checks that the caller may change the replication of a blob reference, such as an old
+    /// version.
+    ///
+    /// This needs `manage`. For a file in a snapshot, the caller must be an administrator.
     pub(in crate::meta) fn may_set_reference_copies(
         &self,
         request: &SetReferenceCopies,
@@ -108,7 +111,7 @@ impl Access<'_> {
         self.require_reference(request.reference, Right::Manage).map(|_| Permit::ALL)
     }
 
-    /// Reads a reference, and checks that the caller has `right` on it.
+    /// Reads a blob reference (such as a file, old version or upload), and checks `right` on it.
     fn require_reference(
         &self,
         id: ReferenceId,
@@ -117,6 +120,7 @@ impl Access<'_> {
         let reference =
             FoundReference::read(self.view, &self.grace()?, id)?.ok_or(Refusal::NotFound)?;
 
+        // An open upload has no file to check. Only its owner and administrators can see it.
         if let Some(target) = reference.record.target() {
             self.require(&target, right)?;
         } else if !listing::is_open_to(&reference, &self.requester)
@@ -127,6 +131,7 @@ impl Access<'_> {
         Ok(reference)
     }
 
+    /// Returns the rules that decide which trash items have expired at the current cluster time.
     fn grace(&self) -> Result<RemovalGrace, StateError> {
         RemovalGrace::read(self.view, query::time(self.view)?)
     }

@@ -54,7 +54,7 @@ pub(super) fn check_home(
     {
         for principal in grants::on(view, id)?.0.into_keys() {
             if is_foreign(view, id, &principal, name)? {
-                let directory = description::whole_name_of(view, id, &inodes::referred(view, id)?)?;
+                let directory = description::path_bytes_of(view, id, &inodes::referred(view, id)?)?;
                 return Err(Refusal::HomeShared(SharedHome { directory, principal }.into()).into());
             }
         }
@@ -77,6 +77,7 @@ fn is_foreign(
             other != user && !revocation::is_revoked(view, &Revoked::User(other.clone()))?
         }
         Principal::Group(_) => {
+            // An empty author means an administrator.
             !GRANTED_TO.referred(view, (holder.clone(), directory))?.author.is_empty()
         }
     })

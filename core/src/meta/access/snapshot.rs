@@ -35,7 +35,7 @@ impl Access<'_> {
         &self,
         request: &ChangeSnapshot,
     ) -> Result<Permit, MetadataError> {
-        if request.action == SnapshotAction::Delete && self.is_of_own_mirror(request)? {
+        if request.action == SnapshotAction::Delete && self.was_taken_by_own_mirror(request)? {
             return self.require(&request.directory, Right::List);
         }
 
@@ -48,7 +48,7 @@ impl Access<'_> {
     }
 
     /// Returns true if the caller's own mirror took the snapshot.
-    fn is_of_own_mirror(&self, request: &ChangeSnapshot) -> Result<bool, MetadataError> {
+    fn was_taken_by_own_mirror(&self, request: &ChangeSnapshot) -> Result<bool, MetadataError> {
         let root = match root::directory(self.view, &request.directory) {
             Err(MetadataError::Refused(_)) => return Ok(false),
             root => root?,
@@ -64,14 +64,14 @@ impl Access<'_> {
     /// Fails if the state cannot be read.
     pub fn list_roots(&self, request: &ListRoots) -> Result<RootPage, MetadataError> {
         let mut rows = ROOTS.range(..).after_key(request.after).scan();
-        let ways = self.ways()?;
+        let grant_paths = self.grant_paths()?;
 
         let mut page = RootPage::default();
         let mut budget = PageBudget::new(u32::MAX);
         let mut last_inode = None;
         while let Some((inode, record)) = rows.next(self.view)? {
             let may_list = self.requester.in_directory(self.view, inode)?.has(Right::List);
-            let is_visible = may_list || ways.contains(inode);
+            let is_visible = may_list || grant_paths.contains(inode);
             let directory =
                 if is_visible { Some(quota::directory_name(self.view, inode)?) } else { None };
 
@@ -106,7 +106,7 @@ impl Access<'_> {
         &self,
         request: &ListSnapshots,
     ) -> Result<Vec<SnapshotInfo>, MetadataError> {
-        let permit = self.look_at(&request.directory)?.ok_or(Refusal::NotFound)?;
+        let permit = self.check_visible(&request.directory)?.ok_or(Refusal::NotFound)?;
         let record = ROOTS
             .get(self.view, root::directory(self.view, &request.directory)?)?
             .unwrap_or_default();

@@ -85,7 +85,7 @@ impl Access<'_> {
         allocation::allocation_state(self.view, request)
     }
 
-    /// Returns the result of [`TakeOverUpload`] if the request changes nothing.
+    /// Answers a request to resume an upload, if that is possible without a log entry.
     ///
     /// Returns `None` if there is an upload to take over. The leader must then propose the command.
     ///
@@ -160,8 +160,8 @@ impl Access<'_> {
             return Ok(Permit::ALL);
         };
 
-        // Check by path too: the grant may be on a directory that was marked after the upload was
-        // opened.
+        // The upload recorded its ancestors with grants (`marked`) when it was opened. Check by
+        // path too, because another ancestor may have received its first grant since.
         if self.requester.below(self.view, &marked)?.has(Right::Write)
             || self.rights_at(InodeId::ROOT, name.as_bytes())?.has(Right::Write)
         {
@@ -216,7 +216,10 @@ impl Access<'_> {
         }
     }
 
-    /// Checks that the caller has `write` on a commit's target, and `read` on its base.
+    /// Checks that the caller may commit new content to a file.
+    ///
+    /// This needs `write` on the target, and `read` on the base revision whose bytes the commit
+    /// reuses.
     pub(in crate::meta) fn may_commit(
         &self,
         commit: &CheckedCommit,
@@ -286,7 +289,10 @@ impl Access<'_> {
         }
     }
 
-    /// Refuses to share part of a blob with a file below another marked directory.
+    /// Refuses to share part of a blob between files that may have different readers.
+    ///
+    /// That is the case if their nearest marked ancestors differ. A directory is marked if it is a
+    /// bucket, or has grants, a quota or snapshots.
     ///
     /// A read token covers a whole blob, so the target's readers could also read the parts that
     /// were left out. This applies to administrators too.
@@ -326,6 +332,8 @@ impl Access<'_> {
     }
 
     /// Returns the marked directories above a commit's target, or `None` if it is not found.
+    ///
+    /// A directory is marked if it is a bucket, or has grants, a quota or snapshots.
     fn marks_of_target(
         &self,
         target: &CommitTarget,
@@ -342,6 +350,8 @@ impl Access<'_> {
     }
 
     /// Returns the marked directories above a revision in a snapshot, the tree or the trash.
+    ///
+    /// A directory is marked if it is a bucket, or has grants, a quota or snapshots.
     fn marks_of_base(&self, base: Revision) -> Result<Option<MarkedDirectories>, MetadataError> {
         let snapshot_marks = match PastFile::of_revision(self.view, base)? {
             Some(file) => Some(mark::of_inode(&file.view(self.view), file.inode, &file.record)?),
@@ -356,14 +366,16 @@ impl Access<'_> {
         Ok(Some(TRASH.referred(self.view, old_version.trash)?.marked))
     }
 
-    /// Returns the marked directories above an inode, or `None` if it does not exist.
+    /// Returns an inode's ancestors that are buckets, or have grants, a quota or snapshots.
+    ///
+    /// Returns `None` if the inode does not exist.
     fn marks_of_inode(&self, id: InodeId) -> Result<Option<MarkedDirectories>, MetadataError> {
         let Some(record) = inodes::get(self.view, id)? else { return Ok(None) };
         Ok(Some(mark::of_inode(self.view, id, &record)?))
     }
 }
 
-/// Returns the spans of the base that the target reuses. The commit need not be valid.
+/// Returns the byte spans of the base revision that a commit reuses. The commit need not be valid.
 fn spans_of_base(commit: &CheckedCommit) -> Vec<FileSpan> {
     // `RangeSet` panics on empty ranges.
     let non_empty_range = |offset: u64, length: u64| {

@@ -98,7 +98,8 @@ impl Access<'_> {
             }
             None => false,
         };
-        if !may_list && !self.ways()?.contains(directory) {
+        // The caller may also see the names of the directories that lead to its grants.
+        if !may_list && !self.grant_paths()?.contains(directory) {
             *name = (&FileName::of_nameless(directory)).into();
         }
         Ok(())

@@ -29,7 +29,7 @@ pub fn add(
     set_up(tx, &SetUpUser { user: request.clone(), settings: UserSettings::default() })
 }
 
-/// Like [`add`], but with the given settings.
+/// Adds a user with the given settings. Returns its home directory, if it gets one.
 pub fn set_up(
     tx: &mut Transaction<'_>,
     SetUpUser { user: request, settings }: &SetUpUser,
@@ -47,6 +47,7 @@ pub fn set_up(
     let record = UserRecord { settings: (*settings).into(), ..UserRecord::default() };
     tx.put(USERS, name.clone(), &record);
 
+    // Create the home directory. If it is new and the user has a Unix owner, make it private.
     let Some(Home { directory, quota }) = home.clone() else { return Ok(None) };
     let mut make_home = MakeDirectory {
         path: directory.into(),
@@ -199,7 +200,9 @@ pub(super) fn check_usable(view: &dyn StateReader, user: &str) -> Result<(), Met
     Ok(())
 }
 
-/// Sets a user's note, and returns the old one. Only the trial format level has this command.
+/// Sets a user's note, and returns the old one.
+///
+/// This dummy command exists only to test upgrades to a future format level.
 pub fn set_note(tx: &mut Transaction<'_>, request: &SetNote) -> Result<u64, MetadataError> {
     let record = existing(&tx.state, &request.user)?;
     let old_note = *record.note;

@@ -1,4 +1,4 @@
-//! Finds the *ways* to a caller's grants: the directories between the root and each grant.
+//! Finds the paths to a caller's grants: the directories between the root and each grant.
 //!
 //! The caller needs no right to see these directories, but sees them only as bare directories.
 
@@ -14,14 +14,14 @@ use std::collections::BTreeMap;
 
 /// The directories on which a caller has grants, and all their ancestors.
 #[derive(Default)]
-pub struct Ways {
+pub struct GrantPaths {
     /// The parent and the name of each directory except the root.
     links: BTreeMap<InodeId, Link>,
     /// The directories whose grants allow the caller to list them.
     listable: Vec<InodeId>,
 }
 
-/// The work that [`Access::ways`] has spent on the grants of one author.
+/// The reads spent on finding the paths to the grants that one user (their author) created.
 #[derive(Default)]
 struct AuthorCost {
     /// The number of grants that were read.
@@ -30,8 +30,8 @@ struct AuthorCost {
     reads: usize,
 }
 
-impl Ways {
-    /// Returns true if a directory is on the way to a grant. The root always is.
+impl GrantPaths {
+    /// Returns true if the caller has a grant on or below a directory. Always true for the root.
     pub fn contains(&self, directory: InodeId) -> bool {
         directory == InodeId::ROOT || self.links.contains_key(&directory)
     }
@@ -78,7 +78,7 @@ impl Ways {
         Ok(reads)
     }
 
-    /// Returns a directory's full path with a trailing slash, or `None` if its way is unknown.
+    /// Returns a directory's full path with a trailing slash, or `None` if an ancestor is unknown.
     fn prefix_of(&self, mut directory: InodeId) -> Option<NameBytes> {
         let mut parts: Vec<&[u8]> = Vec::new();
         while directory != InodeId::ROOT {
@@ -99,18 +99,18 @@ impl Ways {
 }
 
 impl Access<'_> {
-    /// Finds the ways to the caller's grants, with a limited number of reads.
+    /// Finds the directories between the root and each of the caller's grants, with limited reads.
     ///
     /// Grants to the user itself come first, and grants to everyone last. Any user can give the
     /// caller grants. So each author has its own read limit, and cannot crowd out the grants of
     /// other authors.
-    pub(super) fn ways(&self) -> Result<Ways, StateError> {
-        self.ways_of(|principal| self.requester.is(principal))
+    pub(super) fn grant_paths(&self) -> Result<GrantPaths, StateError> {
+        self.paths_to_grants_of(|principal| self.requester.is(principal))
     }
 
-    /// Like [`Access::ways`], but ignores grants to everyone and to anonymous callers.
-    pub(super) fn own_ways(&self) -> Result<Ways, StateError> {
-        self.ways_of(|principal| self.is_own(principal))
+    /// Finds the directories that lead to the caller's grants, ignoring public grants.
+    pub(super) fn paths_to_own_grants(&self) -> Result<GrantPaths, StateError> {
+        self.paths_to_grants_of(|principal| self.is_own(principal))
     }
 
     /// Returns true if a grant to `principal` applies to the caller and is not public.
@@ -120,15 +120,21 @@ impl Access<'_> {
         !is_public && self.requester.is(principal)
     }
 
-    /// Finds the ways to the grants of the caller's user and groups that pass `is_included`.
-    fn ways_of(&self, is_included: impl Fn(&Principal) -> bool) -> Result<Ways, StateError> {
+    /// Finds the directories between the root and each grant to the caller's user or groups.
+    ///
+    /// Only principals that pass `is_included` count. Reads are limited in total, and for each
+    /// author (the user who created a grant).
+    fn paths_to_grants_of(
+        &self,
+        is_included: impl Fn(&Principal) -> bool,
+    ) -> Result<GrantPaths, StateError> {
         let mut principals = vec![Principal::User(self.requester.user.clone())];
         if !self.requester.is_mirror {
             let groups = self.requester.groups.iter().map(String::as_str).chain([EVERYONE]);
             principals.extend(groups.map(|group| Principal::Group(group.to_owned())));
         }
 
-        let mut ways = Ways::default();
+        let mut grant_paths = GrantPaths::default();
         let mut total_reads = 0;
         let mut costs = BTreeMap::<String, AuthorCost>::new();
 
@@ -143,8 +149,9 @@ impl Access<'_> {
                 let levels_max = if cost.reads < WAY_READS_PER_AUTHOR_MAX {
                     DEPTH_MAX
                 } else if author.is_empty() && cost.grants < WAY_READS_PER_AUTHOR_MAX {
-                    // Still find short ways: a user may have used up the reads by moving earlier
-                    // directories deep into the tree.
+                    // The read budget is spent, but still follow administrators' grants near the
+                    // root. A user may have wasted the budget by moving other granted directories
+                    // deep into the tree.
                     SHORT_WAY_LEVELS_MAX
                 } else {
                     // Skip the remaining grants of this author.
@@ -153,30 +160,31 @@ impl Access<'_> {
                 };
 
                 if rights.has(Right::List) {
-                    ways.listable.push(directory);
+                    grant_paths.listable.push(directory);
                 }
 
-                let reads = 1 + ways.add(self.view, directory, levels_max)?;
+                let reads = 1 + grant_paths.add(self.view, directory, levels_max)?;
                 cost.grants += 1;
                 cost.reads += reads;
                 total_reads += reads;
             }
         }
 
-        Ok(ways)
+        Ok(grant_paths)
     }
 
-    /// Returns true if a request names a directory on the way to a grant of the caller.
-    pub(super) fn is_on_the_way(&self, target: &FileTarget) -> Result<bool, MetadataError> {
+    /// Returns true if the target is the root, or a directory with a grant for the caller on or
+    /// below it.
+    pub(super) fn leads_to_grant(&self, target: &FileTarget) -> Result<bool, MetadataError> {
         let directory = match target {
             FileTarget::Path(path) => self.descend(path.start, path.name.as_bytes())?.directory,
             FileTarget::Inode(id) => Some(*id),
             FileTarget::Revision(_) => None,
         };
 
-        // Read the ways even if the target is missing, so that response times do not reveal whether
-        // it exists.
-        let ways = self.ways()?;
-        Ok(directory.is_some_and(|directory| ways.contains(directory)))
+        // Read the paths even if the target is missing, so that response times do not reveal
+        // whether it exists.
+        let grant_paths = self.grant_paths()?;
+        Ok(directory.is_some_and(|directory| grant_paths.contains(directory)))
     }
 }

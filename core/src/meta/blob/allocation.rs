@@ -56,7 +56,7 @@ impl PlaceGroup {
 
 /// The storage nodes that are assigned to a group of chunks.
 ///
-/// Like [`GroupPlacement`](crate::wire::metadata::GroupPlacement), but without addresses.
+/// The leader adds the nodes' addresses before it replies to the client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Allocation {
     /// The blob that the group is a part of.

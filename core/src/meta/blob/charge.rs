@@ -79,7 +79,7 @@ pub fn check_unreported(tx: &Transaction<'_>) -> Result<(), MetadataError> {
     if is_allowed { Ok(()) } else { Err(Refusal::TooManyUploads.into()) }
 }
 
-/// Returns the quota that an upload reserves in each of its marked directories.
+/// Returns the quota that an upload reserves in the directories above its target.
 fn reservation(upload: &UploadRecord) -> Charges {
     Charges { reserved: Amount::file(upload.charge.reserved_bytes), ..Charges::default() }
 }

@@ -14,13 +14,13 @@ use crate::meta::state::{BLOBS, FREED, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::wire::membership::FreedBlobs;
 
-/// Returns the list entry for an aborted upload, sized by the chunks reported so far.
+/// Returns an aborted upload's entry in the list of freed blobs, sized by its reported chunks.
 pub fn uploaded_so_far(number: BlobNumber, record: &BlobRecord, open: &OpenBlob) -> FreedBlob {
     let bytes = open.reported * u64::from(record.chunk_size.bytes());
     FreedBlob { blob: record.id(number), groups: open.groups, bytes }
 }
 
-/// Appends a blob to the list. A blob without groups is deleted at once instead.
+/// Queues a blob so that storage nodes delete its chunks. A blob without any is deleted at once.
 pub fn free(tx: &mut Transaction<'_>, freed: FreedBlob) -> Result<(), StateError> {
     let number = freed.blob.number;
     if freed.groups == 0 {
@@ -35,14 +35,16 @@ pub fn free(tx: &mut Transaction<'_>, freed: FreedBlob) -> Result<(), StateError
     Ok(())
 }
 
-/// Marks all listed blobs as urgent, so that the leader has their chunks deleted soon.
+/// Marks all blobs freed so far as urgent, so that the leader has their chunks deleted soon.
 pub fn hurry(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     tx.counters.urgent_before = FREED.bounds(&tx.state)?.next;
     tx.counters.displaced_bytes = 0;
     Ok(())
 }
 
-/// Counts freed bytes, such as those of aborted uploads, and calls [`hurry`] at a threshold.
+/// Counts freed bytes, such as those of aborted uploads, that still occupy disks.
+///
+/// Once they reach a fraction of the size of all files, their deletion becomes urgent.
 pub fn count_waste(tx: &mut Transaction<'_>, bytes: u64) -> Result<(), StateError> {
     let (threshold_min, threshold_max) = DISPLACED_BYTES_PER_BACKUP.into_inner();
     let threshold =
@@ -52,7 +54,7 @@ pub fn count_waste(tx: &mut Transaction<'_>, bytes: u64) -> Result<(), StateErro
     if tx.counters.displaced_bytes >= threshold { hurry(tx) } else { Ok(()) }
 }
 
-/// Returns one page of the blobs at list positions `from..before`, for nodes to delete.
+/// Returns one page of the freed blobs at queue positions `from..before`, for nodes to delete.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -72,7 +74,7 @@ pub fn freed_blobs(
     Ok(FreedBlobs { blobs: rows.iter().map(|(_, freed)| freed.blob).collect(), next })
 }
 
-/// Returns the total size in bytes of the listed blobs from position `from` on.
+/// Returns the total size in bytes of the freed blobs from queue position `from` on.
 ///
 /// Counts at most [`FREED_BLOBS_PER_HEARTBEAT_MAX`] blobs.
 ///

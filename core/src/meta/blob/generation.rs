@@ -29,6 +29,7 @@ impl StoreGenerations {
         view: &dyn StateReader,
         holder: &NodeCopies,
     ) -> Result<bool, StateError> {
+        // `verified` returns `None` exactly if the store was replaced.
         Ok(self.verified(view, holder)?.is_some())
     }
 

@@ -84,6 +84,7 @@ fn replace_keys<K: Key + Copy + PartialEq>(
 
 impl Key for RecordedNeed {
     fn write(&self, key: &mut Vec<u8>) {
+        // There are only two variants, so one boolean encodes them.
         (*self == RecordedNeed::Checks).write(key);
     }
 
@@ -93,6 +94,9 @@ impl Key for RecordedNeed {
 }
 
 /// Returns the repair that a group needs according to its own record.
+///
+/// `Copies` means that a chunk lacks replicas. `Checks` means that replicas are surplus or only
+/// partly verified, or that an erasure coding conversion is in progress.
 ///
 /// It does not consider whether nodes have died, restarted or registered with another store.
 fn need(index: GroupIndex, group: &GroupRecord, replication: u8) -> Option<RecordedNeed> {
@@ -124,7 +128,7 @@ fn need(index: GroupIndex, group: &GroupRecord, replication: u8) -> Option<Recor
     need
 }
 
-/// Returns the next page of a scan, and its cursor unless the scan has ended.
+/// Returns the next page of chunk groups for repair to check, and a cursor unless the scan ended.
 ///
 /// A page has at most `limit` and at most [`REPAIR_PAGE_MAX`] groups. A group can occur more than
 /// once.
@@ -135,6 +139,7 @@ pub fn scan_groups(
 ) -> Result<(Vec<GroupId>, Option<ScanCursor>), StateError> {
     let page = GroupPage { view, after: scan.after.as_ref(), limit: limit.min(REPAIR_PAGE_MAX) };
 
+    // `PLACED_ON` is keyed by (node, store generation, group), and `REPAIR_NEEDS` by (need, group).
     match scan.range {
         ScanRange::OnNode(node) => {
             page.read(PLACED_ON, [(node, 0, FIRST)..=(node, u32::MAX, LAST)], |key| key.2)
@@ -261,10 +266,11 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Sets the coding in the records of a group and of its parity.
+    /// Sets the erasure coding state in the records of a data group and its parity group.
     ///
-    /// Entering `Building` or `Leaving` marks all replicas as unverified: deletions will rely on
-    /// them, and their last check may be weeks old.
+    /// Starting a conversion (`Building` or `Leaving`) marks all replicas as unverified. The
+    /// conversion will delete redundant data, so the replicas that remain must be checked again
+    /// first.
     pub fn set_coding(
         &mut self,
         (number, index): GroupId,
@@ -275,7 +281,7 @@ impl Transaction<'_> {
             let mut group = GROUPS.referred(&self.state, (number, index))?;
             let old_stage = group.coding.replace(coding).map(|old| old.stage);
             if old_stage != Some(coding.stage) && coding.stage != CodingStage::Coded {
-                group.doubt_all();
+                group.mark_all_unverified();
             }
             self.put_group(number, index, &group, replication)?;
         }
@@ -297,6 +303,7 @@ impl Transaction<'_> {
         let new_entries = GroupEntries::of(id, group, new_replication);
         old_entries.replace_by(&new_entries, &mut self.state);
 
+        // A data group and its parity group store the same coding state, so count only the former.
         if !id.1.is_parity() {
             self.counters.coding.replace(
                 old_group.as_ref().and_then(|record| *record.coding),

@@ -27,7 +27,7 @@ pub fn of_groups(
         .collect()
 }
 
-/// Like [`of_groups`], but for the groups that an open upload has allocated so far.
+/// Returns the storage nodes for one page of the groups that an open upload has allocated.
 pub fn of_open(
     view: &dyn StateReader,
     request: &LocateOpenBlob,

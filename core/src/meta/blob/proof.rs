@@ -67,7 +67,7 @@ pub fn check_reports(
     Ok(reports)
 }
 
-/// Returns a primary's reports of unrecorded chunks in their group's current epoch.
+/// Keeps only a primary's reports of chunks that are unrecorded and in their group's current epoch.
 ///
 /// Only these reports need a log entry.
 ///

@@ -66,6 +66,9 @@ impl ReportedChunk {
 
     /// Returns true if the report names enough holders for its placement.
     ///
+    /// The quorum is a majority of `replication`, adjusted to the number of nodes that were
+    /// assigned.
+    ///
     /// The commit checks the cluster's current quorum later.
     fn has_quorum(&self, group: &GroupRecord, replication: u8) -> bool {
         let placement = group.placements().iter().find(|placement| placement.epoch == self.epoch);
@@ -208,9 +211,9 @@ pub fn take(
     Ok(())
 }
 
-/// Counts a loss if a chunk of the group lacks a write quorum of replicas.
+/// Increments the cluster's `losses` counter if a chunk of the group lacks a write quorum.
 ///
-/// After a loss, commits check the replicas of their chunks again.
+/// A commit rechecks its upload's replicas if this counter changed since the upload was opened.
 fn count_missing_quorum(
     tx: &mut Transaction<'_>,
     group: &GroupRecord,
@@ -248,6 +251,7 @@ pub fn record_copies(
         return Err(Refusal::Malformed.into());
     }
 
+    // Refuse reports from an earlier incarnation of the node.
     tx.reporter(*reporter, *incarnation)?;
     for report in reports {
         record_late_report(tx, *reporter, report)?;
@@ -278,6 +282,7 @@ fn record_late_report(
     let length = record.chunk_length(chunk.index);
     let has_quorum = chunk.has_quorum(&group, record.copies());
     let outcome = if chunk.is_known(&group) {
+        // A closed group has deleted replicas, which a late report could wrongly bring back.
         if group.is_closed() {
             return Ok(());
         }

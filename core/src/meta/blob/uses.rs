@@ -23,7 +23,7 @@ use std::ops::RangeInclusive;
 
 /// Iterates over the versions that use a blob.
 pub struct BlobUsers {
-    /// The user in the blob's own record, until it has been returned.
+    /// The version that is stored inline in the blob's record, until it has been returned.
     first: Option<VersionId>,
     others: RowScan<(BlobNumber, Reverse<InodeId>, Reverse<CommitNumber>), ()>,
 }
@@ -34,7 +34,7 @@ impl BlobUsers {
         BlobUsers::among(number, record, InodeId(0)..=InodeId(u64::MAX))
     }
 
-    /// Like [`BlobUsers::of`], but only for the versions of `inodes`.
+    /// Starts a scan of the versions that use the blob and belong to one of `inodes`.
     pub fn among(
         number: BlobNumber,
         record: &BlobRecord,
@@ -60,6 +60,7 @@ impl BlobUsers {
     }
 }
 
+/// Returns the key in `USES` which records that the file version `user` uses `blob`.
 fn key(blob: BlobNumber, user: VersionId) -> (BlobNumber, Reverse<InodeId>, Reverse<CommitNumber>) {
     (blob, Reverse(user.inode), Reverse(user.created))
 }
@@ -81,15 +82,17 @@ pub fn add(
             && BlobUsers::of(number, &record).next(&tx.state)?.is_none()
         {
             let length = record.length().unwrap_or(0);
-            let roots = keeping_roots(&tx.state, number)?;
+            let roots = snapshot_roots_using(&tx.state, number)?;
             if !roots.is_empty() {
                 *tx.counters.snapshot_bytes -= length;
             }
             for root in roots {
-                count_past_bytes(tx, root, -length.cast_signed())?;
+                count_snapshot_bytes(tx, root, -length.cast_signed())?;
             }
         }
 
+        // The first version is stored inline in the blob's record. Further ones get rows of their
+        // own.
         let BlobState::Stored { first_user, .. } = &mut record.state else {
             return Err(BLOBS.damaged(number).into());
         };
@@ -125,10 +128,11 @@ pub fn remove(
         tx.delete(USES, key(number, user));
     }
 
-    // After the last user, free the blob, or count its bytes for the snapshots that still keep it.
+    // If no file version uses the blob any more, free it. If snapshots still need it, charge its
+    // bytes to them instead.
     if BlobUsers::of(number, &record).next(&tx.state)?.is_none() {
         let roots = if *tx.counters.snapshot_roots > 0 {
-            keeping_roots(&tx.state, number)?
+            snapshot_roots_using(&tx.state, number)?
         } else {
             Vec::new()
         };
@@ -141,7 +145,7 @@ pub fn remove(
             *tx.counters.snapshot_bytes += length;
         }
         for root in roots {
-            count_past_bytes(tx, root, length.cast_signed())?;
+            count_snapshot_bytes(tx, root, length.cast_signed())?;
         }
     }
 
@@ -150,7 +154,7 @@ pub fn remove(
 
 /// Removes a snapshot's reference to a blob, and frees the blob if that was the last one.
 ///
-/// The reference is a past row of the file `owner`, saved for the snapshot `snapshot` of `root`.
+/// The reference is from the file `owner`, in the snapshot `snapshot` of the directory `root`.
 pub fn remove_past(
     tx: &mut Transaction<'_>,
     number: BlobNumber,
@@ -164,10 +168,12 @@ pub fn remove_past(
         return Ok(());
     }
 
-    let roots = keeping_roots(&tx.state, number)?;
+    // Only snapshots kept the blob. Stop charging `root` if none of its snapshots needs it any
+    // more.
+    let roots = snapshot_roots_using(&tx.state, number)?;
     let bytes = record.length().ok_or_else(|| BLOBS.damaged(number))?;
     if !roots.contains(&root) {
-        count_past_bytes(tx, root, -bytes.cast_signed())?;
+        count_snapshot_bytes(tx, root, -bytes.cast_signed())?;
     }
 
     if roots.is_empty() {
@@ -187,10 +193,14 @@ pub fn past_uses(
     PAST_USES.range(key(number, first_root)..key(number, InodeId(u64::MAX)))
 }
 
-/// Returns the directories whose snapshots have past rows that refer to a blob.
-fn keeping_roots(view: &dyn StateReader, number: BlobNumber) -> Result<Vec<InodeId>, StateError> {
+/// Returns the directories whose snapshots refer to a blob.
+fn snapshot_roots_using(
+    view: &dyn StateReader,
+    number: BlobNumber,
+) -> Result<Vec<InodeId>, StateError> {
     let mut roots = Vec::new();
     let mut next_root = InodeId(0);
+    // Read one key per directory, then seek past that directory's other keys.
     while let Some((_, root, ..)) = past_uses(number, next_root).keys(view, 1)?.pop() {
         roots.push(root);
         next_root = InodeId(root.0 + 1);
@@ -199,7 +209,7 @@ fn keeping_roots(view: &dyn StateReader, number: BlobNumber) -> Result<Vec<Inode
 }
 
 /// Adjusts the number of bytes that are stored only for snapshots, as counted for `root`.
-fn count_past_bytes(
+fn count_snapshot_bytes(
     tx: &mut Transaction<'_>,
     root: InodeId,
     difference: i64,
@@ -233,7 +243,7 @@ pub fn set_redundancy(
         let mut group = GROUPS.referred(&tx.state, (number, index))?;
         // Have the remaining replicas verified again before repair deletes the surplus. Their last
         // check may be weeks old.
-        let has_changed = new_replication < old_replication && group.doubt_all();
+        let has_changed = new_replication < old_replication && group.mark_all_unverified();
         tx.index_group((number, index), Some(&group), old_replication, new_replication)?;
         if has_changed {
             tx.put(GROUPS, (number, index), &group);

@@ -60,8 +60,9 @@ impl KeySecret {
 impl SecretRecord {
     /// Returns the secrets of a new cluster.
     pub fn new(tokens: TokenSecret) -> SecretRecord {
-        // This secret cannot equal a node's key: that is the HMAC of a shorter message, a number
-        // and 16 bytes.
+        // Derive the access key secret from the token secret. Storage node keys are derived from it
+        // too, but from shorter messages (a number and 16 bytes), so they cannot collide with this
+        // one.
         SecretRecord {
             tokens,
             keys: KeySecret(
@@ -119,7 +120,7 @@ pub fn has_ended(view: &dyn StateReader, id: &AccessKeyId) -> Result<bool, State
     origin::is_maker_revoked(view, CredentialId::AccessKey(id.clone()))
 }
 
-/// Like [`find`], but also fails if the key's maker is revoked.
+/// Returns an access key's record. Fails if it is missing, or if its creator was revoked.
 pub fn usable(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKeyRecord, MetadataError> {
     if has_ended(view, id)? { Err(BucketRefusal::NoSuchAccessKey.into()) } else { find(view, id) }
 }
@@ -202,11 +203,14 @@ pub fn remove(tx: &mut Transaction<'_>, user: &str, id: &str) {
 /// Returns the ids of a user's access keys.
 pub fn of_user(view: &dyn StateReader, user: &str) -> Result<Vec<String>, StateError> {
     let key = |id: &str| (user.to_owned(), id.to_owned());
+    // "~" sorts after every key id.
     let keys = USER_KEYS.range(key("")..key("~")).keys(view, ACCESS_KEYS_PER_USER_MAX)?;
     Ok(keys.into_iter().map(|(_, id)| id).collect())
 }
 
-/// Replaces the cluster's secret with one that existing access keys were made with.
+/// Restores the secret from which access keys are derived, after a recovery lost it.
+///
+/// Fails unless an existing access key was made with this secret.
 pub fn import(
     tx: &mut Transaction<'_>,
     &ImportKeySecret { secret }: &ImportKeySecret,

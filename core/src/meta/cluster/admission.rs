@@ -46,7 +46,7 @@ pub struct RecordKeyUse {
     pub presented: PresentedKey,
 }
 
-/// Like [`RecordKeyUse`], but for a key that the recovery key has certified.
+/// Records the first use of a key that the cluster's recovery key has certified.
 ///
 /// The cluster renews its certificates from now on, and it replaces the current key of its node or
 /// host. But if the recovery key certified the current key more recently, the presented key is
@@ -68,7 +68,9 @@ pub enum KeyVerdict {
     Unknown,
 }
 
-/// Decides whether the cluster accepts a key. The key must not be revoked.
+/// Decides whether a request's key is known, new but acceptable, or in need of admission.
+///
+/// After a recovery, an administrator must admit unknown keys. The key must not be revoked.
 ///
 /// # Errors
 /// [`Refusal::KeyNotAdmitted`]. [`JoinRefusal::KeyInUse`] if the key is listed with another role or
@@ -160,12 +162,15 @@ pub fn record_use(tx: &mut Transaction<'_>, command: &RecordKeyUse) -> Result<bo
     Ok(verdict == KeyVerdict::New)
 }
 
-/// Executes [`RecordRootKey`]. Returns true if the cluster accepts the key.
+/// Records a key that the cluster's recovery key has certified. Returns true if it is accepted.
+///
+/// The key replaces the current key of its node or host, unless that one was certified later.
 pub fn record_root_key(
     tx: &mut Transaction<'_>,
     command: &RecordRootKey,
 ) -> Result<bool, MetadataError> {
     let RecordRootKey { presented: presented @ PresentedKey { key, holder, .. } } = command;
+    // An unknown key that may predate the last recovery must wait for an administrator.
     if accepted_holder(&tx.state, *key)?.is_none() && needs_admission(&tx.state, presented)? {
         return record_use(tx, &RecordKeyUse { presented: presented.clone() });
     }
@@ -210,7 +215,9 @@ fn is_replaced_later(
     Ok(origin.is_some_and(|origin| origin.maker == Maker::RecoveryKey && origin.made > signed_at))
 }
 
-/// Admits a key for an administrator. Returns false if the cluster already accepts it.
+/// Accepts an unknown key at an administrator's request. Returns false if already accepted.
+///
+/// If the request names no holder, the key must be on the waiting list, which has its holder.
 pub fn admit(
     tx: &mut Transaction<'_>,
     AdmitKey { key, holder }: &AdmitKey,
@@ -254,7 +261,10 @@ fn accept(tx: &mut Transaction<'_>, key: KeyId, holder: &KeyHolder) -> Result<()
     Ok(())
 }
 
-/// Records a recovery's administrator, who is served before the revocation lists are back.
+/// Records and accepts the key of the administrator who ran a metadata recovery.
+///
+/// This key is served at once. Other clients must wait until the storage nodes have returned their
+/// revocation lists.
 pub fn set_recovery_admin(
     tx: &mut Transaction<'_>,
     admin: &RecoveryAdmin,

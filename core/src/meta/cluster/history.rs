@@ -24,7 +24,9 @@ pub struct ConfirmPosition {
     pub position: LogPosition,
 }
 
-/// Records that the next log entry was written by `leadership`.
+/// Records that the next log entry was written by `leadership`, one leader's time in office.
+///
+/// If the leadership has changed, saves the last log position of the previous one.
 pub fn enter(tx: &mut Transaction<'_>, leadership: LeadershipId) {
     let last = tx.counters.history.position;
     if last.leadership != leadership {

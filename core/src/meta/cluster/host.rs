@@ -26,7 +26,7 @@ use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The roles whose names are numbers.
+/// The roles whose members are identified by a number, as in `storage-2`.
 const NUMBERED: [Role; 4] = [Role::Host, Role::Metadata, Role::Storage, Role::Gateway];
 /// How many numbers of each role a recovery skips, because machines may have joined since the state
 /// was saved.
@@ -69,7 +69,7 @@ pub struct RecordHolder {
     pub holder: KeyHolder,
 }
 
-/// Executes [`Enrol`].
+/// Lets a user, or a host with its new nodes, join: checks the invitation and records their keys.
 pub fn enrol(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Enrolment, MetadataError> {
     let Enrol { sender, holder, nodes, now, .. } = command;
 
@@ -191,8 +191,8 @@ fn add_nodes(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Vec<KeyHolder>
             holder.role == role && (holder.host == host_holder.host || holder.host.is_none())
         };
         let id = match existing_holder(tx, key, fits)? {
-            Some(holder) => keep_number(tx, holder.node().ok_or(JoinRefusal::KeyInUse)?)?,
-            None => draw_number(tx, role)?,
+            Some(holder) => reserve_id(tx, holder.node().ok_or(JoinRefusal::KeyInUse)?)?,
+            None => allocate_id(tx, role)?,
         };
 
         let holder = KeyHolder { role, name: id.to_string(), host: host_holder.host.clone() };
@@ -215,8 +215,9 @@ fn add_host(tx: &mut Transaction<'_>, command: &Enrol) -> Result<KeyHolder, Meta
         return Err(Refusal::Malformed.into());
     }
 
-    let mut id = draw_number(tx, Role::Host)?;
+    let mut id = allocate_id(tx, Role::Host)?;
 
+    // A cluster that is founded with a single disk needs a special write quorum.
     let disks = command.nodes.iter().filter(|(role, _)| *role == Role::Storage).count();
     if id == NodeId(1) && tx.counters.storage_nodes == 0 && disks == 1 {
         tx.counters.topology = Topology::OneDisk;
@@ -226,7 +227,7 @@ fn add_host(tx: &mut Transaction<'_>, command: &Enrol) -> Result<KeyHolder, Meta
     let stem: String = name.chars().take(NAME_STEM_MAX).collect();
     if HOSTS.contains(&tx.state, name.clone())? {
         while HOSTS.contains(&tx.state, format!("{stem}-{id}"))? {
-            id = draw_number(tx, Role::Host)?;
+            id = allocate_id(tx, Role::Host)?;
         }
         name = format!("{stem}-{id}");
     }
@@ -267,9 +268,10 @@ pub fn record_holder(
                 return Err(JoinRefusal::NameInUse.into());
             }
 
-            // A metadata node's key has signed the revocations that storage nodes return after a
-            // recovery. At format level 1, it therefore stays valid until an operator revokes it.
-            // Keep its record, so that it stays listed and is not recorded again.
+            // Retire the old key, unless it is a metadata node's. Such a key has signed the
+            // revocation lists that storage nodes return after a recovery, so its record stays.
+            // From format level 2 on it is revoked, but its signatures stay valid for now. At level
+            // 1, an operator must revoke it.
             if holder.role != Role::Metadata {
                 retire_key(tx, old_key)?;
             } else if tx.has(Behaviour::AllCredentialsRevoked)
@@ -282,7 +284,7 @@ pub fn record_holder(
         }
 
         let id = NodeId(holder.name.parse().map_err(|_| Refusal::Malformed)?);
-        keep_number(tx, NodeName { role: holder.role, id })?;
+        reserve_id(tx, NodeName { role: holder.role, id })?;
         tx.put(HOSTS, name.clone(), &host);
     }
 
@@ -313,8 +315,8 @@ pub fn put_holder(tx: &mut Transaction<'_>, key: KeyId, holder: &KeyHolder) {
     }
 }
 
-/// Marks a node's id as taken, so that [`draw_number`] never returns it.
-fn keep_number(
+/// Marks a node's id as taken, so that [`allocate_id`] never returns it.
+fn reserve_id(
     tx: &mut Transaction<'_>,
     NodeName { role, id }: NodeName,
 ) -> Result<NodeId, MetadataError> {
@@ -325,7 +327,7 @@ fn keep_number(
 }
 
 /// Allocates the next unused id for a role.
-fn draw_number(tx: &mut Transaction<'_>, role: Role) -> Result<NodeId, MetadataError> {
+fn allocate_id(tx: &mut Transaction<'_>, role: Role) -> Result<NodeId, MetadataError> {
     let mut id = NodeId(tx.get(LAST_NUMBERS, role.to_string())?.unwrap_or(0).saturating_add(1));
     while role == Role::Storage && NODES.contains(&tx.state, id)? {
         id.0 += 1;
@@ -335,7 +337,7 @@ fn draw_number(tx: &mut Transaction<'_>, role: Role) -> Result<NodeId, MetadataE
     Ok(id)
 }
 
-/// Guards against joins that a recovery has lost.
+/// After a recovery, avoids conflicts with machines that joined since the state was saved.
 ///
 /// Skips the ids that may have been assigned since the state was saved. Drops the invitations,
 /// which may have been used up or revoked since.

@@ -23,7 +23,7 @@ pub struct AddInvitation {
     pub now: WallTime,
 }
 
-/// Executes [`AddInvitation`].
+/// Adds an invitation, and deletes the expired ones. Returns false if it already exists.
 pub fn add(
     tx: &mut Transaction<'_>,
     AddInvitation { info, now }: &AddInvitation,
@@ -53,7 +53,7 @@ pub fn delete(tx: &mut Transaction<'_>, key: KeyId) {
     origin::delete(tx, CredentialId::Invitation(key));
 }
 
-/// Returns the maker of an invitation, who also counts as the maker of keys that join with it.
+/// Returns the creator of an invitation, who also counts as the creator of keys that join with it.
 pub fn maker_of(info: &InvitationInfo) -> Maker {
     Maker::Key { key: info.by_key, name: info.by.clone() }
 }

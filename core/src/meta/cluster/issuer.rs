@@ -16,7 +16,9 @@ use crate::model::{
 };
 use crate::refusal::Refusal;
 
-/// Replaces the issuer. The leader has checked its certificate.
+/// Installs a new issuer: the intermediate authority that signs the cluster's certificates.
+///
+/// Earlier issuers stay valid until they are revoked. The leader has checked the new certificate.
 pub fn set(tx: &mut Transaction<'_>, command: &SetIssuer) -> Result<(), MetadataError> {
     let SetIssuer { certificate, id, key } = command.clone();
     let mut issuers = issuers(&tx.state)?;
@@ -58,7 +60,7 @@ pub fn revoke_earlier(
     Ok(earlier_ids)
 }
 
-/// Notes that a removed metadata node knows the keys of all issuers so far.
+/// Flags all certificate issuers as exposed, because a removed metadata node knows their keys.
 pub fn expose(tx: &mut Transaction<'_>, node: NodeId) -> Result<(), MetadataError> {
     if let Some(mut record) = tx.get(ISSUER, ())? {
         for issuer in &mut record.issuers {
@@ -98,11 +100,11 @@ pub fn signing_issuer(view: &dyn StateReader) -> Result<SetIssuer, MetadataError
     })
 }
 
-/// Returns true if the cluster has replaced `issuer`, which was made in the history `made_in`.
+/// Returns true if the certificate issuer `issuer` has been replaced by a newer one.
 ///
 /// A metadata node with a certificate from that issuer should then sign a new one. An unknown
-/// issuer may be newer than this state, so it counts as replaced only if it is from an earlier
-/// history.
+/// issuer may be newer than this state, so it counts as replaced only if its metadata history
+/// `made_in` is older than the current issuer's. Each recovery starts a new history.
 ///
 /// # Errors
 /// The state cannot be read.

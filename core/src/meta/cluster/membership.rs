@@ -101,7 +101,7 @@ pub fn change_settings(
         .into());
     }
 
-    // A stricter write quorum counts as a loss, so that commits check their replicas again.
+    // If the write quorum becomes stricter, increment `losses`, so that commits recheck replicas.
     if settings.write_domains_max > cluster.settings.write_domains_max {
         tx.counters.losses += 1;
     }
@@ -136,6 +136,8 @@ pub fn register(
         return Ok(previous.incarnation);
     }
 
+    // A new store or location can leave open uploads without a write quorum. Incrementing `losses`
+    // makes their commits recheck the replicas.
     let drops = previous.as_ref().map_or(0, |previous| previous.drops);
     let (incarnation, generation) = match &previous {
         Some(previous) => {
@@ -185,8 +187,8 @@ fn count_domains(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     let new_topology = tx.counters.topology.with_nodes(&domains);
     let old_topology = std::mem::replace(&mut tx.counters.topology, new_topology);
 
-    // With more domains, chunks of open uploads may no longer have a write quorum. Count a loss, so
-    // that their commits check them again.
+    // With more domains, chunks of open uploads may no longer have a write quorum. Increment
+    // `losses`, so that their commits check them again.
     let strictest_quorum =
         |topology| WriteQuorum::new(REPLICATION_MAX, topology, &ClusterSettings::default());
     if strictest_quorum(old_topology) != strictest_quorum(new_topology) {
@@ -262,6 +264,7 @@ pub fn excuse_members(
     command: &ExcuseMembers,
 ) -> Result<Vec<NodeId>, MetadataError> {
     let mut excused = tx.get(EXCUSED_MEMBERS, ())?.unwrap_or_default();
+    // An `until` that has already passed ends the node's maintenance.
     excused.0.extend(command.nodes.iter().map(|node| (*node, command.until)));
     excused.0.retain(|_, until| *until > tx.counters.time);
     if excused.0.len() > CHANGED_MEMBERS_MAX {

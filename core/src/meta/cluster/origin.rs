@@ -62,9 +62,7 @@ pub fn is_maker_revoked(view: &dyn StateReader, id: CredentialId) -> Result<bool
     }
 }
 
-/// Returns true if a key, or the issuer recorded as its maker, is revoked.
-///
-/// See [`Maker::Issuer`].
+/// Returns true if a key is revoked, or the issuer recorded as having certified it is.
 pub fn has_key_ended(view: &dyn StateReader, key: KeyId) -> Result<bool, StateError> {
     if is_revoked(view, &Revoked::Key(key))? {
         return Ok(true);
@@ -93,7 +91,9 @@ pub fn set_own_host(
     Ok(set_host(tx, key, host)?)
 }
 
-/// Records the host of a user's key, unless the key already has a host or has no origin.
+/// Records the host on which a user's key was created.
+///
+/// Does nothing if the key already has a host, or has no row in `ORIGINS`.
 pub fn set_host(tx: &mut Transaction<'_>, key: KeyId, host: &str) -> Result<(), StateError> {
     if let Some(origin) =
         ORIGINS.get(&tx.state, CredentialId::Key(key))?.filter(|origin| origin.host.is_none())
@@ -108,7 +108,7 @@ pub fn set_host(tx: &mut Transaction<'_>, key: KeyId, host: &str) -> Result<(), 
     Ok(())
 }
 
-/// Removes a host from all origins, because its name can be reused.
+/// Clears a removed host from the records of where keys were made, as its name can be reused.
 ///
 /// Returns the user keys that were made on it.
 pub fn forget_host(tx: &mut Transaction<'_>, host: &str) -> Result<Vec<KeyId>, StateError> {

@@ -107,8 +107,7 @@ fn keep(
     while let Some(oldest) = tx.counters.oldest_request
         && tx.counters.request_bytes + bytes > REQUESTS_KEPT_BYTES_MAX
     {
-        // A user with too many large results may not evict a young result to store another large
-        // one.
+        // Throttle a user who already stores many large results, rather than evict a recent result.
         let is_oldest_young = tx.counters.time.0.saturating_sub(oldest.0) < YOUNG_RESULT_MS;
         if bytes > SMALL_RESULT_BYTES_MAX
             && is_oldest_young

@@ -32,7 +32,10 @@ pub struct RecordListReport {
 }
 
 impl RecordListReport {
-    /// Returns true if the cluster waits for this report.
+    /// Returns true if the cluster still waits for this node's report on its revocation list.
+    ///
+    /// It waits after a recovery, and after a key that signed the list was replaced. In the second
+    /// case, the report counts only if the node has saved the list up to that key's revocation.
     ///
     /// # Errors
     /// The state cannot be read.
@@ -44,14 +47,15 @@ impl RecordListReport {
     }
 }
 
-/// Executes [`RecordListReport`].
+/// Records a storage node's report on its revocation list, and stops waiting for that report.
 pub fn record(tx: &mut Transaction<'_>, report: &RecordListReport) -> Result<(), MetadataError> {
+    // Refuse a report from an earlier incarnation of the node.
     tx.reporter(report.node, report.incarnation)?;
     end_recovery_wait(tx, report.node)?;
     Ok(end_signer_wait(tx, report.node, report.saved)?)
 }
 
-/// Stops waiting for the lists of these nodes after a recovery, as an administrator requests.
+/// Stops waiting for these nodes' revocation lists after a recovery, on an administrator's request.
 pub fn skip(
     tx: &mut Transaction<'_>,
     SkipRevocationLists { nodes }: &SkipRevocationLists,
@@ -66,13 +70,14 @@ pub fn skip(
     Ok(())
 }
 
-/// Stops waiting for a storage node that is removed.
+/// Stops waiting for a removed storage node to report on its revocation list.
 pub fn forget_node(tx: &mut Transaction<'_>, node: NodeId) -> Result<(), StateError> {
     end_recovery_wait(tx, node)?;
+    // Treat the node as if it had saved the whole list.
     end_signer_wait(tx, node, u64::MAX)
 }
 
-/// Stops waiting for a node's list after a recovery. Returns false if it was not awaited.
+/// Stops waiting for a node's revocation list after a recovery. Returns false if not awaited.
 fn end_recovery_wait(tx: &mut Transaction<'_>, node: NodeId) -> Result<bool, StateError> {
     let Some(mut recovery) = RECOVERY.get(&tx.state, ())? else { return Ok(false) };
     let was_awaited = recovery.awaited.remove(&node);
@@ -82,9 +87,10 @@ fn end_recovery_wait(tx: &mut Transaction<'_>, node: NodeId) -> Result<bool, Sta
     Ok(was_awaited)
 }
 
-/// Notes that a node has saved `saved_entries` entries with valid signatures.
+/// Records that a node has saved `saved_entries` revocations that are signed by valid keys.
 ///
-/// The signatures of replaced keys become invalid once all nodes have saved enough entries.
+/// A replaced metadata node key's signatures are accepted until every storage node has saved the
+/// list up to that key's revocation (`listed` entries). The last node's report ends this.
 fn end_signer_wait(
     tx: &mut Transaction<'_>,
     node: NodeId,
@@ -103,7 +109,7 @@ fn end_signer_wait(
     Ok(())
 }
 
-/// Records a recovery at time `at`, and makes clients wait for all storage nodes' lists.
+/// Records a recovery at `at`. Clients then wait for all storage nodes' revocation lists.
 pub fn await_all(tx: &mut Transaction<'_>, at: WallTime) -> Result<(), StateError> {
     if tx.has(Behaviour::KeyAdmission) {
         let awaited = storage_nodes(&tx.state)?;
@@ -112,7 +118,9 @@ pub fn await_all(tx: &mut Transaction<'_>, at: WallTime) -> Result<(), StateErro
     Ok(())
 }
 
-/// Keeps a revoked key's signatures valid until all storage nodes have a re-signed list.
+/// Keeps accepting a revoked key's signatures on the revocation list for now.
+///
+/// This ends when all storage nodes have saved a copy of the list that a valid key signed.
 pub fn keep_signatures(tx: &mut Transaction<'_>, key: KeyId) -> Result<(), StateError> {
     let mut keys = REPLACED_SIGNERS.get(&tx.state, ())?.unwrap_or_default().keys;
     let awaited = storage_nodes(&tx.state)?;
@@ -144,7 +152,7 @@ pub fn is_replaced_signer(view: &dyn StateReader, key: KeyId) -> Result<bool, St
     Ok(REPLACED_SIGNERS.get(view, ())?.is_some_and(|signers| signers.keys.contains(&key)))
 }
 
-/// Returns the storage nodes whose lists clients wait for.
+/// Returns the storage nodes that have not returned their revocation lists since a recovery.
 pub fn awaited(view: &dyn StateReader) -> Result<Vec<NodeId>, StateError> {
     Ok(RECOVERY.get(view, ())?.into_iter().flat_map(|recovery| recovery.awaited).collect())
 }

@@ -33,7 +33,7 @@ pub struct RecordRevocations {
     pub entries: Vec<Revoked>,
 }
 
-/// Adds an entry to the list. Returns false if the list has it already.
+/// Adds an entry to the revocation list. Returns false if the list has it already.
 ///
 /// # Errors
 /// [`Refusal::OwnAccess`] if the caller revokes its own name. [`Refusal::TooManyRevocations`].
@@ -65,7 +65,7 @@ pub fn revoke(tx: &mut Transaction<'_>, revoked: &Revoked) -> Result<bool, Metad
     Ok(true)
 }
 
-/// Lists a deleted access key or withdrawn rights, so that a recovery cannot restore them.
+/// Adds a deleted access key or right to the revocation list, so a recovery cannot restore it.
 ///
 /// Does nothing once the list has [`USER_REVOCATIONS_MAX`] entries.
 pub fn remember_deleted(tx: &mut Transaction<'_>, deleted: &Revoked) -> Result<(), MetadataError> {
@@ -95,8 +95,9 @@ pub fn revoke_key(
     revoke(tx, &Revoked::Key(key))
 }
 
-/// Adds the entries that the list lacks, and returns their number.
+/// Adds the entries that the revocation list lacks, and returns how many were new.
 pub fn record(tx: &mut Transaction<'_>, command: &RecordRevocations) -> Result<u64, MetadataError> {
+    // A removed metadata node still knows the certificate signing keys, so flag them as exposed.
     for entry in &command.entries {
         if let Revoked::Member(node) = entry {
             issuer::expose(tx, *node)?;
@@ -129,7 +130,7 @@ pub fn revocations(view: &dyn StateReader, first: u64) -> Result<Vec<Revoked>, S
     Ok(rows.into_iter().map(|(_, revoked)| revoked).collect())
 }
 
-/// Like [`revocations`], but ignores entries that a build of this format level cannot decode.
+/// Returns one page of the revocation list, without entries that format level `level` lacks.
 ///
 /// Ignored entries do not count towards the position `first`.
 ///

@@ -17,27 +17,32 @@ use crate::model::{Mirror, UploadTarget};
 pub struct ChargedTarget {
     /// The marked directories above the target.
     pub marked: MarkedDirectories,
-    /// See [`UploadCharge::credit`](crate::meta::record::UploadCharge::credit).
+    /// The amount that the commit will free by replacing a file. Quota checks subtract it.
     pub credit: Amount,
 }
 
 impl ChargedTarget {
-    /// Looks up the target of an upload. It must exist, as [`upload::copies`] checks.
+    /// Finds the directories whose quotas an upload counts against, and its credit in them.
+    ///
+    /// The credit is the amount by which the upload may exceed those quotas. The target must exist.
     pub fn find(
         view: &dyn StateReader,
         target: &UploadTarget,
     ) -> Result<ChargedTarget, MetadataError> {
         let mut charged_target = ChargedTarget::find_marked(view, target)?;
 
-        // Give unlimited credit in a mirror's target during a round. Only the round can upload
-        // there, and its quotas are checked at its end.
+        // While a mirror is updating its target, give unlimited credit. Only the mirror can upload
+        // there, and quotas are checked when it finishes.
         if mirrors_above(view, target)?.iter().any(|(_, mirror)| mirror.session().is_some()) {
             charged_target.credit = Amount { bytes: u64::MAX.into(), files: u64::MAX.into() };
         }
         Ok(charged_target)
     }
 
-    /// Like [`ChargedTarget::find`], but ignores mirrors.
+    /// Finds the directories whose quotas an upload counts against, and its credit, ignoring
+    /// mirrors.
+    ///
+    /// The credit is the amount that the commit will free by replacing or overwriting a file.
     fn find_marked(
         view: &dyn StateReader,
         target: &UploadTarget,
@@ -73,6 +78,7 @@ impl ChargedTarget {
                     credit: Amount::default(),
                 })
             }
+            // An append frees no bytes, but it does not add a file if one exists.
             UploadTarget::Append(path) => match path::occupant(view, path)? {
                 (_, Some(file)) => Ok(ChargedTarget { credit: Amount::file(0), ..of_file(file)? }),
                 (directory, None) => Ok(ChargedTarget {
@@ -160,6 +166,7 @@ pub fn place_group(
     let allocation = allocation::allocate(tx, request)?;
 
     if is_new {
+        // Check the quotas, and that the trash leaves space for at least one more byte.
         quota::settle(tx)?;
         quota::check_trash(&tx.state, &upload::read(&tx.state, request.blob)?.upload.marked, 1)?;
         charge::check_unreported(tx)?;

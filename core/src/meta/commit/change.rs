@@ -20,13 +20,16 @@ use crate::model::{
 use crate::name::FileName;
 use crate::refusal::Refusal;
 
-/// Executes a commit. If it is refused, another commit can still use its upload.
+/// Creates or edits a file with the content of a commit.
+///
+/// If the commit is refused, another commit can still use its upload.
 pub fn execute(
     tx: &mut Transaction<'_>,
     commit: &CheckedCommit,
 ) -> Result<Committed, MetadataError> {
     check_fields(commit)?;
 
+    // Turn the upload, if any, into a stored blob. An empty blob needs no record.
     let blob = match &commit.upload {
         None => None,
         Some(CheckedUpload::Small(small)) => {
@@ -81,6 +84,7 @@ pub fn execute(
         CommitTarget::Part(part) => multipart::store_part(tx, &content, part),
     }?;
 
+    // Refuse a caller who has too many overwritten bytes waiting to be freed.
     if commit.upload.is_some() {
         quota::check_displaced(tx, committed.file.inode)?;
     }
@@ -94,6 +98,7 @@ fn check_fields(commit: &CheckedCommit) -> Result<(), Refusal> {
         return Err(Refusal::TooLarge);
     }
 
+    // `copies_ranges` is true if any range takes its bytes from the base revision.
     let fits_mode = match (mode, target) {
         (CommitMode::Replace, _) => base.is_some() || !commit.copies_ranges(),
         (CommitMode::InPlace, CommitTarget::Inode(_)) => base.is_some() == commit.copies_ranges(),
@@ -153,6 +158,8 @@ fn edit(
     else {
         return Err(Refusal::NotRegularFile.into());
     };
+
+    // Refuse the edit if the session has lost its lock on the file, or S3 makes the file immutable.
     claim::check_not_lost(tx, id)?;
     bucket::check_unsealed(tx, &old)?;
 
@@ -163,10 +170,11 @@ fn edit(
         CommitMode::Merge => content.merge(tx, id, *redundancy, current)?,
     };
 
-    let is_overwritten =
+    let replaces_all_content =
         commit.mode == CommitMode::Replace && commit.base.is_none_or(|base| base.inode != id);
-    let body = version::set(tx, id, Some(&old), version, *redundancy, is_overwritten)?;
+    let body = version::set(tx, id, Some(&old), version, *redundancy, replaces_all_content)?;
 
+    // Update the inode. A merge only defragments the file, so it does not count as a change.
     let previous = Some(Revision { inode: id, commit: current.commit });
     let old_totals = current.totals();
     let mut record = InodeRecord { body, ..old };
@@ -181,6 +189,8 @@ fn edit(
     }
     inodes::put(tx, id, &record)?;
 
+    // A compaction may use up to twice the quota. If a nameless file grows, check its quotas
+    // explicitly, because it is not charged to them.
     let is_compaction = commit.mode == CommitMode::Merge
         && record.version().is_some_and(|version| only_compacts(old_totals, version.totals()));
     if is_compaction {

@@ -35,7 +35,7 @@ fn row_of(upload: &Multipart) -> (InodeId, NameBytes, MultipartId) {
     (upload.key.bucket, upload.key.text(), upload.id)
 }
 
-/// Returns an open upload.
+/// Returns the record of an open multipart upload. Fails if it or its bucket does not exist.
 pub fn existing(
     view: &dyn StateReader,
     upload: &Multipart,
@@ -44,7 +44,7 @@ pub fn existing(
     Ok(MULTIPARTS.get(view, row_of(upload))?.ok_or(BucketRefusal::NoSuchUpload)?)
 }
 
-/// Starts an upload. It fails early if the object could not be created now.
+/// Starts a multipart upload. Fails early if the object could not be created now.
 pub fn create(
     tx: &mut Transaction<'_>,
     request: &CreateMultipart,
@@ -54,10 +54,13 @@ pub fn create(
     if key.is_directory {
         return Err(Refusal::NameConflict.into());
     }
+
+    // Validate the attributes, the object lock and the path length. The results are discarded.
     facts::check_size(tx, &properties.extended)?;
     retention::start(tx, &mut ObjectRecord::default(), Some(&bucket), properties.lock)?;
     bucket.name.directory().join(key.name.as_bytes()).map_err(|_| Refusal::NameTooLong)?;
 
+    // The open upload counts as one empty file in the quotas above its key.
     let marked = mark::above(&tx.state, path::occupant(&tx.state, &key.path())?.0)?;
     usage::charge_row(tx, &marked, 1);
 
@@ -99,6 +102,7 @@ pub fn store_part(
         versioning::discard(tx, old_part, None)?;
     }
 
+    // Store the part as a file without a name.
     let directory = path::last_directory(&tx.state, &part.upload.key.path())?;
     let properties = ObjectProperties::default();
     let file =
@@ -111,6 +115,8 @@ pub fn store_part(
     if tx.has(Behaviour::ChargesData) {
         credit_replaced(tx, &part.upload.key)?;
     }
+
+    // Index the part's file by its bucket, key and upload.
     let index_row = KeptAs::part(
         part.upload.key.bucket,
         part.upload.key.text(),
@@ -192,6 +198,7 @@ pub fn complete(
     let committed =
         new_file::create_object(tx, &content, &new_object, Some((upload.id, parts.len() as u16)))?;
 
+    // Record the parts with the new object, renumbered from 1.
     for (JoinedPart { id, info, content }, number) in parts.into_iter().zip(1..) {
         tx.delete(PARTS, (upload.id, info.number.into()));
         tx.put(VERSION_PARTS, (committed.file.commit, number.into()), &PartInfo { number, ..info });
@@ -282,6 +289,7 @@ pub fn abort(
     AbortMultipart { upload }: &AbortMultipart,
 ) -> Result<(), MetadataError> {
     let record = existing(&tx.state, upload)?;
+    // An abort must succeed even if a quota is exceeded.
     tx.usage.allowance = QuotaAllowance::Unlimited;
     end(tx, row_of(upload), &record)?;
     free_parts(tx, upload.id)?;
@@ -294,6 +302,7 @@ pub fn end(
     row: (InodeId, NameBytes, MultipartId),
     record: &MultipartRecord,
 ) -> Result<(), StateError> {
+    // Refund the one file that the open upload counted as in quotas.
     usage::charge_row(tx, &record.marked, -1);
 
     let (_, _, upload) = row;

@@ -33,12 +33,12 @@ pub struct NewContent<'c> {
 /// The version of a file after a commit.
 pub struct NewVersion {
     pub version: VersionRecord,
-    /// See [`Committed::crowded`](crate::model::Committed::crowded).
+    /// The file ranges that are now so fragmented that the client should merge their extents.
     pub crowded: Vec<FileSpan>,
 }
 
 impl<'c> NewContent<'c> {
-    /// Draws a commit number, and converts the commit's ranges into extents.
+    /// Allocates a commit number, and converts the commit's ranges into extents.
     ///
     /// Fails unless the ranges are in order, lie within the file, and use all bytes of the blob.
     pub fn new(
@@ -120,10 +120,11 @@ impl<'c> NewContent<'c> {
         NewContent { added, ..self }
     }
 
-    /// Returns true if the commit copies exactly the bytes of its base.
+    /// Returns true if the commit is an exact copy of its base revision.
     pub fn is_whole_copy(&self, base: &FoundVersion) -> bool {
         let is_in_place =
             |range: &EditedRange| range.source == RangeSource::Base(range.span.offset);
+        // `undone` is set if the base has been edited in place since that revision.
         base.undone.is_none()
             && base.version.size == self.commit.size
             && self.commit.ranges.iter().all(is_in_place)
@@ -269,7 +270,11 @@ impl<'c> NewContent<'c> {
         Ok(NewVersion { version, crowded })
     }
 
-    /// Writes the ranges into the current version, except where it has changed since the base.
+    /// Defragments a file: replaces ranges of its current version with the same bytes, uploaded
+    /// again.
+    ///
+    /// Skips bytes that have changed since the base revision, from which the client read them.
+    /// Fails if the whole version was replaced since.
     pub fn merge(
         &self,
         tx: &mut Transaction<'_>,
@@ -286,6 +291,7 @@ impl<'c> NewContent<'c> {
             .flatten()
             .filter(|base| base.version.created == current.created)
             .ok_or(Refusal::Replaced)?;
+        // `undone` is `None` if the base is still the latest revision.
         if base.undone.is_none() && self.commit.size != current.size {
             return Err(Refusal::InconsistentCommit.into());
         }
@@ -319,8 +325,8 @@ impl<'c> NewContent<'c> {
                 editor.insert(tx, part)?;
             }
 
-            // Record the outdated parts as displaced, although no revision has them. This frees the
-            // blob later, even if none of it is used.
+            // Record the skipped parts of the upload as overwritten bytes, although no revision
+            // contains them. Their expiry later frees the blob, even if the file uses none of it.
             for unused in changed_ranges
                 .overlapping(extent.span.range())
                 .filter_map(|range| extent.within(range.clone().into()))

@@ -4,7 +4,7 @@ use super::checked::CheckedUpload;
 use super::new_content::{NewContent, NewVersion};
 use crate::format::Behaviour;
 use crate::id::{InodeId, Revision};
-use crate::meta::inode::facts::{self, Facts, Origin};
+use crate::meta::inode::facts::{self, NewAttributes, Origin};
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::version::FoundVersion;
@@ -100,6 +100,7 @@ impl<'c> NewFile<'c> {
         )?);
         let id = reservation::use_id(tx, self.inode.id)?;
 
+        // Write the content, and start the record of its S3 metadata.
         let NewVersion { mut version, crowded } =
             content.replace(tx, id, redundancy, base.as_ref())?;
         let mut object =
@@ -109,12 +110,13 @@ impl<'c> NewFile<'c> {
             object.digests = Some(digests.clone());
         }
 
-        let (stated_facts, origin) = self.stated_facts(tx, content, base.as_ref())?;
-        let file_type = stated_facts.attributes.file_type;
+        let (initial_attributes, origin) = self.initial_attributes(tx, content, base.as_ref())?;
+        let file_type = initial_attributes.attributes.file_type;
         let marked_directories = |tx: &Transaction<'_>| {
             mark::of_inode(&tx.state, directory, &inodes::referred(&tx.state, directory)?)
         };
 
+        // Link the file into its place, and fill in the attributes that it inherits there.
         let (place, mut facts) = match self.place {
             NewPlace::Nameless => {
                 // A nameless file starts in the trash, so that it expires unless it gets a name.
@@ -123,9 +125,12 @@ impl<'c> NewFile<'c> {
                     marked_directories(tx)?,
                 );
                 let trash_key = trash::add(tx, Retention::Brief, &item);
-                (InodePlace::Trash(trash_key), stated_facts.complete(tx, origin, directory, None)?)
+                (
+                    InodePlace::Trash(trash_key),
+                    initial_attributes.complete(tx, origin, directory, None)?,
+                )
             }
-            NewPlace::Part => (InodePlace::Kept(marked_directories(tx)?), stated_facts),
+            NewPlace::Part => (InodePlace::Kept(marked_directories(tx)?), initial_attributes),
             NewPlace::Name(path, replaced) => {
                 let link = Link { directory, component: path.name.base().into() };
                 let unlink = |id| {
@@ -142,7 +147,7 @@ impl<'c> NewFile<'c> {
                 let first = entries::add(tx, path, EntryTarget::File(id), None)?;
                 self.begin_version(tx, &first, file_type, &mut object)?;
                 let facts =
-                    stated_facts.complete(tx, origin, first.directory, replaced.as_ref())?;
+                    initial_attributes.complete(tx, origin, first.directory, replaced.as_ref())?;
                 (InodePlace::Linked { first, count: 1 }, facts)
             }
         };
@@ -156,7 +161,7 @@ impl<'c> NewFile<'c> {
         }
 
         let body = version::set(tx, id, None, version, redundancy, false)?;
-        let Facts { attributes, extended } = facts;
+        let NewAttributes { attributes, extended } = facts;
         let record = InodeRecord {
             attributes,
             changed: tx.request.time,
@@ -170,24 +175,28 @@ impl<'c> NewFile<'c> {
         Ok(CreatedFile { id, record, crowded })
     }
 
-    /// Returns the attributes that the file gets from its request and from its base.
-    fn stated_facts(
+    /// Returns the attributes that a new file gets from its request, and from the file that it
+    /// copies.
+    ///
+    /// The second value says whether the file is such a copy.
+    fn initial_attributes(
         &self,
         tx: &Transaction<'_>,
         content: &NewContent<'_>,
         base: Option<&FoundVersion>,
-    ) -> Result<(Facts, Origin), MetadataError> {
+    ) -> Result<(NewAttributes, Origin), MetadataError> {
         let commit = content.commit;
-        let is_whole = base.is_some_and(|base| content.is_whole_copy(base));
-        let mut facts = Facts::stated(commit.attributes.apply(self.inode.attributes));
+        let is_exact_copy = base.is_some_and(|base| content.is_whole_copy(base));
+        let mut facts = NewAttributes::stated(commit.attributes.apply(self.inode.attributes));
 
-        // An object takes the attributes of its base only if it is a whole copy of the base.
-        let is_copy = self.properties.is_none()
-            || is_whole
+        // A plain file always takes attributes from its base revision. An S3 object, which has
+        // `properties`, does so only if it is an exact copy.
+        let inherits_from_base = self.properties.is_none()
+            || is_exact_copy
                 && matches!(self.place, NewPlace::Name(..))
                 && tx.has(Behaviour::CommonFacts);
         let source = match commit.base {
-            Some(revision) if is_copy => facts_of(tx, revision)?,
+            Some(revision) if inherits_from_base => attributes_at(tx, revision)?,
             _ => None,
         };
         let origin = if source.is_some() { Origin::Copy } else { Origin::File };
@@ -196,12 +205,12 @@ impl<'c> NewFile<'c> {
             (None, None) => {}
             (None, Some(source)) => {
                 facts.extended = source.extended;
-                if !is_whole {
+                if !is_exact_copy {
                     facts::drop_outdated(tx, &mut facts.extended);
                 }
             }
             (Some(properties), source) => {
-                if let Some(Facts { attributes, mut extended }) = source {
+                if let Some(NewAttributes { attributes, mut extended }) = source {
                     facts.attributes.mode = attributes.mode.map(|mode| mode.without_set_id());
                     facts.attributes.owner = attributes.owner;
                     extended.0.retain(|name, _| !name.starts_with(S3_ATTRIBUTES));
@@ -239,7 +248,10 @@ impl<'c> NewFile<'c> {
 }
 
 /// Returns the attributes that a file had at a revision, or else its current ones.
-fn facts_of(tx: &Transaction<'_>, revision: Revision) -> Result<Option<Facts>, MetadataError> {
+fn attributes_at(
+    tx: &Transaction<'_>,
+    revision: Revision,
+) -> Result<Option<NewAttributes>, MetadataError> {
     let file = match PastFile::of_revision(&tx.state, revision)? {
         Some(past) => Some(past.record),
         None => tx.get(INODES, revision.inode)?,
@@ -249,18 +261,25 @@ fn facts_of(tx: &Transaction<'_>, revision: Revision) -> Result<Option<Facts>, M
         .as_ref()
         .and_then(InodeRecord::version)
         .is_some_and(|version| version.commit == revision.commit);
-    let old = if is_current {
+    let old_version = if is_current {
         None
     } else {
         version::find_old(&tx.state, Some(tx.counters.time), revision)?
     };
-    let old_facts =
-        old.and_then(|old| Some(Facts { attributes: old.attributes, extended: old.extended.0? }));
-    Ok(old_facts
-        .or(file.map(|InodeRecord { attributes, extended, .. }| Facts { attributes, extended })))
+    let old_attributes = old_version.and_then(|old_version| {
+        Some(NewAttributes {
+            attributes: old_version.attributes,
+            extended: old_version.extended.0?,
+        })
+    });
+    Ok(old_attributes.or(
+        file.map(|InodeRecord { attributes, extended, .. }| NewAttributes { attributes, extended })
+    ))
 }
 
-/// Creates an S3 object. See [`NewFile::upload`] for `upload`.
+/// Creates an S3 object, replacing any current object with the same key.
+///
+/// If a multipart upload creates the object, `upload` has its id and its number of parts.
 pub fn create_object(
     tx: &mut Transaction<'_>,
     content: &NewContent<'_>,
@@ -273,6 +292,7 @@ pub fn create_object(
     let (directory, replaced) = path::occupant(&tx.state, &path)?;
 
     let mut attributes = FileAttributes::from(tx.request.time);
+    // At format level 1, an object gets a fixed mode and the Unix owner of its bucket.
     if !tx.has(Behaviour::CommonFacts) {
         attributes.mode = Some(OBJECT_MODE.into());
         attributes.owner = inodes::referred(&tx.state, key.bucket)?.attributes.owner;
@@ -324,7 +344,12 @@ pub fn check_nameless(
     quota::check_space(&tx.state, &marked, Amount::file(file.stored_bytes()), Amount::default())
 }
 
-/// Returns the number of replicas of a new file. See [`NewInode::replication`].
+/// Chooses the replication factor of a new file.
+///
+/// An explicit factor comes first, and then that of the upload if there is no base revision.
+/// Otherwise the result is the highest factor among the directory, the upload and the base.
+///
+/// `is_listed` is false for a nameless file, which is not raised to its directory's factor.
 fn copies(
     tx: &Transaction<'_>,
     content: &NewContent<'_>,

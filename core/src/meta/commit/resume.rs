@@ -53,7 +53,7 @@ impl From<ResumeUpload> for TakeOverUpload {
 
 /// The progress of one group of an open upload.
 ///
-/// Like [`crate::wire::metadata::UploadGroup`], but without addresses.
+/// The leader adds the nodes' addresses before it replies to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenGroup {
     /// The storage nodes that are currently assigned to the group.
@@ -95,7 +95,7 @@ pub fn resume(
     Ok(reply)
 }
 
-/// Returns the result of [`TakeOverUpload`] if the request changes nothing.
+/// Answers a request to resume an upload, if that is possible without a log entry.
 ///
 /// Returns `None` if there is an upload to take over. The leader must then write the command to the
 /// log.
@@ -124,7 +124,9 @@ fn resumed(UploadRecords { upload, blob, open }: &UploadRecords) -> FoundUpload 
     })
 }
 
-/// Finds the newest open upload of `user` that matches the request.
+/// Finds the newest open upload of `user` that the request can resume.
+///
+/// If none matches, the result says how the newest candidate differs.
 fn search(
     view: &dyn StateReader,
     user: &str,

@@ -63,8 +63,7 @@ impl CreateUpload {
     }
 }
 
-/// An open upload, like [`CreatedBlob`](crate::wire::metadata::CreatedBlob) but without the
-/// addresses of nodes.
+/// A newly opened upload. The leader adds the nodes' addresses before it replies to the client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatedUpload {
     /// The blob that the upload creates.
@@ -241,8 +240,9 @@ pub fn abort(tx: &mut Transaction<'_>, request: &AbortUpload) -> Result<bool, Me
     close(tx, open.nonce)?;
     freed::free(tx, freed::uploaded_so_far(request.blob, &record, open))?;
 
-    // The quota is refunded at once, so the chunks must not stay until the next regular backup.
-    // Count all allocated chunks, because some may be stored but unreported.
+    // Freed chunks normally stay on disk until the next metadata backup. The quota is refunded at
+    // once, so count them towards an early deletion. Include all allocated chunks, as some may be
+    // unreported.
     let allocated_bytes =
         u64::from(open.groups) * u64::from(CHUNKS_PER_GROUP) * u64::from(record.chunk_size.bytes());
     freed::count_waste(tx, allocated_bytes)?;

@@ -58,6 +58,7 @@ pub fn usage(view: &dyn StateReader, user: &str) -> Result<QuotaUsage, StateErro
 /// Returns the directories of the buckets that a user owns.
 pub fn buckets(view: &dyn StateReader, user: &str) -> Result<Vec<InodeId>, StateError> {
     let key = |name: &str| (user.to_owned(), name.to_owned());
+    // "~" sorts after every bucket name.
     Ok(OWNED_BUCKETS
         .range(key("")..key("~"))
         .rows(view, usize::MAX)?
@@ -80,7 +81,7 @@ pub fn update(tx: &mut Transaction<'_>, user: &str) -> Result<(), StateError> {
         }
         if of(&tx.state, directory)?.is_some_and(|account| account.user == user) {
             tx.delete(ACCOUNTS, directory);
-            set_mark(tx, directory, false)?;
+            set_user_quota_flag(tx, directory, false)?;
         }
     }
 
@@ -100,7 +101,7 @@ pub fn update(tx: &mut Transaction<'_>, user: &str) -> Result<(), StateError> {
         }
         tx.put(ACCOUNT_DIRECTORIES, (user.to_owned(), directory), &());
         tx.put(ACCOUNTS, directory, &AccountRecord { user: user.to_owned(), quota });
-        set_mark(tx, directory, true)?;
+        set_user_quota_flag(tx, directory, true)?;
     }
 
     Ok(())
@@ -148,8 +149,8 @@ pub fn is_linked(view: &dyn StateReader, directory: InodeId) -> Result<bool, Sta
         || inodes::get(view, directory)?.is_some_and(|record| record.links() > 0))
 }
 
-/// Records in a directory's marks whether a user quota covers it.
-fn set_mark(
+/// Sets or clears the flag on a directory which says that a user's quota covers it.
+fn set_user_quota_flag(
     tx: &mut Transaction<'_>,
     directory: InodeId,
     has_account: bool,

@@ -15,11 +15,12 @@ pub fn existing(view: &dyn StateReader, directory: InodeId) -> Result<BucketInfo
     Ok(BUCKETS.get(view, directory)?.ok_or(BucketRefusal::NoSuchBucket)?)
 }
 
-/// Returns the bucket among these directories, if there is one with versioning.
+/// Returns the bucket among a file's ancestors `marked`, if there is one with versioning.
 pub fn versioned_among(
     view: &dyn StateReader,
     marked: &MarkedDirectories,
 ) -> Result<Option<BucketInfo>, StateError> {
+    // Buckets are top-level directories, so only the outermost one below the root can be a bucket.
     let Some(outermost) = marked.0.iter().rfind(|directory| **directory != InodeId::ROOT) else {
         return Ok(None);
     };

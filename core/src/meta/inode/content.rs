@@ -54,10 +54,11 @@ pub fn locate(
     request: &LocateGroups,
 ) -> Result<Vec<GroupLocations>, MetadataError> {
     let record = BLOBS.get(view, request.blob)?.ok_or(Refusal::NotFound)?;
-    let mut users = BlobUsers::among(request.blob, &record, request.inode..=request.inode);
+    let mut versions = BlobUsers::among(request.blob, &record, request.inode..=request.inode);
     let grace = RemovalGrace::read(view, query::time(view)?)?;
 
-    while let Some(VersionId { inode, created }) = users.next(view)? {
+    // Look for a version of the file that uses the blob, and has not expired from the trash.
+    while let Some(VersionId { inode, created }) = versions.next(view)? {
         if FoundReference::read(view, &grace, ReferenceId::Version(inode, created))?.is_some() {
             return Ok(locations::of_groups(view, request, &record)?);
         }

@@ -13,7 +13,7 @@ use crate::model::{DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, 
 use crate::name::{FileName, NameBytes};
 use crate::quorum::Redundancy;
 
-/// Returns the full path of an entry.
+/// Returns the full path of a directory entry, by walking up to the root.
 pub fn whole_name(view: &dyn StateReader, link: &Link) -> Result<FileName, StateError> {
     let mut components = vec![link.component.to_vec()];
     let mut directory = link.directory;
@@ -49,8 +49,10 @@ pub fn name_of(
     Ok(name.unwrap_or_else(|| FileName::of_nameless(id)))
 }
 
-/// Like [`name_of`], but the name of the root is empty.
-pub fn whole_name_of(
+/// Returns an inode's full path as bytes. The root's path is empty.
+///
+/// An inode in the trash has its last path, and an inode without any path is named by its number.
+pub fn path_bytes_of(
     view: &dyn StateReader,
     id: InodeId,
     record: &InodeRecord,
@@ -105,7 +107,7 @@ pub fn entry(inode: InodeId, name: FileName, record: InodeRecord) -> ListEntry {
     }
 }
 
-/// Like [`entry`] for an inode that must be a file.
+/// Returns a file's metadata. If the inode is a directory, reports the state as damaged.
 pub fn file(inode: InodeId, name: FileName, record: InodeRecord) -> Result<FileInfo, StateError> {
     if let ListEntry::File(info) = entry(inode, name, record) {
         Ok(info)
@@ -114,7 +116,7 @@ pub fn file(inode: InodeId, name: FileName, record: InodeRecord) -> Result<FileI
     }
 }
 
-/// Like [`entry`] for an inode that must be a directory.
+/// Returns a directory's metadata. If the inode is a file, reports the state as damaged.
 pub fn directory(
     inode: InodeId,
     name: FileName,

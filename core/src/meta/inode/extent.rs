@@ -26,7 +26,7 @@ pub struct ExtentPage {
     pub end: u64,
 }
 
-/// Returns the only extent of a version that is a whole blob.
+/// Returns the single extent of a version that is stored as one blob, or `None` for other layouts.
 pub fn whole(version: &VersionRecord) -> Option<ExtentRecord> {
     let VersionLayout::Whole(blob) = version.layout else { return None };
     Some(ExtentRecord { span: (0..version.size).into(), blob, from: 0, commit: version.created })
@@ -84,6 +84,7 @@ pub fn page(
     limit: usize,
     row_budget: &mut usize,
 ) -> Result<ExtentPage, MetadataError> {
+    // Read the current extents, through the snapshot's view if the file is in a snapshot.
     let past = snapshot.map(|snapshot| PastView::new(view, snapshot));
     let view = past.as_ref().map_or(view, |past| past);
 
@@ -92,10 +93,13 @@ pub fn page(
         None => overlapping(view, version.created, span, limit)?,
     };
     spend(row_budget, extents.len())?;
+
+    // A full page ends with its last extent.
     let mut end = extents.get(limit - 1).map_or(span.end(), |last| last.span.end().min(span.end()));
 
-    // For an earlier revision, drop the extents that were added since, and bring back the displaced
-    // ones.
+    // For an earlier revision, drop the extents that were added since, and bring back the
+    // overwritten (displaced) ones. These are indexed by fixed-size file range, with one extra list
+    // for extents that span several ranges.
     if let Some(undone) = *undone {
         extents.retain(|extent| extent.commit < undone);
         let mut displaced_scan =
@@ -122,7 +126,7 @@ pub fn page(
     Ok(ExtentPage { extents, end })
 }
 
-/// Like [`page`] for all extents in `span`.
+/// Returns all extents that a revision has in `span`. Fails if that exceeds `row_budget`.
 pub fn all(
     view: &dyn StateReader,
     version: &FoundVersion,
@@ -146,7 +150,7 @@ fn spend(row_budget: &mut usize, rows: usize) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Finds a version's extents that existed before the commit `undone`, and were displaced since.
+/// Finds the extents that an earlier revision had, and that later commits overwrote.
 struct DisplacedScan<'s> {
     view: &'s dyn StateReader,
     version: CommitNumber,
@@ -156,7 +160,7 @@ struct DisplacedScan<'s> {
 }
 
 impl DisplacedScan<'_> {
-    /// Returns the first of `ranges` that may have displaced extents.
+    /// Returns the first of these numbered file ranges that may have overwritten extents.
     fn first_range(&mut self, ranges: std::ops::Range<u64>) -> Result<Option<u64>, MetadataError> {
         let keys = (self.version, ranges.start, self.undone, 0)
             ..(self.version, ranges.end, CommitNumber(0), 0);
@@ -165,7 +169,10 @@ impl DisplacedScan<'_> {
         Ok(first.first().map(|(_, range, ..)| *range))
     }
 
-    /// Appends one range's displaced extents to `extents`, trimmed to `span`.
+    /// Appends one file range's overwritten extents to `extents`, trimmed to `span`.
+    ///
+    /// Takes only the extents of the requested revision: written before the commit `self.undone`,
+    /// and overwritten by that commit or a later one.
     fn add_range(
         &mut self,
         range: u64,

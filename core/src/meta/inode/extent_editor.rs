@@ -34,11 +34,11 @@ pub struct ExtentEditor {
     /// The revision that the commit changes; absent for a new version.
     before: Option<CommitNumber>,
     totals: ExtentTotals,
-    /// The change in the number of extents, for each range.
+    /// The change in the number of extents, for each file range of [`RANGE_BYTES`].
     counts: BTreeMap<u64, i64>,
     /// The change in the bytes that the version uses, for each blob.
     shares: BTreeMap<BlobNumber, ShareChange>,
-    /// The ranges in which the commit has displaced extents.
+    /// The file ranges in which the commit overwrote extents.
     displaced_in: BTreeSet<u64>,
     /// The number of extents that the commit may still overwrite.
     row_budget: usize,
@@ -58,7 +58,7 @@ struct ShareChange {
 /// The extents of a version after a commit.
 pub struct EditedLayout {
     pub layout: VersionLayout,
-    /// See [`Committed::crowded`](crate::model::Committed::crowded).
+    /// The file ranges that are so fragmented that the client should merge their extents.
     pub crowded: Vec<FileSpan>,
 }
 
@@ -114,8 +114,8 @@ impl ExtentEditor {
         let old_extents =
             extent::overlapping(&tx.state, self.version.created, span, self.row_budget + 1)?;
 
-        // Remember the densest span for a refusal. Cap it, so that the client can remove its
-        // extents with one commit.
+        // Remember the span with the most extents, which the `TooManyExtents` error reports. Cap
+        // it, so that the client can remove its extents with one commit.
         let capped_extents = &old_extents[..old_extents.len().min(COMMIT_EXTENTS_MAX)];
         if capped_extents.len() > self.densest_count
             && let Some(last) = capped_extents.last()
@@ -132,7 +132,8 @@ impl ExtentEditor {
             self.rows.set_extent(tx, old.span.end(), None)?;
             self.count(&old, -1);
 
-            // Put back the parts outside the hole, and displace the part inside it.
+            // Put back the parts outside the hole. Save the part inside it for readers of earlier
+            // revisions.
             for outside in [0..span.offset, span.end()..u64::MAX] {
                 if let Some(remainder) = old.within(outside.into()) {
                     self.insert(tx, remainder)?;
@@ -156,7 +157,9 @@ impl ExtentEditor {
         Ok(self.rows.set_extent(tx, extent.span.end(), Some(&extent))?)
     }
 
-    /// Records an extent as displaced, which keeps its blob until this change expires.
+    /// Saves an overwritten extent for readers of earlier revisions.
+    ///
+    /// The saved row keeps its blob from being freed until this change expires.
     pub fn displace(&mut self, tx: &mut Transaction<'_>, extent: ExtentRecord) {
         tx.put(
             DISPLACED,
@@ -168,7 +171,7 @@ impl ExtentEditor {
         share.displaced = share.displaced.wrapping_add(extent.span.length);
     }
 
-    /// Fails if the commit has added extents to a range that was full before.
+    /// Fails if the commit added extents to a file range that was already at its extent limit.
     pub fn check_ranges(&self, tx: &Transaction<'_>) -> Result<(), MetadataError> {
         for (&range, _) in self.counts.iter().filter(|(_, added)| **added > 0) {
             if tx.get(RANGES, (self.version.created, range))? >= Some(RANGE_EXTENTS_MAX) {
@@ -178,7 +181,9 @@ impl ExtentEditor {
         Ok(())
     }
 
-    /// Writes the remaining rows, and raises the version's new blobs to at least `redundancy`.
+    /// Completes the edit: writes the extent counts and the blob usage, and returns the new layout.
+    ///
+    /// Blobs that are new to the version are raised to at least `redundancy`.
     pub fn finish(
         mut self,
         tx: &mut Transaction<'_>,
@@ -202,6 +207,7 @@ impl ExtentEditor {
             );
         }
 
+        // Record how many stored bytes no longer hold file data, if the format level tracks that.
         let excess = self.totals.stored_bytes.saturating_sub(self.totals.data_bytes);
         *self.totals.unused_bytes = tx.has(Behaviour::ChargesData).then_some(excess);
         Ok(EditedLayout { layout: VersionLayout::Extents(self.totals), crowded })
@@ -218,9 +224,11 @@ impl ExtentEditor {
         share.current = share.current.wrapping_add(bytes);
     }
 
-    /// Writes the extent count of each changed range. Returns the ranges to report as crowded.
+    /// Writes the extent count of each changed file range.
+    ///
+    /// Returns the ranges that are so fragmented that the client should merge their extents.
     fn write_counts(&self, tx: &mut Transaction<'_>) -> Result<Vec<FileSpan>, MetadataError> {
-        let mut crowded = Vec::new();
+        let mut fragmented_ranges = Vec::new();
         for (&range, &added) in self.counts.iter().filter(|(_, added)| **added != 0) {
             let key = (self.version.created, range);
             let before = tx.get(RANGES, key)?.unwrap_or(0);
@@ -231,18 +239,18 @@ impl ExtentEditor {
                 tx.put(RANGES, key, &after);
             }
 
-            // Report a crowded range only once for every `CROWDED_REPORT_EXTENTS` new extents.
+            // Report a fragmented range only once for every `CROWDED_REPORT_EXTENTS` new extents.
             let passes_report_step =
                 before / CROWDED_REPORT_EXTENTS < after / CROWDED_REPORT_EXTENTS;
             if after >= RANGE_EXTENTS_CROWDED && passes_report_step {
-                crowded.push(span_of(range));
+                fragmented_ranges.push(span_of(range));
             }
         }
 
-        Ok(crowded)
+        Ok(fragmented_ranges)
     }
 
-    /// Writes how many bytes of each changed blob the version uses.
+    /// Writes the version's share of each changed blob: how many of the blob's bytes it uses.
     ///
     /// Returns the size in bytes of the blobs that only earlier revisions need from now on.
     fn write_shares(
@@ -284,8 +292,8 @@ impl ExtentEditor {
             }
         }
 
-        // Record the uses before writing the shares. A share that returns to its former value
-        // removes its past row, which may be the only thing that keeps the blob.
+        // Reference the new blobs before writing the shares. Writing a share can delete a row that
+        // was saved for a snapshot, and that row may be the blob's only other reference.
         uses::add(tx, new_blobs, self.version, redundancy)?;
         for (blob, share) in shares {
             self.rows.set_share(tx, blob, Some(share))?;
@@ -294,7 +302,7 @@ impl ExtentEditor {
     }
 }
 
-/// Returns the span of the file that the range with this number covers.
+/// Returns the byte span of the fixed-size file range with this number.
 fn span_of(range: u64) -> FileSpan {
     FileSpan { offset: range * RANGE_BYTES, length: RANGE_BYTES }
 }

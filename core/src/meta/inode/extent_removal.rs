@@ -24,6 +24,7 @@ pub fn remove_version(
     version: &VersionRecord,
     row_budget: &mut usize,
 ) -> Result<bool, MetadataError> {
+    // Drop the row that marks the version as lost, if an administrator abandoned it.
     if tx.has(Behaviour::FollowsReferences) && GIVEN_UP.contains(&tx.state, id.created)? {
         tx.delete(GIVEN_UP, id.created);
     }
@@ -39,6 +40,7 @@ pub fn remove_version(
         }
     }
 
+    // A single-blob version has no extent rows. Neither has an empty one that was never edited.
     match version.layout {
         VersionLayout::Whole(blob) => {
             return release(tx, vec![blob], id, row_budget).map(|()| true);
@@ -47,6 +49,7 @@ pub fn remove_version(
         VersionLayout::Extents(_) => {}
     }
 
+    // Delete the overwritten extents, the current extents and their counts, then release the blobs.
     let created = id.created;
     let last = u64::MAX;
     take(
@@ -72,7 +75,7 @@ pub fn remove_version(
     Ok(*row_budget > 0)
 }
 
-/// Removes the extents that a change has displaced, and then the change's record.
+/// Removes an expired edit's record, and the overwritten extents that it saved for readers.
 ///
 /// If the version was removed first, the extents are already gone. Returns false if rows may
 /// remain.
@@ -96,8 +99,8 @@ pub fn remove_change(
                 .checked_sub(extent.span.length)
                 .ok_or_else(|| SHARES.damaged(key))?;
 
-            // Write the share directly, without a past row: snapshots do not see its displaced
-            // part.
+            // Write the row directly, without saving its old value: snapshots do not read the count
+            // of displaced bytes.
             if share == BlobShare::default() {
                 tx.delete(SHARES, key);
                 unused_blobs.push(extent.blob);
@@ -121,17 +124,17 @@ pub fn remove_change(
 
 /// Records that a version no longer uses these blobs.
 ///
-/// Each blob is freed, or lowered to the replication that its other users ask for. Every lowered
-/// group costs one row of `row_budget`.
+/// Each blob is freed, or its replica count drops to the highest that its other versions need.
+/// Every chunk group that changes costs one row of `row_budget`.
 fn release(
     tx: &mut Transaction<'_>,
     blobs: Vec<BlobNumber>,
-    user: VersionId,
+    version: VersionId,
     row_budget: &mut usize,
 ) -> Result<(), MetadataError> {
     let mut group_budget = REPLICATED_GROUPS_MAX;
     for blob in blobs {
-        uses::remove(tx, blob, user)?;
+        uses::remove(tx, blob, version)?;
         if tx.has(Behaviour::FollowsReferences) {
             need::lower(tx, blob, &mut group_budget)?;
         }

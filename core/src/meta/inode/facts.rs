@@ -23,8 +23,9 @@ const INHERITED_DIRECTORY_BITS: u32 = 0o3777;
 /// The mode bits that a new file can inherit: read and write.
 const INHERITED_FILE_BITS: u32 = 0o666;
 
-/// The attributes of a new inode. They come from its request, and then [`Facts::complete`].
-pub struct Facts {
+/// The attributes of a new inode. The request sets some, and [`NewAttributes::complete`] adds the
+/// rest.
+pub struct NewAttributes {
     pub attributes: FileAttributes,
     pub extended: ExtendedAttributes,
 }
@@ -40,10 +41,10 @@ pub enum Origin {
     Directory,
 }
 
-impl Facts {
+impl NewAttributes {
     /// Returns the attributes that a request states, with no extended attributes.
-    pub fn stated(attributes: FileAttributes) -> Facts {
-        Facts { attributes, extended: ExtendedAttributes::default() }
+    pub fn stated(attributes: FileAttributes) -> NewAttributes {
+        NewAttributes { attributes, extended: ExtendedAttributes::default() }
     }
 
     /// Fills in the attributes that the request did not set.
@@ -55,17 +56,20 @@ impl Facts {
         origin: Origin,
         directory: InodeId,
         replaced: Option<&InodeRecord>,
-    ) -> Result<Facts, StateError> {
+    ) -> Result<NewAttributes, StateError> {
         let stated_attributes = self.attributes;
         let replaced = replaced.filter(|old| old.attributes.file_type == self.attributes.file_type);
-        self.attributes =
-            replaced.map_or(stated_attributes, |old| take_over(stated_attributes, old.attributes));
+        self.attributes = replaced.map_or(stated_attributes, |old| {
+            inherit_from_replaced(stated_attributes, old.attributes)
+        });
+
+        // Older format levels inherit nothing else.
         if !tx.has(Behaviour::CommonFacts) {
             return Ok(self);
         }
 
-        // Apply the stated mode to an ACL. Skip a mode that only repeats the ACL's own, because
-        // applying it would narrow the ACL.
+        // Apply the requested mode to an ACL. Skip a mode that equals the ACL's own permission
+        // bits, because applying it would take rights away.
         let apply_mode = |acl: Acl| match stated_attributes.mode {
             Some(mode)
                 if u32::from(mode) & PERMISSION_BITS != u32::from(acl.safe_permissions()) =>
@@ -124,8 +128,8 @@ impl Facts {
             if is_directory && passes_group {
                 mode = mode.map(|mode| (u32::from(mode) | SET_GROUP_ID).into());
             } else if !is_directory && self.attributes.owner != caller {
-                // Clear the set-ID bits, or the program would run with the rights of an owner who
-                // has not stored it.
+                // Clear the set-ID bits. Otherwise the caller could create a program that runs with
+                // another user's rights.
                 mode = mode.map(FileMode::without_set_id);
             }
         }
@@ -149,11 +153,13 @@ impl Facts {
 }
 
 /// Fills in a new file's missing mode and owner from the file that it replaces.
-fn take_over(new: FileAttributes, old: FileAttributes) -> FileAttributes {
+fn inherit_from_replaced(new: FileAttributes, old: FileAttributes) -> FileAttributes {
     // Clear the set-ID bits, as a write does, if the mode or the owner comes from the old file.
-    let lends_rights = new.mode.is_none() || new.owner.is_none() && old.owner.is_some();
-    let mode =
-        new.mode.or(old.mode).map(|mode| if lends_rights { mode.without_set_id() } else { mode });
+    let uses_old_attributes = new.mode.is_none() || new.owner.is_none() && old.owner.is_some();
+    let mode = new
+        .mode
+        .or(old.mode)
+        .map(|mode| if uses_old_attributes { mode.without_set_id() } else { mode });
     FileAttributes { mode, owner: new.owner.or(old.owner), ..new }
 }
 
@@ -175,6 +181,7 @@ pub fn change_extended(
     record: &mut InodeRecord,
     change: &ExtendedChange,
 ) -> Result<(), Refusal> {
+    // Older format levels store the attribute without interpreting it as an ACL.
     if !tx.has(Behaviour::CommonFacts) {
         record.extended.change(change);
     } else if change.name == DEFAULT_ACL && change.value.is_some() && record.directory().is_none() {
@@ -185,7 +192,7 @@ pub fn change_extended(
     check_size(tx, &record.extended)
 }
 
-/// Drops the extended attributes that describe a file's old content, after that has changed.
+/// Drops the extended attributes that describe a file's content. Call it when the content changes.
 pub fn drop_outdated(tx: &Transaction<'_>, extended: &mut ExtendedAttributes) {
     if tx.has(Behaviour::CommonFacts) {
         extended.0.retain(|name, _| !depends_on_bytes(name));

@@ -1,4 +1,4 @@
-//! Refuses changes below a mirror's read-only root, except by its own round. See ADR 0064.
+//! Refuses changes to a mirror's read-only directory, except from its sync round. See ADR 0064.
 //!
 //! [`past`] sees every write of an entry or an inode, and notes the affected roots in the
 //! transaction. These roots are checked after the command, so no command can forget the check.
@@ -13,9 +13,9 @@ use crate::model::{Mirror, MirrorRefusal, MirrorRole, QuotaKind, TargetRole};
 
 /// Returns true if a write of an inode changes anything that a mirror copies.
 ///
-/// A merge does not count. Neither do marks and redundancy, although setting them also sets a
-/// directory's `is_kept`. When an inode is created or deleted, the write of its entry counts
-/// instead.
+/// Merging extents does not count. Neither does setting a directory's marks (such as a quota) or
+/// redundancy, although that also sets `is_kept`, which keeps the directory when it is empty.
+/// Creations and deletions return false, because the write of the directory entry reports them.
 pub fn is_change(old: Option<&InodeRecord>, new: Option<&InodeRecord>) -> bool {
     let (Some(old), Some(new)) = (old, new) else { return false };
     let content =
@@ -30,7 +30,9 @@ pub fn is_change(old: Option<&InodeRecord>, new: Option<&InodeRecord>) -> bool {
         || content(old) != content(new)
 }
 
-/// Runs after each command: checks that the changed roots are writable, and checks the quotas.
+/// Runs after each command: refuses changes to read-only mirrors, and checks the quotas.
+///
+/// A mirror's own sync round may write to it, and may exceed its quotas for a while.
 pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     let mut round_root = None;
 
@@ -50,15 +52,16 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     }
 
     match round_root {
-        Some(root) => note_overdrawn(tx, root),
+        Some(root) => record_exceeded_quotas(tx, root),
         None => quota::settle(tx),
     }
 }
 
 /// Writes the usage totals, and records which quotas a mirror round exceeds.
 ///
-/// A round deletes old files last, so it may need twice the quota for a while.
-fn note_overdrawn(tx: &mut Transaction<'_>, root: InodeId) -> Result<(), MetadataError> {
+/// A sync round deletes old files last, so it may use up to twice the quota for a while. Fails
+/// above that, or if the round exceeds too many quotas.
+fn record_exceeded_quotas(tx: &mut Transaction<'_>, root: InodeId) -> Result<(), MetadataError> {
     for (directory, change) in usage::write(tx)? {
         let has_grown = QuotaKind::ALL.into_iter().any(|kind| change.used.of(kind) > 0);
         if !has_grown {
@@ -115,7 +118,7 @@ pub fn mirrors_above(
     Ok(mirrors)
 }
 
-/// Returns true if one of these directories is a read-only root.
+/// Returns true if one of these directories is read-only because of its mirror.
 pub fn has_read_only(
     view: &dyn StateReader,
     marked: &MarkedDirectories,

@@ -24,7 +24,9 @@ pub fn of(
     GRANTED_TO.range(key(InodeId(0))..=key(InodeId(u64::MAX))).after_key(after.map(key)).scan()
 }
 
-/// Like [`of`], but ordered by the grant's author. Grants from administrators come first.
+/// Scans the grants to a user or group, ordered by author and starting after the author `after`.
+///
+/// Grants from administrators have an empty author, so they come first.
 pub fn by_author(
     principal: &Principal,
     after: Option<String>,
@@ -36,7 +38,7 @@ pub fn by_author(
 
 /// Sets a principal's rights on a directory. Empty rights remove the grant.
 ///
-/// The directory must be in the tree. It is marked for as long as it has any grant.
+/// The directory must be in the tree. Its `has_grants` flag is updated to match.
 pub fn set(
     tx: &mut Transaction<'_>,
     directory: InodeId,
@@ -85,7 +87,7 @@ fn record_change(
     for id in origin_ids(directory, principal, withdrawn_rights) {
         origin::delete(tx, id);
     }
-    record_maker(tx, directory, principal, after.without(before))?;
+    record_granter(tx, directory, principal, after.without(before))?;
 
     if withdrawn_rights.is_empty() {
         return Ok(());
@@ -103,7 +105,7 @@ fn record_change(
 }
 
 /// Records the caller as the granter of these rights, replacing any earlier granter.
-pub fn record_maker(
+pub fn record_granter(
     tx: &mut Transaction<'_>,
     directory: InodeId,
     principal: &Principal,
@@ -115,7 +117,7 @@ pub fn record_maker(
     Ok(())
 }
 
-/// Returns each right's key in `ORIGINS`.
+/// Returns each right's key in `ORIGINS`, the table that records who granted it.
 fn origin_ids(
     directory: InodeId,
     principal: &Principal,
@@ -124,7 +126,7 @@ fn origin_ids(
     rights.iter().map(move |right| CredentialId::Grant(directory, principal.clone(), right.into()))
 }
 
-/// Splits a grant into sets of rights that have the same origin, sorted by [`Rights`].
+/// Groups a grant's rights by origin (who granted them, and when), sorted by [`Rights`].
 pub fn by_origin(
     view: &dyn StateReader,
     directory: InodeId,
@@ -157,6 +159,7 @@ pub fn delete_all(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), St
     Ok(())
 }
 
+/// Removes a grant from the indexes by grantee and by author.
 fn remove_from_indexes(
     tx: &mut Transaction<'_>,
     directory: InodeId,

@@ -1,4 +1,4 @@
-//! Keeps a nameless file for as long as a session claims it, even if its trash item expires.
+//! Keeps a deleted file while a session has it open or locked, even if its trash item expires.
 
 use super::trash::{self, RemovalGrace};
 use super::{inodes, mark};
@@ -12,14 +12,15 @@ use crate::meta::table::{StateError, StateReader};
 use crate::time::ClusterTime;
 use std::time::Duration;
 
-/// Returns true if a session's claim keeps a file that is in the trash under `key`.
+/// Returns true if a session has a deleted file open or locked, which keeps the file readable.
 ///
-/// A claim has no effect once the removal of the file's extents has begun.
+/// `key` is the file's trash item. With `Retention::Expired`, the file's extents are already being
+/// removed, so no session can keep it.
 pub fn keeps(view: &dyn StateReader, inode: InodeId, key: TrashKey) -> Result<bool, StateError> {
     Ok(key.retention != Retention::Expired && CLAIMS.contains(view, inode)?)
 }
 
-/// Returns true if a file in the trash is no longer readable: it has expired, and is not held.
+/// Returns true if a file in the trash is unreadable: it has expired, and no session holds it open.
 ///
 /// `now` is the cluster time while a log entry is applied, and `None` otherwise.
 pub fn is_gone(
@@ -31,7 +32,8 @@ pub fn is_gone(
     Ok(trash::has_expired(view, now, key)? && !keeps(view, inode, key)?)
 }
 
-/// Removes a session's claim on a file.
+/// Removes a session's claim on a file: its locks, and its hold that keeps the file from being
+/// freed.
 ///
 /// A nameless file then stays for at least [`PURGE_DELAY_MS`], so that a mount whose session has
 /// ended can claim it again.

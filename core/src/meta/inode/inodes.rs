@@ -40,7 +40,7 @@ pub fn referred_directory(
 
 /// Returns the directory `id`, even from the trash, or the root if there is no such directory.
 ///
-/// A new nameless file belongs to the returned directory.
+/// This chooses the directory that a new file without a name is accounted to.
 pub fn directory_or_root(
     view: &dyn StateReader,
     id: InodeId,
@@ -53,8 +53,8 @@ pub fn directory_or_root(
 
 /// Returns an inode if requests can still use it.
 ///
-/// In the trash, only files are usable, and only while they are unexpired or held. `now` is the
-/// cluster time while a log entry is applied, and `None` otherwise.
+/// In the trash, only files are usable: until they expire, or while a session holds them open.
+/// `now` is the cluster time while a log entry is applied, and `None` otherwise.
 pub fn usable(
     view: &dyn StateReader,
     now: Option<ClusterTime>,
@@ -68,6 +68,8 @@ pub fn usable(
 }
 
 /// Returns the record of an empty directory that is created at the time `now`.
+///
+/// Without `is_kept`, the directory is removed together with its last entry.
 pub fn new_directory(
     place: InodePlace,
     attributes: FileAttributes,
@@ -128,6 +130,7 @@ fn recount(
         count(&mut tx.counters, new, u64::wrapping_add);
     }
 
+    // Drop the index row of a file that stops being an older S3 version or a multipart part.
     let is_kept = |record: &InodeRecord| matches!(record.place, InodePlace::Kept(_));
     if old.as_ref().is_some_and(is_kept) && !new.is_some_and(is_kept) {
         kept_index::remove(tx, id);
@@ -141,6 +144,7 @@ fn recount(
 /// The totals wrap on overflow, so that they are correct again once huge sparse files are gone.
 fn count(counters: &mut Counters, record: &InodeRecord, change: fn(u64, u64) -> u64) {
     match record.version() {
+        // An older S3 version or a multipart part counts only with its bytes.
         Some(version) if matches!(record.place, InodePlace::Kept(_)) => {
             counters.file_bytes = change(counters.file_bytes, version.size);
         }

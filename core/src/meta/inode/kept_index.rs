@@ -35,14 +35,14 @@ impl KeptAs {
     }
 }
 
-/// Records that a file has become an older version or a part.
+/// Indexes a file that has become an older S3 version or a part of a multipart upload.
 pub fn add(tx: &mut Transaction<'_>, file: InodeId, kept: &KeptAs) {
     if tx.has(Behaviour::IndexesReferences) {
         tx.put(KEPT_AS, file, kept);
     }
 }
 
-/// Undoes [`add`].
+/// Removes a file from the index of older S3 versions and multipart parts.
 pub fn remove(tx: &mut Transaction<'_>, file: InodeId) {
     if tx.has(Behaviour::IndexesReferences) {
         tx.delete(KEPT_AS, file);
@@ -58,7 +58,7 @@ pub fn begin(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     Ok(())
 }
 
-/// Indexes the next older versions and parts from before the upgrade.
+/// Indexes the next batch of older S3 versions and multipart parts that predate the index.
 ///
 /// Returns false if the index is already complete.
 pub fn catch_up(tx: &mut Transaction<'_>) -> Result<bool, StateError> {

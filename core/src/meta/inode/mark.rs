@@ -1,6 +1,7 @@
 //! Marks directories, and finds the marked directories above an inode.
 //!
-//! Each walk towards the root reads one inode per level.
+//! A *marked* directory is a bucket, or has grants, a quota or snapshots. Each walk towards the
+//! root reads one inode per level.
 
 use super::inodes;
 use super::past;
@@ -11,9 +12,10 @@ use crate::meta::state::{INODES, TRASH, Transaction, USAGE};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::refusal::Refusal;
 
-/// Changes a directory's marks. All changes of marks go through this function.
+/// Changes a directory's marks: whether it is a bucket, or has grants, a quota or snapshots.
 ///
-/// Once a directory has been marked, it is no longer removed automatically when it becomes empty.
+/// All changes of marks go through this function. Once a directory has been marked, it is no longer
+/// removed automatically when it becomes empty.
 pub fn change(
     tx: &mut Transaction<'_>,
     directory: InodeId,
@@ -25,7 +27,9 @@ pub fn change(
     inodes::put(tx, directory, &InodeRecord { body: InodeBody::Directory(state), ..record })
 }
 
-/// Returns the marked directories from a directory in the tree up to the root, including both.
+/// Returns the marked directories at and above `directory`, the nearest first.
+///
+/// A marked directory is a bucket, or has grants, a quota or snapshots.
 pub fn above(
     view: &dyn StateReader,
     mut directory: InodeId,
@@ -45,7 +49,7 @@ pub fn above(
     Err(INODES.damaged(directory).into())
 }
 
-/// Returns the marked directories that an inode belongs to.
+/// Returns the marked directories (with grants, quotas and so on) that govern an inode.
 ///
 /// These are the ones above its first link. For an inode without links, they are the ones above its
 /// last link, or above the place of its creation. A marked directory in the tree also belongs to
@@ -65,8 +69,9 @@ pub fn of_inode(
     }
 }
 
-/// Returns true if an inode is a marked directory, or has one below it.
-pub fn is_in_tree(
+/// Returns true if an inode is or contains a bucket, or a directory with grants, quota or
+/// snapshots.
+pub fn contains_marked(
     view: &dyn StateReader,
     id: InodeId,
     record: &InodeRecord,
@@ -79,6 +84,8 @@ pub fn is_in_tree(
 
 /// Fails with [`Refusal::CrossesMark`] unless two directories have the same nearest marked
 /// directory.
+///
+/// A marked directory is a bucket, or has grants, a quota or snapshots.
 pub fn check_same(
     view: &dyn StateReader,
     first: InodeId,
@@ -92,7 +99,8 @@ pub fn check_same(
 /// Checks that an inode may move from the directory `from` to the directory `to`.
 ///
 /// Fails with [`Refusal::CrossesMark`] if the hard links of one file could end up below different
-/// marked directories, or if a directory would enter or leave a snapshot root.
+/// marked directories (buckets, or directories with grants, a quota or snapshots), or if a
+/// directory would enter or leave a tree that has snapshots.
 pub fn check_move(
     view: &dyn StateReader,
     id: InodeId,

@@ -2,10 +2,10 @@
 //!
 //! Repair, drains, `fsck`, `replication` and freeing all use this module.
 //!
-//! A blob's record has the highest replication of any version that uses it ([`asked_copies`]).
-//! References other than files and older versions need at most one replica on each node that stays
-//! in the cluster, so they never block a drain. An upload still needs the write quorum for its
-//! commit.
+//! A blob's record has the highest replication of any version that uses it
+//! ([`highest_replication`]). References other than files and older versions need at most one
+//! replica on each node that stays in the cluster, so they never block a drain. An upload still
+//! needs the write quorum for its commit.
 
 use super::past_file::{self, PAST_USES_READ_MAX};
 use super::reference::{BlobReferences, FoundReference, ReferenceRecord};
@@ -22,13 +22,14 @@ use crate::quorum::Redundancy;
 use crate::repair::FileStatus;
 use crate::settings::write_quorum;
 
-/// Maximum number of versions read for one blob. With this many, its replication is never lowered.
+/// Maximum number of versions read for one blob. A blob with this many never has its replica count
+/// lowered.
 const USERS_MAX: usize = 64;
 
 /// How important a blob is, and how many replicas it needs.
 #[derive(Clone, Copy, Debug)]
 pub struct BlobNeed {
-    /// The status of its most important reference.
+    /// The status of the blob's most important reference.
     pub status: FileStatus,
     /// The number of replicas that each chunk needs.
     pub copies: u8,
@@ -47,8 +48,8 @@ pub enum Demand {
     Quiet,
     /// The loss of a chunk raises the alarm.
     Alarm,
-    /// Like `Alarm`, and the reference needs all its replicas even if fewer nodes would stay after
-    /// a drain.
+    /// The loss of a chunk raises the alarm, and the full replica count is needed even if a drain
+    /// would leave too few nodes for it.
     AllCopies,
 }
 
@@ -91,6 +92,9 @@ impl BlobNeeds {
     }
 
     /// Returns how important a blob is, and how many replicas it needs.
+    ///
+    /// The replica count is capped at what the nodes that are not draining can hold, unless a file
+    /// or an older S3 version asks for more. An open upload always needs its write quorum.
     pub fn of(
         &mut self,
         view: &dyn StateReader,
@@ -146,7 +150,9 @@ impl BlobNeeds {
         }
     }
 
-    /// Caps a replication at the number of staying nodes, but not below the cluster's default.
+    /// Caps a replica count at the number of nodes that are neither draining nor removed.
+    ///
+    /// The cap is never below the cluster's default replica count.
     fn possible(&mut self, view: &dyn StateReader, requested_copies: u8) -> Result<u8, StateError> {
         Ok(if requested_copies <= self.default {
             requested_copies
@@ -171,7 +177,7 @@ impl BlobNeeds {
 /// Versions in snapshots count too. Live versions count only if they pass `is_included`. The search
 /// stops once it reaches `enough`. If there are too many versions to read, the result is at least
 /// the blob's current replication.
-pub fn asked_copies(
+pub fn highest_replication(
     view: &dyn StateReader,
     number: BlobNumber,
     record: &BlobRecord,
@@ -179,24 +185,25 @@ pub fn asked_copies(
     is_included: impl Fn(VersionId) -> bool,
 ) -> Result<u8, StateError> {
     let mut copies = 0;
-    let mut users = BlobUsers::of(number, record);
-    let mut user_count = 0;
+    let mut versions = BlobUsers::of(number, record);
+    let mut version_count = 0;
     let mut files = Vec::new();
 
     while copies < enough
-        && let Some(user) = users.next(view)?
+        && let Some(version) = versions.next(view)?
     {
-        user_count += 1;
-        if user_count == USERS_MAX {
+        version_count += 1;
+        if version_count == USERS_MAX {
             return Ok(copies.max(record.copies()));
         }
 
-        files.push(user.inode);
-        if is_included(user) {
-            copies = copies.max(ReferenceRecord::of_user(view, user)?.copies());
+        files.push(version.inode);
+        if is_included(version) {
+            copies = copies.max(ReferenceRecord::of_user(view, version)?.copies());
         }
     }
 
+    // Then look at the files in snapshots.
     if copies < enough && *query::counters(view)?.snapshot_roots > 0 {
         if uses::past_uses(number, InodeId(0)).keys(view, PAST_USES_READ_MAX)?.len()
             == PAST_USES_READ_MAX
@@ -216,8 +223,8 @@ pub fn asked_copies(
 
 /// Lowers a blob's replication to the highest that its versions still ask for.
 ///
-/// `group_budget` is the number of groups that may still be changed. A blob with more groups keeps
-/// its replication.
+/// `group_budget` is the number of chunk groups that may still be changed. A blob with more groups
+/// keeps its replication.
 pub fn lower(
     tx: &mut Transaction<'_>,
     number: BlobNumber,
@@ -226,7 +233,7 @@ pub fn lower(
     let Some(record) = tx.get(BLOBS, number)?.filter(|record| record.length().is_some()) else {
         return Ok(());
     };
-    let replication = asked_copies(&tx.state, number, &record, record.copies(), |_| true)?;
+    let replication = highest_replication(&tx.state, number, &record, record.copies(), |_| true)?;
 
     if (1..record.copies()).contains(&replication) && u64::from(record.groups()) <= *group_budget {
         uses::set_redundancy(tx, number, record, Redundancy::Copies(replication), group_budget)?;

@@ -34,7 +34,7 @@ const _: () = {
 /// All changes that a snapshot could see must go through this type.
 pub struct VersionWriter {
     version: VersionId,
-    /// For each root, the newest snapshot that reads the version's extents.
+    /// For each directory with snapshots, the newest snapshot that reads the version's extents.
     homes: Vec<Snapshot>,
 }
 
@@ -44,12 +44,14 @@ impl VersionWriter {
         VersionWriter { version, homes: Vec::new() }
     }
 
-    /// Returns a writer for an existing version.
+    /// Returns a writer for an existing version, and finds the snapshots that still read its
+    /// extents.
     pub fn of(tx: &mut Transaction<'_>, version: VersionId) -> Result<VersionWriter, StateError> {
         let mut homes = Vec::new();
 
         if *tx.counters.snapshot_roots > 0 {
-            // Include former roots: the file may have left a root after a snapshot was taken there.
+            // Include the snapshot roots that the file has left: their snapshots may still contain
+            // it.
             let file = INODES.get(&tx.state, version.inode)?;
             let mut roots = roots_of(tx, version.inode, file.as_ref())?;
             roots.extend(former_roots(&tx.state, version.inode)?);
@@ -66,7 +68,7 @@ impl VersionWriter {
         Ok(VersionWriter { version, homes })
     }
 
-    /// Writes or deletes the extent that ends at `end`.
+    /// Writes or deletes the extent that ends at `end`, and saves the old one for snapshots.
     pub fn set_extent(
         &self,
         tx: &mut Transaction<'_>,
@@ -86,9 +88,10 @@ impl VersionWriter {
         Ok(())
     }
 
-    /// Writes or deletes the version's share of a blob.
+    /// Writes or deletes the version's share of a blob: how many of the blob's bytes it uses.
     ///
-    /// If the share exists, the version must still be recorded as a user of the blob.
+    /// Saves the old share for snapshots. If the share exists, the version must still reference the
+    /// blob.
     pub fn set_share(
         &self,
         tx: &mut Transaction<'_>,
@@ -97,7 +100,7 @@ impl VersionWriter {
     ) -> Result<(), StateError> {
         let key = (self.version.created, blob);
         if !self.homes.is_empty() {
-            // Snapshots see only the current bytes of a share, not the displaced ones.
+            // Snapshots need only the bytes that the version uses now, not the overwritten ones.
             let visible_part = |share: BlobShare| {
                 (share.current > 0).then_some(BlobShare { displaced: 0, ..share })
             };
@@ -117,7 +120,7 @@ impl VersionWriter {
         Ok(())
     }
 
-    /// Saves a row's old value for the home snapshot of each root.
+    /// Saves a row's old value for the snapshots that still read this version.
     fn save<V: Record>(
         &self,
         tx: &mut Transaction<'_>,
@@ -180,22 +183,23 @@ pub fn save_inode(
         }
         let Some(home) = newest(&tx.state, *root)? else { continue };
 
-        // For a root, the inode exists only while it is inside that root.
+        // A directory's snapshots treat the inode as absent while it is outside that directory.
         let old = if old_roots.contains(root) { old } else { None };
         let new = if new_roots.contains(root) { new } else { None };
         save(tx, &PastKey::Inode(id), id, home, old, new)?;
     }
 
-    // Clear the cache if a directory's roots changed, because that affects everything below it.
+    // Clear the cache if a directory's snapshot roots changed, because that affects everything
+    // below it.
     if old_roots != new_roots && old.or(new).is_some_and(|record| record.directory().is_some()) {
         tx.roots_above.clear();
     }
     Ok(())
 }
 
-/// Saves the old value of a row for the snapshots up to `home`.
+/// Saves a row's old value for the snapshots up to `home`, unless a value is already saved.
 ///
-/// If the row returns to the value of its last past row, that past row is removed. So temporary
+/// If the row returns to the value that was saved last, the saved copy is removed. So temporary
 /// files leave nothing behind.
 fn save<V: Record>(
     tx: &mut Transaction<'_>,
@@ -208,7 +212,7 @@ fn save<V: Record>(
     let old = old.map(|record| record.to_bytes(tx.state.level));
     let new = new.map(|record| record.to_bytes(tx.state.level));
 
-    // Look at the past rows that the key already has at or after `home`.
+    // Find the snapshots from `home` on that already have a saved value for the key.
     match *numbers(&tx.state, key, home.root)?.since(home.number) {
         [] if old != new => add_row(tx, key, home, &PastRow { value: old, owner }),
         [number] => {
@@ -244,10 +248,10 @@ pub fn rewrite_inode(
     Ok(true)
 }
 
-/// Adds a past row.
+/// Stores a past row (a row's old value, saved for a snapshot), and indexes it.
 ///
-/// If the row refers to a blob, a version or another row of the same root must still keep that
-/// blob.
+/// If the row refers to a blob, that blob must still be referenced by a version or by another past
+/// row of the same snapshot root.
 pub fn add_row(
     tx: &mut Transaction<'_>,
     key: &PastKey,
@@ -267,7 +271,7 @@ pub fn add_row(
     Ok(())
 }
 
-/// Removes a past row, and frees its blob if nothing else refers to it.
+/// Removes a row that was saved for a snapshot, and frees its blob if nothing else refers to it.
 pub fn remove_row(
     tx: &mut Transaction<'_>,
     key: &PastKey,
@@ -290,7 +294,10 @@ pub fn remove_row(
     Ok(())
 }
 
-/// Returns the blob that a past row refers to, if it saves a share or a single-blob file.
+/// Returns the blob that a row saved for a snapshot keeps from being freed.
+///
+/// Only two kinds of rows have one: a version's share of a blob, and the inode of a single-blob
+/// file.
 pub fn kept_blob(key: &PastKey, row: &PastRow) -> Option<BlobNumber> {
     let value = row.value.as_ref()?;
     match key {
@@ -303,7 +310,7 @@ pub fn kept_blob(key: &PastKey, row: &PastRow) -> Option<BlobNumber> {
     }
 }
 
-/// Returns the snapshots of a root at which a key has past rows.
+/// Returns the snapshots of the directory `root` for which an old value of `key` is saved.
 pub fn numbers(
     view: &dyn StateReader,
     key: &PastKey,
@@ -312,7 +319,7 @@ pub fn numbers(
     Ok(PAST_NUMBERS.get(view, (key.clone(), root))?.unwrap_or_default())
 }
 
-/// Returns each root that has past rows of an inode, with the snapshots of those rows.
+/// Returns the snapshots for which an old record of an inode is saved, by snapshot root.
 pub fn numbers_of_inode(
     view: &dyn StateReader,
     id: InodeId,
@@ -359,8 +366,8 @@ pub fn newest_with(
         return Ok(Some(newest));
     }
 
-    // Otherwise search the inode's past rows. Each row serves the snapshots after the previous row,
-    // up to its own number.
+    // Otherwise search the inode's saved records. Each is read by the snapshots after the previous
+    // record's number, up to its own number.
     let key = PastKey::Inode(inode);
     let mut newest_match = None;
     let mut previous = created;
@@ -368,10 +375,11 @@ pub fn newest_with(
         numbers(view, &key, root)?.since(created).iter().take_while(|number| **number <= newest)
     {
         let row = PAST.referred(view, (key.clone(), root, number))?;
-        let reader =
-            record.newest_before(CommitNumber(number.0 + 1)).filter(|reader| *reader > previous);
+        let reading_snapshot = record
+            .newest_before(CommitNumber(number.0 + 1))
+            .filter(|reading_snapshot| *reading_snapshot > previous);
         if has_version(row.value.and_then(|value| InodeRecord::from_bytes(&value))) {
-            newest_match = reader.or(newest_match);
+            newest_match = reading_snapshot.or(newest_match);
         }
         previous = number;
     }
@@ -379,7 +387,7 @@ pub fn newest_with(
     Ok(newest_match)
 }
 
-/// Returns the roots that have past rows of an inode.
+/// Returns the directories whose snapshots have saved an old record of an inode.
 pub fn former_roots(view: &dyn StateReader, id: InodeId) -> Result<Vec<InodeId>, StateError> {
     Ok(numbers_of_inode(view, id)?.into_iter().map(|(root, _)| root).collect())
 }
@@ -411,7 +419,9 @@ pub fn is_root(record: &InodeRecord) -> bool {
     record.directory().is_some_and(|state| *state.marks.has_snapshots)
 }
 
-/// Like [`find_roots`], but cached for one log entry. Reads nothing if there are no snapshots.
+/// Returns the directories with snapshots at and above `directory`, the nearest first.
+///
+/// The result is cached for one log entry. Reads nothing if the cluster has no snapshots.
 pub fn roots_above(
     tx: &mut Transaction<'_>,
     directory: InodeId,

@@ -17,13 +17,13 @@ use crate::model::{ListEntry, Right, Rights, SNAPSHOTS_DIRECTORY};
 use crate::name::{FileName, NameBytes};
 use std::collections::BTreeSet;
 
-/// Maximum number of past rows that are read to find the references of a blob.
+/// Maximum number of saved snapshot rows that are read to find the references of a blob.
 pub const PAST_USES_READ_MAX: usize = 64;
 
 /// A file or directory in a snapshot.
 pub struct PastFile {
     pub snapshot: Snapshot,
-    /// Its id in the live tree.
+    /// The inode's id in the live tree.
     pub inode: InodeId,
     pub record: InodeRecord,
 }
@@ -39,7 +39,7 @@ impl PastFile {
         Ok(record.map(|record| PastFile { snapshot, inode, record }))
     }
 
-    /// Reads a file or directory that an entry of a snapshot refers to.
+    /// Reads an inode that must exist in a snapshot, because a directory entry there points to it.
     pub fn referred(
         view: &PastView<'_>,
         snapshot: Snapshot,
@@ -121,7 +121,7 @@ impl PastFile {
     ///
     /// A directory's path ends with a slash, and the root's path is empty.
     pub fn name_below_root(&self, view: &dyn StateReader) -> Result<NameBytes, StateError> {
-        let full_path = description::whole_name_of(&self.view(view), self.inode, &self.record)?;
+        let full_path = description::path_bytes_of(&self.view(view), self.inode, &self.record)?;
         let slash: &[u8] = if self.record.directory().is_some() { b"/" } else { b"" };
         let full_path = NameBytes::concat(&[&full_path, slash]);
 
@@ -193,7 +193,7 @@ fn collect_changes(
     Ok(())
 }
 
-/// Returns the newest snapshot that reads a past row saved for the given snapshot.
+/// Returns the newest existing snapshot that reads the rows saved for the given snapshot.
 ///
 /// That is the given snapshot itself, unless it is being deleted.
 pub fn covered_by(
@@ -216,6 +216,7 @@ pub fn references_of(
     blob: BlobNumber,
     users: &[InodeId],
 ) -> Result<Vec<PastFile>, StateError> {
+    // Collect the snapshots that saved a use of the blob, or an inode of one of its files.
     let mut candidates = BTreeSet::new();
     let mut files: BTreeSet<InodeId> = users.iter().copied().collect();
     for (_, root, inode, number) in
@@ -229,6 +230,7 @@ pub fn references_of(
         collect_changes(view, inode, &mut candidates)?;
     }
 
+    // Keep the candidates that really use the blob.
     let mut references = Vec::new();
     let mut seen_versions = BTreeSet::new();
     for (snapshot, inode) in candidates.into_iter().rev() {

@@ -1,8 +1,8 @@
 //! A view of the state at a snapshot, so that the usual queries also work on snapshots.
 //!
-//! A key has the value of its first past row at or after the snapshot, or else its live value. The
-//! snapshot's root appears at its current path, below the live directories. So names and rights are
-//! resolved as usual.
+//! A key has the first value that was saved for this snapshot or a later one, or else its live
+//! value. The snapshot's root appears at its current path, below the live directories. So names and
+//! rights are resolved as usual.
 
 use super::{inodes, past};
 use crate::format::FormatLevel;
@@ -24,7 +24,7 @@ const ENTRIES_TABLE: u8 = PastKey::TABLES[0];
 /// A placeholder inode for a name that a snapshot lacks. See [`PastView::for_listing`].
 pub const ABSENT: InodeId = InodeId(0);
 
-/// A row of [`PAST_NUMBERS`].
+/// A key and a snapshot root, with the snapshots for which the key has saved values.
 type SavedKey = ((PastKey, InodeId), PastNumbers);
 
 /// Identifies a snapshot by its root directory and its number.
@@ -66,14 +66,17 @@ impl<'v> PastView<'v> {
         PastView { shows_absent: true, ..PastView::new(live, snapshot) }
     }
 
-    /// Returns a key's saved value, or `None` if no past row applies to this snapshot.
+    /// Returns the value that was saved for a key, or `None` if none applies to this snapshot.
     ///
     /// `Some(None)` means that the key did not exist in the snapshot.
     fn saved(&self, key: &PastKey) -> Result<Option<Option<Vec<u8>>>, StateError> {
         self.saved_among(key, &past::numbers(self.live, key, self.snapshot.root)?)
     }
 
-    /// Like [`PastView::saved`], given the snapshots at which the key has past rows.
+    /// Returns the saved value that this snapshot reads for a key, or `None` if there is none.
+    ///
+    /// `numbers` are the snapshots for which the key has saved values. `Some(None)` means that the
+    /// key did not exist in the snapshot.
     fn saved_among(
         &self,
         key: &PastKey,
@@ -84,10 +87,10 @@ impl<'v> PastView<'v> {
         Ok(Some(PAST.referred(self.live, (key.clone(), root, row_number))?.value))
     }
 
-    /// Returns true if a directory is at or below the root now.
+    /// Returns true if a directory is at or below the snapshot's root now.
     ///
-    /// Only then are its live entries valid for the snapshot. A directory that left the root
-    /// through the trash may have gained entries elsewhere, and no past row hides those.
+    /// Only then are its live entries valid for the snapshot. A directory that was deleted and
+    /// restored outside the root may have gained entries, which snapshots did not track.
     fn is_inside(&self, directory: InodeId) -> Result<bool, StateError> {
         let mut cache = self.inside.borrow_mut();
         let mut uncached_directories = Vec::new();
@@ -109,22 +112,22 @@ impl<'v> PastView<'v> {
         Ok(is_inside)
     }
 
-    /// Returns true for the root, and for the directories that are above it now.
+    /// Returns true for the snapshot's root and for its current ancestors.
     pub fn leads_to_root(&self, directory: InodeId) -> Result<bool, StateError> {
-        let mut way = self.way.borrow_mut();
+        let mut ancestors = self.way.borrow_mut();
 
         // Collect the ancestors on first use. Stop at a duplicate, in case the directories form a
         // cycle.
-        if way.is_empty() {
+        if ancestors.is_empty() {
             let mut next = Some(self.snapshot.root);
             while let Some(ancestor) = next
-                && way.insert(ancestor)
+                && ancestors.insert(ancestor)
             {
                 next = parent(self.live, ancestor)?;
             }
         }
 
-        Ok(way.contains(&directory))
+        Ok(ancestors.contains(&directory))
     }
 
     /// Returns the encoded record that an inode has in the snapshot.
@@ -159,8 +162,8 @@ impl<'v> PastView<'v> {
 
     /// Returns true if the current grants on a directory apply in the snapshot.
     ///
-    /// They apply on the root and above it, and on directories that were marked in the snapshot and
-    /// are in the tree now.
+    /// They apply on the snapshot's root and above it. Below it, they apply on directories that are
+    /// still in the tree, and were already marked (had grants, a quota and so on) in the snapshot.
     fn has_grants(&self, directory: InodeId) -> Result<bool, StateError> {
         if self.leads_to_root(directory)? {
             return Ok(true);
@@ -170,9 +173,9 @@ impl<'v> PastView<'v> {
         Ok(was_marked && INODES.get(self.live, directory)?.is_some_and(|record| record.links() > 0))
     }
 
-    /// Returns true if a key without a past row falls back to its live value.
+    /// Returns true if a key that has no saved value for the snapshot falls back to its live value.
     ///
-    /// All keys do, except the entries of directories that are outside the root now.
+    /// All keys do, except the entries of directories that are outside the snapshot's root now.
     fn shows_live(&self, key: &[u8]) -> Result<bool, StateError> {
         match key.split_first() {
             Some((table, mut rest)) if *table == ENTRIES_TABLE => {
@@ -182,8 +185,10 @@ impl<'v> PastView<'v> {
         }
     }
 
-    /// Returns the first `limit` rows of [`PAST_NUMBERS`] for the keys within two bounds, in any
-    /// root.
+    /// Returns the keys within two bounds that have saved values, in the snapshots of any
+    /// directory.
+    ///
+    /// Reads at most `limit` rows of [`PAST_NUMBERS`], which has one row per key and snapshot root.
     fn next_saved(
         &self,
         start: Bound<&[u8]>,
@@ -211,6 +216,8 @@ impl<'v> PastView<'v> {
 }
 
 impl StateReader for PastView<'_> {
+    /// Returns a key's value in the snapshot: its saved value, or else its live value if that
+    /// applies.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
         // Snapshots do not save grants. They use the live grants, where those apply.
         if let Some(mut rest) = key.strip_prefix(&[GRANTS.number()]) {
@@ -230,7 +237,7 @@ impl StateReader for PastView<'_> {
         }
     }
 
-    /// Merges the live rows with the past rows.
+    /// Scans the snapshot, by merging the live rows with the old values that were saved for it.
     ///
     /// A scan of entries must stay within one directory. Inodes cannot be scanned.
     fn scan(

@@ -65,8 +65,8 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
             total.change = total.change + change;
         }
 
-        // Check the bound on the trash here too: copies and moves skip admission, and an upload may
-        // have been admitted for another directory.
+        // Check the trash limit here too. The check at the start of an upload misses copies and
+        // moves, and uploads that are committed to another directory.
         let new_charges = new_charges.get(&directory).copied().unwrap_or_default();
         let added_bytes = (change.used + new_charges.trash + new_charges.purged).bytes;
         if added_bytes > 0 {
@@ -82,7 +82,10 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     Ok(())
 }
 
-/// Checks a change against one quota, relaxed by the transaction's allowance.
+/// Checks a change against one quota, whose limits some commands may exceed.
+///
+/// The transaction's allowance can double the byte limit, or raise the limits by the credit: the
+/// usage of the file that an upload will replace.
 fn check_change(
     tx: &Transaction<'_>,
     directory: InodeId,
@@ -119,7 +122,10 @@ fn check_change(
     relaxed_result.or_else(|_| check_against(quota, tx.usage.credit))
 }
 
-/// Fails if a change stores more bytes while the unused parts of blobs are above their bound.
+/// Fails if a change adds bytes while edited files waste too much space.
+///
+/// Unused bytes are the parts of blobs that no longer hold file data. They may reach
+/// [`UNUSED_QUOTAS_MAX`] times the byte quota.
 fn check_unused(
     view: &dyn StateReader,
     directory: InodeId,
@@ -145,6 +151,8 @@ fn check_unused(
 
 /// Fails with [`Refusal::QuotaExceeded`] unless an upload could reserve `amount` in these
 /// directories.
+///
+/// `credit` is the usage that the upload will free by replacing a file.
 pub fn check_space(
     view: &dyn StateReader,
     marked: &MarkedDirectories,
@@ -230,10 +238,11 @@ pub fn check_displaced(tx: &Transaction<'_>, file: InodeId) -> Result<(), Metada
     Ok(())
 }
 
-/// Fails if the tree, the discarded bytes and `added_bytes` exceed [`STORED_QUOTAS_MAX`] quotas.
+/// Fails if a directory's live and deleted bytes would exceed [`STORED_QUOTAS_MAX`] times its
+/// quota.
 ///
-/// The tree and `added_bytes` each count as one quota at most. So the check passes again once the
-/// excess trash is freed, even if the quota is below the usage.
+/// The live bytes and `added_bytes` are each capped at the quota. So the check passes again once
+/// the excess trash is freed, even if the quota is below the usage.
 fn check_stored(
     quota: Quota,
     usage: QuotaUsage,
@@ -291,10 +300,12 @@ pub fn lowest_bytes(
 
 /// Returns a directory's current or last full path. The root's path is empty.
 pub fn directory_name(view: &dyn StateReader, directory: InodeId) -> Result<NameBytes, StateError> {
-    description::whole_name_of(view, directory, &inodes::referred(view, directory)?)
+    description::path_bytes_of(view, directory, &inodes::referred(view, directory)?)
 }
 
 /// Fails if `change` raises the usage, or the usage plus reservations, above a limit.
+///
+/// `credit` is the usage that an upload will free by replacing a file.
 fn check(
     view: &dyn StateReader,
     directory: InodeId,
@@ -310,13 +321,13 @@ fn check(
         let more_used = change.used.of(kind);
         let more_reserved = change.reserved.of(kind);
 
-        // Check the real usage without credit. An upload may have reserved its space with credit
-        // for a file that its commit does not replace after all.
-        let overuses = more_used > 0 && used + more_used > limit.into();
+        // Check the real usage in full. An upload may have reserved its space on the assumption
+        // that it replaces a file, and then not replace it.
+        let usage_exceeds_limit = more_used > 0 && used + more_used > limit.into();
         let total = used + more_used + reserved + more_reserved - credit.of(kind);
-        let overbooks = more_used + more_reserved > 0 && total > used.max(limit.into());
+        let total_exceeds_limit = more_used + more_reserved > 0 && total > used.max(limit.into());
 
-        if overuses || overbooks {
+        if usage_exceeds_limit || total_exceeds_limit {
             let needed = more_used + more_reserved.max(0) - credit.of(kind);
             let excess = QuotaExcess {
                 inode: directory,

@@ -140,6 +140,8 @@ impl FoundReference {
         id: ReferenceId,
         record: ReferenceRecord,
     ) -> Result<Option<FoundReference>, StateError> {
+        // A trash item is a reference until it expires. Items with brief retention hold overwritten
+        // bytes.
         let trash_role = |key: TrashKey| {
             let role = if key.retention == Retention::Brief {
                 ReferenceRole::Displaced
@@ -148,6 +150,7 @@ impl FoundReference {
             };
             (!grace.is_over(key)).then_some(role)
         };
+        // A deleted file is held while any session has it open or locked.
         let held_role = |inode| -> Result<_, StateError> {
             Ok(CLAIMS
                 .get(view, inode)?
@@ -170,6 +173,7 @@ impl FoundReference {
                     }
                     Retention::Expired => None,
                 },
+                // An older S3 version or a multipart part. Without an index row, assume a version.
                 InodePlace::Kept(_) => {
                     kept = KEPT_AS.get(view, *inode)?;
                     let version = match file.version() {
@@ -245,6 +249,7 @@ impl FoundReference {
             ReferenceRecord::Current(inode, file) => (*inode, file),
         };
 
+        // An older S3 version or a multipart part is named after its object.
         if let Some(KeptAs { bucket, key, .. }) = &self.kept
             && let Some(name) =
                 BUCKETS.get(view, *bucket)?.and_then(|info| info.name.directory().join(key).ok())
@@ -259,7 +264,8 @@ impl FoundReference {
         number_in(view, &super::mark::of_inode(view, inode, file)?, name)
     }
 
-    /// Describes the reference. Its name is only a number if `requester` may not list it.
+    /// Describes the reference for a client. A number replaces its path if `requester` may not list
+    /// it.
     pub fn describe(
         &self,
         view: &dyn StateReader,
@@ -289,7 +295,8 @@ impl FoundReference {
         Ok(match version.layout {
             VersionLayout::Whole(own) => own == blob && !is_displaced,
             VersionLayout::Extents(_) => {
-                // A blob without current bytes belongs only to the reference for displaced bytes.
+                // An edited version has two references: one to the blobs that it uses now, and one
+                // (displaced) to the blobs that hold only overwritten bytes.
                 SHARES
                     .get(view, (version.created, blob))?
                     .is_some_and(|share| (share.current == 0) == is_displaced)
@@ -298,7 +305,10 @@ impl FoundReference {
     }
 }
 
-/// Joins a file's `number` to the path of the nearest marked directory still in the tree.
+/// Builds a path for a nameless file: `number` inside the first of `marked` that is still in the
+/// tree.
+///
+/// Returns `number` alone if there is no such directory, or the path would be invalid.
 fn number_in(
     view: &dyn StateReader,
     marked: &MarkedDirectories,
@@ -351,11 +361,12 @@ impl BlobReferences {
             return FoundReference::read(view, grace, ReferenceId::Upload(self.blob));
         }
 
-        while let Some(user @ VersionId { inode, created }) = self.users.next(view)? {
-            let record = ReferenceRecord::of_user(view, user)?;
+        while let Some(version_id @ VersionId { inode, created }) = self.users.next(view)? {
+            let record = ReferenceRecord::of_user(view, version_id)?;
             let has_extents = record
                 .version()
                 .is_some_and(|version| matches!(version.layout, VersionLayout::Extents(_)));
+            // The blob is displaced if edits have overwritten all of its bytes in this version.
             let is_displaced = has_extents
                 && SHARES.get(view, (created, self.blob))?.is_some_and(|share| share.current == 0);
             if has_extents && self.edited.len() < PAST_USES_READ_MAX {
@@ -372,6 +383,7 @@ impl BlobReferences {
             }
         }
 
+        // After the live versions, continue with the files in snapshots.
         if self.past.is_none() && *query::counters(view)?.snapshot_roots > 0 {
             self.past = Some(past_file::references_of(view, self.blob, &self.edited)?.into_iter());
         }

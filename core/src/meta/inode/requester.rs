@@ -23,15 +23,15 @@ pub const NOBODY: &str = "(anonymous)";
 /// The sender of a request, with its groups.
 #[derive(Clone, Debug)]
 pub struct Requester {
-    /// The name in its certificate, or the user of its access key.
+    /// The name in the sender's certificate, or the user of its access key.
     pub user: String,
-    /// Its groups, without [`EVERYONE`]. They are not read for a privileged sender.
+    /// The sender's groups, without [`EVERYONE`]. They are not read for a privileged sender.
     pub groups: BTreeSet<String>,
     /// True for an administrator and for the cluster itself, which pass every check.
     pub is_privileged: bool,
-    /// True if an administrator has disabled its user.
+    /// True if an administrator has disabled the user.
     pub is_disabled: bool,
-    /// True for a mirror's user, to which grants to groups do not apply.
+    /// True for a mirror's user. Group grants do not apply to such a user.
     pub is_mirror: bool,
 }
 
@@ -54,7 +54,8 @@ impl Requester {
             .signed(tx.request.is_signed))
     }
 
-    /// Adds the group [`ANONYMOUS`] if the request comes through a gateway.
+    /// Adds the group [`ANONYMOUS`] if `is_signed`, which means that an S3 gateway sent the
+    /// request.
     ///
     /// The sender could get that group's rights anyway, by omitting its access key.
     pub fn signed(mut self, is_signed: bool) -> Requester {
@@ -91,7 +92,7 @@ impl Requester {
         Ok(own_grants.fold(Rights::NONE, |all, (_, rights)| all | rights))
     }
 
-    /// Returns the rights in a directory of the tree.
+    /// Returns the rights in a directory: the union of the grants on it and on its ancestors.
     pub fn in_directory(
         &self,
         view: &dyn StateReader,
@@ -108,10 +109,10 @@ impl Requester {
         Ok(rights)
     }
 
-    /// Returns the rights on a file that used to be below these marked directories.
+    /// Returns the rights on a file outside the tree, from the grants on its former ancestors.
     ///
     /// Directories in the trash give no rights, because their grants can no longer be changed.
-    /// Grants on the root always apply, even if it was not marked at the time.
+    /// Grants on the root always apply, even if `marked` does not list it.
     pub fn below(
         &self,
         view: &dyn StateReader,

@@ -52,7 +52,7 @@ pub fn use_id(
         .filter(is_free)
         .ok_or(Refusal::InodeNotReserved)?;
 
-    // Mark the id as used, and end the reservation with its last id.
+    // Mark the id as used. Delete the reservation once all its ids are used.
     record.used[word] |= bit;
     if record.used.iter().all(|word| *word == u64::MAX) {
         end(tx, key)?;

@@ -53,6 +53,9 @@ pub fn check_unlocked(
 }
 
 /// Sets or removes a version's retention. A retention in force can only be extended.
+///
+/// Besides the end date, this stores the length in cluster time, so that a wrong clock cannot end
+/// the retention early.
 pub fn set(
     tx: &Transaction<'_>,
     object: &mut ObjectRecord,
@@ -89,7 +92,10 @@ pub fn check_allowed(
     check_days(tx, bucket, length_ms.div_ceil(DAY_MS).max(legal_hold_days))
 }
 
-/// Like [`check_allowed`], for a retention that lasts `days`.
+/// Fails with [`BucketRefusal::LockNotAllowed`] if a retention of `days` exceeds the bucket's
+/// limit.
+///
+/// Administrators are exempt.
 pub fn check_days(
     tx: &Transaction<'_>,
     bucket: &BucketInfo,

@@ -25,7 +25,7 @@ pub fn add(tx: &mut Transaction<'_>, retention: Retention, record: &TrashRecord)
     key
 }
 
-/// Writes an item under a key of the caller's choice.
+/// Writes a trash item under `key`, indexes it, and adds it to its directories' usage.
 pub fn put(tx: &mut Transaction<'_>, key: TrashKey, record: &TrashRecord) {
     let oldest_removal = &mut tx.counters.first_in_trash[key.retention as usize];
     *oldest_removal = key.at.min(*oldest_removal);
@@ -63,7 +63,7 @@ pub fn take(tx: &mut Transaction<'_>, key: TrashKey) -> Result<TrashRecord, Stat
     Ok(record)
 }
 
-/// Updates an item's stored bytes and its charges. Does nothing if [`take`] removed the item.
+/// Updates a trash item's size and its directories' usage. Does nothing if the item is gone.
 pub fn set_bytes(
     tx: &mut Transaction<'_>,
     key: TrashKey,
@@ -85,7 +85,7 @@ fn can_purge(key: TrashKey) -> bool {
     matches!(key.retention, Retention::Grace | Retention::Brief)
 }
 
-/// Returns what an item charges to each of its marked directories.
+/// Returns the usage that a trash item adds to the directories that it was deleted from.
 fn charges(key: TrashKey, record: &TrashRecord) -> Charges {
     let amount = Amount::file(record.stored_bytes);
     let none = Charges::default();

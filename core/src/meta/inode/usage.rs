@@ -24,7 +24,8 @@ use std::ops::{Add, Sub};
 /// The usage that counts against a directory's quota, or a change in that usage.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct QuotaUsage {
-    /// The tree below the directory, and its held files.
+    /// The tree below the directory, plus its nameless files, such as deleted files that are still
+    /// open.
     pub used: Amount,
     /// The amount that open uploads have reserved.
     pub reserved: Amount,
@@ -63,7 +64,7 @@ impl QuotaUsage {
         Ok(QuotaUsage::of(of_tree(view, directory)?, charges(view, directory)?))
     }
 
-    /// Combines a directory's tree totals and its charges.
+    /// Combines the usage of a directory's tree with that of its nameless files and open uploads.
     pub fn of(tree: TreeUsage, Charges { held, reserved, .. }: Charges) -> QuotaUsage {
         QuotaUsage { used: tree.amount() + held, reserved, unused_bytes: *tree.unused_bytes }
     }
@@ -133,7 +134,9 @@ pub fn handle_inode(
     Ok(())
 }
 
-/// Like [`handle_inode`], for a directory. A moved directory takes its tree's usage along.
+/// Records the usage change when a directory is created, changed, moved or deleted.
+///
+/// A moved directory takes its tree's usage along, and a deleted one loses its quota.
 fn handle_directory(
     tx: &mut Transaction<'_>,
     id: InodeId,
@@ -172,7 +175,7 @@ fn handle_directory(
     Ok(())
 }
 
-/// Charges a delete marker or a multipart upload as one empty held file.
+/// Counts a delete marker or a multipart upload as one empty file in these directories' quotas.
 ///
 /// `files` is 1 to add the charge, and -1 to refund it.
 pub fn charge_row(tx: &mut Transaction<'_>, marked: &MarkedDirectories, files: i128) {
@@ -185,13 +188,13 @@ pub fn add_link(tx: &mut Transaction<'_>, file: InodeId, link: Link) {
     tx.put(LINKS, (file, link.directory, link.component), &());
 }
 
-/// Undoes [`add_link`].
+/// Removes one of a file's additional hard links, and subtracts it from the usage.
 pub fn remove_link(tx: &mut Transaction<'_>, file: InodeId, link: Link) {
     tx.usage.add_below(link.directory, -TreeUsage::FURTHER_LINK);
     tx.delete(LINKS, (file, link.directory, link.component));
 }
 
-/// Stores a directory's quota. The caller must update the directory's mark.
+/// Stores a directory's quota. The caller must update the directory's `has_quota` flag.
 pub fn set_quota(tx: &mut Transaction<'_>, directory: InodeId, quota: Quota) {
     if quota == Quota::default() {
         tx.delete(QUOTAS, directory);
@@ -220,6 +223,7 @@ pub fn write(tx: &mut Transaction<'_>) -> Result<BTreeMap<InodeId, QuotaUsage>, 
     let trees = std::mem::take(trees);
     let charges = std::mem::take(charges);
 
+    // Update the tree totals of the changed directories and of all their ancestors.
     let mut quota_changes = BTreeMap::<InodeId, QuotaUsage>::new();
     for (directory, ancestor) in add_up(&tx.state, trees)? {
         if ancestor.difference == TreeUsage::default() {
@@ -237,6 +241,7 @@ pub fn write(tx: &mut Transaction<'_>) -> Result<BTreeMap<InodeId, QuotaUsage>, 
         }
     }
 
+    // Update the usage outside the tree: uploads, nameless files and trash.
     for (directory, difference) in charges {
         let mut record = CHARGES.get(&tx.state, directory)?.unwrap_or_default();
         let quota = account::lowest_limits(&tx.state, directory)?;
@@ -252,7 +257,7 @@ pub fn write(tx: &mut Transaction<'_>) -> Result<BTreeMap<InodeId, QuotaUsage>, 
     Ok(quota_changes)
 }
 
-/// Stores a directory's charges, and records whether its trash exceeds its quota.
+/// Stores a directory's usage outside the tree, and records whether its trash exceeds its quota.
 fn write_charges(
     tx: &mut Transaction<'_>,
     directory: InodeId,

@@ -16,7 +16,7 @@ use crate::quorum::Redundancy;
 use crate::time::ClusterTime;
 use std::cmp::Reverse;
 
-/// A version that has the bytes of a revision.
+/// The file version from which a requested revision can be read.
 pub struct FoundVersion {
     pub version: VersionRecord,
     pub redundancy: Redundancy,
@@ -41,16 +41,18 @@ pub fn set(
     is_overwritten: bool,
 ) -> Result<InodeBody, StateError> {
     if let Some(
-        old @ InodeRecord { body: InodeBody::File(displaced, old_redundancy), attributes, .. },
+        old @ InodeRecord { body: InodeBody::File(replaced, old_redundancy), attributes, .. },
     ) = old
-        && displaced.created != version.created
+        && replaced.created != version.created
     {
-        let item = TrashItem::Version(displaced.id(inode));
+        let item = TrashItem::Version(replaced.id(inode));
         let marked = mark::of_inode(&tx.state, inode, old)?;
         let mut record =
             TrashRecord { item, origin: None, marked, stored_bytes: old.stored_bytes() };
+
+        // Users can restore the old version only if it had data and a path.
         if is_overwritten
-            && displaced.size > 0
+            && replaced.size > 0
             && let Some(link) = old.first_link()
         {
             let name = description::whole_name(&tx.state, link)?;
@@ -65,16 +67,16 @@ pub fn set(
 
         let extended = tx.has(Behaviour::CommonFacts).then(|| old.extended.clone()).into();
         let old_version = OldVersion {
-            version: displaced.clone(),
+            version: replaced.clone(),
             attributes: *attributes,
             redundancy: *old_redundancy,
             trash,
             extended,
         };
-        tx.put(OLD_VERSIONS, (inode, displaced.created), &old_version);
-        tx.put(OLD_REVISIONS, (inode, displaced.commit, Reverse(displaced.created)), &());
+        tx.put(OLD_VERSIONS, (inode, replaced.created), &old_version);
+        tx.put(OLD_REVISIONS, (inode, replaced.commit, Reverse(replaced.created)), &());
         tx.counters.removed_bytes =
-            tx.counters.removed_bytes.wrapping_add(displaced.removed_bytes());
+            tx.counters.removed_bytes.wrapping_add(replaced.removed_bytes());
     }
 
     Ok(InodeBody::File(version, redundancy))

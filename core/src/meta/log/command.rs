@@ -353,6 +353,7 @@ fn raise_level(tx: &mut Transaction<'_>, command: &RaiseLevel) -> Result<bool, M
     Ok(is_raised)
 }
 
+/// Does nothing: applying the log entry has already advanced cluster time.
 fn tick(_: &mut Transaction<'_>, _: &Tick) -> Result<(), MetadataError> {
     Ok(())
 }

@@ -42,7 +42,7 @@ impl Proposal {
 }
 
 impl Command {
-    /// See [`Proposal::pending_events`].
+    /// Prepares the command's entries for the event log. Returns `None` if it causes none.
     pub(super) fn pending_events(
         &self,
         state_before: &dyn StateReader,
@@ -65,7 +65,7 @@ impl Command {
         Ok(Some(PendingEvents { command: self.clone(), by, bucket }))
     }
 
-    /// Returns true if [`PendingEvents::decisions`] describes the command.
+    /// Returns true if [`PendingEvents::decisions`] creates event log entries for the command.
     fn has_events(&self, caller: &Caller) -> bool {
         match self {
             Command::AddUser(_)
@@ -297,6 +297,7 @@ impl PendingEvents {
                 // invitation.
                 let invitation =
                     if enrol.sender == enrol.holder { None } else { Some(enrol.sender) };
+                // The joining user or host comes first, followed by its nodes.
                 let holder = holders[0].clone();
                 let nodes = holders.len() as u32 - 1;
                 only_if(is_new, Decision::Joined { holder, key: enrol.holder, nodes, invitation })

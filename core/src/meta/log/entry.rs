@@ -27,7 +27,7 @@ pub struct Entry {
     /// Cluster time on the leader that created the entry. The state's time is the maximum over all
     /// applied entries.
     pub time: ClusterTime,
-    /// The leadership that created the entry.
+    /// The random id of the leader's term in which the entry was created.
     pub leadership: LeadershipId,
     /// The caller that requested the command.
     pub caller: Caller,
@@ -172,6 +172,7 @@ impl Entry {
             None => self.authorize_and_run(tx)?,
         };
 
+        // Refuse changes to read-only mirrors, and enforce the quotas.
         fence::settle(tx)?;
 
         // A result of the wrong type means that a different request used the same id.
@@ -273,6 +274,7 @@ pub fn apply(view: &dyn StateReader, entry: &Entry) -> Result<AppliedEntry, Stat
 
     match entry.execute(&mut tx).map_err(conceal) {
         Ok(outcome) => {
+            // Count the entry as a change only if its command modified the state.
             tx.counters.history.position.changes += u64::from(tx.differs_from(&savepoint)?);
             Ok(AppliedEntry { changes: tx.into_changes(), outcome: Ok(outcome) })
         }

@@ -47,7 +47,7 @@ pub fn put_directory(
     Ok(object::existing(&tx.state, &bucket, key, None)?.stored(&bucket)?)
 }
 
-/// Changes the tags or the lock of a version.
+/// Changes an object version's tags or lock. Returns its id if the bucket has versioning.
 pub fn change(
     tx: &mut Transaction<'_>,
     request: &ChangeObject,

@@ -40,6 +40,8 @@ pub fn delete_listed(
 }
 
 /// Deletes one object or version after checking the caller's rights and the precondition.
+///
+/// Returns the id of the delete marker that was created or removed, if any.
 fn delete_checked(
     tx: &mut Transaction<'_>,
     bucket: &BucketInfo,
@@ -49,7 +51,8 @@ fn delete_checked(
     let rights = rights_above(tx, key)?;
     let target = object::find(&tx.state, bucket, key, *version)?;
 
-    // Deleting a marked directory also deletes its grants and its quota, so that needs `manage`.
+    // A directory's grants and quota are deleted with it, so deleting one that has such settings
+    // needs the `manage` right.
     let is_marked = target
         .as_ref()
         .and_then(|target| target.inode.as_ref())
@@ -146,7 +149,8 @@ pub fn delete_version(
             versioning::restore_latest(tx, key)?;
         }
         FoundObject { inode, .. } => {
-            // The version has no row, so it is the current file in the tree.
+            // Only older versions and delete markers have a row, so this is the current file in the
+            // tree.
             let (id, record) = inode.ok_or(Refusal::NotFound)?;
             let (link, _) = path::existing(&tx.state, &key.path(), None)?;
             retention::check_unlocked(tx, &record, bypasses_governance)?;

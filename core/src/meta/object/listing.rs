@@ -37,9 +37,9 @@ pub struct VersionWalk<'v, 'p> {
     tree: TreeWalk<'v, 'p>,
     /// The older versions and delete markers. `None` if they are exhausted or were not requested.
     rows: Option<RowScan<VersionKey, KeptVersion>>,
-    /// The lookahead of `tree`.
+    /// The next name from `tree`, read ahead for the merge.
     next_name: Option<(NameBytes, InodeId)>,
-    /// The lookahead of `rows`.
+    /// The next row from `rows`, read ahead for the merge.
     next_row: Option<(VersionKey, KeptVersion)>,
     /// The last key for which a version was returned. Further rows with this key are not its latest
     /// version.
@@ -89,9 +89,9 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
         })
     }
 
-    /// Returns the next name and its version.
+    /// Returns the next name and its version. A name that is not an S3 object has no version.
     pub fn next(&mut self) -> Result<Listed<FoundObject>, StateError> {
-        // Refill both lookaheads.
+        // Read ahead in both sources: the directory tree, and the rows of older versions.
         if self.next_name.is_none() {
             self.next_name = self.tree.next()?;
         }
@@ -117,6 +117,7 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
             return Ok(None);
         };
 
+        // Remember the key, so that its further versions are not reported as the latest.
         if version.is_some()
             && self.next_row.as_ref().is_none_or(|((_, row_name, _), _)| *row_name == name)
         {
@@ -125,7 +126,7 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
         Ok(Some((name, version)))
     }
 
-    /// Returns the [`object::path_time`] of a name's parent directory, and caches it for siblings.
+    /// Returns when a directory above `name` was last moved. Caches the result for siblings.
     fn parent_path_time(&mut self, name: &[u8]) -> Result<Option<NameTime>, StateError> {
         let directory_end =
             name.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
@@ -156,6 +157,7 @@ pub fn versions(
     bucket: &BucketInfo,
     ListVersions { keys, after: after_version }: &ListVersions,
 ) -> Result<KeyPage<ObjectSummary>, MetadataError> {
+    // Translate the version at which the previous page ended into a commit number.
     let mut older_than = match (after_version, ObjectKey::new(keys.bucket, &keys.after)) {
         (Some(ObjectVersion::Id(number)), _) => Some(*number),
         (Some(ObjectVersion::Null), Ok(key)) => {
@@ -173,7 +175,7 @@ pub fn versions(
         _ => None,
     };
 
-    // Only the first start resumes within a key's versions. Later starts skip past a common prefix.
+    // Only the first call resumes within a key's versions. Later calls skip past a common prefix.
     let start = |after: &[u8]| {
         let older_than = older_than.take().unwrap_or(CommitNumber(0));
         VersionWalk::start(view, keys.bucket, keys.prefix.as_bytes(), after, Some(older_than))
@@ -247,6 +249,8 @@ fn page<W, F, T>(
         let item = match (common_prefix(&key, keys), entry) {
             // A directory that is not an object is never empty, so it also yields a common prefix.
             (Some(common), entry) if entry.is_some() || key.ends_with('/') => {
+                // Seek past all keys with this prefix. Omit the prefix if an earlier page listed
+                // it.
                 walk = start(&NameBytes::concat(&[common.as_bytes(), &[LAST_BYTE]]))?;
                 if *common <= *keys.after {
                     continue;

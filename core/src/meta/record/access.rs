@@ -55,7 +55,7 @@ pub struct IndexedGrant {
 pub enum Resource {
     /// Sessions.
     Sessions,
-    /// Locked ranges and held files.
+    /// Byte-range locks, and files that sessions hold open.
     Locks,
     /// Reservations of inode ids.
     InodeReservations,
@@ -67,7 +67,7 @@ pub enum Resource {
     DisplacedBytes,
     /// Buckets.
     Buckets,
-    /// The locked ranges and held files of sessions that have expired, and can be resumed.
+    /// The locks and open files of expired sessions that can still be resumed.
     ExpiredLocks,
 }
 

@@ -21,7 +21,7 @@ pub struct BlobRecord {
     pub random: u64,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
-    /// At least the highest redundancy of the files that use the blob.
+    /// The blob's redundancy, which is at least that of every file that uses it.
     pub redundancy: Redundancy,
     /// The blob's lifecycle stage.
     pub state: BlobState,
@@ -86,9 +86,9 @@ pub struct UploadRecord {
     pub source_time: Option<FileTime>,
     /// True if a gateway opened the upload, which then lasts for only one S3 request.
     pub is_signed: bool,
-    /// The marked directories that were above the target when the upload was opened.
+    /// The target's ancestors with grants, quotas and so on, when the upload was opened.
     pub marked: MarkedDirectories,
-    /// The amounts charged to the marked directories and to the user.
+    /// The amounts that the upload counts against directory quotas and its user's limits.
     pub charge: UploadCharge,
 }
 

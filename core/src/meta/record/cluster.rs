@@ -55,8 +55,8 @@ pub struct NodeRecord {
     /// How often the node registered with a different data directory. Replicas from an older
     /// generation do not count.
     pub generation: u32,
-    /// How often the node was allowed to delete surplus replicas. Each time invalidates the
-    /// receipts of earlier repair orders that target this node.
+    /// How many times the node was allowed to delete surplus replicas. After each time, the results
+    /// of earlier orders to copy chunks to this node are ignored.
     pub drops: u32,
     /// The mode that an operator set. A removed node keeps its record, so that its generation never
     /// repeats.
@@ -133,7 +133,7 @@ pub enum Caller {
         /// The signer whose rights apply to the request.
         signer: Signer,
     },
-    /// Like [`Caller::Client`] or [`Caller::Admin`], but includes the key that sent the request.
+    /// A client or an administrator, with the certificate key that sent the request.
     Certified {
         /// The name in the certificate.
         name: String,

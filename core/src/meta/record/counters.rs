@@ -62,8 +62,8 @@ pub struct Counters {
     pub first_in_trash: [ClusterTime; 4],
     /// Freed blobs before this queue position should be deleted soon.
     ///
-    /// Either a user purged some of them, or they hold a lot of displaced data. The leader requests
-    /// the backup that must precede their deletion.
+    /// Either a user purged some of them, or they hold a lot of overwritten data. The leader
+    /// requests the metadata backup that must precede their deletion.
     pub urgent_before: u64,
     /// Total size of the displaced blobs and aborted uploads that were freed since `urgent_before`
     /// was set, in bytes, without replication.
@@ -163,6 +163,7 @@ pub struct HistoryProgress {
     pub position: LogPosition,
     /// The node that has proved that this metadata lacks committed entries, if any.
     pub outdated_by: Option<NodeName>,
-    /// An operator discarded the chunks of other histories whose blob numbers are below this one.
+    /// An operator discarded the chunks that a recovery left unknown, for blob numbers below this
+    /// one.
     pub discarded_before: BlobNumber,
 }

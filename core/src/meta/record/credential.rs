@@ -26,7 +26,8 @@ pub struct OriginRecord {
 pub struct RecoveryRecord {
     /// When the recovery took place.
     pub at: WallTime,
-    /// The key of the administrator who is served without waiting for the revocation lists.
+    /// The administrator key that is accepted before the storage nodes return their revocation
+    /// lists.
     pub admin: Option<KeyId>,
     /// The storage nodes that have not returned their revocation lists.
     pub awaited: BTreeSet<NodeId>,

@@ -8,7 +8,7 @@ use crate::range::FileSpan;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
-/// The placeholder range number for a displaced extent that spans several ranges.
+/// The placeholder range number for an overwritten extent that spans several file ranges.
 pub const SEVERAL_RANGES: u64 = u64::MAX;
 
 /// A contiguous part of a version that is stored contiguously in one blob.
@@ -20,7 +20,7 @@ pub struct ExtentRecord {
     pub blob: BlobNumber,
     /// Offset of the first byte in that blob.
     pub from: u64,
-    /// The commit that added these bytes to the version. It can be a merge.
+    /// The commit that added this extent to the version: a write, or a merge of smaller extents.
     pub commit: CommitNumber,
 }
 
@@ -29,7 +29,7 @@ pub struct ExtentRecord {
 pub struct BlobShare {
     /// The bytes in the version's current extents.
     pub current: u64,
-    /// The bytes in the version's displaced extents.
+    /// The bytes in overwritten extents that are still kept for readers of earlier revisions.
     pub displaced: u64,
 }
 
@@ -51,7 +51,7 @@ pub struct ChangeId {
 pub struct ChangeRecord {
     /// The commit that created the version.
     pub version: CommitNumber,
-    /// The ranges in which the change displaced extents. See [`ExtentRecord::displaced_in`].
+    /// The file ranges under which the extents that the change overwrote are saved.
     pub ranges: Vec<u64>,
     /// The trash item whose expiry removes this record.
     pub trash: TrashKey,
@@ -73,13 +73,16 @@ impl ExtentRecord {
         })
     }
 
-    /// Returns the range of the extent's last byte. The extent counts against that range's limit.
+    /// Returns the number of the fixed-size file range that contains the extent's last byte.
+    ///
+    /// The extent counts against that range's limit on extents.
     pub fn counted_in(&self) -> u64 {
         (self.span.end() - 1) / RANGE_BYTES
     }
 
-    /// Returns the range under which this extent is kept when it is displaced, or
-    /// [`SEVERAL_RANGES`].
+    /// Returns the number of the file range under which the extent is saved once it is overwritten.
+    ///
+    /// An extent that crosses a range boundary is saved under [`SEVERAL_RANGES`].
     pub fn displaced_in(&self) -> u64 {
         let first_range = self.span.offset / RANGE_BYTES;
         let last_range = self.counted_in();

@@ -214,6 +214,8 @@ impl GroupRecord {
             self.holders.iter().any(|holder| holder.is_on(*placed) && holder.bad.has(slot))
         };
         let nodes: Vec<&PlacedNode> = nodes.iter().filter(|placed| !is_bad(placed)).collect();
+
+        // A bad replica is remembered only while the chunk has no other.
         if !nodes.is_empty() {
             self.forget_bad(slot);
         }
@@ -284,7 +286,9 @@ impl GroupRecord {
         self.holders.retain(|holder| !holder.recorded().is_empty());
     }
 
-    /// Forgets a surplus replica that its node is about to delete, and closes the group.
+    /// Forgets a surplus replica that its node is about to delete.
+    ///
+    /// This closes the group to late upload reports, which could name the deleted replica.
     pub fn drop_copy(&mut self, slot: u32, node: NodeId) {
         self.remove_copy(slot, node);
         self.closed = true;
@@ -297,7 +301,7 @@ impl GroupRecord {
     }
 
     /// Marks all replicas as unverified. Returns true if any was verified.
-    pub fn doubt_all(&mut self) -> bool {
+    pub fn mark_all_unverified(&mut self) -> bool {
         let were_verified = self.holders.iter().any(|holder| !holder.verified.is_empty());
         for holder in &mut self.holders {
             holder.verified = ChunkMask::EMPTY;

@@ -32,7 +32,7 @@ pub struct InodeRecord {
 pub struct NameTime {
     /// The moment in cluster time.
     pub since: ClusterTime,
-    /// The same moment by the caller's clock.
+    /// The moment by the caller's clock.
     pub at: FileTime,
 }
 
@@ -50,11 +50,11 @@ pub enum InodePlace {
     },
     /// The inode has no name, and is deleted when this trash item expires.
     Trash(TrashKey),
-    /// The inode's trash item has expired, but a session still claims the inode. It is charged to
-    /// the item's marked directories.
+    /// The inode's trash item has expired, but a session still has the inode open or locked. It
+    /// counts against these directories' quotas.
     Held(MarkedDirectories),
-    /// The inode is an older version of an object, or a part of a multipart upload. It is charged
-    /// to these marked directories.
+    /// The inode is an older version of an S3 object, or a part of a multipart upload. It counts
+    /// against these directories' quotas.
     Kept(MarkedDirectories),
 }
 
@@ -86,13 +86,15 @@ pub struct DirectoryState {
     /// Upper bound for the length of the longest path below the directory, in bytes. It never
     /// decreases. It shows whether a move could make a name too long.
     pub longest: u16,
-    /// Like `longest`, but counts path components.
+    /// Upper bound for the number of components in any path below the directory. It never
+    /// decreases.
     pub deepest: u16,
     /// False if the directory was only created as a parent, and can disappear with its last entry.
     pub is_kept: bool,
     /// The redundancy of new files below the directory. If absent, it is inherited from the parent.
     pub redundancy: Option<Redundancy>,
-    /// The directory's marks. A marked directory always has `is_kept` set.
+    /// Whether the directory is a bucket, or has grants, a quota or snapshots. Each implies
+    /// `is_kept`.
     pub marks: Marks,
 }
 
@@ -130,12 +132,12 @@ impl InodeRecord {
         self.version().map_or(0, |version| version.totals().stored_bytes)
     }
 
-    /// Returns the part of [`InodeRecord::stored_bytes`] that quotas do not count as data.
+    /// Returns how many bytes of a file's blobs no longer hold its data, because of edits.
     pub fn unused_bytes(&self) -> u64 {
         self.version().and_then(|version| *version.totals().unused_bytes).unwrap_or(0)
     }
 
-    /// Returns true if this is a marked directory.
+    /// Returns true for a bucket, and for a directory with grants, a quota or snapshots.
     pub fn is_marked(&self) -> bool {
         self.directory().is_some_and(|state| state.marks.any())
     }

@@ -1,4 +1,4 @@
-//! The records of hosts, and of the issuer.
+//! The records of hosts, and of the certificate authority that signs their keys.
 
 use crate::id::{History, KeyId, NodeName};
 use crate::model::IssuerInfo;

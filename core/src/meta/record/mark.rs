@@ -6,7 +6,7 @@ use crate::format::Added;
 use crate::id::InodeId;
 use serde::{Deserialize, Serialize};
 
-/// Why a directory is marked.
+/// The properties that make a directory *marked*: a boundary for rights, usage and hard links.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marks {
     /// True if the directory has at least one grant.
@@ -23,13 +23,14 @@ pub struct Marks {
 
 /// The marked directories above a place in the tree, nearest first.
 ///
-/// Uploads, held files and trash items store this list. A stored list is never updated, so its
-/// directories may have been removed or moved.
+/// A marked directory is a bucket, or has grants, a quota or snapshots. Uploads, nameless files and
+/// trash items store this list. A stored list is never updated, so its directories may have been
+/// removed or moved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarkedDirectories(pub Vec<InodeId>);
 
 impl Marks {
-    /// Returns true if the directory is marked.
+    /// Returns true if any of the flags is set.
     pub fn any(self) -> bool {
         self != Marks::default()
     }

@@ -86,7 +86,7 @@ pub enum KeptItem {
         created: FileTime,
         /// The user who created the marker.
         user: String,
-        /// The directories that are charged one held file for the marker.
+        /// The directories in whose quotas the marker counts as one file.
         marked: MarkedDirectories,
     },
 }
@@ -126,7 +126,7 @@ pub struct MultipartRecord {
     pub properties: ObjectProperties,
     /// The kind of checksum that the completed object will have, if any.
     pub checksum: Option<ChecksumKind>,
-    /// The directories that are charged one held file for the upload.
+    /// The directories in whose quotas the upload counts as one file.
     pub marked: MarkedDirectories,
 }
 

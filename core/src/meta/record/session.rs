@@ -19,11 +19,13 @@ pub struct SessionRecord {
     pub label: String,
     /// When the session was opened, by the client's clock.
     pub opened: FileTime,
-    /// Number of files that the session claims, including lost claims.
+    /// Number of files that the session has locked or holds open, including those taken away from
+    /// it.
     pub files: u32,
     /// Number of locks that the session holds. Each claimed file counts as at least one.
     pub locks: u64,
-    /// The number of the last request in each slot.
+    /// The sequence number of the last claim request in each slot, to detect retries and late
+    /// requests.
     pub slots: [u64; SESSION_SLOTS],
 }
 
@@ -37,7 +39,7 @@ pub struct ExpiredSession {
     /// The files that the session had locked. Each has an [`ExpiredLocks`] until another session
     /// locks it.
     pub locked: Vec<InodeId>,
-    /// The files that the session held without a lock.
+    /// The files that the session held open without a lock.
     pub held: Vec<InodeId>,
 }
 
@@ -59,7 +61,7 @@ pub struct FileFingerprint {
     pub name: Option<Digest>,
 }
 
-/// The sessions that claim a file, with their locks. An unclaimed file has no record.
+/// The sessions that have a file open or locked, with their locks. Other files have no record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileClaims(pub BTreeMap<SessionId, Vec<Lock>>);
 

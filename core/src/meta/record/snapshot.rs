@@ -11,13 +11,14 @@ use crate::time::{ClusterTime, FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// A snapshot root: a directory that has or is being prepared for snapshots, a schedule or a
-/// mirror.
+/// A snapshot root: a directory with snapshots, a snapshot schedule or a mirror.
+///
+/// The record also exists while the directory is being prepared for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootRecord {
     /// The numbers of the root's snapshots, oldest first.
     pub snapshots: Vec<CommitNumber>,
-    /// The user who made the directory a root; absent for an administrator.
+    /// The user who enabled snapshots on the directory; absent for an administrator.
     pub user: Option<String>,
     /// How many of the root's snapshots were ever deleted.
     pub deletions: u64,
@@ -28,10 +29,10 @@ pub struct RootRecord {
     pub schedule: SnapshotSchedule,
     /// When the schedule last took a snapshot, by the leader's clock.
     pub scheduled_at: Option<WallTime>,
-    /// `scheduled_at` in cluster time.
+    /// When the schedule last took a snapshot, in cluster time.
     ///
-    /// Before the first scheduled snapshot, this is the time when the root was marked, was last
-    /// checked, or got its schedule.
+    /// Before the first scheduled snapshot, this is when the directory became a snapshot root, was
+    /// last checked for hard links, or got its schedule.
     pub since: ClusterTime,
     /// The inode at which the check for hard links resumes. Absent once the check is complete.
     pub unchecked_from: Option<InodeId>,
@@ -53,7 +54,7 @@ pub enum PastKey {
     Inode(InodeId),
     /// The extent of a version that ends at this offset.
     Extent(CommitNumber, u64),
-    /// How much of a blob a version uses, excluding displaced extents.
+    /// How much of a blob a version uses, excluding overwritten extents.
     Share(CommitNumber, BlobNumber),
 }
 
@@ -69,15 +70,16 @@ pub struct PastRow {
     pub owner: InodeId,
 }
 
-/// The numbers of the snapshots at which a key has past rows, oldest first.
+/// The numbers of the snapshots for which an old value of a key is saved, oldest first.
 ///
-/// A deleted snapshot stays in the list until its rows have been moved.
+/// A deleted snapshot stays in the list until its saved rows have been cleaned up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastNumbers(pub Vec<CommitNumber>);
 
 impl PastNumbers {
-    /// Returns the numbers from `first` on. The snapshot `first` reads the past row at the lowest
-    /// of them.
+    /// Returns the snapshot numbers from `first` on.
+    ///
+    /// The snapshot `first` reads the value that is saved under the lowest of them.
     #[must_use]
     pub fn since(&self, first: CommitNumber) -> &[CommitNumber] {
         &self.0[self.0.partition_point(|number| *number < first)..]

@@ -47,8 +47,8 @@ pub struct TrashRecord {
     /// The item's former location; absent if it never had a name, or was only displaced by an edit
     /// or a merge.
     pub origin: Option<TrashOrigin>,
-    /// The marked directories that were above the item. Empty for a [`TrashItem::Change`], which
-    /// belongs to its file.
+    /// The item's former ancestors with grants, quotas and so on. Empty for a
+    /// [`TrashItem::Change`], which belongs to its file.
     pub marked: MarkedDirectories,
     /// The stored bytes that deleting the item frees. Until then, they are charged to `marked`.
     pub stored_bytes: u64,
@@ -61,7 +61,7 @@ pub enum TrashItem {
     Entry(EntryTarget),
     /// An old version.
     Version(VersionId),
-    /// The revision before an in-place change, with the extents that the change displaced.
+    /// The revision before an in-place change, with the extents that the change overwrote.
     Change(ChangeId),
 }
 

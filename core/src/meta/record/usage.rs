@@ -17,7 +17,7 @@ pub struct TreeUsage {
     pub files: i128,
     /// Number of directories.
     pub directories: i128,
-    /// Number of marked directories.
+    /// Number of directories that are buckets, or have grants, a quota or snapshots.
     pub marked: i128,
     /// Number of names whose file has other names too.
     pub linked: i128,
@@ -39,7 +39,8 @@ pub struct Amount {
     pub files: i128,
 }
 
-/// The usage of items that are outside of the tree but belong to a marked directory.
+/// The usage that counts for a directory but is outside its tree: uploads, nameless files and
+/// trash.
 ///
 /// Each upload, held file and trash item records the directories that it charged, and later refunds
 /// the same ones. Moves therefore never change charges.
@@ -47,8 +48,8 @@ pub struct Amount {
 pub struct Charges {
     /// The reservations of open uploads.
     pub reserved: Amount,
-    /// Files without a name that only a session keeps, and the older versions, delete markers,
-    /// multipart uploads and parts in buckets. They count as used.
+    /// Deleted files that a session still holds open, and the older versions, delete markers,
+    /// multipart uploads and parts in buckets. They count against the quota.
     pub held: Amount,
     /// The trash items that can be purged.
     pub trash: Amount,
@@ -56,17 +57,17 @@ pub struct Charges {
     pub purged: Amount,
 }
 
-/// A marked directory's charges. The record exists while any remain, even after the directory is
-/// removed.
+/// A directory's usage outside its tree. The record exists while any remains, even after the
+/// directory is removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChargeRecord {
     /// The current totals.
     pub charges: Charges,
-    /// A lower bound on the numbers of the items in [`Charges::trash`].
+    /// A lower bound on the sequence numbers of the directory's purgeable trash items.
     pub first_trash: u64,
 }
 
-/// An open upload's charges, as of its client's last request.
+/// The usage that an open upload counts against limits, as of its client's last request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadCharge {
     /// The larger of the announced and the reported size. The upload reserves these bytes and one

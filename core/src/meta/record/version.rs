@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 pub struct VersionId {
     /// The file that has or had the version.
     pub inode: InodeId,
-    /// [`VersionRecord::created`].
+    /// The commit that created the version.
     pub created: CommitNumber,
 }
 
@@ -55,7 +55,7 @@ pub enum VersionLayout {
     Extents(ExtentTotals),
 }
 
-/// Sums over the extents of a version. Displaced extents do not count.
+/// Sums over the extents of a version. Overwritten extents do not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExtentTotals {
     /// Number of extents.

@@ -14,6 +14,7 @@ pub fn whole(reference: &FoundReference) -> Option<KeptBlob> {
     if let ReferenceRecord::Upload(upload, record) = &reference.record {
         return Some(describe(upload.blob, record));
     }
+    // A reference to overwritten bytes does not use the version's current blob.
     if matches!(reference.id, ReferenceId::Displaced(..)) {
         return None;
     }
@@ -29,6 +30,7 @@ pub fn page(
     reference: &FoundReference,
     after: Option<BlobNumber>,
 ) -> Result<KeptBlobs, StateError> {
+    // An upload or a single-blob version needs no scan.
     let (None, Some(version)) = (whole(reference), reference.record.version()) else {
         return Ok(KeptBlobs { blobs: whole(reference).into_iter().collect(), next: None });
     };
@@ -47,8 +49,8 @@ pub fn page(
     let is_full_page = shares.len() == LIST_PAGE_MAX;
     let next = if is_full_page { shares.last().map(|((_, blob), _)| *blob) } else { None };
 
-    // A blob that only displaced extents use belongs to the displaced reference. All others belong
-    // to the version.
+    // An edited version has two references: one to the blobs that it uses now, and one (displaced)
+    // to the blobs that hold only overwritten bytes.
     let is_displaced = matches!(reference.id, ReferenceId::Displaced(..));
     let mut blobs = Vec::new();
     for ((_, blob), share) in shares {

@@ -36,7 +36,11 @@ pub struct AbandonReference {
     pub present: BTreeSet<NodeId>,
 }
 
-/// Abandons a reference, if it uses the group named in the request and that group has a lost chunk.
+/// Abandons a file or other reference whose data is lost, so that it no longer raises the alarm.
+///
+/// The request names a chunk group of the reference. If every chunk of that group is still
+/// readable, nothing changes. Otherwise the reference is removed, unless an object lock protects
+/// it.
 pub fn give_up(
     tx: &mut Transaction<'_>,
     command: &AbandonReference,
@@ -47,6 +51,7 @@ pub fn give_up(
         return Err(Refusal::NotFound.into());
     }
 
+    // A chunk is lost if the present nodes can neither read it nor decode it from parity.
     let domains_if_present = |node| command.present.contains(&node).then(Domains::default);
     let lacks_chunk = |group: &GroupFacts| {
         group.chunks.iter().any(|chunk| group.worth(chunk, &domains_if_present).copies == 0)

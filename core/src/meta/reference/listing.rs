@@ -66,6 +66,7 @@ pub fn list(
         ReferenceKind::File => return Err(Refusal::Malformed.into()),
         ReferenceKind::OlderVersion => page.older_versions()?,
         ReferenceKind::Part => page.parts()?,
+        // These kinds have no path, so a request for one exact name matches none.
         ReferenceKind::Held | ReferenceKind::Displaced if names.is_whole => {}
         ReferenceKind::Held => page.held_files()?,
         ReferenceKind::Trash => page.trash()?,
@@ -142,7 +143,8 @@ impl Listing<'_> {
                 }
             }
 
-            // Move the cursor past the upload once all its parts are listed.
+            // Move the cursor past the upload once all its parts are listed. `add(None)` charges
+            // its row to the page budget.
             if !self.is_full && self.add(None)? {
                 self.position.row = MULTIPARTS.encode(&row);
             }
@@ -304,6 +306,7 @@ impl Listing<'_> {
         if self.is_full { Ok(None) } else { rows.next(self.view) }
     }
 
+    /// Reads the reference with this id, unless it is missing or has expired.
     fn read(&self, id: Option<ReferenceId>) -> Result<Option<FoundReference>, StateError> {
         let Some(id) = id else { return Ok(None) };
         FoundReference::read(self.view, &self.grace, id)
@@ -321,7 +324,7 @@ impl Listing<'_> {
         Ok(may_list.then_some(reference))
     }
 
-    /// Reads an older version or a part.
+    /// Reads the reference of an older S3 version or of a multipart part.
     ///
     /// Takes the role from `kept_as`, because the file may not be indexed yet.
     fn kept(&self, file: InodeId, kept_as: KeptAs) -> Result<Option<FoundReference>, StateError> {
@@ -335,7 +338,10 @@ impl Listing<'_> {
         Ok(file.and_then(|file| Some(ReferenceId::Version(inode, file.version()?.created))))
     }
 
-    /// Returns the id of the reference that a trash item keeps alive, if any.
+    /// Returns the id of the blob reference that a trash item keeps alive, if any.
+    ///
+    /// A removed name has one only if it was the file's last name, and an edit only if it overwrote
+    /// data.
     fn of_item(&self, key: TrashKey, item: TrashItem) -> Result<Option<ReferenceId>, StateError> {
         Ok(match item {
             TrashItem::Entry(target) => inodes::get(self.view, target.inode())?
@@ -357,7 +363,8 @@ impl Listing<'_> {
 
     /// Charges one row to the page budget, and lists its reference if it matches the request.
     ///
-    /// Returns true if the cursor may move past the row.
+    /// Returns true if the cursor may move past the row. It may not if the page is full, or if the
+    /// cursor would reveal a name that the caller may not list.
     fn add(&mut self, reference: Option<FoundReference>) -> Result<bool, StateError> {
         let mut entry = None;
         if let Some(reference) = reference

@@ -58,7 +58,7 @@ pub enum CodingStep {
     Finish,
 }
 
-/// Records that a client was seen that cannot decode stripes.
+/// Records the sighting of a client that is too old to read erasure-coded data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordOldClient {
     /// The client's user or gateway name.
@@ -70,7 +70,7 @@ pub(super) struct RecordedStripe {
     shards: Vec<RecordedShard>,
 }
 
-/// A shard of a stripe, with the replicas that count.
+/// A shard of a stripe, with its valid replicas.
 struct RecordedShard {
     chunk: ChunkIndex,
     replicas: Vec<ShardReplica>,
@@ -122,7 +122,7 @@ impl RecordedStripe {
         Ok(RecordedStripe { shards })
     }
 
-    /// Returns the holders of each shard, filtered by `counts(shard, node, is_verified)`.
+    /// Returns the nodes that hold each shard, filtered by `counts(shard, node, is_verified)`.
     pub fn holders(&self, counts: impl Fn(ChunkIndex, NodeId, bool) -> bool) -> Vec<Vec<Holder>> {
         let of_shard = |shard: &RecordedShard| {
             shard
@@ -149,7 +149,8 @@ impl RecordedStripe {
     }
 }
 
-/// Applies each coding step whose conditions still hold.
+/// Moves chunk groups to their next erasure coding stage. Skips steps whose conditions no longer
+/// hold.
 pub fn advance(
     tx: &mut Transaction<'_>,
     AdvanceCoding { steps, alive }: &AdvanceCoding,
@@ -172,6 +173,7 @@ pub fn advance(
         };
         let Some(group) = tx.get(GROUPS, group_id)? else { continue };
 
+        // A group without parity can only begin coding.
         let Some(coding) = *group.coding else {
             if let CodingStep::Begin { encoder, checksums } = step
                 && may_code
@@ -262,7 +264,7 @@ fn begin(
     tx.set_coding(group_id, coding, blob.copies())
 }
 
-/// Returns true if erasure coding is enabled, and no old client blocks it.
+/// Returns true if erasure coding is enabled, and not blocked by a client too old to decode it.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -285,7 +287,9 @@ fn old_clients(
     Ok(clients)
 }
 
-/// Records an old client. If there are too many, drops the one that was recorded least recently.
+/// Records a client that is too old to read erasure-coded data.
+///
+/// If there are too many, drops the one that was recorded least recently.
 pub fn record_old_client(
     tx: &mut Transaction<'_>,
     RecordOldClient { name }: &RecordOldClient,

@@ -24,9 +24,9 @@ const CURSOR_BYTES_MAX: usize = 64;
 
 /// Counts the replicas on the `live` storage nodes, for one page of chunks.
 ///
-/// The totals cover the chunks whose loss raises the alarm. With [`CountCopies::without`], they
-/// cover all chunks that a drain of that node waits for. [`CountedCopies::others`] lists the
-/// remaining references.
+/// The totals cover the chunks of data that is in use, which excludes uploads and the trash. With
+/// [`CountCopies::without`], they cover all chunks that a drain of that node waits for.
+/// [`CountedCopies::others`] lists the endangered references that the totals leave out.
 ///
 /// # Errors
 /// [`Refusal::Malformed`] for an invalid cursor. Also fails if the state cannot be read.
@@ -111,7 +111,10 @@ struct SplitGroups {
     other_groups: Vec<GroupFacts>,
 }
 
-/// Decides which of a blob's chunks the totals include.
+/// Splits a blob's chunks into those that count towards the replication totals, and the rest.
+///
+/// Normally only blobs that are in use count. For a drain of the node `without`, uploads and
+/// deleted blobs count too.
 fn split(
     view: &dyn StateReader,
     groups: &[GroupFacts],
@@ -165,6 +168,7 @@ pub fn degraded_files(
             let FileAtRisk { name, kind, copies, .. } = file;
 
             // Merge the entries of a file that consists of several blobs.
+            // The page budget counts each name twice, because the reference repeats it.
             if let Some(file) = files.iter_mut().find(|file| file.kind == kind && file.name == name)
             {
                 file.lacking += *lacking;
@@ -202,7 +206,8 @@ fn count(
         let counts_as_replica = |mode: NodeMode| without.is_none() || mode.stays();
         let copies = other_holders().filter(|(mode, _)| counts_as_replica(*mode)).count();
 
-        // Rates the chunk's safety, using only the nodes whose mode `counts` accepts.
+        // Computes the chunk's effective replica count, including parity, on the nodes whose mode
+        // `counts` accepts.
         let worth = |counts: &dyn Fn(NodeMode) -> bool| {
             let domains = |node| match live.get(&node) {
                 Some(&(mode, domains)) if Some(node) != without && counts(mode) => Some(domains),
@@ -241,7 +246,7 @@ fn count(
     totals
 }
 
-/// Returns up to [`NAMES_PER_CONTENT_MAX`] references to a group's blob.
+/// Describes up to [`NAMES_PER_CONTENT_MAX`] references to an endangered group's blob.
 ///
 /// Omits less important references: if a named file uses the blob, trash items are not listed.
 fn at_risk(

@@ -48,7 +48,8 @@ pub fn group_facts(
             }
         };
 
-        // Reuse the need for consecutive groups of a blob, because it can be slow to compute.
+        // Reuse the blob's status and replica count for its consecutive groups, because they can be
+        // slow to compute.
         let need = match cached_need {
             Some((blob, need)) if blob == *number => need,
             _ => needs.of(view, *number, &record)?,

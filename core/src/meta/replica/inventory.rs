@@ -37,7 +37,7 @@ enum Verdict {
     Keep,
     /// The chunk's upload is still open, or its blob is already queued for deletion.
     Pending,
-    /// Read the chunk back and report it, so that it counts.
+    /// The replica is needed but not recorded. The node must verify and report it.
     ReadBack,
     /// The chunk has enough other replicas.
     Surplus,
@@ -45,7 +45,7 @@ enum Verdict {
     Undecided,
     /// No file can ever use the chunk.
     Garbage,
-    /// The chunk may belong to a file in another metadata history.
+    /// The chunk may belong to a file whose metadata was lost in a recovery.
     Unknown,
 }
 
@@ -113,7 +113,7 @@ struct InventoryChecker<'v> {
     /// The storage node whose chunks are checked.
     owner: NodeId,
     others: OtherCopies<'v>,
-    /// See [`CheckWrites::deleted_before`].
+    /// The node has already deleted the blobs before this position in the queue of freed blobs.
     deleted_before: u64,
     cluster: Option<ClusterRecord>,
     counters: Counters,
@@ -163,7 +163,7 @@ impl<'v> InventoryChecker<'v> {
             return Ok(self.judge_without_blob(replica.chunk));
         };
 
-        // A different random part means that another history used the same blob number.
+        // A different random part means that metadata lost in a recovery used the same blob number.
         if record.random != blob.random {
             let is_discarded = blob.number < self.counters.history.discarded_before;
             return Ok(if is_discarded { Verdict::Garbage } else { Verdict::Unknown });
@@ -171,7 +171,8 @@ impl<'v> InventoryChecker<'v> {
 
         let is_open = match record.state {
             BlobState::Open(_) => true,
-            // Abandoned uploads may have been committed after the backup.
+            // A recovery closed this upload, which may have been committed after the restored
+            // backup.
             BlobState::Abandoned => return Ok(Verdict::Unknown),
             BlobState::Freed { position } if position < self.deleted_before => {
                 return Ok(Verdict::Garbage);
@@ -214,8 +215,8 @@ impl<'v> InventoryChecker<'v> {
             None => false,
         };
         if is_counted && self.others.alive.contains(&self.owner) {
-            // Leave the choice among counted replicas to the balancer, which knows the failure
-            // domains.
+            // Keep a recorded replica on a live node. The balancer decides which of those to drop,
+            // because it knows the failure domains.
             return Ok(Verdict::Keep);
         }
 
@@ -233,7 +234,10 @@ impl<'v> InventoryChecker<'v> {
         Ok(if is_counted { Verdict::Keep } else { Verdict::ReadBack })
     }
 
-    /// Judges a chunk whose blob has no record.
+    /// Decides what to do with a chunk whose blob has no record.
+    ///
+    /// It is garbage, unless its number is reserved, or a recovery skipped the number and so may
+    /// have lost the record.
     fn judge_without_blob(&self, chunk: ChunkId) -> Verdict {
         let number = chunk.blob.number;
         let is_skipped =
@@ -269,7 +273,7 @@ impl<'v> InventoryChecker<'v> {
         }
     }
 
-    /// Returns the node's recorded replicas that are in the request's range but not in its list.
+    /// Returns the replicas that the node should have in the request's range, but did not list.
     fn missing(&mut self, request: &CheckInventory) -> Result<Vec<InventoryRecord>, StateError> {
         let mut missing = Vec::new();
         let Some(owner) = query::node(self.view, self.owner)? else { return Ok(missing) };

@@ -73,6 +73,7 @@ fn apply_receipt(
         return Ok(false);
     }
 
+    // The node recomputed the chunk, and got a different checksum than the recorded one.
     if receipt.outcome == OrderOutcome::Disagrees
         && let Some(coding) = *group.coding
     {
@@ -104,8 +105,11 @@ fn apply_receipt(
 
             let CopyOrder { target, reason, .. } = order;
             if index.is_parity() && reason != CopyReason::Found {
-                note_agreement(tx, &mut group, slot, source)?;
+                confirm_parity(tx, &mut group, slot, source)?;
             }
+
+            // `Found` means that the node reported a replica already on its disk, which may be
+            // recorded.
             let was_counted = reason == CopyReason::Found && holds(&old_group, slot, source);
             if was_counted {
                 None
@@ -166,11 +170,11 @@ fn record_change(
     RECEIPTS.push_within(&mut tx.state, &record, RECEIPTS_KEPT_MAX)
 }
 
-/// Marks a parity chunk as agreed if `sender` is on a different host than the encoder.
+/// Marks a parity chunk as confirmed if `sender` is not on the host that first computed it.
 ///
 /// The sender produced the chunk with the recorded checksum. Until a second host has done that, the
-/// leader always has the chunk recomputed rather than copied.
-fn note_agreement(
+/// leader orders the chunk to be recomputed rather than copied.
+fn confirm_parity(
     tx: &Transaction<'_>,
     parity: &mut GroupRecord,
     slot: u32,
@@ -185,11 +189,10 @@ fn note_agreement(
     Ok(())
 }
 
-/// Returns how many shards of a chunk's stripe have a disk of their own, or zero if it is not
-/// coded.
+/// Counts the shards of a chunk's stripe that are on separate disks. Zero without erasure coding.
 ///
 /// Ignores the chunk's replica on the node `without`.
-fn spread_shards(
+fn count_spread_shards(
     tx: &Transaction<'_>,
     group: &GroupRecord,
     chunk: ChunkId,
@@ -235,7 +238,7 @@ fn add_replica(
 
     let slot = chunk.index.slot();
     let replicas_before = count_replicas(tx, group, slot)?;
-    let shards_before = spread_shards(tx, group, chunk, None)?;
+    let shards_before = count_spread_shards(tx, group, chunk, None)?;
     let replication =
         group.coding.map_or(replication, |coding| coding.copies(chunk.index.group(), replication));
 
@@ -253,25 +256,25 @@ fn add_replica(
         _ => return Ok(Some(AddedReplica { replaced: None })),
     };
 
-    // An old replica that still counts is removed only if enough others remain. If the order
-    // assumed that it was lost with its store, it stays: the node has received a new replica since.
+    // Remove a still valid old replica only if enough others remain. Keep it if the order assumed
+    // that its disk was lost, because then the node has received the chunk again since.
     let replicas_after = count_replicas(tx, group, slot)?;
     let still_counts = tx.node(replaced)?.is_some_and(|node| holds(group, slot, &node));
     let has_enough_others =
         replicas_after > replicas_before || replicas_after > u32::from(replication);
     let is_surplus = order.reason != CopyReason::StoreLost && has_enough_others;
 
-    // It also stays if the stripe's spread would suffer: the new replica may be next to another
-    // shard.
+    // Also keep the old replica if the stripe would end up on fewer disks: the new replica may
+    // share a disk with another shard.
     let may_remove = !still_counts
-        || (is_surplus && spread_shards(tx, group, chunk, Some(replaced))? >= shards_before);
+        || (is_surplus && count_spread_shards(tx, group, chunk, Some(replaced))? >= shards_before);
     let is_removed = may_remove && group.remove_copy(slot, replaced);
     Ok(Some(AddedReplica { replaced: is_removed.then_some(replaced) }))
 }
 
 /// Forgets a missing or damaged replica, or marks it as bad if it is the chunk's last one.
 ///
-/// Returns true if the replica counted until now.
+/// Returns true if the replica was recorded as good until now.
 fn uncount(
     tx: &Transaction<'_>,
     group: &mut GroupRecord,
@@ -284,14 +287,14 @@ fn uncount(
         return Ok(group.remove_copy(slot, source.node));
     }
 
-    // A report without an order can be outdated. Leave the replica unchecked then, so that repair
-    // checks it again.
+    // A report that answers no repair order can be outdated. Leave the replica unchecked then, so
+    // that repair checks it again.
     let checked_in = if receipt.mark == OrderMark::NONE { None } else { Some(source.incarnation) };
     group.mark_bad(slot, placed(source), checked_in);
     Ok(was_counted)
 }
 
-/// Returns true if the chunk has a recorded replica in the node's current store.
+/// Returns true if the chunk has a recorded replica in the node's current data directory.
 fn holds(group: &GroupRecord, slot: u32, node: &NodeRecord) -> bool {
     group.holders().iter().any(|holder| holder.is_on(placed(node)) && holder.held.has(slot))
 }
@@ -311,12 +314,12 @@ fn count_replicas(
     Ok(count)
 }
 
-/// Returns the node's id with its current store generation.
+/// Returns the node's id with the generation of its current data directory.
 fn placed(node: &NodeRecord) -> PlacedNode {
     PlacedNode { node: node.node, generation: node.generation }
 }
 
-/// Returns the receipts whose numbers are higher than `after`, oldest first.
+/// Returns the repair results whose numbers are higher than `after`, oldest first.
 ///
 /// `limit` is capped at [`REPAIR_PAGE_MAX`].
 pub fn receipts(
@@ -328,7 +331,7 @@ pub fn receipts(
     RECEIPTS.rows(view, first..u64::MAX, limit.min(REPAIR_PAGE_MAX))
 }
 
-/// Returns the matches among the [`REPAIR_PAGE_MAX`] receipts before the cursor, newest first.
+/// Filters the [`REPAIR_PAGE_MAX`] repair results before the cursor, and returns them newest first.
 pub fn find_receipts(
     view: &dyn StateReader,
     request: &FindReceipts,

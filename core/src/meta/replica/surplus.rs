@@ -44,7 +44,7 @@ pub struct UncountCopies {
     pub alive: BTreeSet<NodeId>,
 }
 
-/// Like [`UncountCopies`], but requires the shards of a stripe to be on six different hosts.
+/// Removes a node's surplus replicas from the records, but keeps each stripe on six hosts.
 ///
 /// The leader uses it while at least six hosts have free space.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,7 +60,7 @@ pub struct OtherCopies<'a> {
 }
 
 impl OtherCopies<'_> {
-    /// Counts the replicas on the `alive` nodes, and allows the shards of a stripe to share a host.
+    /// Returns conditions that accept replicas on the `alive` nodes, and let shards share a host.
     #[must_use]
     pub fn on(alive: &BTreeSet<NodeId>) -> OtherCopies<'_> {
         OtherCopies { alive, is_one_per_host: false }
@@ -137,7 +137,8 @@ pub fn uncount(
     drop_copies(tx, command, false)
 }
 
-/// Like [`uncount`], but requires each shard of a stripe to be on its own host.
+/// Removes a node's surplus replicas from the records, but keeps a stripe's shards on separate
+/// hosts.
 pub fn uncount_spread(
     tx: &mut Transaction<'_>,
     command: &UncountSpreadCopies,

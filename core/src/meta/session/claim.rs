@@ -20,11 +20,11 @@ use crate::wire::metadata::{ClaimInfo, ClaimOutcome, FindConflict, FindUnlinked,
 /// The maximum size of an encoded lock, in bytes.
 const LOCK_BYTES_MAX: usize = 32;
 
-/// Sets or releases a session's claim on a file.
+/// Sets or releases a session's claim on a file: its locks, or a hold that keeps it readable.
 ///
-/// A request changes nothing if it, or a later request in the same slot, has already run. A
-/// conflicting request also uses up its number. Otherwise a duplicate could take the lock after the
-/// client has stopped waiting.
+/// Requests are numbered, and each file maps to a slot that stores the last number seen. A request
+/// whose number is not higher changes nothing. A conflicting request also uses up its number.
+/// Otherwise a duplicate could take the lock after the client has stopped waiting.
 pub fn set(tx: &mut Transaction<'_>, request: &SetClaim) -> Result<ClaimOutcome, MetadataError> {
     let SetClaim { session, inode, number, ref locks } = *request;
     let mut record = lifetime::of_user(&tx.state, session, &tx.request.user)?;
@@ -66,6 +66,8 @@ fn replace_claim(
 ) -> Result<bool, MetadataError> {
     let SetClaim { session, inode, ref locks, .. } = *request;
     let old_locks = claims.0.remove(&session);
+
+    // A claim is lost if it was revoked because the user lost the rights to the file.
     let is_lost = old_locks.is_none() && LOST_CLAIMS.contains(&tx.state, (session, inode))?;
     if is_lost && locks.as_ref().is_some_and(|locks| !locks.is_empty()) {
         return Err(Refusal::LockLost.into());
@@ -84,12 +86,13 @@ fn replace_claim(
     }
     recount(tx, record, old_count, new_count)?;
 
+    // A new lock prevents expired sessions from getting their locks on this file back.
     let was_held = |lock: &Lock| {
         old_locks.iter().flatten().any(|old| old.covers(lock) && old.process == lock.process)
     };
     let takes_new_lock = locks.iter().flatten().any(|lock| !was_held(lock));
     if takes_new_lock {
-        expired::handle_lock(tx, inode)?;
+        expired::drop_expired_locks(tx, inode)?;
     }
 
     if is_lost {
@@ -107,7 +110,7 @@ fn replace_claim(
     Ok(true)
 }
 
-/// Restores one claim of a session that is being resumed.
+/// Gives a resumed session its locks on one file back. Fails if they now conflict with others.
 pub(super) fn restore(
     tx: &mut Transaction<'_>,
     session: SessionId,
@@ -128,7 +131,7 @@ pub(super) fn restore(
     Ok(())
 }
 
-/// Returns how many locks a claim counts as. A claim without locks counts as one.
+/// Returns how much a session's locks on a file count against limits: at least one per file.
 fn count(locks: &[Lock]) -> usize {
     locks.len().max(1)
 }
@@ -178,7 +181,9 @@ fn recount(
     Ok(())
 }
 
-/// Revokes a session's claim on a file, and records it as lost. `locks` are the claim's locks.
+/// Revokes a session's `locks` and its hold on a file, and records the claim as lost.
+///
+/// The lost claim counts as one lock until the session releases it.
 pub fn take_away(
     tx: &mut Transaction<'_>,
     session: SessionId,
@@ -193,7 +198,7 @@ pub fn take_away(
     Ok(hold::release(tx, session, inode)?)
 }
 
-/// Fails with [`Refusal::LockLost`] if the request's session has lost its claim on the file.
+/// Fails with [`Refusal::LockLost`] if the session's locks or hold on the file were revoked.
 pub fn check_not_lost(tx: &Transaction<'_>, inode: InodeId) -> Result<(), MetadataError> {
     match tx.request.session {
         Some(session) if LOST_CLAIMS.contains(&tx.state, (session, inode))? => {
@@ -246,7 +251,7 @@ pub fn find_unlinked(
     Ok(unlinked)
 }
 
-/// Returns one page of the files that a session claims.
+/// Returns one page of the files that a session has locked or holds open.
 ///
 /// # Errors
 /// Fails if the state cannot be read.

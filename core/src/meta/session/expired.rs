@@ -21,7 +21,9 @@ use crate::model::{Decision, EndSession, ExpireSession, ForgetSessions, Lock, Re
 use crate::refusal::Refusal;
 use crate::wire::metadata::FindConflict;
 
-/// Ends a session, and remembers its locks. Returns its label if it had claims.
+/// Ends a session whose lease ran out, and remembers its locks so that it can be resumed.
+///
+/// Returns the session's label if it had locked or held any files.
 pub fn expire(
     tx: &mut Transaction<'_>,
     &ExpireSession { session }: &ExpireSession,
@@ -45,7 +47,7 @@ pub fn expire(
 
     let label = lifetime::end(tx, &EndSession { session })?;
 
-    // Remember the session only if it had locks, lost no claims, and fits within its user's limit.
+    // Remember the session only if it had locks, none were revoked, and they fit its user's limit.
     let has_lost_claims = locked_files.len() + held_files.len() < record.files as usize;
     let remembered_locks =
         tx.get(ALLOTMENTS, (record.user.clone(), Resource::ExpiredLocks))?.unwrap_or(0);
@@ -138,7 +140,7 @@ pub fn locks_of(
 ///
 /// The expired sessions can then no longer be resumed, even if the locks do not conflict. QEMU, for
 /// example, excludes other processes by taking shared locks and testing for them.
-pub fn handle_lock(tx: &mut Transaction<'_>, inode: InodeId) -> Result<(), StateError> {
+pub fn drop_expired_locks(tx: &mut Transaction<'_>, inode: InodeId) -> Result<(), StateError> {
     // The expired sessions all held their locks at the same time, so `FILE_LOCKS_MAX` bounds their
     // number.
     let rows = EXPIRED_LOCKS.range((inode, SessionId(0))..=(inode, SessionId(u64::MAX)));
@@ -175,7 +177,8 @@ pub fn forget_listed(
 
 /// Returns up to [`FORGOTTEN_SESSIONS_MAX`] expired sessions that conflict with the requested lock.
 ///
-/// They must be forgotten before the client is told that there is no conflict.
+/// Forget them before telling the client that there is no conflict, or they could resume and get
+/// their locks back.
 pub fn in_conflict(
     view: &dyn StateReader,
     request: &FindConflict,
@@ -205,7 +208,7 @@ pub fn forget_all(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     Ok(())
 }
 
-/// Deletes an expired session and its locks, and refunds its user's allotment.
+/// Deletes an expired session and its locks, and stops counting them against its user's limit.
 fn remove(
     tx: &mut Transaction<'_>,
     session: SessionId,

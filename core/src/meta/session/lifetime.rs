@@ -52,7 +52,7 @@ pub(super) fn admit(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     Ok(allotment::add(tx, &tx.request.user.clone(), Resource::Sessions, 1)?)
 }
 
-/// Ends a session permanently. Returns its label if it had claims.
+/// Ends a session permanently. Returns its label if it had locked or held any files.
 pub fn end(
     tx: &mut Transaction<'_>,
     &EndSession { session }: &EndSession,
@@ -69,7 +69,8 @@ pub fn end(
     Ok((record.files > 0).then_some(record.label))
 }
 
-/// Ends all sessions after a recovery, because the lost history may have reassigned their locks.
+/// Ends all sessions after a recovery, because the lost log entries may have reassigned their
+/// locks.
 pub fn end_all(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     expired::forget_all(tx)?;
     for session in SESSIONS.range(..).keys(&tx.state, SESSIONS_MAX as usize)? {
@@ -78,7 +79,7 @@ pub fn end_all(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     Ok(())
 }
 
-/// Releases a session's claims, refunds its user's allotments, and deletes the session.
+/// Deletes a session, releases its files, and stops counting it against its user's limits.
 fn remove(tx: &mut Transaction<'_>, session: SessionId) -> Result<(), MetadataError> {
     let files = (session, InodeId(0))..=(session, InodeId(u64::MAX));
     for (_, inode) in CLAIMED_BY.range(files.clone()).keys(&tx.state, CLAIMED_FILES_MAX as usize)? {

@@ -28,6 +28,7 @@ pub fn create(
     if find(&tx.state, root, &request.name)?.is_some() {
         return Err(SnapshotRefusal::NameTaken.into());
     }
+    // Refuse if the directory is a mirror target that is only partly synced.
     if let Some(target) = record.target() {
         target.check_complete()?;
     }
@@ -45,7 +46,7 @@ pub fn create(
     Ok(take(tx, root, &mut record, request.name.clone(), author)?)
 }
 
-/// Fails if a root has too many snapshots for `author` to take another one.
+/// Fails if a directory has too many snapshots for `author` to take another one.
 fn check_snapshot_count(
     tx: &Transaction<'_>,
     record: &RootRecord,
@@ -68,7 +69,8 @@ fn check_snapshot_count(
     Ok(())
 }
 
-/// Fails if the snapshots of `root` and of the caller's other roots retain too much deleted data.
+/// Fails if the snapshots of `root` and of the caller's other directories retain too much deleted
+/// data.
 ///
 /// The limit is [`SNAPSHOT_QUOTAS_MAX`] times the lowest byte quota that applies to `root`.
 fn check_retained_bytes(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataError> {
@@ -104,8 +106,9 @@ pub fn take(
     let bytes = saturated(usage.bytes);
     tx.put(SNAPSHOT_NAMES, (root, name.clone()), &number);
 
-    // Derive the id by hashing, because `apply` has no randomness. The cluster id is random, and a
-    // recovery can repeat a number but not its time.
+    // Derive the id by hashing, because applying a log entry must be deterministic. The input is
+    // unique: the cluster id is random, and a recovery can repeat a snapshot number but not its
+    // time.
     let cluster = query::cluster(&tx.state)?.map(|(cluster, _)| cluster);
     let digest = Digest::of(&encode(&(cluster, number, time)));
     let id = SnapshotId(digest.0[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)));
@@ -118,7 +121,7 @@ pub fn take(
     Ok(info)
 }
 
-/// Deletes, holds or releases a snapshot.
+/// Deletes a snapshot, or sets or releases the hold that protects it from deletion.
 pub fn change(tx: &mut Transaction<'_>, request: &ChangeSnapshot) -> Result<(), MetadataError> {
     let root = root::directory(&tx.state, &request.directory)?;
     let info = find(&tx.state, root, &request.name)?.ok_or(SnapshotRefusal::NoSuchSnapshot)?;
@@ -131,6 +134,7 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeSnapshot) -> Result<(), 
         record_event(tx, root, SnapshotEvent::Changed(request.name.clone(), request.action))?;
     }
 
+    // A mirror target needs its checkpoint: the snapshot of its last completed sync.
     let checkpoint = ROOTS.referred(&tx.state, root)?.target().and_then(|target| target.checkpoint);
     let is_checkpoint = checkpoint.is_some_and(|checkpoint| checkpoint.number == info.number);
     let may_delete =
@@ -154,7 +158,7 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeSnapshot) -> Result<(), 
     }
 }
 
-/// Deletes a snapshot. [`deletion`] cleans up its past rows afterwards.
+/// Deletes a snapshot. [`deletion`] later cleans up the rows that were saved for it.
 pub fn delete(tx: &mut Transaction<'_>, info: &SnapshotInfo) -> Result<(), StateError> {
     let mut record = ROOTS.referred(&tx.state, info.root)?;
     record.snapshots.retain(|number| *number != info.number);
@@ -185,7 +189,7 @@ pub fn rename(
     Ok(())
 }
 
-/// Renames a mirror's checkpoint to a unique name, so that it stays as an ordinary snapshot.
+/// Gives the snapshot of a mirror's last sync a unique name, to keep it as an ordinary snapshot.
 pub fn retire(tx: &mut Transaction<'_>, number: CommitNumber) -> Result<(), StateError> {
     rename(tx, number, SnapshotInfo::name_for_mirror(number))
 }
@@ -210,7 +214,7 @@ pub fn find(
     Ok(Some(SNAPSHOTS.referred(view, number)?))
 }
 
-/// Returns the snapshots of a root, the oldest first.
+/// Returns the snapshots of a directory, the oldest first.
 pub fn all(view: &dyn StateReader, record: &RootRecord) -> Result<Vec<SnapshotInfo>, StateError> {
     record.snapshots.iter().map(|number| SNAPSHOTS.referred(view, *number)).collect()
 }

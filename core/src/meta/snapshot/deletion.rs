@@ -28,7 +28,9 @@ pub fn advance(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
     Ok(true)
 }
 
-/// Moves or deletes one page of a deleted snapshot's past rows.
+/// Cleans up one page of the rows that were saved for a deleted snapshot.
+///
+/// A row moves to an older snapshot that still reads it, or else is deleted.
 pub fn advance_one(
     tx: &mut Transaction<'_>,
     root: InodeId,
@@ -45,12 +47,13 @@ pub fn advance_one(
     let mut group_budget = REPLICATED_GROUPS_MAX;
     for (.., key) in &keys {
         let row = PAST.referred(&tx.state, (key.clone(), root, number))?;
-        let home = next_home(tx, snapshot, &record, key, &row)?;
+        let home = next_reading_snapshot(tx, snapshot, &record, key, &row)?;
         if let Some(number) = home {
             past::add_row(tx, key, Snapshot { root, number }, &row)?;
         }
         past::remove_row(tx, key, snapshot, &row)?;
 
+        // If the row is gone, its blob may need fewer replicas.
         if home.is_none() {
             if let Some(blob) = past::kept_blob(key, &row) {
                 need::lower(tx, blob, &mut group_budget)?;
@@ -68,8 +71,8 @@ pub fn advance_one(
     Ok(())
 }
 
-/// Returns the newest older snapshot that still reads a past row of the deleted snapshot.
-fn next_home(
+/// Returns the newest older snapshot that still reads a row saved for the deleted snapshot.
+fn next_reading_snapshot(
     tx: &Transaction<'_>,
     Snapshot { root, number }: Snapshot,
     record: &RootRecord,
@@ -88,12 +91,14 @@ fn next_home(
     };
     let Some(home) = home else { return Ok(None) };
 
-    // If another past row of this key lies in between, the older snapshot reads that row instead.
+    // If the key has another saved value in between, the older snapshot reads that one instead.
     let is_shadowed = past::numbers(&tx.state, key, root)?.has_within(home..number);
     Ok(if is_shadowed { None } else { Some(home) })
 }
 
-/// Clears a version's abandoned mark once no snapshot contains the version.
+/// Forgets that an administrator abandoned a version as lost, once no snapshot contains it.
+///
+/// `row` is a saved row that was just deleted. Only a file's inode has a version.
 fn forget_given_up(
     tx: &mut Transaction<'_>,
     root: InodeId,

@@ -1,7 +1,7 @@
 //! Compares a snapshot with a later snapshot, or with the live tree.
 //!
-//! Every difference has a past row at a snapshot between the two states, so only those rows are
-//! scanned.
+//! Every change saves the old row for a snapshot between the two states, so only those saved rows
+//! are scanned.
 
 use super::{catalog, root};
 use crate::id::{CommitNumber, InodeId};
@@ -16,7 +16,7 @@ use crate::name::NameBytes;
 use crate::refusal::Refusal;
 use crate::wire::metadata::{DiffCursor, DiffPage, DiffSnapshots, Difference, DifferenceKind};
 
-/// Returns one page of the differences between two states of a root.
+/// Returns one page of the differences between a snapshot and a later one, or the live tree.
 pub fn page(
     view: &dyn StateReader,
     root: InodeId,
@@ -32,8 +32,8 @@ pub fn page(
         return Err(SnapshotRefusal::WrongOrder.into());
     }
 
-    // Refuse to compare across the deletion of a snapshot: its rows move to older snapshots, and
-    // could pass the cursor.
+    // Refuse if a snapshot was deleted since the last page, or is still being cleaned up. Its saved
+    // rows move to older snapshots, so the scan could miss them.
     if request.after.as_ref().is_some_and(|after| after.deletions != deletions) {
         return Err(SnapshotRefusal::DeletedMeanwhile.into());
     }
@@ -55,13 +55,13 @@ pub fn page(
 
     while let Some((row, ())) = rows.next(view)? {
         let (_, number, key) = &row;
-        // A key can have past rows at several snapshots. Report it only at the first one.
+        // A key can have saved values at several snapshots. Report it only at the first one.
         let is_first = !past::numbers(view, key, root)?.has_within(from..*number);
         let differences = match key {
             PastKey::Entry(directory, name) if is_first => comparison.of_entry(*directory, name)?,
             PastKey::Inode(id) if is_first => comparison.of_inode(*id)?,
             PastKey::Entry(..) | PastKey::Inode(_) => Vec::new(),
-            // Skip to the next snapshot. The remaining rows are extents and shares, whose changes
+            // Skip to the next snapshot. The remaining rows describe file contents, whose changes
             // the inodes already show.
             PastKey::Extent(..) | PastKey::Share(..) => {
                 rows = PAST_BY
@@ -90,7 +90,7 @@ fn bytes_of(difference: &Difference) -> usize {
     }
 }
 
-/// Two states of a root that are being compared.
+/// Two states of a directory tree that are being compared.
 struct Comparison<'v> {
     view: &'v dyn StateReader,
     earlier: Snapshot,

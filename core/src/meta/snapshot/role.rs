@@ -1,4 +1,4 @@
-//! Assigns and switches the mirror roles of roots.
+//! Makes directories the source or the target of a mirror, and switches these roles.
 //!
 //! [`round`](super::round) has the commands that the mirror itself sends.
 
@@ -18,7 +18,7 @@ use crate::model::{
 use crate::refusal::Refusal;
 use std::collections::BTreeSet;
 
-/// Applies an administrator's change to the mirror role of a root.
+/// Applies an administrator's change to a directory's role as a mirror source or target.
 pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), MetadataError> {
     use MirrorChange::{
         Add, Allow, Confirm, Demote, Pause, Promote, Remove, Resume, Resync, SetPace,
@@ -49,6 +49,7 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
         (Demote, None) => return Err(MirrorRefusal::NotSource.into()),
         (Pause | Resume, Some(Target(mut target))) => {
             target.is_paused = request.change == Pause;
+            // Detach the running sync round from its session, so that it can no longer write.
             if target.is_paused
                 && let Some(round) = &mut target.round
             {
@@ -67,6 +68,7 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
             return Err(MirrorRefusal::NeedsForce.into());
         }
         (Promote { is_forced }, Some(Target(target))) => {
+            // Without force, the target must have the final snapshot of a demoted source.
             if !target.check_complete()?.goal.is_last && !is_forced {
                 return Err(MirrorRefusal::NeedsForce.into());
             }
@@ -112,7 +114,7 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
 
 /// Allows a user to mirror a source, and drops allowed users that no longer exist.
 ///
-/// The user takes over the snapshots of former mirrors, so that its rounds delete them.
+/// The user takes over the snapshots of former mirror users, so that its sync rounds delete them.
 fn allow(
     tx: &mut Transaction<'_>,
     root: InodeId,
@@ -144,9 +146,11 @@ fn allow(
     Ok(MirrorRole::Source(SourceRole { users, ..source }))
 }
 
-/// Puts a hold on the checkpoint, and stops using it as the base of incremental rounds.
+/// Makes a mirror target's next sync a full comparison instead of an incremental one.
 ///
-/// An open round turns into a restore, because it may have left a file half changed.
+/// The checkpoint (the snapshot of the last completed sync) is protected from deletion, and no
+/// longer counts as shared with the source. A sync in progress becomes a rollback to the
+/// checkpoint, because it may have left a file half changed.
 fn resync(tx: &mut Transaction<'_>, target: TargetRole) -> Result<TargetRole, MetadataError> {
     let Some(checkpoint) = target.checkpoint else {
         return Ok(TargetRole { round: None, ..target });
@@ -165,7 +169,9 @@ fn resync(tx: &mut Transaction<'_>, target: TargetRole) -> Result<TargetRole, Me
     })
 }
 
-/// Returns a round that restores a checkpoint. The round has no session yet.
+/// Returns a sync round that rolls a mirror target back to its last completed sync.
+///
+/// No session runs the round yet.
 pub fn restoring(
     tx: &Transaction<'_>,
     MirrorCheckpoint { goal, began, .. }: MirrorCheckpoint,
@@ -179,7 +185,7 @@ pub fn restoring(
     }
 }
 
-/// Ends a root's role as a target, and keeps its checkpoint under another name.
+/// Ends a directory's role as a mirror target, and keeps its last synced snapshot under a new name.
 ///
 /// Also disables the mirror's user, whose key could otherwise change the directory once it is
 /// writable.
@@ -197,9 +203,10 @@ fn end_target_role(tx: &mut Transaction<'_>, target: &TargetRole) -> Result<(), 
     Ok(())
 }
 
-/// Prepares a root to become a mirror target without losing data.
+/// Prepares a directory to become a mirror target without losing data.
 ///
-/// If the root shares a snapshot with the source, that snapshot becomes the checkpoint.
+/// If it shares a snapshot with the source, that snapshot becomes the checkpoint, from which
+/// incremental syncs start.
 fn add(
     tx: &mut Transaction<'_>,
     root: InodeId,
@@ -232,8 +239,8 @@ fn add(
         common_snapshot = Some(mirror_snapshots.remove(position));
     }
 
-    // The mirror will overwrite local changes. Save them in a held snapshot, or refuse if the
-    // request names none.
+    // The mirror will overwrite local changes. Save them in a snapshot that is protected from
+    // deletion, or refuse if the request gives no name for it.
     let (has_changes, refusal) = match &common_snapshot {
         Some(common_snapshot) => {
             (common_snapshot.number < record.unchanged_since, MirrorRefusal::Diverged)
@@ -262,6 +269,8 @@ fn add(
         let goal = MirrorGoal { id, time, is_last: false };
         checkpoint = Some(MirrorCheckpoint { goal, began: now, number, is_common: true });
     }
+
+    // Roll local changes back to the shared snapshot first.
     let round = match checkpoint {
         Some(checkpoint) if has_changes => Some(restoring(tx, checkpoint)),
         _ => None,
@@ -279,7 +288,7 @@ fn add(
     })
 }
 
-/// Stores a root's mirror role, and updates the mirror count.
+/// Stores a directory's mirror role, and updates the mirror count.
 ///
 /// Roles must be added and removed only through this function.
 pub fn set(
@@ -294,8 +303,10 @@ pub fn set(
     Ok(())
 }
 
-/// Marks all mirror roles as unconfirmed after a recovery. Their roots become read-only and paused.
-pub fn doubt_all(tx: &mut Transaction<'_>) -> Result<(), StateError> {
+/// Marks all mirror roles as unconfirmed, because a recovery may have restored outdated ones.
+///
+/// Their directories stay read-only and paused until an administrator confirms the role.
+pub fn mark_all_unconfirmed(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     for (root, record) in ROOTS.range(..).rows(&tx.state, usize::MAX)? {
         let Some(mut mirror) = record.mirror else { continue };
         if let MirrorRole::Target(TargetRole { round: Some(round), .. }) = &mut mirror.role {

@@ -1,7 +1,7 @@
 //! Turns a directory into a snapshot root, and back into an ordinary directory.
 //!
-//! The root's mark prevents new hard links across its boundary. Existing hard links are checked
-//! once, before the first snapshot.
+//! A snapshot root is a directory that can have snapshots. No new hard link may cross its boundary.
+//! Existing hard links are checked once, before the first snapshot.
 
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{
@@ -31,7 +31,9 @@ pub fn directory(view: &dyn StateReader, target: &FileTarget) -> Result<InodeId,
     Ok(id)
 }
 
-/// Makes a directory a root if necessary, and checks the next page of hard links.
+/// Enables snapshots on a directory, and checks that no hard link leads out of it.
+///
+/// Each call checks one page of links, and returns `Checking` while more remain.
 pub fn prepare(
     tx: &mut Transaction<'_>,
     request: &PrepareSnapshots,
@@ -51,7 +53,7 @@ pub fn prepare(
     Ok(if next_file.is_some() { RootReadiness::Checking } else { RootReadiness::Ready })
 }
 
-/// Makes a directory a root if necessary. Fails if its hard links are not fully checked.
+/// Enables snapshots on a directory if necessary. Fails if its hard links are not fully checked.
 pub fn ready(
     tx: &mut Transaction<'_>,
     target: &FileTarget,
@@ -64,7 +66,7 @@ pub fn ready(
     }
 }
 
-/// Returns a directory's root record, and first makes the directory a root if it is not one.
+/// Returns a directory's snapshot record, and first enables snapshots on it if necessary.
 fn get_or_create(
     tx: &mut Transaction<'_>,
     target: &FileTarget,
@@ -90,13 +92,13 @@ fn get_or_create(
     Ok((root, record))
 }
 
-/// Checks that the caller may make a directory a root.
+/// Checks that the caller may make a directory a snapshot root, which enables snapshots on it.
 fn check_new_root(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataError> {
     if fence::mirrors_above(&tx.state, root)?.iter().any(|(_, mirror)| mirror.target().is_some()) {
         return Err(MirrorRefusal::NestedRoot.into());
     }
 
-    // Half of the cluster's roots are reserved for administrators.
+    // Half of the cluster's limit on snapshot roots is reserved for administrators.
     let is_user = !tx.request.is_privileged;
     let roots_max = if is_user { SNAPSHOT_ROOTS_MAX / 2 } else { SNAPSHOT_ROOTS_MAX };
     if *tx.counters.snapshot_roots >= roots_max
@@ -127,9 +129,9 @@ fn check_new_root(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataErr
     Ok(())
 }
 
-/// Returns the other roots below a directory.
+/// Returns the directories with snapshots below `directory`, excluding itself.
 pub fn below(tx: &Transaction<'_>, directory: InodeId) -> Result<Vec<InodeId>, MetadataError> {
-    // Roots are marked, so a tree without marked directories contains none.
+    // Skip the search if possible: the `marked` total includes every directory with snapshots.
     let has_marked = usage::of_tree(&tx.state, directory)?.marked > 0;
     if !has_marked {
         return Ok(Vec::new());
@@ -148,7 +150,7 @@ pub fn below(tx: &Transaction<'_>, directory: InodeId) -> Result<Vec<InodeId>, M
     Ok(inner_roots)
 }
 
-/// Returns the roots that the caller created as an ordinary user.
+/// Returns the directories on which the caller enabled snapshots as an ordinary user.
 pub fn of_caller(tx: &Transaction<'_>) -> Result<BTreeSet<InodeId>, StateError> {
     let mut roots = ROOTS.range(..).scan();
     let mut own_roots = BTreeSet::new();
@@ -208,7 +210,7 @@ fn check_links(
     Ok(LinkCheckPage { crossing_files, next_file: None })
 }
 
-/// Returns true if a root has no snapshot, no schedule, no role and no past row.
+/// Returns true if a directory has no snapshots, schedule, mirror role or pending snapshot cleanup.
 pub fn is_unused(
     view: &dyn StateReader,
     root: InodeId,
@@ -220,7 +222,7 @@ pub fn is_unused(
         && first_deleted(view, root, CommitNumber(0))?.is_none())
 }
 
-/// Returns the root's first deleted snapshot that still has past rows, starting at `first`.
+/// Returns a directory's first deleted snapshot that still awaits cleanup, starting at `first`.
 pub fn first_deleted(
     view: &dyn StateReader,
     root: InodeId,
@@ -233,7 +235,7 @@ pub fn first_deleted(
         .map(|(_, number)| number))
 }
 
-/// Turns a root back into an ordinary directory if it is unused.
+/// Turns a snapshot root back into an ordinary directory if it is unused.
 pub fn release_if_unused(tx: &mut Transaction<'_>, root: InodeId) -> Result<(), StateError> {
     if is_unused(&tx.state, root, &ROOTS.referred(&tx.state, root)?)? {
         mark::change(tx, root, |marks| *marks.has_snapshots = false)?;

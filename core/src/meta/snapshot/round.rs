@@ -1,8 +1,9 @@
 //! The commands that a mirror sends: taking a snapshot at the source, and running rounds at the
 //! target.
 //!
-//! A target's only checkpoint is the snapshot that completed its last round. An open round must
-//! either be completed or be turned into a restore.
+//! A *round* syncs the target to one source snapshot, its *goal*. The target's *checkpoint* is the
+//! snapshot taken at the end of its last round. An open round must either complete or be rolled
+//! back to the checkpoint.
 
 use super::schedule::{self, RunSchedule};
 use super::{catalog, deletion, role, root};
@@ -24,7 +25,9 @@ use std::collections::BTreeSet;
 /// The maximum length of an object's checksum in bytes, which is the length of SHA-256.
 const CHECKSUM_BYTES_MAX: usize = 32;
 
-/// Takes a snapshot of a mirror's source, and returns it as the goal for a round.
+/// Takes a snapshot of a mirror's source, for the next sync round to copy.
+///
+/// A demoted source is read-only, so its snapshot is flagged as the last one.
 pub fn take_snapshot(
     tx: &mut Transaction<'_>,
     request: &TakeMirrorSnapshot,
@@ -54,7 +57,9 @@ pub fn take_snapshot(
     Ok(MirrorGoal { id, time, is_last: source.is_demoted })
 }
 
-/// Applies one step of a round at the target. An administrator may do so even while it is paused.
+/// Begins, rolls back or completes a sync round at a mirror target, or records a verification.
+///
+/// An administrator may do so even while the mirror is paused.
 pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), MetadataError> {
     let root = root::directory(&tx.state, &request.directory)?;
     let session = tx.request.session;
@@ -80,6 +85,7 @@ pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), 
         return Err(Refusal::Malformed.into());
     }
 
+    // The base is the snapshot that both sites share, from which a round can sync incrementally.
     let base = target.base();
     let time = tx.counters.time;
     let first_commit = tx.counters.next_commit;
@@ -98,7 +104,8 @@ pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), 
         {
             Some(MirrorRound { session, ..round })
         }
-        // A round without a base compares everything, so it can switch to a new goal.
+        // A round without a base snapshot compares everything, so it can switch to another source
+        // snapshot.
         (RoundStep::Begin { goal, .. }, Some(round), _) if base.is_none() && !is_restoring => {
             Some(MirrorRound { overdrawn: round.overdrawn, ..new_round(goal) })
         }
@@ -113,8 +120,8 @@ pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), 
             open_round
         }
         (RoundStep::Complete, Some(round), _) if round.session == session => {
-            // A restore neither makes the checkpoint common again after a resync, nor clears the
-            // verdict of a verification.
+            // After a sync, both sites share the new checkpoint. After a rollback, they do so only
+            // if they shared the old one. A full sync also makes the last verification obsolete.
             let is_common = base.is_some() || !is_restoring;
             if base.is_none() && is_common {
                 target.verified = None;
@@ -134,7 +141,7 @@ pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), 
     schedule::run(tx, &RunSchedule { root })
 }
 
-/// Takes a new [`LATEST_SNAPSHOT`] at the end of a round, and returns its number.
+/// Takes a new [`LATEST_SNAPSHOT`] at the end of a mirror's sync round, and returns its number.
 ///
 /// The previous one is deleted, or renamed if it is held.
 fn complete(
@@ -148,8 +155,8 @@ fn complete(
         return Err(MirrorRefusal::RoundOpen.into());
     }
 
-    // Check the quotas, except when an administrator restores the checkpoint: a lowered quota must
-    // not prevent a promotion.
+    // Check the quotas that the round exceeded, except when an administrator rolls back. A lowered
+    // quota must not prevent a failover to this target.
     let is_admin_restore =
         tx.request.is_privileged && target.checkpoint.is_some_and(|old| old.goal.id == goal.id);
     if !is_admin_restore {
@@ -177,9 +184,10 @@ fn complete(
     Ok(number)
 }
 
-/// Sets an inode's attributes to exactly those that it has at the source.
+/// Sets an inode's attributes to exactly those that it has at the mirror's source.
 ///
-/// Nothing is inherited, and an access list does not change the mode.
+/// Nothing is inherited, and an ACL does not change the mode. Only the running sync round may do
+/// this.
 pub fn set_facts(
     tx: &mut Transaction<'_>,
     request: &SetMirroredFacts,
@@ -214,6 +222,7 @@ pub fn set_facts(
         }
         (InodeBody::File(..), None) => {}
         (InodeBody::Directory(state), _) => {
+            // An empty directory, or one with settings, must not be removed automatically.
             state.is_kept = request.is_kept
                 || state.entries == 0
                 || state.marks.any()

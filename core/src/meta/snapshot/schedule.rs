@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// A schedule is reported as late once its next snapshot is overdue by this long.
 const LATE_AFTER: Duration = Duration::from_secs(10 * 60);
-/// How long after its last link check an unused root becomes an ordinary directory again.
+/// How long an unused directory stays prepared for snapshots, after its last hard link check.
 const UNUSED_ROOT_KEPT: Duration = Duration::from_secs(10 * 60);
 
 /// Takes a root's snapshot if one is due, and deletes the snapshots that the schedule has expired.
@@ -50,7 +50,9 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetSnapshotSchedule) -> Result<()
     Ok(root::release_if_unused(tx, root)?)
 }
 
-/// Executes [`RunSchedule`], and releases the root if it has been unused for too long.
+/// Takes a directory's scheduled snapshot if one is due, and deletes the expired ones.
+///
+/// Also turns a snapshot root that has been unused for too long back into an ordinary directory.
 pub fn run(
     tx: &mut Transaction<'_>,
     &RunSchedule { root }: &RunSchedule,
@@ -109,7 +111,7 @@ pub fn due_schedules(
     Ok(commands)
 }
 
-/// Returns the number of roots whose schedules have missed a snapshot.
+/// Returns the number of directories whose schedules have missed a snapshot.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -132,7 +134,11 @@ pub fn late_schedules(view: &dyn StateReader) -> Result<u64, StateError> {
     Ok(late_count)
 }
 
-/// Returns true if a root's schedule should take a snapshot now.
+/// Returns true if a directory's schedule should take a snapshot now.
+///
+/// A snapshot is due once per period of the most frequent tier, such as each hour. Half a period
+/// must also have passed in cluster time, in case the wall clock jumps. A partly synced mirror
+/// target takes none.
 fn is_due(record: &RootRecord, now: ClusterTime, wall_time: WallTime) -> bool {
     let Some((shortest_tier, _)) = record.schedule.tiers().next() else { return false };
 

@@ -90,7 +90,7 @@ tables! {
     0x04 QUEUE_BOUNDS: Table<u32, QueueBounds> => QueueBounds;
     /// The storage nodes that have ever registered.
     0x05 NODES: Table<NodeId, NodeRecord> => Node;
-    /// The last position of each earlier leadership.
+    /// The last log position that each earlier leader reached.
     0x06 LEADERSHIPS: Table<LeadershipId, LogPosition> => Leadership;
     /// The results of recent requests, for their retries.
     0x07 REQUESTS: Table<RequestId, RequestRecord> => Request;
@@ -128,14 +128,14 @@ tables! {
     /// The trash items that users can restore, by name and then newest first. The value is the
     /// removal time.
     0x18 REMOVED: Table<(NameBytes, Reverse<u64>), ClusterTime> => Removed;
-    /// The number of extents that end in each range of a version, unless it is zero.
+    /// The number of extents that end in each fixed-size range of a version, unless it is zero.
     0x1C RANGES: Table<(CommitNumber, u64), u64> => Range;
     /// The blobs that a version with extents uses.
     0x1D SHARES: Table<(CommitNumber, BlobNumber), BlobShare> => Share;
-    /// The recent in-place changes. A revision's first row is the change that replaced it, and any
-    /// further rows are merges.
+    /// The recent in-place changes. A revision's first row is the edit that replaced it. Any
+    /// further rows are merges of its extents.
     0x1E CHANGES: Table<ChangeId, ChangeRecord> => Change;
-    /// The extents that `CHANGES` displaced, by version, range, commit and offset.
+    /// The extents that recent changes overwrote, by version, file range, commit and offset.
     0x1F DISPLACED: Table<(CommitNumber, u64, CommitNumber, u64), ExtentRecord> => Displaced;
 
     /// The blobs, one for each upload.
@@ -163,12 +163,12 @@ tables! {
 
     /// The sessions of clients that lock or hold files.
     0x40 SESSIONS: Table<SessionId, SessionRecord> => Session;
-    /// The locks on each file that sessions claim.
+    /// The sessions that have each file locked or open, with their locks.
     0x41 CLAIMS: Table<InodeId, FileClaims> => Claims;
-    /// The files that each session claims.
+    /// The files that each session has locked or holds open.
     0x42 CLAIMED_BY: Table<(SessionId, InodeId), ()> => ClaimedBy;
-    /// The claims that sessions lost because their users lost the rights. A row stays until the
-    /// session releases the file.
+    /// The locks and holds that were revoked because their users lost access to the file. A row
+    /// stays until the session releases the file.
     0x43 LOST_CLAIMS: Table<(SessionId, InodeId), ()> => LostClaim;
 
     /// The usage totals of each non-empty directory's tree.
@@ -177,7 +177,7 @@ tables! {
     0x51 SUBDIRECTORIES: Table<(InodeId, InodeId), ()> => Subdirectory;
     /// The quotas of directories, including directories in the trash.
     0x52 QUOTAS: Table<InodeId, Quota> => Quota;
-    /// The uploads, held files and trash of each marked directory.
+    /// Each directory's usage outside its tree: uploads, nameless files and trash.
     0x53 CHARGES: Table<InodeId, ChargeRecord> => Charge;
     /// The purgeable trash items of each marked directory, by item number.
     0x54 TRASH_BELOW: Table<(InodeId, u64), TrashKey> => TrashBelow;
@@ -279,21 +279,21 @@ tables! {
     0x91 SNAPSHOTS: Table<CommitNumber, SnapshotInfo> => Snapshot;
     /// An index of `SNAPSHOTS`, by root and name.
     0x92 SNAPSHOT_NAMES: Table<(InodeId, String), CommitNumber> => SnapshotName;
-    /// The snapshots that are deleted and still have past rows, by root.
+    /// The deleted snapshots whose saved rows still await cleanup, by directory.
     0x93 DELETED_SNAPSHOTS: Table<(InodeId, CommitNumber), ()> => DeletedSnapshot;
-    /// The past rows, by key, root and the newest snapshot that has their value.
+    /// The old rows saved for snapshots, by key, directory and the newest snapshot that reads them.
     0x94 PAST: Table<(PastKey, InodeId, CommitNumber), PastRow> => Past;
     /// An index of `PAST`, by root and snapshot.
     0x95 PAST_BY: Table<(InodeId, CommitNumber, PastKey), ()> => PastBy;
-    /// The past rows that refer to each blob, by blob, root, file and snapshot.
+    /// The saved snapshot rows that refer to each blob, by blob, directory, file and snapshot.
     0x96 PAST_USES: Table<(BlobNumber, InodeId, InodeId, CommitNumber), ()> => PastUse;
     /// The size of the blobs that each root's snapshots retain and no live version uses, in bytes.
     /// Zero is not stored.
     0x97 PAST_BYTES: Table<InodeId, u64> => PastBytes;
-    /// The versions in each root's snapshots that an administrator abandoned.
+    /// The versions in each directory's snapshots that an administrator abandoned as lost.
     0x98 PAST_GIVEN_UP: Table<(InodeId, CommitNumber), ()> => PastGivenUp;
-    /// The snapshots at which a key has past rows in a root. This index turns scans of `PAST` into
-    /// point lookups.
+    /// The snapshots of a directory for which a key has saved values. This index turns scans of
+    /// `PAST` into point lookups.
     0x99 PAST_NUMBERS: Table<(PastKey, InodeId), PastNumbers> => PastNumbers;
 }
 

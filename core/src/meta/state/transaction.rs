@@ -27,7 +27,7 @@ pub struct Transaction<'v> {
     pub usage: UsageChanges,
     /// A cache of the snapshot roots at or above each directory.
     pub roots_above: BTreeMap<InodeId, Vec<InodeId>>,
-    /// The roots in which names, bytes or attributes have changed.
+    /// The snapshot roots below which names, bytes or attributes have changed.
     pub changed_roots: BTreeSet<InodeId>,
     /// The counters before the transaction.
     stored: Counters,

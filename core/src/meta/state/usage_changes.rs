@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 pub struct UsageChanges {
     /// The difference from changes directly in each directory. It also applies to all ancestors.
     pub trees: BTreeMap<InodeId, TreeUsage>,
-    /// How the charges of each marked directory change.
+    /// The change in each directory's usage outside its tree: uploads, nameless files and trash.
     pub charges: BTreeMap<InodeId, Charges>,
-    /// See [`UploadCharge::credit`](crate::meta::record::UploadCharge::credit).
+    /// The usage that an upload will free by replacing a file. Quota checks subtract it.
     pub credit: Amount,
     /// How far the transaction may exceed quotas.
     pub allowance: QuotaAllowance,
@@ -23,11 +23,11 @@ pub enum QuotaAllowance {
     /// Up to the limits.
     #[default]
     Limit,
-    /// Up to the limits plus the credit. An object's parts coexist with the file that they will
-    /// replace.
+    /// Up to the limits plus the usage of the file being replaced, which coexists with the parts of
+    /// a multipart upload until that completes.
     Credited,
-    /// Up to twice the byte limit. A merge stores bytes a second time until their old blobs are
-    /// unused.
+    /// Up to twice the byte limit. Merging extents stores bytes a second time until their old blobs
+    /// are unused.
     Double,
     /// No limit. Used for deletions, and for recording changes that have already happened.
     Unlimited,
@@ -39,7 +39,7 @@ impl UsageChanges {
         *self.trees.entry(directory).or_default() += difference;
     }
 
-    /// Adds a difference to the charges of each marked directory.
+    /// Adds a difference in uploads, nameless files or trash to each of these directories' usage.
     pub fn charge(&mut self, marked: &MarkedDirectories, difference: Charges) {
         for directory in &marked.0 {
             *self.charges.entry(*directory).or_default() += difference;

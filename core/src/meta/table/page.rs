@@ -49,13 +49,15 @@ mod tests {
 
     #[test]
     fn a_page_is_limited_in_entries_and_bytes_and_has_at_least_one() {
-        let capacity = |limit, bytes| {
-            let mut budget = PageBudget::new(limit);
-            (0..100_000).take_while(|_| budget.take(bytes)).count()
+        // Returns how many entries with names of this size fit on a page.
+        let capacity = |entry_limit, name_bytes| {
+            let mut budget = PageBudget::new(entry_limit);
+            (0..100_000).take_while(|_| budget.take(name_bytes)).count()
         };
 
         assert_eq!([capacity(0, 1), capacity(7, 1), capacity(7, LIST_PAGE_BYTES_MAX)], [0, 7, 1]);
         assert_eq!(capacity(u32::MAX, 1), LIST_PAGE_MAX);
+        // Only three quarter-page names fit, because each entry also has a fixed overhead.
         assert_eq!(capacity(u32::MAX, LIST_PAGE_BYTES_MAX / 4), 3);
     }
 }

@@ -20,6 +20,7 @@ const NUMBERS: Table<u64, Number> = Table::new(2, "numbers");
 const NEIGHBOURS: [Table<u64, Number>; 2] = [Table::new(1, "before"), Table::new(3, "after")];
 const QUEUE: Queue<Number> = Queue::new(NUMBERS, Table::new(9, "bounds"));
 
+/// Runs `change` on an overlay of the state, and writes its changes to `memory`.
 fn change(memory: &mut Memory, change: impl FnOnce(&mut StateOverlay<'_>)) {
     let mut state = StateOverlay::new(memory);
     change(&mut state);
@@ -67,6 +68,7 @@ proptest! {
 
 #[test]
 fn a_record_is_written_in_the_version_of_the_level_and_unknown_versions_are_refused() {
+    /// A later version of `Number`, with a field that format level 2 added.
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Grown(Number, Added<2, bool>);
 
@@ -96,6 +98,7 @@ fn a_table_of_a_later_level_is_never_changed() {
     table.put(&mut state, 1, &Number(1));
 }
 
+/// A paging cursor from a neighbouring table cannot make a query return rows outside its range.
 #[test]
 fn no_cursor_leads_out_of_a_range() {
     let memory = filled();
@@ -115,6 +118,8 @@ fn a_scan_reads_every_row_of_its_range_once() {
         let mut keys = Vec::new();
         while let Some((key, value)) = scan.next(&memory).unwrap() {
             assert_eq!(key, value.0);
+            // Sometimes discard the rows that were read ahead, which forces the scan to read them
+            // again.
             if keys.len() % 3 == 0 {
                 scan.drop_batch();
             }
@@ -128,6 +133,7 @@ fn a_scan_reads_every_row_of_its_range_once() {
 #[test]
 fn a_queue_keeps_its_newest_rows_and_never_reads_removed_ones() {
     let mut memory = Memory::default();
+    // Push 100 rows with a capacity of 3, which leaves rows 97, 98 and 99.
     change(&mut memory, |state| {
         for number in 0..100 {
             QUEUE.push_within(state, &Number(number), 3).unwrap();

@@ -27,6 +27,7 @@ fn denied<T>(user: &str, right: Right, name: &str) -> Result<T, Refusal> {
 }
 
 impl Machine {
+    /// Grants `rights`, such as `list,read`, on the directory named `text`.
     pub fn grant(
         &mut self,
         text: &str,
@@ -76,7 +77,7 @@ impl Machine {
     }
 
     /// Runs `step` as another user.
-    pub fn by<T>(&mut self, user: &'static str, step: impl FnOnce(&mut Machine) -> T) -> T {
+    pub fn as_user<T>(&mut self, user: &'static str, step: impl FnOnce(&mut Machine) -> T) -> T {
         let previous_user = std::mem::replace(&mut self.user, user);
         let result = step(self);
         self.user = previous_user;
@@ -84,7 +85,7 @@ impl Machine {
     }
 
     /// Runs a query with the rights of `user`.
-    fn ask<T>(
+    fn query_as<T>(
         &self,
         user: &str,
         ask: impl FnOnce(&Access<'_>) -> Result<T, MetadataError>,
@@ -97,7 +98,7 @@ impl Machine {
 
     /// Returns a user's rights on a name, as text such as `list,read`.
     fn rights(&self, user: &str, text: &str) -> String {
-        self.ask(user, |access| access.find_entry(&by_name(text)))
+        self.query_as(user, |access| access.find_entry(&by_name(text)))
             .map_or(Rights::NONE, |lookup| lookup.rights)
             .to_string()
     }
@@ -105,13 +106,14 @@ impl Machine {
     /// Opens an upload for the name `opened_for`, and attaches it to `commit`.
     ///
     /// The commit may have a different target.
-    fn staged_in(&mut self, opened_for: &str, commit: CheckedCommit) -> CheckedCommit {
+    fn stage_for(&mut self, opened_for: &str, commit: CheckedCommit) -> CheckedCommit {
         let nonce = self.log.len() as u128;
         let size = uploaded_bytes(&commit.ranges);
         let blob = self.create(replace_request(nonce, opened_for), &[1, 2, 3]).unwrap().blob;
 
+        // Report a single chunk, stored on nodes 1 and 2.
         let reports = vec![report(0, 1, vec![chunk(0, size as u32, 0, &[1, 2])])];
-        commit.with_upload(Some(CheckedUpload::Open(finished(blob, nonce, size, reports))))
+        commit.with_upload(Some(CheckedUpload::Open(finished_upload(blob, nonce, size, reports))))
     }
 }
 
@@ -138,6 +140,7 @@ fn rights_are_the_union_of_the_grants_along_the_path() {
     machine.grant("/", group("everyone"), "list").unwrap();
     machine.grant("a/b", group("team"), "read").unwrap();
     machine.grant("a/b/c", user("alice"), "write").unwrap();
+    // Neither of these two groups includes the user alice.
     machine.grant("a", group("anonymous"), "all").unwrap();
     machine.grant("a", group("alice"), "all").unwrap();
     assert_eq!(machine.rights("alice", "a/b/c/file"), "list,write");
@@ -149,7 +152,7 @@ fn rights_are_the_union_of_the_grants_along_the_path() {
     assert_eq!(machine.rights("never-added", "a/b/c/file"), "list");
 
     let visible_grants = |user| {
-        let grants = machine.ask(user, |access| {
+        let grants = machine.query_as(user, |access| {
             access.show_grants(&ShowGrants { target: by_name("a/b"), skipped: 0 })
         });
         Vec::from_iter(
@@ -182,19 +185,20 @@ fn a_refusal_does_not_show_whether_a_name_or_an_id_exists() {
         ["home/alice/pay", "home/alice/none", "home/alice/pay/below", "home/alice", "home/nobody"]
     {
         assert_eq!(
-            machine.ask("mallory", |access| access.stat(&by_name(text))),
+            machine.query_as("mallory", |access| access.stat(&by_name(text))),
             denied("mallory", Right::Read, text)
         );
         let delete = DeleteFile { path: path(text), expected: None };
         let parent = text.rsplit_once('/').unwrap().0;
         assert_eq!(
-            machine.by("mallory", |machine| machine.once(delete)),
+            machine.as_user("mallory", |machine| machine.once(delete)),
             denied("mallory", Right::Write, parent)
         );
     }
 
     for id in [file.inode, machine.inode("home/alice"), InodeId(999)] {
-        let lookup = machine.ask("mallory", |access| access.find_entry(&FileTarget::Inode(id)));
+        let lookup =
+            machine.query_as("mallory", |access| access.find_entry(&FileTarget::Inode(id)));
         assert_eq!(
             lookup,
             Ok(FoundEntry {
@@ -210,20 +214,24 @@ fn a_refusal_does_not_show_whether_a_name_or_an_id_exists() {
             change: AttributeChange::default(),
             extended: None,
         };
-        assert_eq!(machine.by("mallory", |machine| machine.once(set)), Err(Refusal::NotFound));
+        assert_eq!(machine.as_user("mallory", |machine| machine.once(set)), Err(Refusal::NotFound));
 
         let delete = DeleteFile { path: FilePath::in_directory(id, name("pay")), expected: None };
         assert_eq!(
-            machine.by("mallory", |machine| machine.once(delete)),
+            machine.as_user("mallory", |machine| machine.once(delete)),
             Err(Refusal::DirectoryGone)
         );
 
         let target = CommitTarget::Nameless(id, new_inode());
         let commit: CheckedCommit = Commit::whole(target, Expect::Any, 0);
-        assert_eq!(machine.by("mallory", |machine| machine.once(commit)), Err(Refusal::NotFound));
+        assert_eq!(
+            machine.as_user("mallory", |machine| machine.once(commit)),
+            Err(Refusal::NotFound)
+        );
     }
 }
 
+/// A lookup by inode id reveals the name only with the list right, and the data only with read.
 #[test]
 fn without_list_an_id_shows_no_name_and_without_read_no_bytes() {
     let (mut machine, file) = with_homes();
@@ -243,7 +251,7 @@ fn without_list_an_id_shows_no_name_and_without_read_no_bytes() {
 
     for (user, rights) in [("reader", "read"), ("writer", "write"), ("lister", "list")] {
         machine.grant("home/alice", self::user(user), rights).unwrap();
-        let info = machine.ask(user, |access| access.stat(&by_id)).unwrap();
+        let info = machine.query_as(user, |access| access.stat(&by_id)).unwrap();
         assert_eq!(
             (info.name == hidden_name, info.extended.0.is_empty()),
             (user != "lister", user == "writer"),
@@ -251,15 +259,17 @@ fn without_list_an_id_shows_no_name_and_without_read_no_bytes() {
         );
 
         let (_, groups) =
-            machine.ask(user, |access| access.open_entry(&by_name("home/alice/pay"))).unwrap();
-        let locations = machine.ask(user, |access| access.locate(&locate));
+            machine.query_as(user, |access| access.open_entry(&by_name("home/alice/pay"))).unwrap();
+        let locations = machine.query_as(user, |access| access.locate(&locate));
         assert_eq!([!groups.is_empty(), locations.is_ok()], [user == "reader"; 2], "{user}");
     }
 
-    let truncated = machine.by("writer", |machine| machine.once(rewrite(&file, 0))).unwrap().file;
+    let truncated =
+        machine.as_user("writer", |machine| machine.once(rewrite(&file, 0))).unwrap().file;
     assert_eq!((truncated.name, truncated.extended.0.len()), (hidden_name, 0));
 }
 
+/// A right on any of a file's hard links gives access to it, but adding a link needs write access.
 #[test]
 fn a_link_gives_no_new_right_and_a_file_is_judged_at_any_of_its_names() {
     let (mut machine, file) = with_homes();
@@ -267,12 +277,13 @@ fn a_link_gives_no_new_right_and_a_file_is_judged_at_any_of_its_names() {
     machine.grant("home/alice/shared", user("mallory"), "list,read").unwrap();
 
     let info =
-        machine.ask("mallory", |access| access.stat(&FileTarget::Inode(file.inode))).unwrap();
+        machine.query_as("mallory", |access| access.stat(&FileTarget::Inode(file.inode))).unwrap();
     assert_eq!(info.name, FileName::of_nameless(file.inode), "the first name stays hidden");
 
     machine.remove("home/alice/pay");
     machine.remove("home/alice/shared/pay");
-    let result = machine.by("mallory", |machine| machine.link(file.inode, "home/mallory/mine"));
+    let result =
+        machine.as_user("mallory", |machine| machine.link(file.inode, "home/mallory/mine"));
     assert_eq!(result, denied("mallory", Right::Write, "home/alice/shared/pay"));
 }
 
@@ -299,10 +310,10 @@ fn only_a_manager_chooses_the_number_of_copies() {
         denied("mallory", Right::Manage, "home/alice")
     );
 
-    // She may choose the replication in her own home, but the choice does not follow the upload
-    // elsewhere.
+    // Mallory may upload a single replica in her own home. If she commits that upload in alice's
+    // home, the file gets the default of three.
     let blob = machine.create(single("home/mallory/new"), &[1]).unwrap().blob;
-    let upload = Some(CheckedUpload::Open(finished(
+    let upload = Some(CheckedUpload::Open(finished_upload(
         blob,
         1,
         9,
@@ -317,11 +328,13 @@ fn only_a_manager_chooses_the_number_of_copies() {
     assert_eq!(machine.once(commit(None)).unwrap().file.replication, 3);
 }
 
+/// A shared lock needs the read right, and an exclusive lock needs write. An inode id that has no
+/// file yet can be locked only by the user who reserved it.
 #[test]
 fn locks_need_rights_and_nobody_locks_the_future_files_of_others() {
     let (mut machine, file) = with_homes();
     machine.grant("home/alice", user("mallory"), "read").unwrap();
-    let alice_ids = machine.by("alice", |machine| machine.once(ReserveInodes)).unwrap();
+    let alice_ids = machine.as_user("alice", |machine| machine.once(ReserveInodes)).unwrap();
 
     machine.user = "mallory";
     let own_ids = machine.once(ReserveInodes).unwrap();
@@ -347,7 +360,7 @@ fn locks_need_rights_and_nobody_locks_the_future_files_of_others() {
     }
 
     // Without her grant, mallory can shrink her lock, but cannot extend it.
-    machine.by(ADMIN, |machine| machine.revoke("home/alice", user("mallory"))).unwrap();
+    machine.as_user(ADMIN, |machine| machine.revoke("home/alice", user("mallory"))).unwrap();
     assert_eq!(claim(&mut machine, file.inode, LockMode::Shared, 10), Err(Refusal::NotFound));
     assert_eq!(
         claim(&mut machine, file.inode, LockMode::Shared, 5),
@@ -356,13 +369,13 @@ fn locks_need_rights_and_nobody_locks_the_future_files_of_others() {
 
     let sessions = |user| {
         machine
-            .ask(user, |access| access.list_sessions(&ListSessions { after: None }))
+            .query_as(user, |access| access.list_sessions(&ListSessions { after: None }))
             .unwrap()
             .len()
     };
     let claims = |user| {
         machine
-            .ask(user, |access| access.list_claims(&ListClaims { session, after: None }))
+            .query_as(user, |access| access.list_claims(&ListClaims { session, after: None }))
             .unwrap()
     };
     assert_eq!((sessions("mallory"), sessions("alice"), claims("alice")), (1, 0, vec![]));
@@ -374,7 +387,7 @@ fn one_user_cannot_take_all_sessions() {
     let mut machine = Machine { user: "mallory", ..Machine::with_nodes(0) };
     let open = |machine: &mut Machine| machine.once(OpenSession { label: String::new() });
     assert_eq!((0..).take_while(|_| open(&mut machine).is_ok()).count() as u64, SESSIONS_MAX / 2);
-    machine.by("alice", open).unwrap();
+    machine.as_user("alice", open).unwrap();
 }
 
 #[test]
@@ -382,12 +395,15 @@ fn a_removed_user_can_do_nothing_and_its_name_is_never_used_again() {
     let (mut machine, _) = with_homes();
     let add = |name: &str| AddUser { name: name.to_owned(), home: None };
     assert_eq!(machine.once(add("alice")), Err(Refusal::UserExists { user: "alice".into() }));
-    assert_eq!(machine.by("alice", |machine| machine.once(add("bob"))), Err(Refusal::NotPermitted));
+    assert_eq!(
+        machine.as_user("alice", |machine| machine.once(add("bob"))),
+        Err(Refusal::NotPermitted)
+    );
 
     machine.once(RemoveUser { name: "alice".to_owned() }).unwrap();
-    assert_eq!(machine.ask("alice", |access| access.who_am_i()), Err(Refusal::Revoked));
+    assert_eq!(machine.query_as("alice", |access| access.who_am_i()), Err(Refusal::Revoked));
     assert_eq!(
-        machine.by("alice", |machine| machine.delete(1, "home/alice/pay")),
+        machine.as_user("alice", |machine| machine.delete(1, "home/alice/pay")),
         Err(Refusal::Revoked)
     );
     let user_removed = Some(Refusal::UserRemoved { user: "alice".into() });
@@ -420,6 +436,8 @@ fn groups_and_grants_have_limits() {
     assert_eq!((group_count, grant_count), (USER_GROUPS_MAX, DIRECTORY_GRANTS_MAX));
 }
 
+/// A directory with a grant outlives its last file. Its grants are inactive while it is in the
+/// trash, and are deleted when it expires.
 #[test]
 fn a_directory_with_a_grant_stays_and_its_grants_rest_while_it_is_in_the_trash() {
     let mut machine = Machine::checked();
@@ -429,7 +447,7 @@ fn a_directory_with_a_grant_stays_and_its_grants_rest_while_it_is_in_the_trash()
     machine.remove("a/file");
 
     let sees = |machine: &Machine| {
-        machine.ask("bob", |access| access.stat(&FileTarget::Inode(file.inode))).is_ok()
+        machine.query_as("bob", |access| access.stat(&FileTarget::Inode(file.inode))).is_ok()
     };
     assert!(sees(&machine));
 
@@ -442,9 +460,13 @@ fn a_directory_with_a_grant_stays_and_its_grants_rest_while_it_is_in_the_trash()
     machine.remove_directory(2, "b", false).unwrap();
     machine.wait(delete_grace_ms());
     machine.reclaim_all();
-    assert_eq!([GRANTS.number(), GRANTED_TO.number()].map(|table| machine.rows_of(table)), [0, 0]);
+    assert_eq!(
+        [GRANTS.number(), GRANTED_TO.number()].map(|table| machine.row_count(table)),
+        [0, 0]
+    );
 }
 
+/// Members of `observers` may read events and reports, but see `#id` for names they may not list.
 #[test]
 fn an_observer_sees_a_name_only_with_list() {
     let (mut machine, _) = with_homes();
@@ -454,7 +476,7 @@ fn an_observer_sees_a_name_only_with_list() {
 
     let visible_names = |machine: &Machine, user| {
         let request = CountCopies { without: None, after: None };
-        let (events, counts) = machine.ask(user, |access| {
+        let (events, counts) = machine.query_as(user, |access| {
             Ok((
                 access.events(0, FormatLevel::NEWEST)?,
                 access.count_copies(request, &BTreeMap::new())?,
@@ -486,7 +508,7 @@ fn a_check_reads_a_few_keys_per_level_however_many_users_and_grants_there_are() 
     // Count the keys that an upload reads, and the keys that opening the file reads.
     let cost = |machine: &mut Machine, user: &'static str| {
         let text = format!("{deep}/{:05}", machine.log.len());
-        machine.by(user, |machine| {
+        machine.as_user(user, |machine| {
             machine.state.touched.set(0);
             machine.upload(&text, 0);
             let upload_cost = machine.state.touched.replace(0);

@@ -90,6 +90,7 @@ fn invitations_have_a_limit_and_name_a_possible_user() {
     machine.once(AddUser { name: "gone".to_owned(), home: None }).unwrap();
     machine.once(RemoveUser { name: "gone".to_owned() }).unwrap();
 
+    // Invites `user` with the key `number`. Returns false if that invitation already exists.
     let mut add = |number, user: &str| {
         let role = InvitedRole::User(user.to_owned());
         let expires = WallTime(2);
@@ -122,6 +123,7 @@ fn a_host_has_a_valid_name_and_a_limited_number_of_nodes() {
     let mut machine = Machine::with_nodes(0);
     invite(&mut machine, 1, InvitedRole::Metadata, 9);
 
+    // The numbers are keys: 1 is the invitation's, 10 the host's, and 11 the node's.
     let first = enrolment(1, 10, &[(Role::Metadata, 11)]);
     assert_eq!(
         machine.apply(Enrol { name: "a b".to_owned(), ..first.clone() }),
@@ -155,6 +157,7 @@ fn a_host_has_a_valid_name_and_a_limited_number_of_nodes() {
 #[test]
 fn a_revoked_key_does_not_join_and_a_taken_host_name_gets_a_number() {
     let mut machine = Machine::with_nodes(0);
+    // The numbers stand for keys: 1 and 2 are invitations, and the larger ones try to join.
     invite(&mut machine, 1, InvitedRole::Admin("second".to_owned()), 9);
     machine.once(CheckedRevokeKey { key: KeyId([10; 16]), sender: key(0) }).unwrap();
     assert_eq!(machine.apply(enrolment(1, 10, &[])), Err(Refusal::Revoked));
@@ -172,6 +175,7 @@ fn a_revoked_key_does_not_join_and_a_taken_host_name_gets_a_number() {
     }
 }
 
+/// Rotating the certificate issuer after a disaster recovery revokes all issuers from before it.
 #[test]
 fn a_rotation_after_a_recovery_revokes_the_issuers_of_earlier_histories() {
     let mut machine = Machine::with_nodes(0);

@@ -45,7 +45,7 @@ pub fn upload_groups(machine: &mut Machine, text: &str, groups: u32, nodes: &[u6
     }
 
     let size = u64::from(groups) * 16 * u64::from(CHUNK_BYTES_DEFAULT);
-    machine.commit(finished(blob, 1, size, reports(groups - 1))).unwrap();
+    machine.commit(finished_upload(blob, 1, size, reports(groups - 1))).unwrap();
     blob
 }
 
@@ -55,11 +55,13 @@ fn a_chunk_of_a_full_group_costs_at_most_100_bytes() {
     let nodes = [10_000, 20_000, u64::MAX];
     for node in nodes {
         for boot in 1..300_u128 {
-            // Each new store raises the node's generation, and a high generation takes more bytes.
+            // Register with a new store each time. This raises the node's generation number, which
+            // then takes more bytes to encode.
             machine.register(node, boot, boot).unwrap();
         }
     }
 
+    // Upload 40 groups of 16 chunks.
     upload_groups(&mut machine, "a", 40, &nodes);
     let bytes = machine.bytes_of(&ALL);
     assert!(bytes <= 100 * 16 * 40, "{} bytes per chunk", bytes / (16 * 40));
@@ -91,8 +93,8 @@ fn a_file_and_its_directory_cost_at_most_300_bytes_besides_their_names() {
     }
 }
 
-/// Uses realistic records: with long ids as after a recovery, and with the attributes that a mount
-/// sets.
+/// Measures the metadata of a small file in realistic cases: with the attributes that a mount sets,
+/// and also with the longer ids that follow a recovery.
 #[test]
 fn a_plain_small_file_takes_one_entry_and_at_most_400_bytes_besides_its_name() {
     const FILES: usize = 100;
@@ -116,7 +118,7 @@ fn a_plain_small_file_takes_one_entry_and_at_most_400_bytes_besides_its_name() {
             let blob = SmallBlob { chunk: chunk(0, 4096, 0, &[1, 2, 3]), ..blob };
             let attributes = AttributeChange { mode, owner, ..AttributeChange::default() };
             let commit =
-                Commit { attributes, ..whole(&format!("{number:08}"), Expect::Absent, 4096) };
+                Commit { attributes, ..new_file(&format!("{number:08}"), Expect::Absent, 4096) };
             machine.once(commit.with_upload(Some(CheckedUpload::Small(Box::new(blob))))).unwrap();
         }
 
@@ -132,6 +134,7 @@ fn a_plain_small_file_takes_one_entry_and_at_most_400_bytes_besides_its_name() {
     }
 }
 
+/// Uploading 1 GiB takes at most 40 log entries, and uploading a single chunk takes two.
 #[test]
 fn an_upload_of_one_gibibyte_costs_at_most_forty_entries_and_one_of_a_chunk_two() {
     let mut machine = Machine::with_nodes(3);
@@ -148,6 +151,7 @@ fn an_upload_of_one_gibibyte_costs_at_most_forty_entries_and_one_of_a_chunk_two(
 #[test]
 fn a_page_of_locations_fits_a_message() {
     let mut machine = Machine::with_nodes(3);
+    // The file has 70 groups of chunks, and a page holds 64.
     let blob = upload_groups(&mut machine, "a", 70, &[1, 2, 3]);
 
     let groups = machine.locate(blob);

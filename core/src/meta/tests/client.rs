@@ -8,17 +8,17 @@ use std::ops::Range;
 pub type Origins = Vec<Option<(BlobNumber, u64)>>;
 
 /// Returns a commit that creates the file `text` from `size` uploaded bytes.
-pub fn whole(text: &str, expect: Expect, size: u64) -> CheckedCommit {
-    whole_at(path(text), expect, size)
+pub fn new_file(text: &str, expect: Expect, size: u64) -> CheckedCommit {
+    new_file_at(path(text), expect, size)
 }
 
-/// Like [`whole`] for any path.
-pub fn whole_at(path: FilePath, expect: Expect, size: u64) -> CheckedCommit {
+/// Returns a commit that creates a file at `path` from `size` uploaded bytes.
+pub fn new_file_at(path: FilePath, expect: Expect, size: u64) -> CheckedCommit {
     Commit::whole(CommitTarget::Path(path, new_inode()), expect, size)
 }
 
 /// Returns a commit that creates a file without a name.
-pub fn nameless(size: u64) -> CheckedCommit {
+pub fn nameless_file(size: u64) -> CheckedCommit {
     Commit::whole(CommitTarget::Nameless(InodeId::ROOT, new_inode()), Expect::Any, size)
 }
 
@@ -27,7 +27,7 @@ pub fn new_inode() -> NewInode {
 }
 
 pub fn append(text: &str, size: u64) -> CheckedCommit {
-    Commit { mode: CommitMode::Append, ..whole(text, Expect::Any, size) }
+    Commit { mode: CommitMode::Append, ..new_file(text, Expect::Any, size) }
 }
 
 /// Returns a commit that replaces all bytes of a revision, as after `O_TRUNC`.
@@ -144,10 +144,10 @@ impl Machine {
         let size = upload.size;
         let commit = match self.targets.get(&upload.blob).cloned() {
             Some((UploadTarget::Create(path) | UploadTarget::Replace(path), expect)) => {
-                whole_at(path, expect, size)
+                new_file_at(path, expect, size)
             }
             Some((UploadTarget::Append(path), expect)) => {
-                Commit { mode: CommitMode::Append, ..whole_at(path, expect, size) }
+                Commit { mode: CommitMode::Append, ..new_file_at(path, expect, size) }
             }
             Some((UploadTarget::Inode(inode), expect)) => {
                 Commit::whole(CommitTarget::Inode(inode), expect, size)
@@ -155,7 +155,7 @@ impl Machine {
             Some((UploadTarget::Nameless(directory), expect)) => {
                 Commit::whole(CommitTarget::Nameless(directory, new_inode()), expect, size)
             }
-            None => whole("a", Expect::Absent, size),
+            None => new_file("a", Expect::Absent, size),
         };
 
         commit.with_upload(Some(CheckedUpload::Open(upload)))
@@ -179,7 +179,7 @@ impl Machine {
 
         let chunks = (0..bytes.div_ceil(CHUNK))
             .map(|index| chunk(index, CHUNK.min(bytes - index * CHUNK), 0, &[1, 2]));
-        CheckedUpload::Open(finished(
+        CheckedUpload::Open(finished_upload(
             upload.blob,
             nonce,
             size,
@@ -211,17 +211,17 @@ impl Machine {
 
     /// Uploads a file of `chunks` full chunks in one group, with replicas on nodes 1 and 2.
     pub fn upload(&mut self, text: &str, chunks: u32) -> FileInfo {
-        let commit = self.stage(whole(text, Expect::Absent, u64::from(chunks * CHUNK)));
+        let commit = self.stage(new_file(text, Expect::Absent, u64::from(chunks * CHUNK)));
         self.once(commit).unwrap().file
     }
 
-    /// Like [`Machine::upload`], and returns the blob.
+    /// Uploads a file of `chunks` full chunks to nodes 1 and 2, and returns its blob number.
     pub fn upload_blob(&mut self, text: &str, chunks: u32) -> BlobNumber {
         self.upload(text, chunks).blob.unwrap()
     }
 
     /// Opens an upload of an empty file that may replace the current one.
-    pub fn open_over(&mut self, nonce: u128, text: &str) -> BlobNumber {
+    pub fn open_replacing(&mut self, nonce: u128, text: &str) -> BlobNumber {
         self.create(CreateBlob { size_hint: Some(0), ..replace_request(nonce, text) }, &[])
             .unwrap()
             .blob
@@ -232,6 +232,7 @@ impl Machine {
         self.create(create_request(nonce, text), &[1, 2, 3]).unwrap().blob
     }
 
+    /// Deletes the file named `text`. Calls with the same `request` id count as retries.
     pub fn delete(&mut self, request: u128, text: &str) -> Result<FileInfo, Refusal> {
         self.delete_tried_at(request, text, self.now)
     }
@@ -361,10 +362,11 @@ impl Machine {
             .collect())
     }
 
-    /// Returns the origin of each byte of a revision, and checks that its blobs can be located.
-    pub fn origins(&self, file: &FileInfo) -> Result<Origins, Refusal> {
+    /// Returns the blob and offset that each byte of a revision comes from, or `None` in a hole.
+    pub fn byte_origins(&self, file: &FileInfo) -> Result<Origins, Refusal> {
         let mut bytes = vec![None; file.size as usize];
         for Extent { offset, blob, from, length, .. } in self.all_extents(file.revision())? {
+            // Also check that a reader can locate the blob.
             self.locate_in(file.inode, blob).unwrap();
             for byte in 0..length {
                 bytes[(offset + byte) as usize] = Some((blob, from + byte));

@@ -26,7 +26,7 @@ const THREE_HOSTS: [&str; 6] = ["a", "a", "b", "b", "c", "c"];
 /// The size of the test file. It makes five stripes in two groups, and so 30 shards.
 const CHUNKS: u32 = 20;
 /// The margin of a healthy stripe on three hosts: it survives the loss of two disks or one host.
-const WHOLE: Option<Margin> = Some(Margin { disks: 2, hosts: 1 });
+const HEALTHY_MARGIN: Option<Margin> = Some(Margin { disks: 2, hosts: 1 });
 
 /// A cluster with one file, and its leader.
 #[derive(Clone)]
@@ -53,7 +53,7 @@ impl Leader {
             report(group, 1, chunks.map(|index| chunk(index, CHUNK, 0, &[1, 2, 6])).collect())
         };
         let reports = vec![report_group(0, 0..16), report_group(1, 16..CHUNKS)];
-        machine.commit(finished(blob, 1, (CHUNKS * CHUNK).into(), reports)).unwrap();
+        machine.commit(finished_upload(blob, 1, (CHUNKS * CHUNK).into(), reports)).unwrap();
 
         let mut leader = Leader {
             machine,
@@ -82,6 +82,7 @@ impl Leader {
         self.machine.once(ChangeSettings { changes: vec![setting.parse().unwrap()] }).unwrap();
     }
 
+    /// Returns the leader's view of the storage nodes, with their failure domains and modes.
     fn nodes(&self) -> KnownNodes {
         let mut nodes = known_nodes(&self.machine, &self.dead);
         for (id, facts) in &mut nodes {
@@ -92,11 +93,13 @@ impl Leader {
         nodes
     }
 
+    /// Returns the current state of the test file's two groups of chunks.
     fn groups(&self) -> Vec<GroupFacts> {
         group_facts(&self.machine.state, &[0, 1].map(|index| (self.blob, GroupIndex(index))))
             .unwrap()
     }
 
+    /// Returns the erasure coding stage of each group, or `None` if the group is only replicated.
     fn stages(&self) -> Vec<Option<CodingStage>> {
         self.groups().iter().map(|group| group.coding().map(|facts| facts.coding.stage)).collect()
     }
@@ -120,11 +123,11 @@ impl Leader {
     }
 
     /// Returns the total number of replicas on live nodes.
-    fn copies(&self) -> usize {
+    fn replica_count(&self) -> usize {
         self.chunks().iter().map(|chunk| self.holders(chunk).len()).sum()
     }
 
-    /// Returns the smallest margin of any data chunk, or `None` if a chunk is lost.
+    /// Returns how many failed disks and hosts all data chunks survive, or `None` if one is lost.
     fn margin(&self) -> Option<Margin> {
         let nodes = self.nodes();
         let domains_if_live = |node: NodeId| {
@@ -164,7 +167,8 @@ impl Leader {
         let settings = cluster(state).unwrap().unwrap().1;
         let may_code = may_code(state, time).unwrap();
 
-        // Leases start empty in each round, so report the read failures again.
+        // `OrderLeases` remembers read failures, but is recreated in each round, so report them
+        // again.
         let mut leases = OrderLeases::default();
         let mut balancer = Balancer::default();
         for &(node, ChunkFacts { chunk, epoch, .. }) in &self.unreadable {
@@ -212,13 +216,14 @@ impl Leader {
             let surplus = balancer.hand_out(*node);
             self.delete(node.0, surplus);
             assert!(
-                self.margin() >= margin_before.min(WHOLE),
+                self.margin() >= margin_before.min(HEALTHY_MARGIN),
                 "a deletion on {node} has taken the margin from {margin_before:?}"
             );
         }
     }
 
-    /// Returns the checksum that a node computes for a chunk. A lying host gets parity wrong.
+    /// Returns the checksum that a node computes for a chunk. Nodes on `lying_host` get parity
+    /// wrong.
     fn computed(&self, computer: NodeId, chunk: ChunkIndex) -> Digest {
         let host = node(&self.machine.state, computer).unwrap().unwrap().location.host;
         let is_wrong = chunk.group().is_parity() && self.lying_host == Some(&host);
@@ -336,7 +341,8 @@ fn stored(chunk: &ChunkFacts) -> InventoryRecord {
 #[test]
 fn a_file_is_coded_and_gets_its_copies_back() {
     let mut leader = Leader::coded(&THREE_HOSTS);
-    assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
+    // The 20 chunks need 30 shards when coded, and 60 replicas otherwise.
+    assert_eq!((leader.replica_count(), leader.margin()), (30, HEALTHY_MARGIN));
     assert_eq!(
         counters(&leader.machine.state).unwrap().coding.coded_bytes,
         u64::from(CHUNKS * CHUNK)
@@ -345,11 +351,12 @@ fn a_file_is_coded_and_gets_its_copies_back() {
 
     leader.set("erasure=0");
     leader.run();
-    assert_eq!((leader.stages(), leader.copies()), (vec![None; 2], 60));
+    assert_eq!((leader.stages(), leader.replica_count()), (vec![None; 2], 60));
     assert_eq!(scan(&leader.machine, ScanRange::All, 9).len(), 2, "the groups of parity are gone");
     consistency::check(&leader.machine.state);
 }
 
+/// A replica is deleted only once coding is complete, and only if each shard keeps its own disk.
 #[test]
 fn a_copy_goes_only_if_all_shards_keep_a_disk_of_their_own() {
     let mut leader = Leader {
@@ -357,9 +364,9 @@ fn a_copy_goes_only_if_all_shards_keep_a_disk_of_their_own() {
         ..Leader::on(on_hosts(&["a", "a", "a", "b", "b", "c", "c"]))
     };
     leader.run();
-    let replicas_before = leader.copies();
+    let replicas_before = leader.replica_count();
     leader.delete_all();
-    assert_eq!(leader.copies(), replicas_before, "nothing goes while the parity is built");
+    assert_eq!(leader.replica_count(), replicas_before, "nothing goes while the parity is built");
 
     for chunk in leader.chunks() {
         for target in 1..=7 {
@@ -373,9 +380,10 @@ fn a_copy_goes_only_if_all_shards_keep_a_disk_of_their_own() {
     for node in (1..=7).rev() {
         leader.delete(node, leader.chunks().iter().map(stored).collect());
     }
-    assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
+    assert_eq!((leader.replica_count(), leader.margin()), (30, HEALTHY_MARGIN));
 }
 
+/// A shard's extra replica may not be deleted while another shard of its stripe is on a dead disk.
 #[test]
 fn a_copy_stays_while_another_shard_is_on_a_dead_disk() {
     let mut leader = Leader::coded(&["a", "a", "b", "b", "c", "c", "d"]);
@@ -395,8 +403,12 @@ fn a_copy_stays_while_another_shard_is_on_a_dead_disk() {
 #[test]
 fn six_hosts_get_one_shard_each() {
     let mut leader = Leader::coded(&["a", "a", "b", "c", "d", "e", "f"]);
-    assert_eq!((leader.copies(), leader.margin()), (30, Some(Margin { disks: 2, hosts: 2 })));
+    assert_eq!(
+        (leader.replica_count(), leader.margin()),
+        (30, Some(Margin { disks: 2, hosts: 2 }))
+    );
 
+    // Node 7 must keep its shard, because the new replicas are on host `a`, which already has one.
     let shard = leader.chunks().into_iter().find(|chunk| leader.holders(chunk) == [7]).unwrap();
     for target in [1, 2] {
         leader.copy(&shard, target, false);
@@ -404,6 +416,7 @@ fn six_hosts_get_one_shard_each() {
     assert_eq!(leader.delete(7, vec![stored(&shard)]), 0);
 }
 
+/// Two zones are too few for erasure coding, so files stay replicated. Three zones are enough.
 #[test]
 fn two_zones_keep_their_copies_and_three_get_two_shards_each() {
     for (zones, stage) in
@@ -429,12 +442,14 @@ fn two_zones_keep_their_copies_and_three_get_two_shards_each() {
     }
 }
 
+/// A shard that moves onto the disk of another shard of its stripe keeps its source replica. So the
+/// 30 shards have 31 replicas.
 #[test]
 fn a_copy_beside_another_shard_replaces_nothing() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     let chunks = leader.chunks();
     leader.copy(&chunks[0], leader.holders(&chunks[1])[0], true);
-    assert_eq!((leader.copies(), leader.margin()), (31, WHOLE));
+    assert_eq!((leader.replica_count(), leader.margin()), (31, HEALTHY_MARGIN));
 }
 
 #[test]
@@ -446,10 +461,11 @@ fn a_drain_moves_each_shard_once() {
     leader.machine.once(SetNodeMode { node: NodeId(1), mode: NodeMode::Draining }).unwrap();
     leader.run();
 
+    // Node 1 held one shard of each of the five stripes, and is no longer needed.
     leader.dead = vec![1];
     assert_eq!(
         (leader.margin(), counters(&leader.machine.state).unwrap().copies_made),
-        (WHOLE, copies_before + 5)
+        (HEALTHY_MARGIN, copies_before + 5)
     );
 }
 
@@ -461,6 +477,7 @@ fn with_avoided_host() -> Leader {
     leader
 }
 
+/// A shard stays on a draining node until a host without another shard of its stripe is usable.
 #[test]
 fn a_drained_shard_waits_for_a_host_of_its_own() {
     let mut leader = with_avoided_host();
@@ -471,21 +488,29 @@ fn a_drained_shard_waits_for_a_host_of_its_own() {
     leader.unreadable.clear();
     leader.run();
     leader.dead = vec![7];
-    assert_eq!((leader.copies(), leader.margin()), (30, Some(Margin { disks: 2, hosts: 2 })));
+    assert_eq!(
+        (leader.replica_count(), leader.margin()),
+        (30, Some(Margin { disks: 2, hosts: 2 }))
+    );
 }
 
+/// While the spare host is unusable, a lost shard is rebuilt on a host that already has one.
+/// Rebalancing moves it later.
 #[test]
 fn a_lost_shard_is_rebuilt_beside_another_and_gets_its_own_host_later() {
     let mut leader = Leader { dead: vec![7], ..with_avoided_host() };
     for _ in 0..3 {
         leader.round();
     }
-    assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
+    assert_eq!((leader.replica_count(), leader.margin()), (30, HEALTHY_MARGIN));
 
     leader.rebalances = true;
     leader.unreadable = Vec::new();
     leader.run();
-    assert_eq!((leader.copies(), leader.margin()), (30, Some(Margin { disks: 2, hosts: 2 })));
+    assert_eq!(
+        (leader.replica_count(), leader.margin()),
+        (30, Some(Margin { disks: 2, hosts: 2 }))
+    );
 }
 
 #[test]
@@ -497,9 +522,10 @@ fn the_only_host_of_a_new_zone_gets_one_shard_of_each_stripe() {
         join_at(&mut leader.machine, node, location.clone());
     }
 
+    // The file has five stripes of six shards, so five shards move.
     leader.run();
     assert_eq!(
-        (leader.copies(), counters(&leader.machine.state).unwrap().copies_made),
+        (leader.replica_count(), counters(&leader.machine.state).unwrap().copies_made),
         (30, copies_before + 5)
     );
 }
@@ -529,6 +555,7 @@ fn wrong_parity_of_one_host_is_never_relied_on() {
     assert!(disagreements > 0);
 }
 
+/// Coding does not complete until a host other than the encoder's has confirmed the parity.
 #[test]
 fn parity_that_only_its_own_host_has_confirmed_is_not_enough() {
     let mut leader = Leader { makes_backups: false, ..Leader::on(on_hosts(&THREE_HOSTS)) };
@@ -565,6 +592,7 @@ fn parity_that_only_its_own_host_has_confirmed_is_not_enough() {
     assert_eq!(leader.stages()[1], Some(CodingStage::Building));
 }
 
+/// Replicas are reduced to the file's 30 shards only after a metadata backup records the parity.
 #[test]
 fn copies_stay_until_a_backup_has_the_parity() {
     let mut leader = Leader { makes_backups: false, ..Leader::on(on_hosts(&THREE_HOSTS)) };
@@ -574,9 +602,10 @@ fn copies_stay_until_a_backup_has_the_parity() {
 
     leader.makes_backups = true;
     leader.run();
-    assert_eq!(leader.copies(), 30);
+    assert_eq!(leader.replica_count(), 30);
 }
 
+/// After a recovery from an older backup, newer parity chunks count as unknown, not as garbage.
 #[test]
 fn parity_that_a_recovery_has_forgotten_is_kept() {
     let mut recovered = Leader::on(on_hosts(&THREE_HOSTS));
@@ -587,6 +616,7 @@ fn parity_that_a_recovery_has_forgotten_is_kept() {
     recovery::recover(&mut recovered.machine, 1_800_000_000);
     recovered.machine.wait(60_000);
 
+    // The verdict lists positions in the inventory, which has only this chunk.
     let verdict = recovered.inventory(lost_history.holders(&parity)[0], &parity);
     assert_eq!((verdict.unknown, verdict.garbage), (vec![0], vec![]));
 }
@@ -608,24 +638,26 @@ fn a_chunk_is_lost_only_below_four_shards() {
         );
     }
     leader.run();
-    assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
+    assert_eq!((leader.replica_count(), leader.margin()), (30, HEALTHY_MARGIN));
 }
 
+/// A dead host's shards are rebuilt as temporary replicas on the other hosts, until it returns.
 #[test]
 fn the_shards_of_a_lost_host_get_stand_ins() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     leader.dead = vec![5, 6];
     leader.run();
-    assert_eq!((leader.copies(), leader.margin().map(|margin| margin.disks)), (30, Some(1)));
+    assert_eq!((leader.replica_count(), leader.margin().map(|margin| margin.disks)), (30, Some(1)));
 
     let nodes = leader.nodes();
     assert!(leader.groups().iter().all(|group| assess(group, &nodes).chunks_below > 0));
 
     leader.dead.clear();
     leader.run();
-    assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
+    assert_eq!((leader.replica_count(), leader.margin()), (30, HEALTHY_MARGIN));
 }
 
+/// When a file returns to replication, its parity stays until all 20 chunks have all four replicas.
 #[test]
 fn parity_stays_until_all_copies_are_back() {
     let mut leader = Leader::coded(&THREE_HOSTS);
@@ -637,13 +669,17 @@ fn parity_stays_until_all_copies_are_back() {
     }
     leader.delete_all();
     leader.advance(CodingStep::Finish);
-    assert_eq!((leader.stages(), leader.copies()), (vec![Some(CodingStage::Leaving); 2], 50));
+    assert_eq!(
+        (leader.stages(), leader.replica_count()),
+        (vec![Some(CodingStage::Leaving); 2], 50)
+    );
 
     leader.dead = vec![1];
     leader.run();
-    assert_eq!((leader.stages(), leader.copies()), (vec![None; 2], 80));
+    assert_eq!((leader.stages(), leader.replica_count()), (vec![None; 2], 80));
 }
 
+/// Freeing a deleted file's blob also frees its parity chunks.
 #[test]
 fn parity_goes_with_its_blob() {
     let mut leader = Leader::coded(&THREE_HOSTS);
@@ -672,11 +708,13 @@ fn an_old_client_holds_coding_back_for_a_week_unless_it_is_forced() {
     leader.machine.wait(OLD_CLIENT_KEPT_MS);
 
     for mut leader in [forced, leader] {
+        // Coding completes, which leaves only the file's 30 shards.
         leader.run();
-        assert_eq!(leader.copies(), 30);
+        assert_eq!(leader.replica_count(), 30);
     }
 }
 
+/// Each obstacle to erasure coding is reported as a health problem.
 #[test]
 fn whatever_holds_coding_back_is_a_problem() {
     type Change = fn(&mut Leader);
@@ -708,6 +746,7 @@ fn whatever_holds_coding_back_is_a_problem() {
     }
 }
 
+/// If two nodes compute different parity, a health problem names both of them for a day.
 #[test]
 fn both_nodes_of_a_disagreement_are_named_for_a_day() {
     let mut leader = Leader { lying_host: Some("a"), ..Leader::on(on_hosts(&THREE_HOSTS)) };
@@ -726,9 +765,11 @@ fn both_nodes_of_a_disagreement_are_named_for_a_day() {
     leader.run();
     leader.machine.wait(24 * 60 * 60 * 1000);
     leader.round();
-    assert_eq!((leader.converter.problems(), leader.copies()), (Vec::new(), 30));
+    assert_eq!((leader.converter.problems(), leader.replica_count()), (Vec::new(), 30));
 }
 
+/// The converter stops asking for a backup once one records the parity, even if coding is
+/// unfinished.
 #[test]
 fn backups_come_sooner_only_until_one_has_the_parity() {
     let mut leader = Leader { makes_backups: false, ..Leader::on(on_hosts(&THREE_HOSTS)) };
@@ -744,6 +785,7 @@ fn backups_come_sooner_only_until_one_has_the_parity() {
     );
 }
 
+/// A file can be abandoned as lost only if fewer than four of a stripe's six shards remain.
 #[test]
 fn a_file_that_can_be_decoded_is_not_given_up() {
     let mut leader = Leader::coded(&THREE_HOSTS);
@@ -777,9 +819,13 @@ fn a_stripe_that_has_begun_to_move_is_spread_over_six_hosts() {
         leader.copy(chunk, 7, false);
     }
     leader.run();
-    assert_eq!((leader.copies(), leader.margin()), (30, Some(Margin { disks: 2, hosts: 2 })));
+    assert_eq!(
+        (leader.replica_count(), leader.margin()),
+        (30, Some(Margin { disks: 2, hosts: 2 }))
+    );
 }
 
+/// When a file returns to replication, its parity stays if all live replicas are on one host.
 #[test]
 fn copies_on_one_host_do_not_replace_parity() {
     let mut leader = Leader::coded(&["a", "a", "a", "b", "b", "c", "c"]);
@@ -807,6 +853,6 @@ fn a_disk_in_a_second_rack_does_not_degrade_stripes() {
     leader.dead = vec![1];
     leader.run();
 
-    assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
+    assert_eq!((leader.replica_count(), leader.margin()), (30, HEALTHY_MARGIN));
     assert!(leader.groups().iter().all(|group| !assess(group, &leader.nodes()).is_needy()));
 }

@@ -249,8 +249,10 @@ impl Tables {
         assert_eq!(reachable_entries, self.entries.len());
     }
 
-    /// Checks that claims belong to sessions and never conflict, and that each held file has a
-    /// claim.
+    /// Checks the claims, which record each session's open files and locks.
+    ///
+    /// Claims must belong to existing sessions and never conflict. A deleted file that is still
+    /// held open must have a claim.
     fn check_sessions(&self) {
         assert_eq!(self.counters.sessions, self.sessions.len() as u64);
         let expected_index = self
@@ -300,7 +302,8 @@ impl Tables {
             assert!(record.directory().is_none_or(|state| state.entries == 0));
         }
 
-        // The items that are not removed names match the old versions and the changes.
+        // Besides removed names, the trash has exactly one item per old version and per in-place
+        // edit.
         let items =
             self.trash.iter().filter(|(_, record)| !matches!(record.item, TrashItem::Entry(_)));
         let items: BTreeMap<_, _> = items.map(|(key, record)| (*key, record.item)).collect();
@@ -330,7 +333,8 @@ impl Tables {
         }
     }
 
-    /// Checks that each blob is in the table for its state, and that its groups exist.
+    /// Checks that each open, abandoned or freed blob is in the matching table, and that all blobs
+    /// have their groups.
     fn check_blobs(&self) {
         let mut groups = Vec::new();
         let mut open_count = 0;

@@ -1,30 +1,33 @@
 //! Commits that copy byte ranges from another revision.
 
-use super::edit::with_file;
+use super::edit::with_100_byte_file_a;
 use super::*;
 use crate::limit::COMMIT_EXTENTS_MAX;
 
 #[test]
 fn a_copied_range_keeps_its_bytes_when_the_source_is_gone() {
-    let (mut machine, source) = with_file();
+    // The source is the 100-byte file `a`.
+    let (mut machine, source) = with_100_byte_file_a();
     let source = machine.send(write(&source, 120..130)).unwrap();
-    let file = machine.send(whole("b", Expect::Absent, 200)).unwrap();
-    let mut bytes = machine.origins(&file).unwrap();
-    bytes[5..40].copy_from_slice(&machine.origins(&source).unwrap()[90..125]);
+    let file = machine.send(new_file("b", Expect::Absent, 200)).unwrap();
+    let mut bytes = machine.byte_origins(&file).unwrap();
+    bytes[5..40].copy_from_slice(&machine.byte_origins(&source).unwrap()[90..125]);
 
     let file = machine.send(copy_range(&source, 90, &file, 5..40)).unwrap();
     machine.remove("a");
     machine.now += delete_grace_ms();
     machine.reclaim_all();
 
-    assert_eq!((machine.origins(&file), file.stored_bytes), (Ok(bytes), 310));
+    // The file references three blobs, of 200, 100 and 10 bytes.
+    assert_eq!((machine.byte_origins(&file), file.stored_bytes), (Ok(bytes), 310));
     assert_eq!(machine.send(copy_range(&source, 0, &file, 0..1)), Err(Refusal::NotFound));
 }
 
+/// Copying repeatedly from the 100-byte file `a` counts its blob once, and leaks no references.
 #[test]
 fn a_blob_that_a_file_has_already_counts_once_and_is_freed_with_it() {
-    let (mut machine, source) = with_file();
-    let mut file = machine.send(whole("b", Expect::Absent, 10)).unwrap();
+    let (mut machine, source) = with_100_byte_file_a();
+    let mut file = machine.send(new_file("b", Expect::Absent, 10)).unwrap();
     for start in [10, 20] {
         file = machine.send(copy_range(&source, 0, &file, start..start + 5)).unwrap();
         file = machine.send(copy_range(&file, 0, &file, start + 5..start + 10)).unwrap();
@@ -40,8 +43,8 @@ fn a_blob_that_a_file_has_already_counts_once_and_is_freed_with_it() {
 
 #[test]
 fn a_copied_range_gets_the_redundancy_of_its_new_file() {
-    let (mut machine, file) = with_file();
-    let source = machine.send(whole("b", Expect::Absent, 10)).unwrap();
+    let (mut machine, file) = with_100_byte_file_a();
+    let source = machine.send(new_file("b", Expect::Absent, 10)).unwrap();
     let copies =
         |machine: &Machine| BLOBS.referred(&machine.state, source.blob.unwrap()).unwrap().copies();
 
@@ -49,6 +52,7 @@ fn a_copied_range_gets_the_redundancy_of_its_new_file() {
     machine.once(lower.clone()).unwrap();
     assert_eq!(copies(&machine), 1);
 
+    // Once a file with three replicas shares the blob, `b` can no longer lower its replication.
     machine.send(copy_range(&source, 0, &file, 0..5)).unwrap();
     machine.once(lower).unwrap();
     assert_eq!(copies(&machine), 3);
@@ -56,7 +60,7 @@ fn a_copied_range_gets_the_redundancy_of_its_new_file() {
 
 #[test]
 fn ranges_cannot_multiply_extents_beyond_the_limit() {
-    let (mut machine, source) = with_file();
+    let (mut machine, source) = with_100_byte_file_a();
     let source = machine.send(write(&source, 1..2)).unwrap();
 
     // Each copied range covers three extents of the source.

@@ -22,6 +22,7 @@ fn all(machine: &Machine, limit: usize) -> Vec<KnownChunk> {
 #[test]
 fn every_chunk_is_listed_with_the_copies_that_count() {
     let mut machine = Machine::with_nodes(3);
+    // `a` has two chunks on nodes 1 and 2. The open upload `b` reports its chunks 3 and 4.
     let first = machine.upload_blob("a", 2);
     let second = machine.open(1, "b");
     let mut request = allocate_request(second, 1, 0, 2);

@@ -24,8 +24,8 @@ fn presented(number: u8, role: Role, name: &str) -> PresentedKey {
 fn founded() -> Machine {
     let mut machine = Machine::with_nodes(2);
     machine.apply(RecordRootKey { presented: presented(ROOT, Role::Admin, "root") }).unwrap();
-    machine.once_with(ROOT, issuer(200)).unwrap();
-    machine.once_with(ROOT, AddUser { name: "alice".into(), home: None }).unwrap();
+    machine.once_with_key(ROOT, issuer(200)).unwrap();
+    machine.once_with_key(ROOT, AddUser { name: "alice".into(), home: None }).unwrap();
     machine
 }
 
@@ -39,8 +39,8 @@ impl Machine {
         Caller::of(holder.role, &holder.name).with_key(key(sender))
     }
 
-    /// Like [`Machine::once`], but sends the request with the key `sender`.
-    fn once_with<R, T>(&mut self, sender: u8, request: R) -> Result<T, Refusal>
+    /// Applies a request with a fresh request id, authenticated with the key `sender`.
+    fn once_with_key<R, T>(&mut self, sender: u8, request: R) -> Result<T, Refusal>
     where
         Once<R>: LogCommand<Outcome = T>,
     {
@@ -68,8 +68,15 @@ impl Machine {
         self.apply(AddInvitation { info, now: WallTime(START.0 + self.now) }).unwrap();
     }
 
-    /// Invites and enrols the key `holder`, with the key `sender` as its maker.
-    fn bring_in(&mut self, sender: u8, holder: u8, role: InvitedRole, nodes: &[(Role, u8)]) {
+    /// Enrols the key `holder` and its nodes' keys, through an invitation that the key `sender`
+    /// creates.
+    fn invite_and_enrol(
+        &mut self,
+        sender: u8,
+        holder: u8,
+        role: InvitedRole,
+        nodes: &[(Role, u8)],
+    ) {
         let invitation = holder + 100;
         self.invite_with(sender, invitation, role);
         self.apply(Enrol {
@@ -84,7 +91,7 @@ impl Machine {
         let request =
             CreateAccessKey { id: id.parse().unwrap(), user: Some("alice".into()), imported: None };
         let command = query(self.access().seal_access_key(request, self.log.len() as u64)).unwrap();
-        self.once_with(sender, command).unwrap().signer()
+        self.once_with_key(sender, command).unwrap().signer()
     }
 
     /// Changes alice's rights on the root directory with the key `sender`.
@@ -94,11 +101,11 @@ impl Machine {
         let directory = FileTarget::Inode(InodeId::ROOT);
         let principal = Principal::User("alice".into());
 
-        self.once_with(sender, ChangeGrant { directory, principal, added, removed }).unwrap();
+        self.once_with_key(sender, ChangeGrant { directory, principal, added, removed }).unwrap();
     }
 
     fn revoke_with(&mut self, sender: u8, revoked_key: u8) {
-        self.once_with(sender, CheckedRevokeKey { key: key(revoked_key), sender: key(sender) })
+        self.once_with_key(sender, CheckedRevokeKey { key: key(revoked_key), sender: key(sender) })
             .unwrap();
     }
 
@@ -142,9 +149,10 @@ impl Machine {
         self.credentials().into_iter().find(is_match).map(|info| info.state)
     }
 
-    /// Plans the revocation of `ancestor` by the key `caller`, and returns each descendant's fate.
+    /// Returns what would happen to each credential derived from `ancestor` if `caller` revoked it.
     ///
-    /// Storage nodes 1, 3 and 5 count as running.
+    /// With `made_since`, the credentials created from that time on are revoked too. Storage nodes
+    /// 1, 3 and 5 count as running.
     fn plan(
         &self,
         ancestor: Ancestor,
@@ -180,19 +188,24 @@ fn short_name(credential: &Credential) -> String {
 }
 
 /// Returns a cluster in which a thief has used key 2, which belongs to the administrator `carol`.
-fn robbed() -> Machine {
+fn with_stolen_key() -> Machine {
     let mut machine = founded();
-    machine.bring_in(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
+    machine.invite_and_enrol(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
 
     // Before the theft, the key makes an access key and a user.
     machine.access_key_with(2, "early");
-    machine.bring_in(2, 9, InvitedRole::User("bob".into()), &[]);
+    machine.invite_and_enrol(2, 9, InvitedRole::User("bob".into()), &[]);
 
     // At time 1000, the thief makes one credential of each kind.
     machine.wait(1000);
-    machine.bring_in(2, 3, InvitedRole::Admin("ghost".into()), &[]);
-    machine.bring_in(2, 10, InvitedRole::Storage, &[(Role::Storage, 11), (Role::Storage, 12)]);
-    machine.once_with(2, issuer(201)).unwrap();
+    machine.invite_and_enrol(2, 3, InvitedRole::Admin("ghost".into()), &[]);
+    machine.invite_and_enrol(
+        2,
+        10,
+        InvitedRole::Storage,
+        &[(Role::Storage, 11), (Role::Storage, 12)],
+    );
+    machine.once_with_key(2, issuer(201)).unwrap();
     machine.invite_with(2, 50, InvitedRole::Gateway);
     machine.access_key_with(2, "direct");
     machine.access_key_with(3, "indirect");
@@ -203,8 +216,10 @@ fn robbed() -> Machine {
 #[test]
 fn each_kind_of_credential_is_listed_with_its_maker() {
     let mut has_sample = [false; 7];
-    for info in robbed().credentials().iter().filter(|info| info.maker.key() == Some(key(2))) {
-        // A new kind of credential needs an index here, and a sample in `robbed`.
+    for info in
+        with_stolen_key().credentials().iter().filter(|info| info.maker.key() == Some(key(2)))
+    {
+        // A new kind of credential needs an index here, and a sample in `with_stolen_key`.
         let kind_index = match &info.credential {
             Credential::UserKey(..) => 0,
             Credential::NodeKey(..) => 1,
@@ -223,7 +238,7 @@ fn each_kind_of_credential_is_listed_with_its_maker() {
 
 #[test]
 fn long_lists_have_each_credential_once() {
-    let mut machine = robbed();
+    let mut machine = with_stolen_key();
     let count_before = machine.credentials().len();
 
     for number in 0..1500_u128 {
@@ -245,16 +260,19 @@ fn long_lists_have_each_credential_once() {
     }
 
     let credentials = machine.credentials();
+    // Each of the 700 users has a grant on its home, and an access key.
     assert_eq!(credentials.len(), count_before + 1500 + 2 * 700);
     assert!(
         credentials.is_sorted_by(|first, second| first.credential.id() < second.credential.id())
     );
 }
 
+/// Revoking a key also revokes the invitations and access keys that it created. If the time of the
+/// theft is given, most other credentials created since then are revoked too.
 #[test]
 fn only_invitations_and_access_keys_end_with_their_maker_unless_a_time_is_given() {
     use Fate::{EndsByTime, EndsWithAncestor, PresentIssuer, RunningNode, Stays};
-    let machine = robbed();
+    let machine = with_stolen_key();
     // Each row has a credential, its fate without a time, and its fate with the time of the theft.
     let expected = [
         ("admin ghost", Stays, EndsByTime),
@@ -282,23 +300,25 @@ fn only_invitations_and_access_keys_end_with_their_maker_unless_a_time_is_given(
 
 #[test]
 fn a_revoked_key_does_not_hide_its_descendants() {
-    let mut machine = robbed();
-    machine.bring_in(3, 4, InvitedRole::Admin("ghost2".into()), &[]);
+    let mut machine = with_stolen_key();
+    // Key 2 created key 3 (`ghost`), which creates key 4 (`ghost2`). Then key 4 revokes key 3.
+    machine.invite_and_enrol(3, 4, InvitedRole::Admin("ghost2".into()), &[]);
     machine.revoke_with(4, 3);
 
     let plan = machine.plan(Ancestor::Key(key(2)), None, ROOT);
     assert_eq!((plan.get("admin ghost"), plan["admin ghost2"]), (None, Fate::Stays));
 }
 
+/// An access key stops working when the key that created it is revoked, or its creator is removed.
 #[test]
 fn an_access_key_ends_with_the_key_and_with_the_user_that_made_it() {
     let endings: [fn(&mut Machine); 2] = [
         |machine| machine.revoke_with(ROOT, 2),
-        |machine| machine.once_with(ROOT, RemoveUser { name: "carol".into() }).unwrap(),
+        |machine| machine.once_with_key(ROOT, RemoveUser { name: "carol".into() }).unwrap(),
     ];
     for end in endings {
         let mut machine = founded();
-        machine.bring_in(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
+        machine.invite_and_enrol(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
         let stolen_key = machine.access_key_with(2, "stolen");
         let other_key = machine.access_key_with(ROOT, "other");
 
@@ -316,7 +336,7 @@ fn an_access_key_ends_with_the_key_and_with_the_user_that_made_it() {
 
         let late_request = AddUser { name: "late".into(), home: None };
         assert_eq!(
-            machine.once_with(2, late_request),
+            machine.once_with_key(2, late_request),
             Err(Refusal::Revoked),
             "its request was on the way"
         );
@@ -326,10 +346,12 @@ fn an_access_key_ends_with_the_key_and_with_the_user_that_made_it() {
     }
 }
 
+/// Key 2 creates an access key, which adds a grant. Revoking all that key 2 made includes the
+/// grant.
 #[test]
 fn a_grant_that_an_access_key_makes_descends_from_the_maker_of_that_key() {
     let mut machine = founded();
-    machine.bring_in(ROOT, 2, InvitedRole::User("alice".into()), &[]);
+    machine.invite_and_enrol(ROOT, 2, InvitedRole::User("alice".into()), &[]);
     machine.change_rights(ROOT, "all", "");
 
     machine.signer = Some(machine.access_key_with(2, "stolen"));
@@ -339,12 +361,13 @@ fn a_grant_that_an_access_key_makes_descends_from_the_maker_of_that_key() {
     assert_eq!(machine.plan(Ancestor::Key(key(2)), Some(0), ROOT)["grant"], Fate::EndsByTime);
 }
 
+/// Removing a host revokes the user keys that are stored on it, unless the host removes itself.
 #[test]
 fn the_key_of_a_user_ends_with_its_host_unless_that_leaves_by_itself() {
     let mut machine = founded();
-    machine.bring_in(ROOT, 10, InvitedRole::Gateway, &[(Role::Gateway, 11)]);
-    machine.bring_in(ROOT, 20, InvitedRole::Gateway, &[(Role::Gateway, 21)]);
-    machine.bring_in(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
+    machine.invite_and_enrol(ROOT, 10, InvitedRole::Gateway, &[(Role::Gateway, 11)]);
+    machine.invite_and_enrol(ROOT, 20, InvitedRole::Gateway, &[(Role::Gateway, 21)]);
+    machine.invite_and_enrol(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
 
     let set_host = |machine: &mut Machine, host: &str| {
         machine.execute(Entry {
@@ -364,17 +387,17 @@ fn the_key_of_a_user_ends_with_its_host_unless_that_leaves_by_itself() {
     after_leaving
         .execute(Entry { caller, ..after_leaving.entry(after_leaving.key(7).of(remove())) })
         .unwrap();
-    after_leaving.bring_in(ROOT, 30, InvitedRole::Gateway, &[(Role::Gateway, 31)]);
-    after_leaving.once_with(2, remove()).unwrap();
+    after_leaving.invite_and_enrol(ROOT, 30, InvitedRole::Gateway, &[(Role::Gateway, 31)]);
+    after_leaving.once_with_key(2, remove()).unwrap();
     assert!(after_leaving.accepts(&signer), "the key is not of the next host with that name");
 
     // If an administrator removes the host, the key is revoked with it.
-    assert_eq!(machine.once_with(ROOT, remove()), Err(Refusal::OwnKeyOnHost));
+    assert_eq!(machine.once_with_key(ROOT, remove()), Err(Refusal::OwnKeyOnHost));
     assert_eq!(
         machine.plan(Ancestor::Host("oak".into()), None, 2)["admin root"],
         Fate::EndsWithAncestor
     );
-    machine.once_with(2, remove()).unwrap();
+    machine.once_with_key(2, remove()).unwrap();
     assert_eq!(
         [ROOT, 2].map(|id| machine.state_of(id).unwrap()),
         [CredentialState::Revoked, CredentialState::Valid]
@@ -382,6 +405,7 @@ fn the_key_of_a_user_ends_with_its_host_unless_that_leaves_by_itself() {
     assert!(!machine.accepts(&signer));
 }
 
+/// An unknown key is recorded at its first use. It cannot be renewed, or change its role or name.
 #[test]
 fn a_key_is_listed_at_its_first_use_but_is_not_renewed_and_keeps_its_name() {
     let mut machine = founded();
@@ -437,9 +461,11 @@ fn users_cannot_fill_the_revocation_list_and_an_old_client_gets_the_entries_that
     machine.revoke_with(ROOT, 9);
 }
 
+/// The stolen key 2 granted `read`. Revoking it leaves the rights that root added to the same
+/// grant.
 #[test]
 fn each_right_of_a_grant_descends_from_the_key_that_has_added_it() {
-    let mut machine = robbed();
+    let mut machine = with_stolen_key();
     machine.wait(1000);
     machine.change_rights(ROOT, "list,write", "");
 
@@ -460,11 +486,13 @@ fn each_right_of_a_grant_descends_from_the_key_that_has_added_it() {
     assert_eq!(Vec::from_iter(rights), [("read".to_owned(), Fate::EndsByTime)]);
 }
 
+/// Key 2 invites a host, whose node key 11 adds a grant. The grant still traces back to key 2 after
+/// the host is removed.
 #[test]
 fn descent_continues_through_a_machine_that_has_left() {
     let mut machine = founded();
-    machine.bring_in(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
-    machine.bring_in(2, 10, InvitedRole::Metadata, &[(Role::Metadata, 11)]);
+    machine.invite_and_enrol(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
+    machine.invite_and_enrol(2, 10, InvitedRole::Metadata, &[(Role::Metadata, 11)]);
     machine.change_rights(11, "read", "");
     machine.once(RemoveHost { name: "oak".into() }).unwrap();
 
@@ -478,14 +506,15 @@ fn descent_continues_through_a_machine_that_has_left() {
     );
 }
 
+/// Replacing issuer 200 with 201 revokes the forged key 5, and its access keys and invitations.
 #[test]
 fn a_rotation_ends_a_forged_key_with_its_access_keys_and_invitations() {
     let mut machine = founded();
-    machine.once_with(ROOT, issuer(201)).unwrap();
+    machine.once_with_key(ROOT, issuer(201)).unwrap();
     machine.apply(RecordKeyUse { presented: presented(5, Role::Admin, "root") }).unwrap();
     let signers = [(5, "forged"), (ROOT, "kept")].map(|(by, id)| machine.access_key_with(by, id));
     machine.invite_with(5, 50, InvitedRole::Gateway);
-    machine.bring_in(5, 3, InvitedRole::Admin("ghost".into()), &[]);
+    machine.invite_and_enrol(5, 3, InvitedRole::Admin("ghost".into()), &[]);
 
     assert_eq!(
         machine.plan(Ancestor::Key(key(200)), Some(0), ROOT)["admin ghost"],

@@ -49,7 +49,7 @@ fn full_machine() -> Machine {
     machine.register(3, 4, 3).unwrap();
     super::receipts::copy(&mut machine, BlobNumber(2), 0, 3, 1002);
     let old = machine.upload("h", 1);
-    machine.send(whole("h", Expect::Any, 0)).unwrap();
+    machine.send(new_file("h", Expect::Any, 0)).unwrap();
     assert!(machine.by_id(old.inode).is_ok());
 
     // A moved directory, an edited copy and a hard link.
@@ -60,7 +60,7 @@ fn full_machine() -> Machine {
     machine.send(write(&copy, 5..9)).unwrap();
     machine.link(original.inode, "link").unwrap();
 
-    // Free the trash so far, then fill it again with an old version, displaced extents and a file.
+    // Empty the trash, then refill it with an old version, overwritten extents and a file.
     machine.now += delete_grace_ms();
     machine.apply(ReclaimSpace::default()).unwrap();
     machine.once(ReserveInodes).unwrap();
@@ -224,6 +224,7 @@ fn the_state_has_no_key_in_the_tables_of_the_raft_engine() {
 fn directories_that_contain_each_other_are_an_error() {
     let mut machine = full_machine();
     let [outer, inner, file] = ["d", "d/e", "d/e/f"].map(|text| machine.inode(text));
+    // Corrupt the tree with a cycle: `d` becomes a child of `d/e`, and `d/e` points back to `d`.
     let record = INODES.referred(&machine.state, outer).unwrap();
     let place =
         InodePlace::Linked { first: Link { directory: inner, component: "d".into() }, count: 1 };

@@ -15,10 +15,10 @@ fn a_created_directory_stays_when_it_is_empty_until_it_is_removed() {
     machine.delete(3, "a/b/c/d").unwrap();
     assert_eq!(machine.names(), ["a/b/"]);
     assert_eq!(machine.remove_directory(4, "a/b/c", false), Err(Refusal::NotFound));
-    assert_eq!(machine.rows_of(ENTRIES.number()), 2);
+    assert_eq!(machine.row_count(ENTRIES.number()), 2);
 
     machine.remove_directory(5, "a/b", false).unwrap();
-    assert_eq!(machine.rows_of(ENTRIES.number()), 0, "its parent is removed too");
+    assert_eq!(machine.row_count(ENTRIES.number()), 0, "its parent is removed too");
     assert_eq!(machine.remove_directory(6, "a/b", false), Err(Refusal::NotFound));
 }
 
@@ -29,12 +29,13 @@ fn a_directory_can_be_removed_together_with_its_last_entry() {
     machine.make_directory(2, "a/b").unwrap();
     machine.upload("a/c", 0);
 
+    // With `true`, the directory is removed as soon as it becomes empty.
     machine.remove_directory(3, "a", true).unwrap();
     machine.delete(4, "a/c").unwrap();
     assert_eq!(machine.names(), ["a/b/"]);
 
     machine.remove_directory(5, "a/b", true).unwrap();
-    assert_eq!(machine.rows_of(ENTRIES.number()), 0);
+    assert_eq!(machine.row_count(ENTRIES.number()), 0);
 }
 
 #[test]
@@ -55,6 +56,7 @@ fn names_of_directories_and_files_exclude_each_other() {
 #[test]
 fn a_repeated_request_does_not_create_a_directory_again() {
     let mut machine = Machine::checked();
+    // The numbers are request ids, so the third call is a retry of the first.
     machine.make_directory(1, "a").unwrap();
     machine.remove_directory(2, "a", false).unwrap();
     machine.make_directory(1, "a").unwrap();

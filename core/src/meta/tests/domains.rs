@@ -39,7 +39,7 @@ pub fn on_hosts(hosts: &[&str]) -> Machine {
 /// Commits a blob of one chunk with replicas on `holders`.
 fn commit(machine: &mut Machine, blob: BlobNumber, holders: &[u64]) -> Result<(), Refusal> {
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, holders)])];
-    machine.commit(finished(blob, 1, CHUNK.into(), reports)).map(drop)
+    machine.commit(finished_upload(blob, 1, CHUNK.into(), reports)).map(drop)
 }
 
 #[test]
@@ -69,6 +69,7 @@ fn chunks_on_one_host_are_neither_committed_nor_resumed_after_a_second_host_has_
 #[test]
 fn the_only_copy_on_a_second_host_is_not_deleted() {
     let mut machine = on_hosts(&["a", "b", "a", "a"]);
+    // The chunk is on nodes 1 and 2, and is copied to 3 and 4. Only node 2 is on host `b`.
     let blob = machine.upload_blob("f", 1);
     copy(&mut machine, blob, 0, 3, 1);
     copy(&mut machine, blob, 0, 4, 1);

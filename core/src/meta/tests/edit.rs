@@ -5,15 +5,16 @@ use crate::limit::DISPLACED_KEPT_MS;
 use proptest::prelude::*;
 
 /// Returns a cluster with the file `a` of 100 bytes.
-pub fn with_file() -> (Machine, FileInfo) {
+pub fn with_100_byte_file_a() -> (Machine, FileInfo) {
     let mut machine = Machine::checked();
-    let file = machine.send(whole("a", Expect::Absent, 100)).unwrap();
+    let file = machine.send(new_file("a", Expect::Absent, 100)).unwrap();
     (machine, file)
 }
 
+/// After an in-place edit, every commit that expects the earlier revision is refused.
 #[test]
 fn nothing_that_compares_overlooks_an_edit_in_place() {
-    let (mut machine, old) = with_file();
+    let (mut machine, old) = with_100_byte_file_a();
     let earlier_upload = machine.create(replace_request(999, "a"), &[1, 2, 3]).unwrap();
     let new = machine.send(write(&old, 10..20)).unwrap();
     assert_eq!((new.inode, new.size, new.stored_bytes), (old.inode, 100, 110));
@@ -21,16 +22,17 @@ fn nothing_that_compares_overlooks_an_edit_in_place() {
     assert_eq!(machine.send(write(&old, 30..40)), Err(Refusal::Replaced));
     assert_eq!(machine.send(rewrite(&old, 1)), Err(Refusal::Replaced));
     assert_eq!(
-        machine.commit(finished(earlier_upload.blob, 999, 0, Vec::new())),
+        machine.commit(finished_upload(earlier_upload.blob, 999, 0, Vec::new())),
         Err(Refusal::Replaced)
     );
     let expect = Expect::Revision(old.revision());
     assert_eq!(machine.send(Commit { expect, ..append("a", 1) }), Err(Refusal::Replaced));
 }
 
+/// An edit addresses its file by inode, so it still works after a rename or a deletion.
 #[test]
 fn an_edit_goes_to_its_file_under_any_name_and_in_the_trash() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     machine.rename(1, "a", "d/b").unwrap();
     let other = machine.upload("a", 1);
     let moved_file = machine.send(write(&file, 90..110)).unwrap();
@@ -45,6 +47,7 @@ fn an_edit_goes_to_its_file_under_any_name_and_in_the_trash() {
         (removed_file.links, removed_file.size, machine.by_id(file.inode)),
         (0, 120, Ok(removed_file.clone()))
     );
+    // The totals are [files, bytes, open uploads, storage nodes].
     assert_eq!((machine.stat("a"), machine.totals()), (Ok(other.clone()), [1, other.size, 0, 3]));
 
     machine.now += delete_grace_ms();
@@ -53,15 +56,15 @@ fn an_edit_goes_to_its_file_under_any_name_and_in_the_trash() {
 
 #[test]
 fn a_commit_returns_the_revision_that_its_file_had() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let commit = machine.stage(append("a", 1));
     assert_eq!(machine.once(commit).unwrap().previous, Some(file.revision()));
-    assert_eq!(machine.once(whole("a", Expect::Any, 0)).unwrap().previous, None);
+    assert_eq!(machine.once(new_file("a", Expect::Any, 0)).unwrap().previous, None);
 }
 
 #[test]
 fn the_cost_of_an_edit_in_place_does_not_grow() {
-    let (mut machine, mut file) = with_file();
+    let (mut machine, mut file) = with_100_byte_file_a();
     let mut costs = BTreeSet::new();
     file = machine.send(write(&file, 99..100)).unwrap();
 
@@ -80,10 +83,12 @@ fn the_cost_of_an_edit_in_place_does_not_grow() {
     assert_eq!(costs.len(), 1, "{costs:?}");
 }
 
+/// A draft without a name stays invisible. A file that takes the draft's bytes keeps them after the
+/// draft expires.
 #[test]
 fn a_nameless_file_changes_no_file_until_it_is_the_base_of_an_edit() {
-    let (mut machine, file) = with_file();
-    let draft = machine.send(nameless(200)).unwrap();
+    let (mut machine, file) = with_100_byte_file_a();
+    let draft = machine.send(nameless_file(200)).unwrap();
     assert_eq!((machine.stat("a"), machine.trash(), draft.links), (Ok(file.clone()), vec![], 0));
 
     let edit = Commit {
@@ -92,13 +97,13 @@ fn a_nameless_file_changes_no_file_until_it_is_the_base_of_an_edit() {
         ..rewrite(&file, 200)
     };
     let new = machine.send(edit).unwrap();
-    let bytes = machine.origins(&new).unwrap();
-    assert_eq!((new.inode, &bytes[1..]), (file.inode, &machine.origins(&draft).unwrap()[1..]));
+    let bytes = machine.byte_origins(&new).unwrap();
+    assert_eq!((new.inode, &bytes[1..]), (file.inode, &machine.byte_origins(&draft).unwrap()[1..]));
 
     machine.wait(DISPLACED_KEPT_MS);
     machine.reclaim_all();
     assert_eq!(
-        (machine.by_id(draft.inode), machine.origins(&new)),
+        (machine.by_id(draft.inode), machine.byte_origins(&new)),
         (Err(Refusal::NotFound), Ok(bytes))
     );
 }
@@ -107,8 +112,8 @@ fn a_nameless_file_changes_no_file_until_it_is_the_base_of_an_edit() {
 fn a_reader_keeps_its_revision_for_15_minutes_after_the_next_change() {
     let successor = |file: &FileInfo| Commit { base: Some(file.revision()), ..rewrite(file, 100) };
     for change in [successor as fn(&FileInfo) -> CheckedCommit, |file| merge_of(file, 0..100)] {
-        let (mut machine, first) = with_file();
-        let bytes = machine.origins(&first);
+        let (mut machine, first) = with_100_byte_file_a();
+        let bytes = machine.byte_origins(&first);
         machine.wait(delete_grace_ms());
 
         let second = machine.send(write(&first, 0..50)).unwrap();
@@ -117,20 +122,20 @@ fn a_reader_keeps_its_revision_for_15_minutes_after_the_next_change() {
 
         machine.wait(DISPLACED_KEPT_MS - 1);
         machine.reclaim_all();
-        assert_eq!(machine.origins(&first), bytes);
+        assert_eq!(machine.byte_origins(&first), bytes);
 
         machine.wait(1);
-        assert_eq!(machine.origins(&first), Err(Refusal::NotFound));
+        assert_eq!(machine.byte_origins(&first), Err(Refusal::NotFound));
         machine.reclaim_all();
         assert_eq!(machine.locate_in(first.inode, first.blob.unwrap()), Err(Refusal::NotFound));
-        assert!(machine.origins(&third).is_ok());
-        assert_eq!(machine.rows_of(BLOBS.number()), 1);
+        assert!(machine.byte_origins(&third).is_ok());
+        assert_eq!(machine.row_count(BLOBS.number()), 1);
     }
 }
 
 #[test]
 fn a_revision_that_a_file_never_had_is_not_found() {
-    let (mut machine, first) = with_file();
+    let (mut machine, first) = with_100_byte_file_a();
     let other = machine.upload("b", 1);
     let second = machine.send(write(&first, 0..1)).unwrap();
     let later = machine.upload("c", 1);
@@ -151,7 +156,7 @@ fn a_revision_that_a_file_never_had_is_not_found() {
 
 #[test]
 fn extended_attributes_are_limited_and_stay_with_the_file() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let mut set = |bytes: usize| {
         let extended =
             Some(ExtendedChange { name: format!("user.{bytes}"), value: Some(vec![1; bytes]) });
@@ -174,8 +179,8 @@ proptest! {
     fn every_revision_keeps_its_bytes_and_all_are_freed_in_the_end(
         edits in proptest::collection::vec((proptest::collection::vec((1_u64..60, any::<Option<bool>>()), 0..5), 0..4), 1..10),
     ) {
-        let (mut machine, mut file) = with_file();
-        let mut bytes = machine.origins(&file).unwrap();
+        let (mut machine, mut file) = with_100_byte_file_a();
+        let mut bytes = machine.byte_origins(&file).unwrap();
         let mut history = Vec::new();
 
         for (pieces, kind) in edits {
@@ -206,7 +211,7 @@ proptest! {
         for (entry, file, bytes) in history {
             let Ok(Outcome::CheckedCommit(retry_outcome)) = machine.execute(entry) else { panic!("a retry is refused") };
             prop_assert_eq!(&retry_outcome.file, &file);
-            prop_assert_eq!(machine.origins(&file), Ok(bytes));
+            prop_assert_eq!(machine.byte_origins(&file), Ok(bytes));
         }
 
         machine.delete(1, "a").unwrap();
@@ -217,6 +222,6 @@ proptest! {
             SHARES.number(), CHANGES.number(), DISPLACED.number(), USES.number(),
         ];
         prop_assert_eq!(machine.bytes_of(&content_tables), 0);
-        prop_assert_eq!(machine.rows_of(INODES.number()), 1);
+        prop_assert_eq!(machine.row_count(INODES.number()), 1);
     }
 }

@@ -17,6 +17,7 @@ fn purge_new_file(machine: &mut Machine, text: &str, prefix: &str) {
     machine.purge(prefix);
 }
 
+/// From format level 2 on, an administrative change records its event in the same log entry.
 #[test]
 fn each_change_has_its_event_in_the_same_entry_from_the_second_level_on() {
     for level in [FormatLevel::FIRST, FormatLevel::SECOND] {
@@ -60,6 +61,8 @@ fn a_retry_a_refusal_and_a_request_that_changes_nothing_have_no_event() {
     assert_eq!(decisions(&machine, FormatLevel::NEWEST).len(), 1);
 }
 
+/// Back-to-back purges of the same prefix share one event. Another prefix or a pause starts a new
+/// one.
 #[test]
 fn the_entries_of_one_purge_share_an_event() {
     let mut machine = Machine::with_nodes(3);
@@ -75,6 +78,7 @@ fn the_entries_of_one_purge_share_an_event() {
     );
 }
 
+/// Events that an old client cannot decode are skipped, even if they fill more than a page.
 #[test]
 fn an_older_client_gets_the_events_after_any_number_that_it_cannot_decode() {
     let mut machine = Machine::with_nodes(3);

@@ -21,6 +21,7 @@ fn an_append_extends_the_file_that_has_the_name_at_the_commit() {
         (first.inode, u64::from(CHUNK) + 105, 2)
     );
     assert_eq!(machine.stat("log"), Ok(second.clone()));
+    // The totals are [files, bytes, open uploads, storage nodes].
     assert_eq!(machine.totals(), [1, second.size, 0, 3]);
 
     let [(head, 0, 100), (tail, 0, length)] = machine.extents(second.revision()).unwrap()[..]
@@ -76,6 +77,7 @@ fn a_copy_stays_when_the_original_is_deleted() {
     assert_eq!(machine.names(), ["d/b"]);
 }
 
+/// A copied file gets the higher of two replication factors: its source's and its directory's.
 #[test]
 fn a_copy_has_at_least_the_copies_of_its_source_and_of_its_directory() {
     let mut machine = Machine::checked();
@@ -109,12 +111,12 @@ fn a_copy_has_at_least_the_copies_of_its_source_and_of_its_directory() {
 #[test]
 fn an_upload_does_not_replace_bytes_that_were_appended_since_it_began() {
     let mut machine = Machine::checked();
-    machine.send(whole("a", Expect::Absent, 7)).unwrap();
+    machine.send(new_file("a", Expect::Absent, 7)).unwrap();
     let blob = machine.create(replace_request(1, "a"), &[1, 2, 3]).unwrap().blob;
     let grown_file = machine.send(append("a", 3)).unwrap();
 
     let reports = vec![report(0, 1, vec![chunk(0, 5, 0, &[1, 2])])];
-    assert_eq!(machine.commit(finished(blob, 1, 5, reports)), Err(Refusal::Replaced));
+    assert_eq!(machine.commit(finished_upload(blob, 1, 5, reports)), Err(Refusal::Replaced));
     assert_eq!(machine.stat("a").unwrap(), grown_file);
 }
 
@@ -124,7 +126,7 @@ fn appended_bytes_have_as_many_copies_as_the_file() {
     let upload = machine
         .create(CreateBlob { replication: Some(2), ..append_request(7, "two") }, &[1, 2])
         .unwrap();
-    let file = machine.commit(finished(upload.blob, 7, 0, Vec::new())).unwrap();
+    let file = machine.commit(finished_upload(upload.blob, 7, 0, Vec::new())).unwrap();
     assert_eq!(file.replication, 2);
 
     assert_eq!(machine.create(append_request(8, "two"), &[1, 2]).unwrap().replication, 2);
@@ -177,7 +179,7 @@ proptest! {
             }
 
             file = machine.send(commit).unwrap();
-            prop_assert_eq!(machine.origins(&file), Ok(expected.clone()));
+            prop_assert_eq!(machine.byte_origins(&file), Ok(expected.clone()));
         }
     }
 }

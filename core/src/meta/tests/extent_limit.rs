@@ -1,6 +1,6 @@
 //! Files with many extents: the limits per range, per page and per log entry.
 
-use super::edit::with_file;
+use super::edit::with_100_byte_file_a;
 use super::*;
 use crate::limit::{
     COMMIT_EXTENTS_MAX, DELETE_GRACE_MIN_MS, DISPLACED_KEPT_MS, EDITED_FILE_BYTES_MAX,
@@ -32,6 +32,8 @@ fn a_full_range_takes_no_more_extents_until_it_is_merged() {
     machine.send(write(&file, RANGE_EXTENTS_MAX..RANGE_EXTENTS_MAX + 1)).unwrap();
 }
 
+/// Only the commit that takes a file range to `RANGE_EXTENTS_CROWDED` extents reports that it needs
+/// a merge.
 #[test]
 fn one_commit_reports_that_a_range_has_become_crowded() {
     let (mut machine, _) = with_extents(RANGE_EXTENTS_CROWDED - 2, 1);
@@ -66,26 +68,28 @@ fn a_write_and_a_read_cost_the_same_in_a_file_with_many_extents() {
 fn an_extent_or_a_hole_over_many_ranges_takes_few_rows() {
     let mut machine = Machine::checked();
     super::budget::upload_groups(&mut machine, "a", 40, &[1, 2, 3]);
-    let whole = machine.stat("a").unwrap();
+    let original = machine.stat("a").unwrap();
 
     let sparse =
-        machine.send(write(&whole, EDITED_FILE_BYTES_MAX - 1..EDITED_FILE_BYTES_MAX)).unwrap();
+        machine.send(write(&original, EDITED_FILE_BYTES_MAX - 1..EDITED_FILE_BYTES_MAX)).unwrap();
     let punched = machine.send(punch(&sparse, 1..EDITED_FILE_BYTES_MAX - 1)).unwrap();
     assert_eq!((punched.extents, punched.data_bytes), (2, 2));
     assert_eq!(
-        [EXTENTS.number(), RANGES.number(), DISPLACED.number()].map(|table| machine.rows_of(table)),
+        [EXTENTS.number(), RANGES.number(), DISPLACED.number()]
+            .map(|table| machine.row_count(table)),
         [2, 2, 1]
     );
 
     let span = FileSpan { offset: 7 * RANGE_BYTES, length: 9 };
     let page =
-        list_extents(&machine.state, &ListExtents { revision: whole.revision(), span }).unwrap();
+        list_extents(&machine.state, &ListExtents { revision: original.revision(), span }).unwrap();
     assert_eq!(
         Vec::from_iter(page.extents.iter().map(|extent| (extent.span(), extent.from))),
         [(span, span.offset)]
     );
 }
 
+/// An old revision still lists its original extents, over several pages, after later edits.
 #[test]
 fn the_pages_of_a_revision_have_its_extents_whatever_was_changed_since() {
     let count = 3 * EXTENTS_PAGE_MAX as u64;
@@ -106,7 +110,7 @@ fn the_pages_of_a_revision_have_its_extents_whatever_was_changed_since() {
 
 #[test]
 fn a_blob_that_is_overwritten_piece_by_piece_is_freed_without_a_merge() {
-    let (mut machine, mut file) = with_file();
+    let (mut machine, mut file) = with_100_byte_file_a();
     for start in (0..100).step_by(20) {
         file = machine.send(write(&file, start..start + 20)).unwrap();
     }
@@ -114,9 +118,10 @@ fn a_blob_that_is_overwritten_piece_by_piece_is_freed_without_a_merge() {
 
     machine.wait(DISPLACED_KEPT_MS);
     machine.reclaim_all();
-    assert_eq!(machine.rows_of(BLOBS.number()), 5);
+    assert_eq!(machine.row_count(BLOBS.number()), 5);
 }
 
+/// A truncation that would remove too many extents is refused with a byte range to punch out first.
 #[test]
 fn a_commit_that_overwrites_too_many_extents_names_those_to_remove_first() {
     let count = COMMIT_EXTENTS_MAX as u64 / 4 + 1;
@@ -139,6 +144,8 @@ fn a_commit_that_overwrites_too_many_extents_names_those_to_remove_first() {
     assert_eq!(machine.once(punch(&file, span.range())).unwrap().file.extents, 4);
 }
 
+/// Freeing a file with many extents takes several log entries. Once its current extents start to
+/// go, it cannot be restored.
 #[test]
 fn many_extents_are_removed_by_several_entries_and_cannot_be_restored_meanwhile() {
     let (mut machine, file) = with_extents(3 * FREED_EXTENTS_PER_ENTRY_MAX as u64, 2);
@@ -146,10 +153,12 @@ fn many_extents_are_removed_by_several_entries_and_cannot_be_restored_meanwhile(
     machine.remove("a");
     machine.wait(DELETE_GRACE_MIN_MS);
 
-    let rows =
-        |machine: &Machine| machine.rows_of(EXTENTS.number()) + machine.rows_of(DISPLACED.number());
+    let rows = |machine: &Machine| {
+        machine.row_count(EXTENTS.number()) + machine.row_count(DISPLACED.number())
+    };
     for remaining_batches in [2, 1] {
         assert!(machine.by_id(file.inode).is_ok());
+        // `is_short` means that space is short, so the trash is freed early.
         machine.apply(ReclaimSpace { is_short: true, ..ReclaimSpace::default() }).unwrap();
         assert_eq!(rows(&machine), remaining_batches * FREED_EXTENTS_PER_ENTRY_MAX);
         consistency::check(&machine.state);
@@ -160,7 +169,7 @@ fn many_extents_are_removed_by_several_entries_and_cannot_be_restored_meanwhile(
 
     machine.reclaim_all();
     assert_eq!(
-        (rows(&machine), machine.rows_of(BLOBS.number()), machine.rows_of(TRASH.number())),
+        (rows(&machine), machine.row_count(BLOBS.number()), machine.row_count(TRASH.number())),
         (0, 0, 0)
     );
 }

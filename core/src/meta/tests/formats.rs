@@ -32,6 +32,7 @@ use std::path::Path;
 fn catalog_at(level: FormatLevel, add: impl FnOnce(&mut Catalog)) -> Catalog {
     let mut catalog = Catalog::default();
     catalog.level = level.0;
+    // These variants exist only to test upgrades, and are in no release.
     for trial in ["Command::SetNote", "Outcome::SetNote", "SettingKey::TrialNoteMax"] {
         catalog.leave_out(trial);
     }
@@ -60,7 +61,7 @@ fn encodings_are_those_of_the_releases() {
     catalog.require_types(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/wire"), &[]);
 }
 
-/// Checks that `T` has no added field above `level`, which would be lost when it is encoded.
+/// Checks that `T` has no field newer than the format `level`, since encoding would drop it.
 fn require_no_field_above<T: Serialize + DeserializeOwned>(level: FormatLevel, advice: &str) {
     let lossy_types = types_with_fields_above(level, |catalog| drop(catalog.sample::<T>()));
     assert!(
@@ -70,11 +71,13 @@ fn require_no_field_above<T: Serialize + DeserializeOwned>(level: FormatLevel, a
     );
 }
 
-/// Returns the types from `add` that have fields newer than `level`.
+/// Returns the types that `add` puts in a catalog and that have fields newer than the format
+/// `level`.
 fn types_with_fields_above(level: FormatLevel, add: fn(&mut Catalog)) -> Vec<String> {
     catalog_at(FormatLevel::TRIAL, add).changed_from(&catalog_at(level, add))
 }
 
+/// Adds the cluster settings to the catalog: their encoding, numbers, format levels and defaults.
 fn add_settings(catalog: &mut Catalog) {
     let (first_settings, later_settings): (Vec<_>, Vec<_>) =
         CLUSTER_SETTINGS.iter().copied().partition(|setting| setting.level == FormatLevel::FIRST);
@@ -95,8 +98,9 @@ fn add_settings(catalog: &mut Catalog) {
     }
 }
 
+/// Adds sample encodings of log entries, commands and stored outcomes to the catalog.
 fn add_commands(catalog: &mut Catalog) {
-    // Leave out the outcomes of repeatable commands, because they are never stored.
+    // Leave out the outcomes of idempotent (`repeatable`) commands, because they are never stored.
     for row in include_str!("../log/command.rs")
         .lines()
         .filter_map(|row| row.trim().strip_prefix("repeatable "))
@@ -154,6 +158,7 @@ fn key_bytes<K: Key, V: Record>(table: Table<K, V>, key: &K) -> Vec<u8> {
     bytes
 }
 
+/// Adds sample encodings of a table's keys to the catalog.
 fn add_keys<K: Key + Serialize + DeserializeOwned, V: Record>(
     catalog: &mut Catalog,
     table: Table<K, V>,
@@ -241,7 +246,7 @@ fn add_tables(catalog: &mut Catalog) {
 fn add_call<R: Request>(catalog: &mut Catalog) -> (Service, u8) {
     let number = (R::SERVICE, R::METHOD);
 
-    // `SetNote` exists only at the trial level, so no release has it.
+    // `SetNote` exists only to test upgrades, so no release has it.
     if number != (Service::Namespace, <Once<SetNote>>::METHOD) {
         let name = format!("call {} {:03} version {}", R::SERVICE.name(), R::METHOD, R::VERSION);
         catalog.message::<R>(format!("{name} request"));

@@ -1,4 +1,4 @@
-//! The facts about groups that the repair planner reads.
+//! Tests the description of a chunk group that the repair planner reads.
 
 use super::*;
 use crate::repair::FileStatus;
@@ -25,7 +25,8 @@ fn the_planner_sees_every_chunk_with_its_length_and_the_copies_that_count() {
     };
     assert_eq!(length(&open_facts), [CHUNK, 9]);
 
-    machine.commit(finished(blob, 1, u64::from(CHUNK) + 9, vec![])).unwrap();
+    machine.commit(finished_upload(blob, 1, u64::from(CHUNK) + 9, vec![])).unwrap();
+    // Node 2 restarts with a new, empty store.
     machine.register(2, 50, 777).unwrap();
     let visible_facts = facts(&machine);
     assert_eq!(

@@ -1,6 +1,6 @@
 //! The indexes of groups that may need repair, and how quickly a new leader finds lost replicas.
 
-use super::receipts::{made, record, verified};
+use super::receipts::{copied_receipt, record, verified_receipt};
 use super::*;
 use crate::limit::REPAIR_PAGE_MAX;
 use crate::repair::{
@@ -42,14 +42,14 @@ fn upload_on(machine: &mut Machine, text: &str, nodes: &[u64]) -> GroupId {
     let nonce = 1000 + machine.log.len() as u128;
     let blob = machine.create(create_request(nonce, text), nodes).unwrap().blob;
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, nodes)])];
-    machine.commit(finished(blob, nonce, u64::from(CHUNK), reports)).unwrap();
+    machine.commit(finished_upload(blob, nonce, u64::from(CHUNK), reports)).unwrap();
     (blob, GroupIndex(0))
 }
 
 /// Records that a node's replica of a blob's first chunk is damaged.
 fn damage(machine: &mut Machine, blob: BlobNumber, node: u64) {
     let outcome = OrderOutcome::SourceDamaged;
-    record(machine, node, vec![Receipt { outcome, ..verified(blob, 0) }]);
+    record(machine, node, vec![Receipt { outcome, ..verified_receipt(blob, 0) }]);
 }
 
 #[test]
@@ -78,13 +78,14 @@ fn the_groups_of_a_node_are_paged_and_those_of_others_are_not_in_it() {
     assert_eq!(machine.state.scan_limit_max.get(), REPAIR_PAGE_MAX);
 }
 
+/// The upload allocates a second group that it never uses, and the commit removes that group.
 #[test]
 fn groups_that_a_commit_deletes_leave_the_index() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.open(1, "a");
     machine.allocate(allocate_request(blob, 1, 1, 1), &[1, 2, 3]).unwrap();
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
-    machine.commit(finished(blob, 1, u64::from(CHUNK), reports)).unwrap();
+    machine.commit(finished_upload(blob, 1, u64::from(CHUNK), reports)).unwrap();
 
     assert_eq!(on(&machine, 1), [(blob, GroupIndex(0))]);
     assert_eq!(scan(&machine, ScanRange::All, 10), [(blob, GroupIndex(0))]);
@@ -93,31 +94,31 @@ fn groups_that_a_commit_deletes_leave_the_index() {
 #[test]
 fn groups_with_missing_or_unchecked_copies_are_indexed_until_they_are_repaired() {
     let mut machine = Machine::with_nodes(5);
-    let whole = upload_on(&mut machine, "whole", &[1, 2, 3]);
+    let complete = upload_on(&mut machine, "whole", &[1, 2, 3]);
     assert_eq!(needing(&machine, RecordedNeed::Copies), []);
-    let few = upload_on(&mut machine, "few", &[1, 2]);
-    assert_eq!(needing(&machine, RecordedNeed::Copies), [few]);
+    let under_replicated = upload_on(&mut machine, "few", &[1, 2]);
+    assert_eq!(needing(&machine, RecordedNeed::Copies), [under_replicated]);
 
-    damage(&mut machine, whole.0, 3);
-    assert_eq!(needing(&machine, RecordedNeed::Copies), [whole, few]);
+    damage(&mut machine, complete.0, 3);
+    assert_eq!(needing(&machine, RecordedNeed::Copies), [complete, under_replicated]);
 
     // Node 1 copies the chunk to node 4.
-    record(&mut machine, 1, vec![made(whole.0, 0, 4, 1, None)]);
-    assert_eq!(needing(&machine, RecordedNeed::Copies), [few]);
+    record(&mut machine, 1, vec![copied_receipt(complete.0, 0, 4, 1, None)]);
+    assert_eq!(needing(&machine, RecordedNeed::Copies), [under_replicated]);
     assert_eq!(
         needing(&machine, RecordedNeed::Checks),
-        [whole],
+        [complete],
         "nodes 2 and 4 have not read their copies back"
     );
 
-    record(&mut machine, 2, vec![verified(whole.0, 0)]);
-    record(&mut machine, 4, vec![verified(whole.0, 0)]);
+    record(&mut machine, 2, vec![verified_receipt(complete.0, 0)]);
+    record(&mut machine, 4, vec![verified_receipt(complete.0, 0)]);
     assert_eq!(needing(&machine, RecordedNeed::Checks), []);
 
     machine.delete(1, "few").unwrap();
     machine.now += delete_grace_ms();
     machine.apply(ReclaimSpace::default()).unwrap();
-    assert_eq!(scan(&machine, ScanRange::All, 10), [whole]);
+    assert_eq!(scan(&machine, ScanRange::All, 10), [complete]);
     assert_eq!(needing(&machine, RecordedNeed::Copies), []);
 }
 
@@ -138,7 +139,7 @@ fn copies_on_replaced_stores_are_found_until_they_are_replaced() {
     assert_eq!(replaced(&machine), on_both);
 
     // The first group gets a replica on node 4 in place of the one on node 3.
-    record(&mut machine, 2, vec![made(groups[0].0, 0, 4, 1, Some(3))]);
+    record(&mut machine, 2, vec![copied_receipt(groups[0].0, 0, 4, 1, Some(3))]);
     assert_eq!(replaced(&machine), [&on_both[..4], &groups[1..]].concat());
 }
 
@@ -155,6 +156,7 @@ fn an_audit_finds_groups_without_their_index_entries() {
         .filter(|key| [PLACED_ON.number(), REPAIR_NEEDS.number()].contains(&key[0]))
         .cloned()
         .collect();
+    // There is one entry for each of the five replicas, and one because `b` needs repair.
     assert_eq!(entries.len(), 6);
 
     for entry in entries {

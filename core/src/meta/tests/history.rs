@@ -1,4 +1,4 @@
-//! The position of the metadata in its history, and old copies of the metadata.
+//! Tests how log positions reveal that the metadata was rolled back to an old copy.
 
 use super::*;
 use crate::position::LogPosition;
@@ -7,7 +7,8 @@ fn position(machine: &Machine) -> LogPosition {
     counters(&machine.state).unwrap().history.position
 }
 
-/// Reports a position that storage node 2 has seen. Returns true if the metadata includes it.
+/// Reports a log position that storage node 2 has seen. Returns false if the metadata never reached
+/// it.
 fn confirm(machine: &mut Machine, position: LogPosition) -> Result<bool, Refusal> {
     machine.apply(ConfirmPosition { witness: crate::id::NodeName::storage(NodeId(2)), position })
 }
@@ -50,6 +51,7 @@ fn time_alone_does_not_advance_the_position() {
     assert_eq!(position(&machine), position_before);
 }
 
+/// Metadata that was rolled back is detected even after it has made more changes than it lost.
 #[test]
 fn an_old_copy_lacks_a_position_however_long_its_log_grows() {
     let (machine, mut copy) = with_old_copy();
@@ -62,6 +64,7 @@ fn an_old_copy_lacks_a_position_however_long_its_log_grows() {
     assert_eq!(confirm(&mut copy, position(&machine)), Ok(false));
 }
 
+/// Once a rollback of the metadata is detected, all changes are refused until a recovery.
 #[test]
 fn an_old_copy_changes_nothing_until_it_is_recovered() {
     let (machine, mut copy) = with_old_copy();

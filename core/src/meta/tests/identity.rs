@@ -1,6 +1,6 @@
 //! Inode ids and commit numbers are never used again, and clients can reserve ids.
 
-use super::edit::with_file;
+use super::edit::with_100_byte_file_a;
 use super::recovery::recover;
 use super::*;
 use crate::limit::{INODE_RESERVATIONS_MAX, RESERVED_INODES};
@@ -32,9 +32,10 @@ fn the_ids_of_what_is_gone_are_not_used_again() {
     }
 }
 
+/// Revisions that a recovery from a backup lost stay unknown, and their ids are never reused.
 #[test]
 fn a_revision_of_a_lost_history_is_not_found() {
-    let (mut machine, original) = with_file();
+    let (mut machine, original) = with_100_byte_file_a();
     let mut lost_history = machine.clone();
     let lost_edit = lost_history.send(write(&original, 0..10)).unwrap();
     let lost_file = lost_history.upload("b", 1);
@@ -42,14 +43,14 @@ fn a_revision_of_a_lost_history_is_not_found() {
 
     let check = |machine: &mut Machine| {
         for file in [&lost_edit, &lost_file] {
-            assert_eq!(machine.origins(file), Err(Refusal::NotFound));
+            assert_eq!(machine.byte_origins(file), Err(Refusal::NotFound));
             assert_eq!(machine.find(&FileTarget::Revision(file.revision())), Ok(None));
             assert_eq!(machine.send(copy_of(file, "copy", Expect::Any)), Err(Refusal::NotFound));
         }
         assert_eq!(machine.by_id(lost_file.inode), Err(Refusal::NotFound));
         assert_eq!(machine.send(write(&lost_edit, 0..1)), Err(Refusal::Replaced));
         assert_eq!(machine.send(merge_of(&lost_edit, 0..100)), Err(Refusal::Replaced));
-        assert!(machine.origins(&original).is_ok());
+        assert!(machine.byte_origins(&original).is_ok());
     };
     check(&mut machine);
 
@@ -64,7 +65,7 @@ fn a_revision_of_a_lost_history_is_not_found() {
 
 #[test]
 fn a_reserved_id_can_be_used_once_and_only_by_its_client() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let ids = machine.once(ReserveInodes).unwrap();
     assert_eq!(ids.end.0 - ids.start.0, RESERVED_INODES);
     assert!(machine.upload("d/chosen", 0).inode >= ids.end);
@@ -94,11 +95,11 @@ fn a_reservation_ends_when_it_is_used_up() {
     let ids = machine.once(ReserveInodes).unwrap();
 
     for id in (ids.start.0..ids.end.0).rev() {
-        assert_eq!(machine.rows_of(INODE_RESERVATIONS.number()), 1);
+        assert_eq!(machine.row_count(INODE_RESERVATIONS.number()), 1);
         create_as(&mut machine, &id.to_string(), InodeId(id)).unwrap();
     }
 
-    assert_eq!(machine.rows_of(INODE_RESERVATIONS.number()), 0);
+    assert_eq!(machine.row_count(INODE_RESERVATIONS.number()), 0);
     assert_eq!(create_as(&mut machine, "again", ids.start), Err(Refusal::InodeNotReserved));
     consistency::check(&machine.state);
 }

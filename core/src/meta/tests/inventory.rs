@@ -41,6 +41,7 @@ fn chunks_that_no_file_can_use_are_found() {
     };
 
     let blob = machine.create(create_request(1, "a"), &[1, 2, 3]).unwrap().blob;
+    // Each (blob, index, epoch) gets a verdict: `+` keep, `-` delete, `?` unknown.
     assert_eq!(
         judge(&machine, &[(blob, 0, 1), (blob, 0, 2), (blob, 16, 1)]),
         "+++",
@@ -58,7 +59,7 @@ fn chunks_that_no_file_can_use_are_found() {
         "only the second chunk of the first epoch is left over"
     );
 
-    machine.commit(finished(blob, 1, u64::from(2 * CHUNK), reports(2, &[1]))).unwrap();
+    machine.commit(finished_upload(blob, 1, u64::from(2 * CHUNK), reports(2, &[1]))).unwrap();
     assert_eq!(judge(&machine, &stored_chunks), "+--+-");
     assert_eq!(judge(&machine, &[(blob, 16, 1), (BlobNumber(blob.0 + 1), 0, 1)]), "-?");
 
@@ -71,6 +72,7 @@ fn chunks_that_no_file_can_use_are_found() {
     assert_eq!(judge(&machine, &stored_chunks), "-----");
 }
 
+/// After a recovery, chunks that the backup does not account for are kept until `DiscardChunks`.
 #[test]
 fn chunks_of_another_history_are_kept() {
     let mut machine = Machine::with_nodes(3);
@@ -79,6 +81,7 @@ fn chunks_of_another_history_are_kept() {
     let lost = lost.upload_blob("lost", 1);
     super::recovery::recover(&mut machine, 1_800_000_000);
     let new = machine.upload_blob("new", 1);
+    // Each (blob, index, epoch) gets a verdict: `+` keep, `-` delete, `?` unknown.
     assert_eq!(judge(&machine, &[(open, 0, 1), (lost, 0, 1), (new, 0, 1), (new, 0, 2)]), "??+-");
 
     // A blob with the same number but another random part is unknown too.
@@ -99,6 +102,7 @@ fn chunks_of_another_history_are_kept() {
     assert_eq!(check(&machine, record).garbage, [0]);
 }
 
+/// A chunk that a node wrote stays undecided until a file uses it, or it can never be used.
 #[test]
 fn a_node_asks_about_a_write_until_a_file_uses_it_or_none_can() {
     let mut machine = Machine::with_nodes(3);
@@ -111,7 +115,7 @@ fn a_node_asks_about_a_write_until_a_file_uses_it_or_none_can() {
     let records =
         [(committed, 0), (committed, 1), (aborted, 0), (small, 0), (small, 1)].map(record).to_vec();
 
-    // The answer has the indexes of the records that are left over, and of the undecided ones.
+    // Returns the positions in `records` of the chunks to delete, and of those to ask about again.
     let ask = |machine: &Machine, deleted_before| {
         let request = CheckWrites { records: records.clone(), deleted_before };
         let verdict = check_writes(&machine.state, NodeId(2), &request).unwrap();
@@ -120,7 +124,7 @@ fn a_node_asks_about_a_write_until_a_file_uses_it_or_none_can() {
     assert_eq!(ask(&machine, 0), (vec![4], vec![0, 1, 2, 3]));
 
     machine
-        .commit(finished(committed, 1, 9, vec![report(0, 1, vec![chunk(0, 9, 0, &[2, 3])])]))
+        .commit(finished_upload(committed, 1, 9, vec![report(0, 1, vec![chunk(0, 9, 0, &[2, 3])])]))
         .unwrap();
     machine.apply(AbortUpload { blob: aborted, nonce: None }).unwrap();
     assert_eq!(

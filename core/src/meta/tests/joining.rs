@@ -40,7 +40,8 @@ pub fn enrolment(sender: u8, holder: u8, nodes: &[(Role, u8)]) -> Enrol {
     Enrol { sender: key(sender), holder: key(holder), name: "oak".to_owned(), nodes, now: NOW }
 }
 
-/// Applies an [`enrolment`], and returns the names that the keys get, separated by commas.
+/// Enrols the key `holder` and its `nodes`, authorised by the key `sender`. Returns their assigned
+/// names, separated by commas.
 fn join(
     machine: &mut Machine,
     sender: u8,
@@ -51,13 +52,17 @@ fn join(
     Ok(holders.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
 }
 
+/// Builds a request to install a fake certificate issuer with the key `number`.
 pub fn issuer(number: u8) -> SetIssuer {
     SetIssuer { certificate: vec![number], id: key(number), key: PrivateKey([number; 32]) }
 }
 
+/// Joining again with the same keys returns the same names, and does not use up the invitation.
 #[test]
 fn a_use_is_counted_once_and_the_same_keys_get_the_same_names() {
     let mut machine = Machine::with_nodes(2);
+    // Invitation 1 has two uses. Hosts have the keys 10, 20 and so on, and their nodes 11, 12,
+    // 21...
     invite(&mut machine, 1, InvitedRole::Storage, 2);
     let disks = [(Role::Storage, 11), (Role::Storage, 12)];
 
@@ -89,6 +94,8 @@ fn a_use_is_counted_once_and_the_same_keys_get_the_same_names() {
     );
 }
 
+/// An invitation stops working when it expires, when it or its author is revoked, or after a
+/// recovery.
 #[test]
 fn an_invitation_ends_with_its_time_its_revocation_its_author_and_a_recovery() {
     type Ending = fn(&mut Machine, &mut Enrol);
@@ -133,6 +140,7 @@ fn an_invitation_ends_with_its_time_its_revocation_its_author_and_a_recovery() {
 #[test]
 fn only_a_known_key_that_is_not_barred_is_renewed() {
     let mut machine = Machine::with_nodes(3);
+    // Keys 1 and 2 are invitations, 10 is a host, 11 its storage node, and 20 is alice.
     invite(&mut machine, 1, InvitedRole::Storage, 1);
     invite(&mut machine, 2, InvitedRole::User("alice".into()), 1);
     join(&mut machine, 1, 10, &[(Role::Storage, 11)]).unwrap();
@@ -165,6 +173,8 @@ fn only_a_known_key_that_is_not_barred_is_renewed() {
     assert!([10, 11].iter().all(|id| is_revoked(&machine.state, &Revoked::Key(key(*id))).unwrap()));
 }
 
+/// A removed metadata node knows the issuer's private key, so that issuer is flagged until it is
+/// replaced and revoked.
 #[test]
 fn a_removed_metadata_node_exposes_the_issuers_until_they_are_revoked() {
     let mut machine = Machine::with_nodes(0);
@@ -203,6 +213,8 @@ fn a_removed_metadata_node_exposes_the_issuers_until_they_are_revoked() {
     assert_eq!(machine.once(issuer(1)), Err(JoinRefusal::ForeignIssuer.into()));
 }
 
+/// Keys signed directly by the root authority are recorded under their host, and replace its older
+/// keys.
 #[test]
 fn keys_that_the_root_has_certified_become_those_of_their_host() {
     let mut machine = Machine::with_nodes(0);
@@ -285,6 +297,8 @@ fn one_copy_is_enough_only_until_the_cluster_has_had_a_second_disk() {
     assert_eq!(write_quorum(&machine), WriteQuorum::anywhere(2));
 }
 
+/// An upload that began when the cluster had one disk needs two replicas to commit once there is a
+/// second.
 #[test]
 fn uploads_to_the_only_disk_go_on_after_a_second_one_has_registered_but_need_two_copies() {
     let mut machine = founded(&[(Role::Storage, 11)]);
@@ -307,7 +321,7 @@ fn uploads_to_the_only_disk_go_on_after_a_second_one_has_registered_but_need_two
     assert_eq!((allocation.nodes.len(), allocation.write_quorum), (1, WriteQuorum::anywhere(1)));
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1])])];
     assert_eq!(
-        machine.commit(finished(blob, 1, CHUNK.into(), reports)),
+        machine.commit(finished_upload(blob, 1, CHUNK.into(), reports)),
         Err(Refusal::CopiesPending { chunks: 1 })
     );
 }

@@ -11,13 +11,14 @@ use std::collections::BTreeSet;
 fn machine_with<'a>(names: impl IntoIterator<Item = &'a String>) -> (Machine, Vec<String>) {
     let mut machine = Machine::with_nodes(0);
     for text in names {
-        let _ = machine.once(whole(text, Expect::Absent, 0));
+        let _ = machine.once(new_file(text, Expect::Absent, 0));
     }
 
     let names = machine.names();
     (machine, names)
 }
 
+/// Returns one page of a non-recursive listing of the names that start with `prefix`.
 fn level(machine: &Machine, prefix: &str, after: Option<&str>, limit: u32) -> EntryPage {
     let request = ListLevel {
         start: InodeId::ROOT,
@@ -172,7 +173,7 @@ fn open_uploads_are_listed_by_name_newest_first_until_they_are_committed() {
     assert_eq!(machine.access().list_uploads(&page_request).unwrap().uploads, [expected]);
 
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
-    machine.commit(finished(blob, 1, u64::from(CHUNK), reports)).unwrap();
+    machine.commit(finished_upload(blob, 1, u64::from(CHUNK), reports)).unwrap();
     assert_eq!(uploads(&machine, "b/c", None, 1), (all_uploads[2..3].to_vec(), true));
 }
 

@@ -1,13 +1,13 @@
 //! Files with several names.
 
 use super::super::record::{InodePlace, InodeRecord};
-use super::edit::with_file;
+use super::edit::with_100_byte_file_a;
 use super::*;
 use crate::limit::LINKS_MAX;
 
 #[test]
 fn all_names_of_a_file_have_the_same_inode_and_bytes() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let Ok(ListEntry::File(link_info)) = machine.link(file.inode, "d/b") else { panic!("a file") };
     assert_eq!(
         (link_info.name.to_string().as_str(), link_info.revision(), link_info.links),
@@ -22,19 +22,22 @@ fn all_names_of_a_file_have_the_same_inode_and_bytes() {
             Ok(FileInfo { name: name(text), links: 3, ..grown_file.clone() })
         );
     }
+    // The totals are [files, bytes, open uploads, storage nodes].
     assert_eq!(machine.totals(), [1, 105, 0, 3], "totals count inodes");
 }
 
+/// A file with hard links moves to the trash only when its last name is removed.
 #[test]
 fn only_the_last_name_takes_its_file_to_the_trash() {
     for order in [["a", "b", "d/c"], ["d/c", "b", "a"], ["b", "a", "d/c"]] {
-        let (mut machine, file) = with_file();
+        let (mut machine, file) = with_100_byte_file_a();
         machine.link(file.inode, "b").unwrap();
         machine.link(file.inode, "d/c").unwrap();
 
         for (text, links) in order.into_iter().zip([2, 1, 0]) {
             machine.wait(delete_grace_ms());
             machine.reclaim_all();
+            // The totals are [files, bytes, open uploads, storage nodes].
             assert_eq!(machine.totals(), [1, 100, 0, 3]);
             assert!(machine.names().contains(&machine.by_id(file.inode).unwrap().name.to_string()));
             assert_eq!(machine.remove(text).links, links);
@@ -46,23 +49,23 @@ fn only_the_last_name_takes_its_file_to_the_trash() {
 
         machine.wait(delete_grace_ms() - 1);
         machine.reclaim_all();
-        assert!(machine.origins(&file).is_ok());
+        assert!(machine.byte_origins(&file).is_ok());
 
         machine.wait(1);
         machine.reclaim_all();
-        assert_eq!(machine.rows_of(BLOBS.number()), 0);
+        assert_eq!(machine.row_count(BLOBS.number()), 0);
     }
 }
 
 #[test]
 fn an_overwrite_of_one_name_leaves_the_others_and_keeps_mode_and_owner() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let mode = Some(FileMode::from(0o4600));
     let owner = Some(FileOwner { user: 7, group: 8 });
     machine.set_attributes("a", AttributeChange { mode, owner, ..AttributeChange::default() });
     machine.link(file.inode, "b").unwrap();
 
-    let new = machine.send(whole("a", Expect::Revision(file.revision()), 5)).unwrap();
+    let new = machine.send(new_file("a", Expect::Revision(file.revision()), 5)).unwrap();
     assert_ne!(new.inode, file.inode);
     assert_eq!(
         (new.links, new.attributes.mode, new.attributes.owner),
@@ -71,6 +74,7 @@ fn an_overwrite_of_one_name_leaves_the_others_and_keeps_mode_and_owner() {
 
     let old = machine.stat("b").unwrap();
     assert_eq!((old.revision(), old.links, old.attributes.mode), (file.revision(), 1, mode));
+    // The totals are [files, bytes, open uploads, storage nodes].
     assert_eq!(
         (machine.totals(), machine.trash()),
         ([2, 105, 0, 3], vec!["a replaced".to_owned()])
@@ -78,7 +82,7 @@ fn an_overwrite_of_one_name_leaves_the_others_and_keeps_mode_and_owner() {
 
     let attributes = AttributeChange { mode: Some(0o644.into()), ..AttributeChange::default() };
     let new_attributes =
-        machine.send(Commit { attributes, ..whole("a", Expect::Any, 5) }).unwrap().attributes;
+        machine.send(Commit { attributes, ..new_file("a", Expect::Any, 5) }).unwrap().attributes;
     assert_eq!(
         (new_attributes.mode, new_attributes.owner),
         (attributes.mode, owner),
@@ -88,7 +92,7 @@ fn an_overwrite_of_one_name_leaves_the_others_and_keeps_mode_and_owner() {
 
 #[test]
 fn each_name_of_a_file_can_be_moved() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     machine.link(file.inode, "d/b").unwrap();
     for (request, (from, to)) in (1..).zip([("d/b", "e/c"), ("a", "e/a"), ("e", "f")]) {
         machine.rename(request, from, to).unwrap();
@@ -108,7 +112,7 @@ fn each_name_of_a_file_can_be_moved() {
 
 #[test]
 fn a_link_replaces_a_file_only_on_request() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let other = machine.upload("d/b", 1);
     for (text, refusal) in
         [("a", Refusal::NameExists), ("d/b", Refusal::NameExists), ("a/b", Refusal::NameConflict)]

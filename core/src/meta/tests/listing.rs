@@ -10,7 +10,7 @@ fn machine_with<'a>(names: impl IntoIterator<Item = &'a String>) -> (Machine, Ve
     let mut machine = Machine::with_nodes(0);
     let mut sorted_names = Vec::new();
     for text in names {
-        if machine.once(whole(text, Expect::Absent, 0)).is_ok() {
+        if machine.once(new_file(text, Expect::Absent, 0)).is_ok() {
             sorted_names.push(text.clone());
         }
     }

@@ -1,16 +1,20 @@
-//! Marked directories: they outlive their files, confine hard links, and are recorded in the trash.
+//! Tests marked directories (here, those with a quota): they persist when empty, hard links cannot
+//! cross them, and deleted files still belong to them.
 
 use super::super::inode::{inodes, mark};
-use super::quota::{bytes, excess};
+use super::quota::{assert_over_quota, bytes};
 use super::*;
 
-/// Returns the marked directories that an inode belongs to, innermost first.
+/// Returns the directories above an inode that are marked (by a quota, for example), innermost
+/// first.
 fn marked(machine: &Machine, inode: InodeId) -> Vec<InodeId> {
     mark::of_inode(&machine.state, inode, &inodes::referred(&machine.state, inode).unwrap())
         .unwrap()
         .0
 }
 
+/// A directory with a quota stays after its last file is deleted, even if it was to be removed when
+/// empty.
 #[test]
 fn a_marked_directory_never_disappears_by_itself() {
     let mut machine = Machine::checked();
@@ -24,19 +28,23 @@ fn a_marked_directory_never_disappears_by_itself() {
 
 #[test]
 fn a_removed_directory_keeps_its_quota_until_it_expires() {
+    // The directory `q` has a quota of 9 bytes.
     let mut machine = Machine::with_quota(bytes(9));
     let directory = machine.inode("q");
 
     machine.remove_directory(1, "q", false).unwrap();
+    // Restore it from the trash under another name.
     machine.link(directory, "back").unwrap();
-    assert_eq!(excess(machine.store("back/a", 10)).directory, "back");
+    assert_eq!(assert_over_quota(machine.store("back/a", 10)).directory, "back");
 
     machine.remove_directory(2, "back", false).unwrap();
     machine.wait(delete_grace_ms());
     machine.reclaim_all();
-    assert_eq!(machine.rows_of(QUOTAS.number()), 0);
+    assert_eq!(machine.row_count(QUOTAS.number()), 0);
 }
 
+/// A deleted file stays charged to the quota directories that were above it, even if they move
+/// later.
 #[test]
 fn a_file_without_a_name_belongs_to_the_marked_directories_of_its_last_one() {
     let mut machine = Machine::with_quota(bytes(9));
@@ -50,6 +58,8 @@ fn a_file_without_a_name_belongs_to_the_marked_directories_of_its_last_one() {
     assert_eq!(marked(&machine, file), ancestors);
 }
 
+/// The new file is charged to the quota on `q`, the removed directory's parent. With an unknown
+/// directory, it is charged to no quota.
 #[test]
 fn a_file_without_a_name_can_be_created_in_a_removed_directory() {
     let mut machine = Machine::with_quota(bytes(9));
@@ -68,6 +78,7 @@ fn a_file_without_a_name_can_be_created_in_a_removed_directory() {
     }
 }
 
+/// A file's hard links must all stay inside the quota directory `q`.
 #[test]
 fn the_names_of_a_file_stay_below_one_marked_directory() {
     let mut machine = Machine::with_quota(bytes(99));
@@ -87,7 +98,7 @@ fn the_names_of_a_file_stay_below_one_marked_directory() {
         }
     }
 
-    // Moves within the marked directory are allowed, and so is moving it as a whole.
+    // Moves within `q` are allowed, and so is moving `q` as a whole.
     machine.once(move_of("q/tree", "q/other/tree")).unwrap();
     machine.set_quota("archive", bytes(99));
     machine.once(move_of("q", "archive/q")).unwrap();

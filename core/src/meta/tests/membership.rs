@@ -105,6 +105,7 @@ fn other_settings_can_change_while_there_are_fewer_nodes_than_copies() {
 #[test]
 fn each_start_of_a_node_begins_a_higher_incarnation() {
     let mut machine = Machine::with_nodes(0);
+    // The arguments are the ids of the node, its process start and its store.
     assert_eq!(machine.register(7, 100, 1), Ok(Incarnation(1)));
     assert_eq!(machine.register(7, 100, 1), Ok(Incarnation(1)), "the same start again");
     assert_eq!(machine.register(7, 101, 1), Ok(Incarnation(2)));
@@ -129,9 +130,11 @@ fn set_mode(
     machine.apply(request_key(request, 0).of(SetNodeMode { node: NodeId(node), mode }))
 }
 
+/// A node cannot be drained or removed if fewer than three active nodes would remain.
 #[test]
 fn enough_nodes_stay_for_the_default_number_of_copies() {
     let mut machine = Machine::with_nodes(4);
+    // `set_mode` takes a request id, then the node.
     assert_eq!(set_mode(&mut machine, 1, 9, NodeMode::Draining), Err(Refusal::UnknownNode));
 
     set_mode(&mut machine, 2, 1, NodeMode::Draining).unwrap();
@@ -148,6 +151,8 @@ fn enough_nodes_stay_for_the_default_number_of_copies() {
     set_mode(&mut machine, 5, 2, NodeMode::Draining).unwrap();
 }
 
+/// Removing a node invalidates its replicas and its key. It cannot register until it is made active
+/// again.
 #[test]
 fn a_removed_node_has_no_copies_and_no_key_and_its_number_is_barred_until_it_is_activated() {
     let mut machine = Machine::with_nodes(4);

@@ -1,12 +1,12 @@
 //! Checks that a merge changes only where a file's bytes are stored.
 
-use super::edit::with_file;
+use super::edit::with_100_byte_file_a;
 use super::*;
 use crate::limit::{DISPLACED_BYTES_PER_BACKUP, DISPLACED_KEPT_MS};
 
 /// Returns a cluster with a file of 100 bytes that was edited twice, and so uses three blobs.
 fn with_edited_file() -> (Machine, FileInfo) {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let file = machine.send(write(&file, 10..20)).unwrap();
     let file = machine.send(write(&file, 30..40)).unwrap();
     machine.now += 1000;
@@ -44,14 +44,14 @@ fn a_merge_keeps_the_edits_since_its_base() {
     let after_truncation = machine.send(Commit { size: 50, ..write(&after_write, 0..0) }).unwrap();
     let after_growth = machine.send(write(&after_truncation, 110..120)).unwrap();
     let revisions = [&base, &after_write, &after_truncation, &after_growth];
-    let origins_before = revisions.map(|file| machine.origins(file).unwrap());
+    let origins_before = revisions.map(|file| machine.byte_origins(file).unwrap());
 
     let merged_file = machine.once(merge).unwrap().file;
     assert_eq!(
         (merged_file.revision(), merged_file.size, merged_file.changed),
         (after_growth.revision(), 120, after_growth.changed)
     );
-    assert_eq!(revisions.map(|file| machine.origins(file).unwrap())[..3], origins_before[..3]);
+    assert_eq!(revisions.map(|file| machine.byte_origins(file).unwrap())[..3], origins_before[..3]);
 
     // Bytes from older blobs move to the merge's blob, while the later edits stay where they are.
     let origin_after_merge = |(origin, offset): (Option<(BlobNumber, u64)>, u64)| {
@@ -60,12 +60,14 @@ fn a_merge_keeps_the_edits_since_its_base() {
     machine.wait(DISPLACED_KEPT_MS);
     machine.reclaim_all();
     assert_eq!(
-        machine.origins(&after_growth),
+        machine.byte_origins(&after_growth),
         Ok(origins_before[3].iter().copied().zip(0..).map(origin_after_merge).collect())
     );
-    assert_eq!(machine.rows_of(BLOBS.number()), 3, "the merged blobs are freed");
+    assert_eq!(machine.row_count(BLOBS.number()), 3, "the merged blobs are freed");
 }
 
+/// If the merged range was overwritten during the upload, the merge has no effect and its blob is
+/// freed.
 #[test]
 fn a_merge_that_comes_too_late_for_all_its_bytes_changes_nothing_and_is_freed() {
     let (mut machine, base) = with_edited_file();
@@ -75,7 +77,7 @@ fn a_merge_that_comes_too_late_for_all_its_bytes_changes_nothing_and_is_freed() 
 
     machine.wait(DISPLACED_KEPT_MS);
     machine.reclaim_all();
-    assert_eq!(machine.rows_of(BLOBS.number()), 1);
+    assert_eq!(machine.row_count(BLOBS.number()), 1);
 }
 
 #[test]
@@ -87,10 +89,12 @@ fn a_merge_of_a_range_keeps_the_other_extents_and_holes() {
     let blob = next_blob(&machine);
 
     machine.send(merge_of(&file, 10..40)).unwrap();
+    // Each extent is (blob, offset in the blob, length).
     let expected = vec![(first, 0, 10), (blob, 0, 30), (first, 40, 20), (first, 70, 30)];
     assert_eq!(machine.extents(file.revision()), Ok(expected));
 }
 
+/// A merge is refused if the revision that it read has expired, or if the whole file was rewritten.
 #[test]
 fn a_merge_is_refused_if_its_base_is_no_part_of_the_current_version() {
     let (mut machine, base) = with_edited_file();
@@ -114,18 +118,20 @@ fn a_merge_is_refused_if_its_base_is_no_part_of_the_current_version() {
 #[test]
 fn many_merges_without_an_edit_do_not_hide_an_earlier_revision() {
     let (mut machine, first) = with_edited_file();
-    let bytes = machine.origins(&first);
+    let bytes = machine.byte_origins(&first);
     let second = machine.send(write(&first, 0..1)).unwrap();
 
     for _ in 0..40 {
         machine.send(merge_of(&second, 0..100)).unwrap();
-        assert_eq!(machine.origins(&first), bytes);
+        assert_eq!(machine.byte_origins(&first), bytes);
     }
 }
 
+/// Freed blobs are deleted only after a metadata backup, so freeing many overwritten bytes requests
+/// one early.
 #[test]
 fn much_displaced_data_asks_for_a_backup_when_it_is_freed() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     // Start 200 bytes below the amount that triggers a backup.
     let initial_bytes = DISPLACED_BYTES_PER_BACKUP.start() - 200;
     let totals =

@@ -3,7 +3,7 @@
 //! The mirrored directory is `r`.
 
 use super::access::user;
-use super::quota::{bytes, excess};
+use super::quota::{assert_over_quota, bytes};
 use super::recovery::recover;
 use super::*;
 use crate::id::{SessionId, SnapshotId};
@@ -18,6 +18,7 @@ const HOUR_MS: u64 = 60 * 60 * 1000;
 /// The user that all mirrors run as.
 const SITE: &str = "site";
 
+/// Returns the source snapshot `id` as the state that a mirror round should reach.
 fn goal(id: u64) -> MirrorGoal {
     MirrorGoal { id: SnapshotId(id), time: WallTime(id), is_last: false }
 }
@@ -45,10 +46,14 @@ fn add(common: Option<SnapshotId>, keep: Option<&str>) -> MirrorChange {
 }
 
 impl Machine {
+    /// Changes the mirror role of the directory `r`, as the administrator.
     fn change_role(&mut self, change: MirrorChange) -> Result<(), Refusal> {
-        self.by(ADMIN, |machine| machine.once(ChangeMirror { directory: by_name("r"), change }))
+        self.as_user(ADMIN, |machine| {
+            machine.once(ChangeMirror { directory: by_name("r"), change })
+        })
     }
 
+    /// Returns the state of the directory `r` as a mirror target.
     fn target(&self) -> TargetRole {
         let status = self.access().show_mirror(&ShowMirror { directory: by_name("r") }).unwrap();
         status.mirror.unwrap().target().unwrap().clone()
@@ -57,11 +62,12 @@ impl Machine {
     /// Runs requests as the mirror's user, in this session.
     fn in_session<T>(&mut self, session: SessionId, requests: impl FnOnce(&mut Machine) -> T) -> T {
         self.session = Some(session);
-        let result = self.by(SITE, requests);
+        let result = self.as_user(SITE, requests);
         self.session = None;
         result
     }
 
+    /// Advances the mirror round on the directory `r`, as the mirror's user.
     fn step(&mut self, session: SessionId, step: RoundStep) -> Result<(), Refusal> {
         self.in_session(session, |machine| {
             machine.once(AdvanceMirror { directory: by_name("r"), step })
@@ -69,17 +75,18 @@ impl Machine {
     }
 
     fn open_session(&mut self) -> SessionId {
-        self.by(SITE, |machine| machine.once(OpenSession { label: String::new() })).unwrap()
+        self.as_user(SITE, |machine| machine.once(OpenSession { label: String::new() })).unwrap()
     }
 
-    /// Begins a round in a new session, and returns that session.
+    /// Begins a mirror round towards the source snapshot `goal` in a new session, and returns the
+    /// session.
     fn begin(&mut self, goal: MirrorGoal) -> Result<SessionId, Refusal> {
         let session = self.open_session();
         let from = self.target().base().map(|base| base.goal.id);
         self.step(session, RoundStep::Begin { from, goal }).map(|()| session)
     }
 
-    /// Runs a whole round, in which `requests` changes the target.
+    /// Runs a mirror round from start to end. `requests` makes its changes to the target directory.
     fn run_round(
         &mut self,
         goal: MirrorGoal,
@@ -92,11 +99,11 @@ impl Machine {
 
     /// Takes the source's snapshot for the next round.
     fn take_for_mirror(&mut self) -> Result<MirrorGoal, Refusal> {
-        self.by(SITE, |machine| machine.once(TakeMirrorSnapshot { directory: by_name("r") }))
+        self.as_user(SITE, |machine| machine.once(TakeMirrorSnapshot { directory: by_name("r") }))
     }
 
     fn create_empty(&mut self, text: &str) -> Result<(), Refusal> {
-        self.send(whole(text, Expect::Absent, 0)).map(drop)
+        self.send(new_file(text, Expect::Absent, 0)).map(drop)
     }
 }
 
@@ -115,13 +122,13 @@ fn with_root(rights: &str) -> Machine {
 fn fill(machine: &mut Machine) {
     machine.make_directory(2, "r/d").unwrap();
     machine.make_directory(3, "r/empty").unwrap();
-    let file = machine.send(whole("r/d/a", Expect::Absent, 30)).unwrap();
+    let file = machine.send(new_file("r/d/a", Expect::Absent, 30)).unwrap();
     machine.send(write(&file, 10..20)).unwrap();
-    machine.send(whole("r/gone", Expect::Absent, 1)).unwrap();
+    machine.send(new_file("r/gone", Expect::Absent, 1)).unwrap();
     machine.remove("r/gone");
 }
 
-/// Returns a cluster whose target `r` has completed one round, for goal 1.
+/// Returns a cluster whose directory `r` is a mirror target that has copied source snapshot 1.
 fn with_target() -> Machine {
     let mut machine = with_root("list,read,write");
     machine.change_role(add(None, None)).unwrap();
@@ -141,8 +148,8 @@ fn with_source() -> Machine {
 fn a_read_only_root_refuses_every_change_of_its_files_and_allows_the_rest() {
     type Change = fn(&mut Machine, &FileInfo) -> Result<(), Refusal>;
     let changes: [Change; 15] = [
-        |machine, _| machine.send(whole("r/new", Expect::Absent, 1)).map(drop),
-        |machine, _| machine.send(whole("r/d/a", Expect::Any, 1)).map(drop),
+        |machine, _| machine.send(new_file("r/new", Expect::Absent, 1)).map(drop),
+        |machine, _| machine.send(new_file("r/d/a", Expect::Any, 1)).map(drop),
         |machine, file| machine.send(write(file, 0..1)).map(drop),
         |machine, file| machine.send(punch(file, 0..1)).map(drop),
         |machine, _| machine.delete(9, "r/d/a").map(drop),
@@ -186,7 +193,7 @@ fn a_read_only_root_refuses_every_change_of_its_files_and_allows_the_rest() {
         machine.send(merge_of(&file, 0..30)).unwrap();
         machine.grant("/", user("alice"), "all").unwrap();
         assert_eq!(
-            machine.by("alice", |machine| machine.send(merge_of(&file, 0..30))),
+            machine.as_user("alice", |machine| machine.send(merge_of(&file, 0..30))),
             refused(ReadOnly)
         );
         machine.grant("r/d", user("alice"), "all").unwrap();
@@ -198,6 +205,8 @@ fn a_read_only_root_refuses_every_change_of_its_files_and_allows_the_rest() {
     }
 }
 
+/// Only the session that began the latest mirror round may write to the target, until that round
+/// ends.
 #[test]
 fn only_the_newest_run_changes_a_target_and_only_during_its_round() {
     let mut machine = with_target();
@@ -232,12 +241,14 @@ fn only_the_newest_run_changes_a_target_and_only_during_its_round() {
     );
 }
 
+/// An unfinished mirror round blocks other rounds, snapshots and promotion until it is completed or
+/// rolled back.
 #[test]
 fn an_open_round_is_finished_or_restored_before_anything_else() {
     let mut machine = with_target();
     let session = machine.begin(goal(2)).unwrap();
     assert_eq!(machine.begin(goal(3)), refused(RoundOpen));
-    assert_eq!(machine.take("r", "half"), refused(RoundOpen));
+    assert_eq!(machine.take_snapshot("r", "half"), refused(RoundOpen));
     assert_eq!(
         [Promote { is_forced: true }, Remove].map(|change| machine.change_role(change)),
         [(); 2].map(|()| refused(RoundOpen))
@@ -257,12 +268,17 @@ fn an_open_round_is_finished_or_restored_before_anything_else() {
     machine.begin(goal(3)).unwrap();
 }
 
+/// Each mirror round ends in a checkpoint, a snapshot with the id of the source's. It replaces the
+/// previous checkpoint, unless that has a hold.
 #[test]
 fn the_checkpoint_has_the_id_of_its_goal_and_stays_only_if_it_is_held() {
     let mut machine = with_target();
-    assert_eq!(machine.act("r", LATEST_SNAPSHOT, SnapshotAction::Delete), refused(IsCheckpoint));
+    assert_eq!(
+        machine.change_snapshot("r", LATEST_SNAPSHOT, SnapshotAction::Delete),
+        refused(IsCheckpoint)
+    );
 
-    machine.act("r", LATEST_SNAPSHOT, SnapshotAction::Hold).unwrap();
+    machine.change_snapshot("r", LATEST_SNAPSHOT, SnapshotAction::Hold).unwrap();
     let held_name = SnapshotInfo::name_for_mirror(machine.target().checkpoint.unwrap().number);
     for id in 2..=3 {
         machine.run_round(goal(id), |_| ()).unwrap();
@@ -276,9 +292,10 @@ fn the_checkpoint_has_the_id_of_its_goal_and_stays_only_if_it_is_held() {
         Vec::from_iter(snapshots.iter().map(|snapshot| (&snapshot.name[..], snapshot.id.0))),
         [(&held_name[..], 1), (LATEST_SNAPSHOT, 3)]
     );
-    assert_eq!(machine.take("r", "mirror-99"), Err(SnapshotRefusal::InvalidName.into()));
+    assert_eq!(machine.take_snapshot("r", "mirror-99"), Err(SnapshotRefusal::InvalidName.into()));
 }
 
+/// A scheduled snapshot of a mirror target waits until the current round is complete.
 #[test]
 fn the_schedule_of_a_target_takes_only_complete_rounds() {
     let mut machine = with_target();
@@ -299,11 +316,17 @@ fn the_schedule_of_a_target_takes_only_complete_rounds() {
     machine.access().stat(&by_name(&format!("r/.snapshots/{scheduled_name}/d/a"))).unwrap();
     assert!(
         machine
-            .by(SITE, |machine| machine.act("r", &scheduled_name, SnapshotAction::Delete))
+            .as_user(SITE, |machine| machine.change_snapshot(
+                "r",
+                &scheduled_name,
+                SnapshotAction::Delete
+            ))
             .is_err()
     );
 }
 
+/// A mirror round may link across quota directories and exceed a quota for a while, but cannot
+/// complete until it fits again.
 #[test]
 fn a_round_passes_marks_and_its_quotas_are_checked_at_its_end() {
     let mut machine = with_target();
@@ -321,17 +344,18 @@ fn a_round_passes_marks_and_its_quotas_are_checked_at_its_end() {
             )
             .unwrap();
         assert_eq!(
-            excess(machine.send(whole("r/d/large", Expect::Absent, 100)).map(drop)).limit,
+            assert_over_quota(machine.send(new_file("r/d/large", Expect::Absent, 100)).map(drop))
+                .limit,
             50
         );
-        machine.send(whole("r/d/large", Expect::Absent, 35)).unwrap();
+        machine.send(new_file("r/d/large", Expect::Absent, 35)).unwrap();
         assert_eq!(machine.rename(10, "r/empty", "out"), Err(Refusal::CrossesMark));
     });
 
-    assert_eq!(excess(machine.step(session, RoundStep::Complete)).limit, 50);
+    assert_eq!(assert_over_quota(machine.step(session, RoundStep::Complete)).limit, 50);
     let mut restored = machine.clone();
     restored.step(session, RoundStep::Restore).unwrap();
-    assert_eq!(excess(restored.step(session, RoundStep::Complete)).limit, 50);
+    assert_eq!(assert_over_quota(restored.step(session, RoundStep::Complete)).limit, 50);
 
     machine.in_session(session, |machine| machine.remove("r/d/large"));
     machine.step(session, RoundStep::Complete).unwrap();
@@ -340,6 +364,8 @@ fn a_round_passes_marks_and_its_quotas_are_checked_at_its_end() {
     machine.run_round(goal(3), |machine| machine.create_empty("r/other").unwrap()).unwrap();
 }
 
+/// `SetMirroredFacts` copies a source file's attributes and digests. It works only during a round,
+/// and only inside the target.
 #[test]
 fn only_a_round_sets_facts_exactly() {
     let mut machine = with_target();
@@ -382,34 +408,37 @@ fn only_a_round_sets_facts_exactly() {
     }
 }
 
+/// At the source, the mirror's user may only take and delete a limited number of its own snapshots.
 #[test]
 fn the_user_of_a_source_keeps_a_few_snapshots_and_can_change_nothing_else() {
     let mut machine = with_source();
-    machine.take("r", "other").unwrap();
+    machine.take_snapshot("r", "other").unwrap();
     for _ in 0..MIRROR_SNAPSHOTS_MAX {
         assert!(!machine.take_for_mirror().unwrap().is_last);
     }
     assert_eq!(machine.take_for_mirror(), refused(TooManySnapshots));
 
     let names = machine.snapshot_names("r");
-    machine.by(SITE, |machine| {
+    machine.as_user(SITE, |machine| {
         assert!(
-            machine.act("r", "other", SnapshotAction::Delete).is_err()
+            machine.change_snapshot("r", "other", SnapshotAction::Delete).is_err()
                 && machine.delete(9, "r/d/a").is_err()
         );
-        assert!(machine.act("r", &names[1], SnapshotAction::Hold).is_err());
-        machine.act("r", &names[1], SnapshotAction::Delete).unwrap();
+        assert!(machine.change_snapshot("r", &names[1], SnapshotAction::Hold).is_err());
+        machine.change_snapshot("r", &names[1], SnapshotAction::Delete).unwrap();
     });
 
     machine.grant("r", user("alice"), "all").unwrap();
-    let by_alice =
-        machine.by("alice", |machine| machine.once(TakeMirrorSnapshot { directory: by_name("r") }));
+    let by_alice = machine
+        .as_user("alice", |machine| machine.once(TakeMirrorSnapshot { directory: by_name("r") }));
     assert_eq!(by_alice, refused(OtherUser));
 
     machine.change_role(Demote).unwrap();
     assert!(machine.take_for_mirror().unwrap().is_last);
 }
 
+/// A target can be promoted without force only after it has copied the demoted source's final
+/// snapshot.
 #[test]
 fn a_switch_without_force_needs_the_last_state_of_a_demoted_source() {
     let mut target = with_target();
@@ -428,6 +457,7 @@ fn a_switch_without_force_needs_the_last_state_of_a_demoted_source() {
     }
 }
 
+/// A former source becomes a mirror target only if its unmirrored changes are saved in a snapshot.
 #[test]
 fn a_failback_keeps_what_only_this_site_has() {
     let mut machine = with_source();
@@ -445,17 +475,22 @@ fn a_failback_keeps_what_only_this_site_has() {
     unchanged.change_role(add(common, None)).unwrap();
     assert_eq!(unchanged.target().round, None);
 
-    // A new file does, so the failback must save the contents in a snapshot.
+    // A new file makes the site diverge, so the failback must save the contents in a snapshot.
     machine.create_empty("r/late").unwrap();
     assert_eq!(machine.change_role(add(common, None)), refused(Diverged));
     machine.change_role(add(common, Some("lost"))).unwrap();
     machine.access().stat(&by_name("r/.snapshots/lost/late")).unwrap();
-    assert_eq!(machine.act("r", "lost", SnapshotAction::Delete), Err(SnapshotRefusal::Held.into()));
+    assert_eq!(
+        machine.change_snapshot("r", "lost", SnapshotAction::Delete),
+        Err(SnapshotRefusal::Held.into())
+    );
 
     machine.grant("r", user(SITE), "write").unwrap();
     assert!(machine.target().is_restoring() && machine.begin(goal(2)) == refused(RoundOpen));
 }
 
+/// After a recovery, mirror sources and targets are frozen until an administrator confirms their
+/// roles.
 #[test]
 fn after_a_recovery_a_root_with_a_role_waits_for_an_administrator() {
     let mut source = with_source();
@@ -481,10 +516,11 @@ fn after_a_recovery_a_root_with_a_role_waits_for_an_administrator() {
     assert_eq!(results(&mut source, &mut target), [Ok(()), Ok(()), Ok(())]);
 }
 
+/// A mirror target cannot contain a directory with its own snapshots, or be in a versioned bucket.
 #[test]
 fn a_target_has_no_nested_root_and_no_versioning() {
     let mut machine = with_target();
-    assert_eq!(machine.take("r/d", "s"), refused(NestedRoot));
+    assert_eq!(machine.take_snapshot("r/d", "s"), refused(NestedRoot));
 
     let owner = Some(SITE.to_owned());
     let acl = BucketAcl::new();
@@ -510,7 +546,7 @@ fn a_target_has_no_nested_root_and_no_versioning() {
     );
 
     machine.change_role(Remove).unwrap();
-    machine.take("r/d", "s").unwrap();
+    machine.take_snapshot("r/d", "s").unwrap();
     assert_eq!(machine.change_role(add(Some(SnapshotId(1)), None)), refused(NestedRoot));
 }
 
@@ -524,6 +560,8 @@ fn the_whole_tree_of_a_new_cluster_can_be_a_target() {
     assert_eq!(machine.create_empty("a"), refused(ReadOnly));
 }
 
+/// A full resync first rolls back an unfinished round, and keeps the last complete round's
+/// snapshot.
 #[test]
 fn a_resync_holds_the_checkpoint_and_undoes_an_open_round_first() {
     let mut machine = with_target();
@@ -550,6 +588,8 @@ fn a_resync_holds_the_checkpoint_and_undoes_an_open_round_first() {
     assert_eq!(machine.snapshot_names("r").len(), 2);
 }
 
+/// A mirror's user gets no rights from `everyone`, cannot lock files, and is disabled when the
+/// target is promoted.
 #[test]
 fn the_user_of_a_mirror_has_only_its_own_grants_and_ends_with_its_target() {
     let mut machine = Machine::checked();
@@ -560,7 +600,7 @@ fn the_user_of_a_mirror_has_only_its_own_grants_and_ends_with_its_target() {
 
     machine.grant("/", Principal::Group(EVERYONE.to_owned()), "all").unwrap();
     assert!(matches!(
-        machine.by(SITE, |machine| machine.create_empty("a")),
+        machine.as_user(SITE, |machine| machine.create_empty("a")),
         Err(Refusal::AccessDenied { .. })
     ));
 
@@ -572,13 +612,13 @@ fn the_user_of_a_mirror_has_only_its_own_grants_and_ends_with_its_target() {
     let inode = machine.inode("r/f");
     let locks =
         Some(vec![Lock { process: 1, kind: LockKind::Flock, mode: LockMode::Shared, range: 0..1 }]);
-    let claim =
-        machine.by(SITE, |machine| machine.apply(SetClaim { session, inode, number: 1, locks }));
+    let claim = machine
+        .as_user(SITE, |machine| machine.apply(SetClaim { session, inode, number: 1, locks }));
     assert_eq!(claim.map(drop), Err(Refusal::NotPermitted));
 
     machine.change_role(Promote { is_forced: true }).unwrap();
     assert!(matches!(
-        machine.by(SITE, |machine| machine.create_empty("r/a")),
+        machine.as_user(SITE, |machine| machine.create_empty("r/a")),
         Err(Refusal::UserDisabled { .. })
     ));
 }
@@ -608,6 +648,8 @@ fn a_lookup_says_that_a_name_is_read_only() {
     assert_eq!(targets.map(|target| is_read_only(&machine, target)), [false; 5]);
 }
 
+/// A mirror without a completed round for an hour is late, unless its initial copy is still
+/// running.
 #[test]
 fn a_target_is_late_unless_a_process_fills_it_for_the_first_time() {
     use crate::health::MirrorFault::{Fails, Late};

@@ -157,7 +157,7 @@ pub fn comparable(outcome: Outcome) -> Outcome {
     }
 }
 
-/// Like [`comparable`] for a file or directory.
+/// Clears the fields of a file or directory that the model does not predict.
 pub fn comparable_entry(entry: ListEntry) -> ListEntry {
     match entry {
         ListEntry::File(file) => ListEntry::File(comparable_file(file)),
@@ -165,12 +165,14 @@ pub fn comparable_entry(entry: ListEntry) -> ListEntry {
     }
 }
 
+/// Clears the fields of a file that the model does not predict.
 fn comparable_file(file: FileInfo) -> FileInfo {
     let chunk_size = ChunkSize::default();
     let changed = FileTime::default();
     FileInfo { chunk_size, changed, blob: None, extents: 0, ..file }
 }
 
+/// Resets the fields of a directory that the model does not predict.
 fn comparable_directory(directory: DirectoryInfo) -> DirectoryInfo {
     DirectoryInfo { attributes: START.into(), changed: FileTime::default(), ..directory }
 }

@@ -101,6 +101,7 @@ impl Bucket {
         ObjectKey::new(self.id, key).unwrap()
     }
 
+    /// Describes a new object whose fake ETag is derived from `content`.
     fn object(&self, key: &str, content: u8) -> NewObject {
         NewObject {
             key: self.key(key),
@@ -124,6 +125,7 @@ impl Bucket {
         }
     }
 
+    /// Stores the object with an empty body.
     fn put_with(&mut self, object: NewObject) -> Result<StoredObject, Refusal> {
         Ok(self.store(CommitTarget::Object(Box::new(object)), 0)?.object.unwrap())
     }
@@ -147,6 +149,8 @@ impl Bucket {
         self.machine.once(DeleteObjects { objects, bypasses_governance }).unwrap().remove(0)
     }
 
+    /// Deletes an object or one version. Returns the delete marker that was added or removed, if
+    /// any.
     fn delete(&mut self, key: &str, version: Option<ObjectVersion>) -> DeletionResult {
         self.delete_with(key, version, false)
     }
@@ -234,6 +238,7 @@ fn an_edit_clears_the_digests_and_a_whole_copy_keeps_them() {
     assert_eq!(["a", "b", "c"].map(|key| etag(&bucket, key)), expected);
 }
 
+/// `If-Match` and `If-None-Match` are checked against the ETag of the object's current version.
 #[test]
 fn conditions_are_compared_with_the_current_version() {
     let mut bucket = Bucket::versioned();
@@ -276,6 +281,8 @@ fn conditions_are_compared_with_the_current_version() {
     );
 }
 
+/// In a versioned bucket, the file interface also keeps old versions, and cannot edit, link or move
+/// them.
 #[test]
 fn every_interface_keeps_versions_and_none_edits_them() {
     let mut bucket = Bucket::versioned();
@@ -283,7 +290,7 @@ fn every_interface_keeps_versions_and_none_edits_them() {
     machine.signer = None;
     let outside = machine.upload("outside", 1);
     let old = machine.upload("pics/d/a", 1);
-    let file = machine.send(whole("pics/d/a", Expect::Any, 5)).unwrap();
+    let file = machine.send(new_file("pics/d/a", Expect::Any, 5)).unwrap();
     let pipe = NewInode::from(FileAttributes { file_type: FileType::Fifo, ..START.into() });
     let pipe = Commit::whole(CommitTarget::Path(path("pics/pipe"), pipe), Expect::Any, 0);
 
@@ -336,12 +343,15 @@ fn versions_and_delete_markers_count_against_the_quota() {
     let first = [1, 2, 3].map(|content| bucket.put("a", content))[0];
     assert!(matches!(bucket.put_with(bucket.object("a", 4)), Err(Refusal::QuotaExceeded(_))));
 
+    // A delete marker may hide an object despite the quota, but a second marker does not fit.
     assert!(bucket.delete("a", None).is_ok(), "deleting a file always works");
     assert_eq!(bucket.delete("a", None), Err(BucketRefusal::NoSpace));
     assert_eq!(bucket.delete("a", first), Ok(None));
     assert_eq!(bucket.versions(), ["a=-", "a=3", "a=2"]);
 }
 
+/// The delete marker of `a` cannot be removed while `a` is a directory, since the file would
+/// reappear.
 #[test]
 fn an_older_version_does_not_come_back_over_a_directory() {
     let mut bucket = Bucket::versioned();

@@ -89,7 +89,7 @@ impl Run {
             normalize(machine.list("", None, 1000).entries),
             normalize(model.listing())
         );
-        prop_assert_eq!(machine.rows_of(ENTRIES.number()), model.names.len());
+        prop_assert_eq!(machine.row_count(ENTRIES.number()), model.names.len());
         for (text, inode) in &model.names {
             prop_assert_eq!(machine.inode(text), *inode);
         }
@@ -212,7 +212,8 @@ fn check_group_index(machine: &Machine, model: &Model) -> Result<(), TestCaseErr
     Ok(())
 }
 
-/// Plays a history, and runs all checks after each step that is not refused.
+/// Applies the steps to the state machine and the model, and compares them after each accepted
+/// step.
 fn check_history(steps: &[Step]) -> Result<(), TestCaseError> {
     let mut run = Run::new();
     let mut inodes_before = BTreeMap::new();
@@ -280,6 +281,7 @@ proptest! {
     }
 }
 
+/// Checks the test generator: its random steps must produce each of the results listed below.
 #[test]
 fn the_random_histories_reach_every_outcome() {
     use proptest::strategy::ValueTree;

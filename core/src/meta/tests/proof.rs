@@ -1,6 +1,6 @@
 //! The proofs with which storage nodes confirm their replicas.
 
-use super::receipts::{made, record, verified};
+use super::receipts::{copied_receipt, record, verified_receipt};
 use super::*;
 use crate::token::CopyProof;
 use crate::wire::membership::{LateReport, OrderOutcome, Receipt};
@@ -99,7 +99,8 @@ fn primaries_can_report_only_copies_that_their_nodes_have_confirmed() {
 fn a_repaired_copy_counts_only_if_its_node_has_confirmed_it() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.upload_blob("a", 1);
-    let made = made(blob, 0, 3, 1, None);
+    // Chunk 0 was copied to node 3, so another reporter needs node 3's proof.
+    let copy_receipt = copied_receipt(blob, 0, 3, 1, None);
     let outcome = |receipt: &Receipt, reporter, proof| {
         let checked = confirmed_receipts(
             &machine.state,
@@ -110,20 +111,22 @@ fn a_repaired_copy_counts_only_if_its_node_has_confirmed_it() {
         checked.unwrap()[0].outcome
     };
 
-    assert_eq!(outcome(&made, 1, proof(3, blob, 0)), made.outcome);
-    assert_eq!(outcome(&made, 1, proof(1, blob, 0)), OrderOutcome::TargetFailed);
-    assert_eq!(outcome(&made, 1, CopyProof::default()), OrderOutcome::TargetFailed);
+    assert_eq!(outcome(&copy_receipt, 1, proof(3, blob, 0)), copy_receipt.outcome);
+    assert_eq!(outcome(&copy_receipt, 1, proof(1, blob, 0)), OrderOutcome::TargetFailed);
+    assert_eq!(outcome(&copy_receipt, 1, CopyProof::default()), OrderOutcome::TargetFailed);
     assert_eq!(
-        outcome(&made, 3, CopyProof::default()),
-        made.outcome,
+        outcome(&copy_receipt, 3, CopyProof::default()),
+        copy_receipt.outcome,
         "the node has found its own copy"
     );
-    assert_eq!(outcome(&verified(blob, 0), 1, CopyProof::default()), made.outcome);
+    assert_eq!(outcome(&verified_receipt(blob, 0), 1, CopyProof::default()), copy_receipt.outcome);
 }
 
+/// A node's report of a missing replica is accepted only if the metadata records that replica.
 #[test]
 fn only_recorded_copies_can_be_missing() {
     let mut machine = Machine::with_nodes(3);
+    // The blob has only chunk 0, in epoch 1, on nodes 1 and 2.
     let blob = machine.upload_blob("a", 1);
     let missing = |blob, index, epoch| Receipt {
         epoch: Epoch(epoch),
@@ -148,6 +151,6 @@ fn only_recorded_copies_can_be_missing() {
         assert!(!is_accepted(&machine, reporter, receipt.clone()), "{reporter}: {receipt:?}");
     }
 
-    record(&mut machine, 2, vec![verified(blob, 0)]);
+    record(&mut machine, 2, vec![verified_receipt(blob, 0)]);
     assert!(!is_accepted(&machine, 2, missing(blob, 0, 1)), "the node has read it back since");
 }

@@ -1,12 +1,12 @@
 //! Purging, which ends the grace period of items in the trash early.
 
-use super::edit::with_file;
+use super::edit::with_100_byte_file_a;
 use super::*;
 use crate::limit::{FREED_VERSIONS_PER_ENTRY_MAX, NAME_BYTES_MAX, PURGE_DELAY_MS};
 
 #[test]
 fn a_purged_file_is_freed_a_minute_after_its_removal() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     machine.wait(5_000);
     machine.remove("a");
     machine.wait(10_000);
@@ -18,10 +18,10 @@ fn a_purged_file_is_freed_a_minute_after_its_removal() {
     // The delay counts from the removal. Stop one millisecond before it ends.
     machine.wait(PURGE_DELAY_MS - 10_001);
     machine.reclaim_all();
-    assert!(machine.origins(&file).is_ok(), "a mount may still have it open");
+    assert!(machine.byte_origins(&file).is_ok(), "a mount may still have it open");
 
     machine.wait(1);
-    assert_eq!(machine.origins(&file), Err(Refusal::NotFound));
+    assert_eq!(machine.byte_origins(&file), Err(Refusal::NotFound));
     assert_eq!(machine.locate_in(file.inode, file.blob.unwrap()), Err(Refusal::NotFound));
     assert_eq!(machine.apply(ReclaimSpace::default()), Ok(true));
     let totals = counters(&machine.state).unwrap();
@@ -40,7 +40,7 @@ fn a_file_that_was_removed_earlier_can_be_purged_after_a_later_one() {
     for (text, remaining_blobs) in [("late", 1), ("early", 0)] {
         machine.purge(text);
         machine.reclaim_all();
-        assert_eq!(machine.rows_of(BLOBS.number()), remaining_blobs);
+        assert_eq!(machine.row_count(BLOBS.number()), remaining_blobs);
     }
 }
 
@@ -65,17 +65,19 @@ fn a_purge_selects_by_prefix_or_by_whole_name() {
 
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
-    assert_eq!((machine.stat("a"), machine.rows_of(INODES.number())), (Ok(live_file), 2));
+    assert_eq!((machine.stat("a"), machine.row_count(INODES.number())), (Ok(live_file), 2));
 }
 
+/// Purging a file also frees its old versions and the bytes that edits overwrote.
 #[test]
 fn a_purged_file_takes_its_displaced_and_overwritten_versions_along() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let file = machine.send(rewrite(&file, 50)).unwrap();
     let file = machine.send(write(&file, 0..10)).unwrap();
     machine.send(merge_of(&file, 0..20)).unwrap();
     machine.remove("a");
 
+    // The old version has 100 bytes, and the current one uses blobs of 50, 10 and 20 bytes.
     assert_eq!(machine.purge("a"), Purged { files: 2, bytes: 170, more: false });
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
@@ -88,7 +90,7 @@ fn a_purged_file_takes_its_displaced_and_overwritten_versions_along() {
 
 #[test]
 fn a_purge_leaves_what_other_names_and_files_use() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     machine.link(file.inode, "link").unwrap();
     let original = machine.upload("ab", 1);
     let copy = machine.send(copy_of(&original, "copy", Expect::Absent)).unwrap();
@@ -101,13 +103,17 @@ fn a_purge_leaves_what_other_names_and_files_use() {
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
 
-    let readable = [&file, &copy, &new, &original, &old].map(|file| machine.origins(file).is_ok());
-    assert_eq!((readable, machine.rows_of(BLOBS.number())), ([true, true, true, false, false], 3));
+    let readable =
+        [&file, &copy, &new, &original, &old].map(|file| machine.byte_origins(file).is_ok());
+    assert_eq!(
+        (readable, machine.row_count(BLOBS.number())),
+        ([true, true, true, false, false], 3)
+    );
 }
 
 #[test]
 fn a_file_is_purged_with_its_last_name() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     machine.link(file.inode, "b").unwrap();
     machine.remove("a");
     machine.remove("b");
@@ -145,11 +151,12 @@ fn many_files_are_purged_in_pages() {
 
         machine.wait(PURGE_DELAY_MS);
         machine.reclaim_all();
-        assert_eq!(machine.rows_of(INODES.number()), 1);
+        assert_eq!(machine.row_count(INODES.number()), 1);
         consistency::check(&machine.state);
     }
 }
 
+/// Purging many files also frees the earlier versions that were kept only for their readers.
 #[test]
 fn a_page_of_files_is_purged_with_all_their_displaced_versions() {
     let mut machine = Machine::with_nodes(3);
@@ -172,10 +179,14 @@ fn a_page_of_files_is_purged_with_all_their_displaced_versions() {
 
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
-    assert_eq!((files, machine.rows_of(BLOBS.number())), (FREED_VERSIONS_PER_ENTRY_MAX as u64, 0));
+    assert_eq!(
+        (files, machine.row_count(BLOBS.number())),
+        (FREED_VERSIONS_PER_ENTRY_MAX as u64, 0)
+    );
     consistency::check(&machine.state);
 }
 
+/// Only an administrator may purge files that were deleted less than `purge_after_ms` ago.
 #[test]
 fn only_an_administrator_purges_what_is_too_young() {
     let mut machine = Machine::checked();
@@ -187,12 +198,12 @@ fn only_an_administrator_purges_what_is_too_young() {
     }
 
     let early_purge = machine
-        .by("alice", |machine| machine.once(Purge { prefix: "a".into(), whole_name: false }));
+        .as_user("alice", |machine| machine.once(Purge { prefix: "a".into(), whole_name: false }));
     assert_eq!(
         (early_purge, machine.purge("b").files),
         (Err(Refusal::TooYoungToPurge { after_ms: 60_000 }), 1)
     );
 
     machine.wait(60_000);
-    assert_eq!(machine.by("alice", |machine| machine.purge("a")).files, 1);
+    assert_eq!(machine.as_user("alice", |machine| machine.purge("a")).files, 1);
 }

@@ -15,7 +15,7 @@ pub fn files(limit: u64) -> Quota {
 
 /// Asserts that a quota refused the request, and returns the details.
 #[track_caller]
-pub fn excess<T: std::fmt::Debug>(result: Result<T, Refusal>) -> QuotaExcess {
+pub fn assert_over_quota<T: std::fmt::Debug>(result: Result<T, Refusal>) -> QuotaExcess {
     match result {
         Err(Refusal::QuotaExceeded(excess)) => *excess,
         other => panic!("no quota is exceeded: {other:?}"),
@@ -23,7 +23,7 @@ pub fn excess<T: std::fmt::Debug>(result: Result<T, Refusal>) -> QuotaExcess {
 }
 
 impl Machine {
-    /// Returns a checked cluster whose directory `q` has a quota.
+    /// Returns a cluster with consistency checks whose directory `q` has a quota.
     pub fn with_quota(quota: Quota) -> Machine {
         let mut machine = Machine::checked();
         machine.set_quota("q", quota);
@@ -49,7 +49,7 @@ impl Machine {
     /// The upload is opened in the root directory, so the quotas of other directories check only
     /// the commit.
     pub fn store(&mut self, text: &str, size: u64) -> Result<FileInfo, Refusal> {
-        self.send(whole(text, Expect::Any, size))
+        self.send(new_file(text, Expect::Any, size))
     }
 
     /// Returns the bytes and the number of files that count against a directory's quota.
@@ -64,7 +64,7 @@ fn a_refusal_names_the_directory_the_limit_and_the_usage() {
     let mut machine = Machine::with_quota(bytes(100));
     machine.store("q/a/b", 60).unwrap();
 
-    let refusal = excess(machine.store("q/c", 41));
+    let refusal = assert_over_quota(machine.store("q/c", 41));
     assert_eq!(
         refusal.to_string(),
         "the quota of q/ is exceeded: 60 B of 100 B used, and 41 B more needed"
@@ -78,28 +78,30 @@ fn a_refusal_names_the_directory_the_limit_and_the_usage() {
 fn every_quota_on_the_path_applies_also_that_of_the_root() {
     let mut machine = Machine::with_quota(bytes(100));
     machine.set_quota("q/inner", bytes(1000));
-    assert_eq!(excess(machine.store("q/inner/a", 101)).directory, "q");
+    assert_eq!(assert_over_quota(machine.store("q/inner/a", 101)).directory, "q");
 
     machine
         .once(SetQuota { target: FileTarget::Inode(InodeId::ROOT), change: files(2).into() })
         .unwrap();
-    assert_eq!(excess(machine.store("a", 0)).directory, "");
+    assert_eq!(assert_over_quota(machine.store("a", 0)).directory, "");
 }
 
 #[test]
 fn files_directories_and_links_count_as_files() {
     let mut machine = Machine::with_quota(files(3));
-    assert_eq!(excess(machine.store("q/a/b/c/d", 0)).needed, 4);
+    assert_eq!(assert_over_quota(machine.store("q/a/b/c/d", 0)).needed, 4);
 
     let file = machine.store("q/a/b", 5).unwrap();
     machine.link(file.inode, "q/c").unwrap();
+    // The usage is (bytes, files).
     assert_eq!(machine.used("q"), (5, 3));
 
-    assert_eq!(excess(machine.link(file.inode, "q/d")).kind, QuotaKind::Files);
-    excess(machine.make_directory(1, "q/d"));
+    assert_eq!(assert_over_quota(machine.link(file.inode, "q/d")).kind, QuotaKind::Files);
+    assert_over_quota(machine.make_directory(1, "q/d"));
     machine.store("q/c", 7).unwrap();
 }
 
+/// A quota counts only live data: neither holes, nor truncated or overwritten parts of blobs.
 #[test]
 fn data_counts_and_neither_holes_nor_unused_bytes_do() {
     let mut machine = Machine::with_quota(bytes(100));
@@ -109,16 +111,19 @@ fn data_counts_and_neither_holes_nor_unused_bytes_do() {
 
     // A huge hole costs nothing, but one more byte of data exceeds the quota.
     let sparse = machine.send(Commit { size: 1 << 40, ..write(&truncated_file, 0..0) }).unwrap();
-    excess(machine.send(write(&sparse, 5..6)));
-    excess(machine.send(append("q/a", 1)));
+    assert_over_quota(machine.send(write(&sparse, 5..6)));
+    assert_over_quota(machine.send(append("q/a", 1)));
 
     // Overwriting data does not raise the usage.
     for _ in 0..5 {
         other = machine.send(write(&other, 10..60)).unwrap();
     }
+    // The usage is (bytes, files).
     assert_eq!(machine.used("q"), (100, 2));
 }
 
+/// Writes are refused once the unused parts of blobs exceed twice the quota, until a merge frees
+/// some.
 #[test]
 fn unused_bytes_can_reach_twice_the_quota_and_then_a_merge_makes_space() {
     let mut machine = Machine::with_quota(bytes(100));
@@ -127,7 +132,7 @@ fn unused_bytes_can_reach_twice_the_quota_and_then_a_merge_makes_space() {
         let file = machine.store(name, 90).unwrap();
         machine.send(Commit { size: 1, ..write(&file, 0..0) }).unwrap()
     });
-    assert_eq!(excess(machine.store("q/d", 1)).used, 270);
+    assert_eq!(assert_over_quota(machine.store("q/d", 1)).used, 270);
 
     let quota = machine.access().list_quotas(&ListQuotas { after: None }).unwrap().quotas.remove(0);
     let names = wasteful_files(&machine.state, &quota).unwrap();
@@ -144,13 +149,14 @@ fn unused_bytes_can_reach_twice_the_quota_and_then_a_merge_makes_space() {
 fn a_copy_and_a_restored_file_are_charged_in_full() {
     let mut machine = Machine::with_quota(bytes(100));
     let file = machine.store("q/a", 60).unwrap();
-    excess(machine.send(copy_of(&file, "q/b", Expect::Any)));
+    assert_over_quota(machine.send(copy_of(&file, "q/b", Expect::Any)));
 
     machine.remove("q/a");
     machine.store("q/b", 60).unwrap();
-    excess(machine.link(file.inode, "q/a"));
+    assert_over_quota(machine.link(file.inode, "q/a"));
 }
 
+/// A directory that is already over its quota still accepts changes that do not raise its usage.
 #[test]
 fn below_its_usage_a_quota_allows_what_raises_nothing() {
     let mut machine = Machine::checked();
@@ -169,24 +175,29 @@ fn below_its_usage_a_quota_allows_what_raises_nothing() {
 
     machine.once(move_of("q/b", "q/d")).unwrap();
     machine.remove("q/c");
-    excess(machine.store("q/a", 101));
+    assert_over_quota(machine.store("q/a", 101));
 
     machine.set_quota("q", Quota::default());
     machine.store("q/a", 101).unwrap();
 }
 
+/// A file's bytes count at its first name. Deleting that name succeeds even if it moves them over a
+/// quota.
 #[test]
 fn a_deletion_works_although_it_hands_the_bytes_to_a_link_in_a_full_directory() {
     let mut machine = Machine::checked();
     let file = machine.store("a", 100).unwrap();
     machine.link(file.inode, "q/a").unwrap();
     machine.set_quota("q", bytes(1));
+    // The usage is (bytes, files).
     assert_eq!(machine.used("q"), (0, 1));
 
     machine.remove("a");
     assert_eq!(machine.used("q"), (100, 1));
 }
 
+/// A partial merge stores a new blob beside the old one. That may exceed the quota, but only by a
+/// bounded amount.
 #[test]
 fn a_merge_may_exceed_a_quota_but_cannot_be_used_to_store_more_and_more() {
     let mut machine = Machine::with_quota(bytes(100));
@@ -195,12 +206,12 @@ fn a_merge_may_exceed_a_quota_but_cannot_be_used_to_store_more_and_more() {
     assert_eq!((machine.used("q").0, merged.stored_bytes), (100, 199));
 
     let merged = machine.send(merge_of(&merged, 2..100)).unwrap();
-    excess(machine.send(merge_of(&merged, 3..100)));
+    assert_over_quota(machine.send(merge_of(&merged, 3..100)));
 
     let sparse = machine
-        .send(Commit { ranges: Vec::new(), ..whole("q/sparse", Expect::Any, 1000) })
+        .send(Commit { ranges: Vec::new(), ..new_file("q/sparse", Expect::Any, 1000) })
         .unwrap();
-    excess(machine.send(merge_of(&sparse, 0..1000)));
+    assert_over_quota(machine.send(merge_of(&sparse, 0..1000)));
 }
 
 #[test]
@@ -213,11 +224,12 @@ fn copies_within_a_file_do_not_let_merges_store_more_than_twice_the_quota() {
     assert_eq!((file.size, machine.used("q").0), (400, 100));
 
     let file = machine.send(merge_of(&file, 100..200)).unwrap();
-    assert_eq!(excess(machine.send(merge_of(&file, 200..300))).limit, 100);
+    assert_eq!(assert_over_quota(machine.send(merge_of(&file, 200..300))).limit, 100);
     machine.send(merge_of(&file, 0..400)).unwrap_err();
     assert_eq!(machine.used("q").0, 200);
 }
 
+/// A move ignores the quota on `q`, which contains both ends, and checks only the one on `q/to`.
 #[test]
 fn a_move_is_checked_below_the_common_ancestor() {
     let mut machine = Machine::checked();
@@ -228,11 +240,11 @@ fn a_move_is_checked_below_the_common_ancestor() {
     machine.set_quota("q/to", bytes(100));
 
     machine.once(move_of("q/from/tree", "q/to/tree")).unwrap();
-    assert_eq!(excess(machine.once(move_of("q/from/b", "q/to/b"))).directory, "q/to");
+    assert_eq!(assert_over_quota(machine.once(move_of("q/from/b", "q/to/b"))).directory, "q/to");
 
     let exchange =
         |second| ExchangeNames { paths: [path("q/from/b"), path(second)], expected: None };
-    excess(machine.once(exchange("q/to/c")));
+    assert_over_quota(machine.once(exchange("q/to/c")));
     machine.once(exchange("q/to/tree")).unwrap();
     assert_eq!([machine.used("q/from").0, machine.used("q/to").0], [60, 60]);
 }
@@ -244,13 +256,13 @@ fn a_file_without_a_name_must_fit_into_the_quota_of_its_directory() {
     let unnamed =
         |size| Commit::whole(CommitTarget::Nameless(directory, new_inode()), Expect::Any, size);
 
-    excess(machine.send(unnamed(101)));
+    assert_over_quota(machine.send(unnamed(101)));
     let file = machine.send(unnamed(60)).unwrap();
-    excess(machine.send(write(&file, 60..101)));
+    assert_over_quota(machine.send(write(&file, 60..101)));
 
     machine.store("q/deleted", 10).unwrap();
     let deleted = machine.remove("q/deleted");
-    excess(machine.send(write(&deleted, 10..101)));
+    assert_over_quota(machine.send(write(&deleted, 10..101)));
     machine.send(write(&deleted, 10..100)).unwrap();
 }
 

@@ -30,6 +30,8 @@ fn a_write_clears_set_id_bits_and_a_file_of_another_type_inherits_no_mode() {
     assert_eq!(replaced.unwrap().attributes.mode, None);
 }
 
+/// An upload may use the quota of the file that it replaces only if replacing it really frees that
+/// quota.
 #[test]
 fn an_upload_gets_no_credit_for_a_file_that_stays_or_has_left_the_quota() {
     let mut machine = Machine::checked();
@@ -56,6 +58,7 @@ fn an_upload_gets_no_credit_for_a_file_that_stays_or_has_left_the_quota() {
 #[test]
 fn a_replaced_key_of_a_metadata_node_and_the_key_of_a_removed_node_do_not_join_again() {
     let mut machine = Machine::with_nodes(3);
+    // Invitation 1 admits host key 10, with metadata node key 11 and storage node key 12 (node 4).
     invite(&mut machine, 1, InvitedRole::Metadata, 1);
     let command = enrolment(1, 10, &[(Role::Metadata, 11), (Role::Storage, 12)]);
     let holders = machine.apply(command.clone()).unwrap().holders;
@@ -64,12 +67,15 @@ fn a_replaced_key_of_a_metadata_node_and_the_key_of_a_removed_node_do_not_join_a
     machine.once(SetNodeMode { node: NodeId(4), mode: NodeMode::Removed }).unwrap();
     assert_eq!(machine.apply(command.clone()), Err(Refusal::NodeRemoved));
 
+    // Key 13 replaces the metadata node's key.
     machine
         .apply(RecordHolder { key: KeyId([13; 16]), holder: KeyHolder::clone(&holders[1]) })
         .unwrap();
     assert_eq!(machine.apply(command), Err(Refusal::Revoked));
 }
 
+/// `TakeClaims` revokes a session's hold on a file only if the hold exists and its user lost the
+/// right.
 #[test]
 fn the_leader_cannot_take_a_claim_that_is_allowed_or_gone() {
     let mut machine = Machine::checked();
@@ -89,11 +95,13 @@ fn the_leader_cannot_take_a_claim_that_is_allowed_or_gone() {
         sessions.into_iter().chain([SessionId(99)]).map(|session| (session, inode)).collect();
     machine.apply(TakeClaims { claims }).unwrap();
     assert_eq!(
-        (machine.rows_of(CLAIMED_BY.number()), machine.rows_of(LOST_CLAIMS.number())),
+        (machine.row_count(CLAIMED_BY.number()), machine.row_count(LOST_CLAIMS.number())),
         (2, 0)
     );
 }
 
+/// Without the list right, a change by inode id does not reveal the name. A quota on an unknown
+/// inode fails.
 #[test]
 fn a_user_learns_no_name_from_a_change_by_id_and_cannot_limit_what_is_missing() {
     let mut machine = Machine::checked();
@@ -152,10 +160,12 @@ fn an_idle_upload_through_a_gateway_expires_early() {
                 ..ReclaimSpace::default()
             })
             .unwrap();
-        assert_eq!(machine.totals()[2], open_uploads);
+        let [_, _, upload_count, _] = machine.totals();
+        assert_eq!(upload_count, open_uploads);
     }
 }
 
+/// Changing only a file's user, and then only its group, keeps both changes.
 #[test]
 fn changes_of_only_the_user_and_of_only_the_group_both_stay() {
     let mut machine = Machine::checked();
@@ -175,6 +185,7 @@ fn changes_of_only_the_user_and_of_only_the_group_both_stay() {
 #[test]
 fn the_maintenance_of_a_metadata_node_ends_at_its_time_or_when_it_is_cancelled() {
     let mut machine = Machine::checked();
+    // Puts a node in maintenance until a time (0 cancels it), and returns all nodes in maintenance.
     let excuse = |machine: &mut Machine, node, until| {
         machine
             .apply(ExcuseMembers {

@@ -11,7 +11,7 @@ use crate::wire::membership::{CopyOrder, CopyReason, OrderMark, OrderOutcome, Re
 ///
 /// `incarnation` is that of the target, and `replaces` names the node whose replica the new one
 /// replaces.
-pub fn made(
+pub fn copied_receipt(
     blob: BlobNumber,
     index: u32,
     target: u64,
@@ -26,11 +26,11 @@ pub fn made(
         reason: CopyReason::NodeDead,
     };
     let outcome = OrderOutcome::Done { read_back: checksum(index, 0) };
-    Receipt { copy: Some(copy), outcome, ..verified(blob, index) }
+    Receipt { copy: Some(copy), outcome, ..verified_receipt(blob, index) }
 }
 
 /// Returns the receipt with which a node confirms that its own replica is intact.
-pub fn verified(blob: BlobNumber, index: u32) -> Receipt {
+pub fn verified_receipt(blob: BlobNumber, index: u32) -> Receipt {
     let chunk = chunk_id(blob, ChunkIndex(index));
     let outcome = OrderOutcome::Done { read_back: checksum(index, 0) };
     Receipt { mark: OrderMark { term: 1, index: 1 }, chunk, epoch: Epoch(1), copy: None, outcome }
@@ -45,8 +45,8 @@ pub fn record(machine: &mut Machine, reporter: u64, receipts: Vec<Receipt>) {
 
 /// Records that node 1 copied a chunk to `target`, and that the target verified its replica.
 pub fn copy(machine: &mut Machine, blob: BlobNumber, index: u32, target: u64, incarnation: u64) {
-    record(machine, 1, vec![made(blob, index, target, incarnation, None)]);
-    record(machine, target, vec![verified(blob, index)]);
+    record(machine, 1, vec![copied_receipt(blob, index, target, incarnation, None)]);
+    record(machine, target, vec![verified_receipt(blob, index)]);
 }
 
 fn counters(machine: &Machine) -> Counters {
@@ -66,13 +66,15 @@ pub fn holders(machine: &Machine, blob: BlobNumber) -> Vec<(u64, u16, u16)> {
 fn a_copy_replaces_a_dead_nodes_copy_in_one_entry() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.upload_blob("a", 2);
+    // Each holder is (node, bit mask of held chunks, bit mask of verified chunks).
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0), (2, 0b11, 0)]);
 
+    // Node 1 copies chunk 1, and then chunk 0, to node 4, in place of node 2's replicas.
     machine.now = 5;
-    record(&mut machine, 1, vec![made(blob, 1, 4, 1, Some(2))]);
+    record(&mut machine, 1, vec![copied_receipt(blob, 1, 4, 1, Some(2))]);
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0b10), (2, 0b01, 0), (4, 0b10, 0)]);
 
-    record(&mut machine, 1, vec![made(blob, 0, 4, 1, Some(2))]);
+    record(&mut machine, 1, vec![copied_receipt(blob, 0, 4, 1, Some(2))]);
     assert_eq!(
         holders(&machine, blob),
         [(1, 0b11, 0b11), (4, 0b11, 0)],
@@ -108,10 +110,16 @@ fn a_copy_replaces_a_dead_nodes_copy_in_one_entry() {
 fn a_repeated_receipt_counts_once_and_removes_no_other_copy() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.upload_blob("a", 1);
-    record(&mut machine, 1, vec![made(blob, 0, 4, 1, None)]);
+    // The chunk is on nodes 1 and 2, and is copied to node 4.
+    record(&mut machine, 1, vec![copied_receipt(blob, 0, 4, 1, None)]);
     let before = machine.locate(blob);
 
-    record(&mut machine, 1, vec![made(blob, 0, 4, 1, None), made(blob, 0, 4, 1, Some(2))]);
+    // Repeat the receipt twice, the second time asking to drop node 2's replica.
+    record(
+        &mut machine,
+        1,
+        vec![copied_receipt(blob, 0, 4, 1, None), copied_receipt(blob, 0, 4, 1, Some(2))],
+    );
     assert_eq!(
         machine.locate(blob),
         before,
@@ -125,19 +133,20 @@ fn a_repeated_receipt_counts_once_and_removes_no_other_copy() {
 fn obsolete_receipts_are_ignored() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.upload_blob("a", 1);
+    // Node 4 restarts, so its incarnation 1 is obsolete.
     machine.register(4, 50, 4).unwrap();
     let rows_before =
         machine.state.pairs.iter().filter(|(key, _)| key[0] != COUNTERS.number()).count();
 
-    let valid_receipt = made(blob, 0, 3, 1, None);
+    let valid_receipt = copied_receipt(blob, 0, 3, 1, None);
     let wrong_checksum = OrderOutcome::Done { read_back: checksum(0, 7) };
     for (why, receipt) in [
         ("an older epoch", Receipt { epoch: Epoch(9), ..valid_receipt.clone() }),
         ("other bytes", Receipt { outcome: wrong_checksum, ..valid_receipt.clone() }),
-        ("a target that has started anew since", made(blob, 0, 4, 1, None)),
-        ("a target that never was", made(blob, 0, 9, 1, None)),
-        ("a chunk that never was", made(blob, 5, 3, 1, None)),
-        ("a file that never was", made(BlobNumber(77), 0, 3, 1, None)),
+        ("a target that has started anew since", copied_receipt(blob, 0, 4, 1, None)),
+        ("a target that never was", copied_receipt(blob, 0, 9, 1, None)),
+        ("a chunk that never was", copied_receipt(blob, 5, 3, 1, None)),
+        ("a file that never was", copied_receipt(BlobNumber(77), 0, 3, 1, None)),
         (
             "a target that failed",
             Receipt { outcome: OrderOutcome::TargetFailed, ..valid_receipt.clone() },
@@ -153,6 +162,7 @@ fn obsolete_receipts_are_ignored() {
     ] {
         let passed_over = counters(&machine).receipts_passed_over;
         record(&mut machine, 1, vec![receipt]);
+        // Each holder is (node, bit mask of held chunks, bit mask of verified chunks).
         assert_eq!(holders(&machine, blob), [(1, 1, 0), (2, 1, 0)], "{why}");
         assert_eq!(counters(&machine).receipts_passed_over, passed_over + 1, "{why}");
     }
@@ -169,6 +179,7 @@ fn obsolete_receipts_are_ignored() {
 fn receipts_of_an_old_incarnation_or_an_unknown_node_are_refused() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.upload_blob("a", 1);
+    // Node 1 restarts, so its incarnation 1 is obsolete.
     machine.register(1, 50, 1).unwrap();
     let command_from = |reporter, receipts| RecordReceipts {
         reporter: NodeId(reporter),
@@ -177,12 +188,12 @@ fn receipts_of_an_old_incarnation_or_an_unknown_node_are_refused() {
     };
 
     assert_eq!(
-        machine.apply(command_from(1, vec![made(blob, 0, 3, 1, None)])),
+        machine.apply(command_from(1, vec![copied_receipt(blob, 0, 3, 1, None)])),
         Err(Refusal::StaleIncarnation)
     );
     assert_eq!(machine.apply(command_from(9, vec![])), Err(Refusal::StaleIncarnation));
 
-    let too_many = vec![made(blob, 0, 3, 1, None); REPORTS_PER_HEARTBEAT_MAX + 1];
+    let too_many = vec![copied_receipt(blob, 0, 3, 1, None); REPORTS_PER_HEARTBEAT_MAX + 1];
     assert_eq!(machine.apply(command_from(2, too_many)), Err(Refusal::Malformed));
 }
 
@@ -191,7 +202,8 @@ fn copies_are_verified_until_their_node_restarts() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.upload_blob("a", 2);
 
-    record(&mut machine, 2, vec![verified(blob, 0), verified(blob, 1)]);
+    record(&mut machine, 2, vec![verified_receipt(blob, 0), verified_receipt(blob, 1)]);
+    // Each holder is (node, bit mask of held chunks, bit mask of verified chunks).
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0), (2, 0b11, 0b11)]);
 
     // Node 2 restarts with the same store.
@@ -202,10 +214,10 @@ fn copies_are_verified_until_their_node_restarts() {
         "the copies stay, what was checked lapses"
     );
 
-    record(&mut machine, 2, vec![verified(blob, 1)]);
+    record(&mut machine, 2, vec![verified_receipt(blob, 1)]);
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0), (2, 0b11, 0b10)]);
 
-    record(&mut machine, 3, vec![verified(blob, 1)]);
+    record(&mut machine, 3, vec![verified_receipt(blob, 1)]);
     assert_eq!(holders(&machine, blob).len(), 2, "who holds nothing verifies nothing");
     assert_eq!(
         receipts(&machine.state, None, 9).unwrap(),
@@ -218,15 +230,16 @@ fn copies_are_verified_until_their_node_restarts() {
 fn a_copy_that_its_node_reports_as_damaged_is_removed_or_kept_as_bad_if_it_is_the_last() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.upload_blob("a", 1);
-    let damaged = |outcome| Receipt { outcome, ..verified(blob, 0) };
+    let damaged = |outcome| Receipt { outcome, ..verified_receipt(blob, 0) };
 
     record(&mut machine, 3, vec![damaged(OrderOutcome::SourceDamaged)]);
     assert_eq!(holders(&machine, blob).len(), 2, "it had none");
 
     record(&mut machine, 2, vec![damaged(OrderOutcome::SourceDamaged)]);
+    // Each holder is (node, bit mask of held chunks, bit mask of verified chunks).
     assert_eq!(holders(&machine, blob), [(1, 1, 0)]);
 
-    record(&mut machine, 1, vec![verified(blob, 0)]);
+    record(&mut machine, 1, vec![verified_receipt(blob, 0)]);
     assert_eq!(holders(&machine, blob), [(1, 1, 1)]);
 
     record(&mut machine, 1, vec![damaged(OrderOutcome::SourceMissing)]);
@@ -264,7 +277,7 @@ fn a_bad_copy_is_checked_once_after_each_start_and_counts_again_if_it_is_intact(
         &mut machine,
         1,
         vec![
-            Receipt { outcome: damage_receipt.outcome, ..verified(blob, 0) },
+            Receipt { outcome: damage_receipt.outcome, ..verified_receipt(blob, 0) },
             damage_receipt.clone(),
         ],
     );
@@ -274,11 +287,11 @@ fn a_bad_copy_is_checked_once_after_each_start_and_counts_again_if_it_is_intact(
     machine.register(1, 50, 1).unwrap();
     assert_eq!(copies(&machine), [(1, false, Some(BadCopy::Unchecked))]);
 
-    record(&mut machine, 1, vec![verified(blob, 0)]);
+    record(&mut machine, 1, vec![verified_receipt(blob, 0)]);
     assert_eq!(copies(&machine), [(1, true, None)]);
 
     record(&mut machine, 1, vec![damage_receipt]);
-    record(&mut machine, 2, vec![made(blob, 0, 2, 1, None)]);
+    record(&mut machine, 2, vec![copied_receipt(blob, 0, 2, 1, None)]);
     assert_eq!(copies(&machine), [(2, true, None)], "a better copy takes its place");
 }
 
@@ -289,9 +302,15 @@ fn a_node_that_lost_its_store_can_get_its_copy_back() {
 
     // Node 2 returns with a new store.
     machine.register(2, 51, 777).unwrap();
+    // Each holder is (node, bit mask of held chunks, bit mask of verified chunks).
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0)]);
 
-    record(&mut machine, 1, vec![made(blob, 0, 2, 2, Some(2)), made(blob, 1, 3, 1, Some(2))]);
+    // Chunk 0 is copied back to node 2, and chunk 1 to node 3. Both replace node 2's lost replicas.
+    record(
+        &mut machine,
+        1,
+        vec![copied_receipt(blob, 0, 2, 2, Some(2)), copied_receipt(blob, 1, 3, 1, Some(2))],
+    );
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0b11), (2, 0b01, 0), (3, 0b10, 0)]);
 }
 
@@ -300,13 +319,15 @@ fn copies_that_replace_each_other_both_count() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.upload_blob("a", 1);
     copy(&mut machine, blob, 0, 3, 1);
+    // Nodes 2 and 3 return with empty stores.
     machine.register(2, 51, 777).unwrap();
     machine.register(3, 51, 778).unwrap();
+    // Each holder is (node, bit mask of held chunks, bit mask of verified chunks).
     assert_eq!(holders(&machine, blob), [(1, 1, 1)], "both stores went");
 
     // Each new replica replaces the other node's lost one.
     let replacement = |target, replaced| {
-        let made = made(blob, 0, target, 2, Some(replaced));
+        let made = copied_receipt(blob, 0, target, 2, Some(replaced));
         let copy = made.copy.map(|copy| CopyOrder { reason: CopyReason::StoreLost, ..copy });
         Receipt { copy, ..made }
     };
@@ -329,11 +350,12 @@ fn copies_that_replace_each_other_both_count() {
 fn the_newest_receipts_are_kept() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.upload_blob("a", 1);
-    record(&mut machine, 1, vec![made(blob, 0, 3, 1, None)]);
+    // Record receipt 0, and skip ahead so that the next receipt pushes it out of the queue.
+    record(&mut machine, 1, vec![copied_receipt(blob, 0, 3, 1, None)]);
     machine.tamper(|state| RECEIPTS.skip_to(state, RECEIPTS_KEPT_MAX).unwrap());
     assert!(RECEIPTS.referred(&machine.state, 0).is_ok());
 
-    record(&mut machine, 1, vec![made(blob, 0, 4, 1, Some(2))]);
+    record(&mut machine, 1, vec![copied_receipt(blob, 0, 4, 1, Some(2))]);
     assert!(RECEIPTS.referred(&machine.state, 0).is_err());
     let numbers: Vec<u64> =
         receipts(&machine.state, None, 9).unwrap().iter().map(|(number, _)| *number).collect();
@@ -342,7 +364,7 @@ fn the_newest_receipts_are_kept() {
 
 #[test]
 fn an_entry_full_of_receipts_fits_the_log() {
-    let receipt = made(BlobNumber(u64::MAX), 15, u64::MAX, u64::MAX, Some(u64::MAX));
+    let receipt = copied_receipt(BlobNumber(u64::MAX), 15, u64::MAX, u64::MAX, Some(u64::MAX));
     let mark = OrderMark { term: u64::MAX, index: u64::MAX };
     let receipt = Receipt { mark, epoch: Epoch(u32::MAX), ..receipt };
     let receipts = vec![receipt; REPORTS_PER_HEARTBEAT_MAX];

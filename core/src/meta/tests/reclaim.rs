@@ -198,7 +198,7 @@ fn an_upload_expires_after_a_time_without_progress() {
     machine.apply(Tick).unwrap();
     assert_eq!(expired_uploads(&machine.state, false, None).unwrap().0, []);
 
-    // One upload makes progress just before it would expire.
+    // Just before it would expire, `busy` (nonce 2) reports a chunk and allocates its next group.
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
     machine
         .allocate(
@@ -216,13 +216,16 @@ fn an_upload_expires_after_a_time_without_progress() {
     assert_eq!(freed(&machine), [idle]);
 
     assert_eq!(
-        machine.commit(finished(idle, 1, CHUNK.into(), reports.clone())),
+        machine.commit(finished_upload(idle, 1, CHUNK.into(), reports.clone())),
         Err(Refusal::UploadGone)
     );
-    assert!(machine.commit(finished(busy, 2, CHUNK.into(), reports)).is_ok());
-    assert_eq!(machine.totals()[2], 0);
+    assert!(machine.commit(finished_upload(busy, 2, CHUNK.into(), reports)).is_ok());
+    let [_, _, open_uploads, _] = machine.totals();
+    assert_eq!(open_uploads, 0);
 }
 
+/// The queue of freed blobs survives a recovery, but new entries get numbers unique to that
+/// recovery.
 #[test]
 fn after_a_recovery_the_list_continues_with_other_numbers() {
     let mut machine = Machine::with_nodes(3);
@@ -247,6 +250,7 @@ fn after_a_recovery_the_list_continues_with_other_numbers() {
     assert_eq!(freed(&machine), [new], "the upload that the recovery has closed is kept");
 }
 
+/// A blob that three files share is freed with the last of them, in any order of deletion.
 #[test]
 fn a_blob_is_freed_with_its_last_user_whichever_that_is() {
     for order in [["a", "b", "c"], ["c", "b", "a"], ["b", "a", "c"]] {
@@ -324,7 +328,7 @@ proptest! {
         for (name_index, change) in changes {
             let text = names[name_index];
             match (change, machine.stat(text)) {
-                (Change::Upload(bytes), _) => drop(machine.send(whole(text, Expect::Any, bytes)).unwrap()),
+                (Change::Upload(bytes), _) => drop(machine.send(new_file(text, Expect::Any, bytes)).unwrap()),
                 (Change::Append(bytes), _) => drop(machine.send(append(text, bytes)).unwrap()),
                 (Change::Purge, _) => drop(machine.purge(text)),
                 (Change::Wait(milliseconds), _) => machine.wait(milliseconds),
@@ -369,6 +373,6 @@ proptest! {
         let totals = counters(&machine.state).unwrap();
         prop_assert_eq!((totals.freed_bytes, totals.removed_bytes, machine.bytes_of(&[FREED.number()])), (0, 0, 0));
         prop_assert_eq!(machine.bytes_of(&CONTENT), 0);
-        prop_assert!(machine.rows_of(INODES.number()) <= 1, "only the root is left");
+        prop_assert!(machine.row_count(INODES.number()) <= 1, "only the root is left");
     }
 }

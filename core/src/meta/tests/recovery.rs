@@ -66,9 +66,10 @@ fn an_upload_cannot_continue_after_a_recovery() {
     let mut machine = Machine::with_nodes(3);
     let blobs: Vec<BlobNumber> =
         (0..300).map(|number| machine.open(number, &format!("open-{number}"))).collect();
+    // Closing 300 uploads takes the recovery two steps.
     assert_eq!(recover(&mut machine, 0), 2);
 
-    let commit = finished(blobs[0], UploadNonce(0).0, 0, Vec::new());
+    let commit = finished_upload(blobs[0], UploadNonce(0).0, 0, Vec::new());
     let old_request = request_key(1, 0).of(machine.commit_of(commit.clone()));
     assert_eq!(
         machine.apply(old_request),
@@ -81,6 +82,7 @@ fn an_upload_cannot_continue_after_a_recovery() {
     machine.upload("open-0", 1);
 }
 
+/// A recovery does not change how long a deleted file stays in the trash.
 #[test]
 fn a_deleted_file_can_be_restored_for_as_long_after_a_recovery() {
     let mut machine = Machine::with_nodes(3);
@@ -120,6 +122,7 @@ fn no_copy_is_verified_after_a_recovery() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.upload_blob("a", 1);
     super::receipts::copy(&mut machine, blob, 0, 3, 1);
+    // Each holder is (node, bit mask of held chunks, bit mask of verified chunks).
     assert_eq!(super::receipts::holders(&machine, blob), [(1, 1, 1), (2, 1, 0), (3, 1, 1)]);
 
     recover(&mut machine, 0);
@@ -131,6 +134,8 @@ fn no_copy_is_verified_after_a_recovery() {
     assert_eq!(super::receipts::holders(&machine, blob), [(1, 1, 0), (2, 1, 0), (3, 1, 0)]);
 }
 
+/// A recovery's history number comes from the clock, but also exceeds those that other nodes
+/// report.
 #[test]
 fn a_recovery_outranks_the_histories_of_other_nodes_whatever_the_clock_says() {
     let now = WallTime(1_800_000_000_000);

@@ -1,7 +1,7 @@
 //! Commits whose fields contradict each other. [`Machine::execute`] checks that a refusal changes
 //! nothing.
 
-use super::edit::with_file;
+use super::edit::with_100_byte_file_a;
 use super::*;
 use crate::limit::EDITED_FILE_BYTES_MAX;
 
@@ -18,14 +18,14 @@ fn of_type(text: &str, file_type: FileType, size: u64) -> CheckedCommit {
 
 #[test]
 fn every_inconsistent_commit_is_refused_and_leaves_its_upload() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let other = machine.upload("b", 1);
 
     let good = write(&file, 10..20);
     let merge = merge_of(&file, 10..20);
     let base = Some(file.revision());
-    let path_target = whole("a", Expect::Any, 10).target;
-    let nameless_target = nameless(10).target;
+    let path_target = new_file("a", Expect::Any, 10).target;
+    let nameless_target = nameless_file(10).target;
     let with_ranges = |ranges: &[EditedRange]| Commit { ranges: ranges.to_vec(), ..good.clone() };
     let ranges_with_copy = |offset| {
         vec![
@@ -67,7 +67,7 @@ fn every_inconsistent_commit_is_refused_and_leaves_its_upload() {
             Commit { target: nameless_target.clone(), expect: Expect::Any, ..good.clone() },
         ),
         ("an inode that must be absent", Commit { expect: Expect::Absent, ..good.clone() }),
-        ("a new file with a revision", Commit { expect: good.expect, ..nameless(10) }),
+        ("a new file with a revision", Commit { expect: good.expect, ..nameless_file(10) }),
         ("an append with a base", Commit { base, ..append("a", 10) }),
         ("an append with a gap", Commit { ranges: vec![range(1, 10, false)], ..append("a", 11) }),
         ("an append without a name", Commit { target: nameless_target, ..append("a", 10) }),
@@ -83,7 +83,7 @@ fn every_inconsistent_commit_is_refused_and_leaves_its_upload() {
         ("a merge that cuts", Commit { size: 99, ..merge.clone() }),
         ("a merge that extends", Commit { size: 101, ..merge }),
         ("a socket with bytes", of_type("c", FileType::Socket, 10)),
-        ("a nameless pipe with bytes", Commit { target: fifo, ..nameless(10) }),
+        ("a nameless pipe with bytes", Commit { target: fifo, ..nameless_file(10) }),
     ] {
         assert_eq!(
             machine.once(commit.with_upload(upload.clone())),
@@ -106,7 +106,7 @@ fn every_inconsistent_commit_is_refused_and_leaves_its_upload() {
 
 #[test]
 fn no_file_grows_beyond_the_limit() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let extend = |size| Commit { size, ..write(&file, 0..0) };
 
     assert_eq!(machine.send(extend(EDITED_FILE_BYTES_MAX + 1)), Err(Refusal::TooLarge));
@@ -116,7 +116,7 @@ fn no_file_grows_beyond_the_limit() {
 
 #[test]
 fn only_regular_files_can_be_edited() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let link = machine.send(of_type("d/link", FileType::Symlink, 5)).unwrap();
     let device = machine.send(of_type("d/null", FileType::CharacterDevice(259), 0)).unwrap();
     assert_eq!(
@@ -139,7 +139,7 @@ fn only_regular_files_can_be_edited() {
     assert_eq!(machine.send(write_to(InodeId(99))), Err(Refusal::NotFound));
     let base = Some(Revision { inode: machine.inode("d"), commit: file.commit });
     assert_eq!(
-        machine.send(Commit { base, ..whole("copy", Expect::Any, 0) }),
+        machine.send(Commit { base, ..new_file("copy", Expect::Any, 0) }),
         Err(Refusal::NotFound)
     );
 }

@@ -40,7 +40,7 @@ fn a_deleted_name_is_gone_and_free_again() {
 fn a_name_is_deleted_only_if_it_has_the_expected_file() {
     let mut machine = Machine::checked();
     let old = machine.upload("a/b", 1);
-    let new = machine.send(whole("a/b", Expect::Any, 1)).unwrap();
+    let new = machine.send(new_file("a/b", Expect::Any, 1)).unwrap();
 
     let mut delete = |expected| {
         machine
@@ -51,7 +51,7 @@ fn a_name_is_deleted_only_if_it_has_the_expected_file() {
         [old.inode, new.inode, new.inode].map(&mut delete),
         [Err(Refusal::NotFound), Ok(new.inode), Err(Refusal::NotFound)]
     );
-    assert_eq!(machine.rows_of(ENTRIES.number()), 0, "no name and no directory is left");
+    assert_eq!(machine.row_count(ENTRIES.number()), 0, "no name and no directory is left");
 }
 
 #[test]
@@ -121,6 +121,8 @@ fn a_refused_entry_drops_expired_outcomes_too() {
     assert!(!needs_ticks(&machine.state, ClusterTime(machine.now)).unwrap());
 }
 
+/// If a stored result is evicted early, a retry of its request gets `OutcomeUnknown` and does not
+/// run again.
 #[test]
 fn when_an_outcome_is_dropped_early_its_retry_is_refused() {
     // Either the number of outcomes or their total size reaches its limit.
@@ -131,7 +133,7 @@ fn when_an_outcome_is_dropped_early_its_retry_is_refused() {
         set_counters(machine, |counters| counters.request_bytes = REQUESTS_KEPT_BYTES_MAX)
     };
     let request =
-        |number: u64| request_key(number.into(), 10 * number).of(whole("a", Expect::Any, 0));
+        |number: u64| request_key(number.into(), 10 * number).of(new_file("a", Expect::Any, 0));
 
     for fill in [by_number as fn(&mut Machine), by_size] {
         let mut machine = Machine::with_nodes(3);

@@ -21,6 +21,7 @@ fn a_file_gets_another_name_and_keeps_everything_else() {
         (machine.names(), machine.locate(before.blob.unwrap())),
         (vec!["a/d".to_owned()], groups)
     );
+    // The totals are [files, bytes, open uploads, storage nodes].
     assert_eq!(machine.totals(), [1, before.size, 0, 3]);
 
     machine.upload("a/b", 0);
@@ -47,7 +48,7 @@ fn a_directory_moves_with_its_contents_and_empty_parents_are_deleted() {
     for (text, request) in ["p/q/t/1", "p/q/t/e/2", "p/q/t/e/f/3", "x", "y"].into_iter().zip(10..) {
         machine.delete(request, text).unwrap();
     }
-    assert_eq!(machine.rows_of(ENTRIES.number()), 0, "no name and no directory is left");
+    assert_eq!(machine.row_count(ENTRIES.number()), 0, "no name and no directory is left");
 }
 
 #[test]
@@ -158,12 +159,13 @@ fn a_repeated_move_is_executed_once() {
 fn uploads_keep_their_names_through_moves() {
     let mut machine = Machine::checked();
     machine.upload("d/old", 1);
-    let new_upload = machine.open_over(1, "d/new");
-    let replacing_upload = machine.open_over(2, "d/old");
+    let new_upload = machine.open_replacing(1, "d/new");
+    let replacing_upload = machine.open_replacing(2, "d/old");
     machine.rename(1, "d", "e").unwrap();
 
-    let commit =
-        |machine: &mut Machine, blob, nonce| machine.commit(finished(blob, nonce, 0, vec![]));
+    let commit = |machine: &mut Machine, blob, nonce| {
+        machine.commit(finished_upload(blob, nonce, 0, vec![]))
+    };
     let first = commit(&mut machine, new_upload, 1).unwrap();
     assert_eq!(first.name, name("d/new"));
 
@@ -172,8 +174,8 @@ fn uploads_keep_their_names_through_moves() {
         Err(Refusal::Replaced),
         "the expected file has another name"
     );
-    let upload = Some(CheckedUpload::Open(finished(replacing_upload, 2, 0, vec![])));
-    machine.once(whole("d/old", Expect::Absent, 0).with_upload(upload)).unwrap();
+    let upload = Some(CheckedUpload::Open(finished_upload(replacing_upload, 2, 0, vec![])));
+    machine.once(new_file("d/old", Expect::Absent, 0).with_upload(upload)).unwrap();
     assert_eq!(machine.names(), ["d/new", "d/old", "e/old"]);
 
     machine.rename(2, "d/new", "f").unwrap();
@@ -184,16 +186,17 @@ fn uploads_keep_their_names_through_moves() {
     );
 
     // An upload does not replace a different file that was moved to its name meanwhile.
-    let replacing_upload = machine.open_over(3, "d/old");
+    let replacing_upload = machine.open_replacing(3, "d/old");
     machine.delete(3, "d/old").unwrap();
     machine.rename(4, "e/old", "d/old").unwrap();
     assert_eq!(commit(&mut machine, replacing_upload, 3), Err(Refusal::Replaced));
 }
 
+/// A move can replace a file only with a file, and an empty directory only with a directory.
 #[test]
 fn a_move_replaces_only_its_own_kind() {
     let mut machine = Machine::checked();
-    let file = machine.send(whole("a", Expect::Absent, 100)).unwrap();
+    let file = machine.send(new_file("a", Expect::Absent, 100)).unwrap();
     let old = machine.upload("d/b", 1);
     machine.upload("e/c", 0);
     machine.make_directory(1, "empty").unwrap();
@@ -211,6 +214,7 @@ fn a_move_replaces_only_its_own_kind() {
     assert_eq!([replace("d", "e"), replace("a", "d/b")], [Err(Refusal::DirectoryNotEmpty), Ok(())]);
     assert_eq!(replace("e", "empty"), Ok(()));
 
+    // The totals are [files, bytes, open uploads, storage nodes].
     assert_eq!((machine.inode("d/b"), machine.totals()), (file.inode, [2, 100, 0, 3]));
     assert_eq!(machine.trash(), ["d/b replaced", "empty/ replaced"]);
     assert_eq!(machine.by_id(old.inode).unwrap().links, 0);
@@ -275,7 +279,7 @@ fn a_move_that_makes_a_name_too_long_is_refused() {
         Ok(MovedName::Directory)
     );
 
-    // Its new parents record the long name too.
+    // The new parent directories also track that longest name, which limits their own moves.
     assert_eq!(
         machine.rename(2, &near_limit(&long_path(&[70])), &near_limit(&"z".repeat(71))),
         Err(Refusal::NameTooLong)
@@ -329,11 +333,11 @@ proptest! {
 
         let mut machine = Machine::with_nodes(0);
         for file_name in files.iter().filter_map(|parts| FileName::new(text(parts)).ok()) {
-            let _ = machine.once(whole(&file_name.to_string(), Expect::Absent, 0));
+            let _ = machine.once(new_file(&file_name.to_string(), Expect::Absent, 0));
         }
 
-        // Track an upper bound of the name lengths that directories record, which includes names
-        // that they no longer have.
+        // Each directory records the longest name that was ever below it. `bound` is an upper limit
+        // for those lengths.
         let mut bound = machine.names().iter().map(|name| name.len() - near_limit("").len()).max().unwrap_or(0);
         for ((pick, depth, to), request) in moves.iter().zip(1..) {
             let names = machine.names();

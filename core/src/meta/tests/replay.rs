@@ -101,6 +101,8 @@ impl RecordedLog {
     }
 }
 
+/// Replays each release's logs, which must give the recorded results and cover every command and
+/// refusal.
 #[test]
 fn the_logs_of_each_release_cover_apply_and_give_the_same_changes_and_results() {
     for release in

@@ -80,10 +80,12 @@ fn the_same_chunk_reported_again_adds_holders_and_counts_once() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.open(1, "a");
 
+    // Chunk 0 is reported on nodes 1 and 2, and then on nodes 2 and 3.
     submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
     submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[2, 3])])]).unwrap();
-    machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
+    machine.commit(finished_upload(blob, 1, u64::from(CHUNK), vec![])).unwrap();
 
+    // Each pair is (node, bit mask of the chunks that it holds).
     assert_eq!(held_chunks(&machine, blob), [(1, 1), (2, 1), (3, 1)]);
 }
 
@@ -91,6 +93,7 @@ fn the_same_chunk_reported_again_adds_holders_and_counts_once() {
 fn a_chunk_of_an_old_epoch_is_refused_unless_it_was_recorded_then() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.open(1, "a");
+    // Report chunk 0 in epoch 1, then place the group again in epoch 2.
     submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
     machine.allocate(allocate_request(blob, 1, 0, 2), &[2, 3]).unwrap();
 
@@ -106,7 +109,8 @@ fn a_chunk_of_an_old_epoch_is_refused_unless_it_was_recorded_then() {
         Err(stale)
     );
 
-    machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
+    machine.commit(finished_upload(blob, 1, u64::from(CHUNK), vec![])).unwrap();
+    // Each pair is (node, bit mask of the chunks that it holds).
     assert_eq!(held_chunks(&machine, blob), [(2, 1), (3, 1)]);
     let group = &machine.locate(blob)[0];
     assert_eq!(
@@ -120,19 +124,23 @@ fn chunks_of_one_group_keep_the_epochs_under_which_they_were_written() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.open(1, "a");
 
+    // Chunks 0 and 2 are written in epoch 1. Chunk 1 follows in epoch 2, on nodes 4 and 2.
     let mut request = allocate_request(blob, 1, 0, 2);
     request.reports =
         vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(2, CHUNK, 0, &[1, 3])])];
     machine.allocate(request, &[4, 2]).unwrap();
     submit(&mut machine, blob, vec![report(0, 2, vec![chunk(1, CHUNK, 0, &[4, 2])])]).unwrap();
-    machine.commit(finished(blob, 1, 3 * u64::from(CHUNK), vec![])).unwrap();
+    machine.commit(finished_upload(blob, 1, 3 * u64::from(CHUNK), vec![])).unwrap();
 
     let group = &machine.locate(blob)[0];
     let chunks: Vec<_> = group.chunks.iter().map(|chunk| (chunk.epoch.0, chunk.checksum)).collect();
     assert_eq!(chunks, [(1, checksum(0, 0)), (2, checksum(1, 0)), (1, checksum(2, 0))]);
+    // Each pair is (node, bit mask of the chunks that it holds).
     assert_eq!(held_chunks(&machine, blob), [(1, 0b101), (2, 0b011), (3, 0b100), (4, 0b010)]);
 }
 
+/// Chunk 0 has 100 bytes in epoch 1. Epoch 2 rewrites it in full, so chunk 1 can be the short last
+/// one.
 #[test]
 fn the_short_chunk_may_become_full_under_a_newer_epoch() {
     let mut machine = Machine::with_nodes(3);
@@ -143,7 +151,7 @@ fn the_short_chunk_may_become_full_under_a_newer_epoch() {
 
     let chunks = vec![chunk(0, CHUNK, 1, &[1, 2]), chunk(1, 7, 0, &[1, 2])];
     submit(&mut machine, blob, vec![report(0, 2, chunks)]).unwrap();
-    machine.commit(finished(blob, 1, u64::from(CHUNK) + 7, vec![])).unwrap();
+    machine.commit(finished_upload(blob, 1, u64::from(CHUNK) + 7, vec![])).unwrap();
 }
 
 #[test]
@@ -169,7 +177,8 @@ fn late_copies_are_added_to_open_and_committed_files() {
         late_report(BlobNumber(77), 1, chunk(0, CHUNK, 0, &[1, 3])),
     ];
     assert_eq!(record(&mut machine, invalid_reports.clone()), Ok(()));
-    machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
+    machine.commit(finished_upload(blob, 1, u64::from(CHUNK), vec![])).unwrap();
+    // Each pair is (node, bit mask of the chunks that it holds).
     assert_eq!(held_chunks(&machine, blob), [(1, 1), (2, 1)]);
 
     assert_eq!(record(&mut machine, invalid_reports), Ok(()));
@@ -187,6 +196,7 @@ fn late_copies_are_added_to_open_and_committed_files() {
 #[test]
 fn late_reports_of_an_old_incarnation_or_an_unknown_node_are_refused() {
     let mut machine = Machine::with_nodes(3);
+    // Node 1 restarts, so its incarnation 1 is obsolete.
     machine.register(1, 99, 1).unwrap();
     assert_eq!(record(&mut machine, vec![]), Err(Refusal::StaleIncarnation));
 
@@ -203,6 +213,7 @@ fn late_reports_of_an_old_incarnation_or_an_unknown_node_are_refused() {
 fn copies_on_a_store_that_is_gone_do_not_count() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.upload_blob("a", 2);
+    // Each pair is (node, bit mask of the chunks that it holds).
     assert_eq!(held_chunks(&machine, blob), [(1, 0b11), (2, 0b11)]);
 
     machine.register(2, 50, 2).unwrap();
@@ -237,11 +248,12 @@ fn a_late_report_of_an_old_store_does_not_hide_the_copies_on_the_new_one() {
     submit(&mut machine, blob, vec![report(0, 2, vec![chunk(1, CHUNK, 0, &[2, 3])])]).unwrap();
 
     record(&mut machine, vec![late_report(blob, 1, chunk(0, CHUNK, 0, &[2, 3]))]).unwrap();
-    machine.commit(finished(blob, 1, 2 * u64::from(CHUNK), vec![])).unwrap();
+    machine.commit(finished_upload(blob, 1, 2 * u64::from(CHUNK), vec![])).unwrap();
+    // Each pair is (node, bit mask of the chunks that it holds).
     assert_eq!(held_chunks(&machine, blob), [(1, 0b01), (2, 0b10), (3, 0b11)]);
 }
 
-/// Tests guarantee A59.
+/// Only the node that received a chunk from the client may report its replicas (guarantee A59).
 #[test]
 fn only_the_primary_of_a_chunk_may_report_it_late() {
     let mut machine = Machine::with_nodes(4);
@@ -252,7 +264,7 @@ fn only_the_primary_of_a_chunk_may_report_it_late() {
             RecordCopies { reporter: NodeId(reporter), incarnation: Incarnation(1), reports };
         assert_eq!(machine.apply(command), Ok(()));
     };
-    let commit = finished(
+    let commit = finished_upload(
         blob,
         1,
         2 * u64::from(CHUNK),
@@ -276,6 +288,7 @@ fn only_the_primary_of_a_chunk_may_report_it_late() {
     for other in [1, 3, 4] {
         report_from(&mut machine, other, &[3]);
     }
+    // Each pair is (node, bit mask of the chunks that it holds).
     assert_eq!(
         held_chunks(&machine, blob),
         [(1, 0b11), (2, 0b11)],
@@ -293,10 +306,10 @@ fn a_late_report_does_not_replace_a_chunk_that_was_written_again() {
     submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
     machine.allocate(allocate_request(blob, 1, 0, 2), &[1, 2, 3]).unwrap();
 
-    // An interrupted run of the client wrote different content in the new epoch. Its replicas
-    // become durable only now.
+    // An interrupted client wrote different content for chunk 0 in epoch 2, which node 1 reports
+    // only now. The chunk from epoch 1 must stay.
     record(&mut machine, vec![late_report(blob, 2, chunk(0, CHUNK, 1, &[1, 2]))]).unwrap();
-    machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
+    machine.commit(finished_upload(blob, 1, u64::from(CHUNK), vec![])).unwrap();
 
     let chunks = &machine.locate(blob)[0].chunks;
     assert_eq!((chunks[0].epoch, chunks[0].checksum), (Epoch(1), chunk(0, CHUNK, 0, &[]).checksum));

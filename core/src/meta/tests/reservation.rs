@@ -2,7 +2,7 @@
 
 use super::super::commit::small_file::preparation_state;
 use super::super::inode::usage;
-use super::quota::{bytes, excess, files};
+use super::quota::{assert_over_quota, bytes, files};
 use super::recovery::recover;
 use super::*;
 use crate::limit::{CHUNK_BYTES_MAX, UNREPORTED_BYTES_MAX};
@@ -30,9 +30,10 @@ fn reserved(machine: &Machine, text: &str) -> (i128, i128) {
 
 /// Returns a finished upload that consists of one chunk of `size` bytes.
 fn one_chunk(blob: BlobNumber, nonce: u128, size: u32) -> FinishedUpload {
-    finished(blob, nonce, size.into(), vec![report(0, 1, vec![chunk(0, size, 0, &[1, 2])])])
+    finished_upload(blob, nonce, size.into(), vec![report(0, 1, vec![chunk(0, size, 0, &[1, 2])])])
 }
 
+/// Of 100 concurrent uploads, the quota admits ten, and all ten can then commit.
 #[test]
 fn of_a_hundred_uploads_at_once_only_those_open_that_fit_and_all_of_these_commit() {
     for quota in [bytes(1050), files(10)] {
@@ -41,15 +42,17 @@ fn of_a_hundred_uploads_at_once_only_those_open_that_fit_and_all_of_these_commit
             |nonce| Some((announce(&mut machine, nonce, &format!("q/{nonce}"), 100).ok()?, nonce));
         let uploads: Vec<_> = (0..100).filter_map(open).collect();
         assert_eq!((uploads.len(), reserved(&machine, "q")), (10, (1000, 10)));
-        assert_eq!(excess(machine.store("q/small", 51)).used, 0);
+        assert_eq!(assert_over_quota(machine.store("q/small", 51)).used, 0);
 
         for (blob, nonce) in uploads {
             machine.commit(one_chunk(blob, nonce, 100)).unwrap();
         }
+        // The usage is (bytes, files).
         assert_eq!((machine.used("q"), reserved(&machine, "q")), ((1000, 10), (0, 0)));
     }
 }
 
+/// An upload that announces 1 byte is still charged for all the chunks that it reports.
 #[test]
 fn reported_bytes_are_reserved_whatever_was_announced() {
     let mut machine = Machine::with_quota(bytes(2 * BYTES));
@@ -61,7 +64,7 @@ fn reported_bytes_are_reserved_whatever_was_announced() {
             .allocate(AllocateGroup { reports, ..allocate_request(blob, 1, group, 1) }, &[1, 2, 3])
     };
 
-    excess(next_group(&mut machine, 1, 3));
+    assert_over_quota(next_group(&mut machine, 1, 3));
     next_group(&mut machine, 1, 2).unwrap();
     assert_eq!(reserved(&machine, "q"), (2 * i128::from(CHUNK), 1));
 
@@ -73,22 +76,23 @@ fn reported_bytes_are_reserved_whatever_was_announced() {
     let late = RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports };
     machine.execute(Entry { caller: Caller::Cluster, ..machine.entry(late) }).unwrap();
     assert_eq!(reserved(&machine, "q").0, 2 * i128::from(CHUNK), "the quota has not admitted it");
-    excess(next_group(&mut machine, 2, 0));
+    assert_over_quota(next_group(&mut machine, 2, 0));
 }
 
+/// Only one upload at a time may use the quota of the file that it will replace.
 #[test]
 fn a_file_that_is_to_be_replaced_is_credited_once() {
     let mut machine = Machine::with_quota(Quota { bytes: Some(100), files: Some(2) });
     machine.store("q/a", 90).unwrap();
 
-    excess(announce(&mut machine, 1, "q/a", 101));
+    assert_over_quota(announce(&mut machine, 1, "q/a", 101));
     let blob = announce(&mut machine, 1, "q/a", 100).unwrap();
-    excess(announce(&mut machine, 2, "q/a", 1));
+    assert_over_quota(announce(&mut machine, 2, "q/a", 1));
 
-    // The credit does not apply if the upload is committed under another name.
-    let other_commit = whole("q/b", Expect::Any, 100)
+    // If the upload is committed under another name, the old file stays and the quota is exceeded.
+    let other_commit = new_file("q/b", Expect::Any, 100)
         .with_upload(Some(CheckedUpload::Open(one_chunk(blob, 1, 100))));
-    excess(machine.once(other_commit));
+    assert_over_quota(machine.once(other_commit));
     machine.commit(one_chunk(blob, 1, 100)).unwrap();
 
     // Even above its quota, the directory allows one smaller replacement.
@@ -97,7 +101,7 @@ fn a_file_that_is_to_be_replaced_is_credited_once() {
     machine.wait(crate::limit::PURGE_DELAY_MS);
     machine.reclaim_all();
     announce(&mut machine, 3, "q/a", 60).unwrap();
-    excess(announce(&mut machine, 4, "q/a", 60));
+    assert_over_quota(announce(&mut machine, 4, "q/a", 60));
 }
 
 #[test]
@@ -108,9 +112,11 @@ fn a_small_file_is_refused_before_its_bytes_are_sent() {
         |size| PrepareBlob { target: target.clone(), chunk_size, replication: None, size };
 
     query(preparation_state(&machine.state, &prepare(100))).unwrap();
-    excess(query(preparation_state(&machine.state, &prepare(101))));
+    assert_over_quota(query(preparation_state(&machine.state, &prepare(101))));
 }
 
+/// A commit, abort, expiry or recovery releases an upload's reserved quota, even if its directory
+/// moved.
 #[test]
 fn each_end_of_an_upload_gives_back_its_reservation_also_after_a_move() {
     let ends: [fn(&mut Machine, BlobNumber); 4] = [
@@ -137,7 +143,7 @@ fn each_end_of_an_upload_gives_back_its_reservation_also_after_a_move() {
 
         end(&mut machine, blob);
         assert_eq!(
-            [CHARGES.number(), ALLOTMENTS.number()].map(|table| machine.rows_of(table)),
+            [CHARGES.number(), ALLOTMENTS.number()].map(|table| machine.row_count(table)),
             [0, 0]
         );
     }
@@ -147,6 +153,7 @@ fn each_end_of_an_upload_gives_back_its_reservation_also_after_a_move() {
 fn an_aborted_upload_is_freed_unless_another_run_has_resumed_it() {
     let mut machine = Machine::with_quota(bytes(100));
     let blob = announce(&mut machine, 1, "q/a", 70).unwrap();
+    // Resuming changes the upload's nonce from 1 to 2, so only nonce 2 can abort it.
     machine.resume(resume_over(2, "q/a", 70)).unwrap();
 
     let abort = |machine: &mut Machine, nonce| {
@@ -161,6 +168,8 @@ fn an_aborted_upload_is_freed_unless_another_run_has_resumed_it() {
     assert_eq!(machine.apply(AbortUpload { blob: committed_blob, nonce: None }), Ok(false));
 }
 
+/// A user gets no more placements while too many of her placed bytes are not yet reported as
+/// stored.
 #[test]
 fn a_user_gets_storage_nodes_for_a_limited_number_of_unreported_bytes() {
     let mut machine = Machine::checked();
@@ -198,6 +207,8 @@ fn a_user_gets_storage_nodes_for_a_limited_number_of_unreported_bytes() {
     as_user(&mut machine, "eve", open(2)).unwrap();
 }
 
+/// Chunks that mallory stores without reporting them count against her own limit, not the shared
+/// quota.
 #[test]
 fn chunks_that_only_storage_nodes_report_count_for_their_user_and_not_for_its_neighbours() {
     let mut machine = Machine::with_quota(bytes(3 * BYTES));
@@ -226,5 +237,5 @@ fn chunks_that_only_storage_nodes_report_count_for_their_user_and_not_for_its_ne
     let key = ("mallory".to_owned(), inspect::Resource::UnreportedBytes);
     assert_eq!(ALLOTMENTS.get(&machine.state, key).unwrap(), Some(16 * BYTES));
     machine.store("q/alice", 3 * BYTES).unwrap();
-    excess(machine.allocate(allocate_request(blob, 1, 1, 1), &[1, 2, 3]));
+    assert_over_quota(machine.allocate(allocate_request(blob, 1, 1, 1), &[1, 2, 3]));
 }

@@ -58,13 +58,13 @@ fn a_resumed_upload_is_closed_to_its_earlier_run() {
     let last_reports = |epoch| {
         vec![report(1, epoch, (16..20).map(|index| chunk(index, CHUNK, 0, &[2, 3])).collect())]
     };
-    let late_commit = machine.commit(finished(blob, 1, SIZE, last_reports(1)));
+    let late_commit = machine.commit(finished_upload(blob, 1, SIZE, last_reports(1)));
     assert_eq!(late_commit.unwrap_err(), Refusal::UploadGone);
     assert_eq!(locate_from(&machine, blob, 1, 0).unwrap_err(), Refusal::UploadGone);
 
     // The new run, with nonce 2, completes it.
     machine.allocate(allocate_request(blob, 2, 1, 2), &[2, 3]).unwrap();
-    let info = machine.commit(finished(blob, 2, SIZE, last_reports(2))).unwrap();
+    let info = machine.commit(finished_upload(blob, 2, SIZE, last_reports(2))).unwrap();
     assert_eq!((info.blob, info.size), (Some(blob), SIZE));
 
     assert_no_takeover(&mut machine, resume_request(3, "b", SIZE), FoundUpload::Nothing);
@@ -113,6 +113,8 @@ fn only_an_upload_of_the_same_source_with_the_same_parameters_is_resumed() {
     );
 }
 
+/// If the client compares the content itself, it may resume although the source's mtime has
+/// changed.
 #[test]
 fn a_source_that_is_compared_may_have_another_modification_time() {
     let mut machine = Machine::with_nodes(3);
@@ -153,6 +155,7 @@ fn the_newest_open_upload_is_resumed() {
     let mut machine = Machine::with_nodes(3);
     let older = open(&mut machine, 1, "a");
     let newer = open(&mut machine, 2, "a");
+    // The newest upload states no size, so it cannot match.
     machine.create(create_request(3, "a"), &[1, 2, 3]).unwrap();
     let resumed_blob = |outcome| match outcome {
         FoundUpload::Resumed(resumed) => resumed.blob,
@@ -177,6 +180,7 @@ fn the_newest_open_upload_is_resumed() {
 fn the_search_for_an_upload_to_resume_is_limited() {
     let mut machine = Machine::with_nodes(3);
     open(&mut machine, 1, "a");
+    // Hide that upload behind newer ones that state no size, and so do not match.
     for nonce in 0..RESUME_CANDIDATES_MAX as u128 {
         machine.create(create_request(100 + nonce, "a"), &[1, 2, 3]).unwrap();
     }
@@ -191,7 +195,7 @@ fn the_search_for_an_upload_to_resume_is_limited() {
 #[test]
 fn later_uploads_of_the_same_name_do_not_hide_an_upload() {
     let mut machine = Machine::with_nodes(3);
-    let blobs = Vec::from_iter((0..300).map(|nonce| machine.open_over(nonce, "a")));
+    let blobs = Vec::from_iter((0..300).map(|nonce| machine.open_replacing(nonce, "a")));
 
     let page = |after| {
         machine
@@ -275,7 +279,7 @@ fn a_resumed_upload_replaces_a_file_that_came_later_only_on_request() {
     // Another upload replaces the version that the first run saw.
     let other = machine.create(replace_request(2, "a"), &[1, 2, 3]).unwrap().blob;
     let reports = vec![report(0, 1, vec![chunk(0, 5, 0, &[1, 2])])];
-    machine.commit(finished(other, 2, 5, reports)).unwrap();
+    machine.commit(finished_upload(other, 2, 5, reports)).unwrap();
 
     assert_eq!(machine.apply(resume_request(3, "a", SIZE)), Err(Refusal::NameExists));
     let outcome = machine.resume(resume_over(3, "a", SIZE)).unwrap();
@@ -291,7 +295,7 @@ fn a_resumed_upload_replaces_a_file_that_came_later_only_on_request() {
             &[1, 2, 3],
         )
         .unwrap();
-    machine.commit(finished(blob, 3, SIZE, full_chunks(1, 4))).unwrap();
+    machine.commit(finished_upload(blob, 3, SIZE, full_chunks(1, 4))).unwrap();
     assert_eq!(machine.stat("a").unwrap().blob, Some(blob));
 }
 
@@ -304,8 +308,12 @@ fn late_requests_of_a_resumed_upload_do_not_restore_a_deleted_file() {
     let blob = machine.create(request, &[1, 2, 3]).unwrap().blob;
     let resume = resume_request(2, "a", u64::from(CHUNK));
     machine.apply(resume.clone()).unwrap();
-    let commit =
-        finished(blob, 2, u64::from(CHUNK), vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]);
+    let commit = finished_upload(
+        blob,
+        2,
+        u64::from(CHUNK),
+        vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])],
+    );
     let first_result = machine.commit(commit.clone());
 
     assert_eq!(machine.apply(resume.clone()), Err(Refusal::NameExists));
@@ -322,6 +330,8 @@ fn late_requests_of_a_resumed_upload_do_not_restore_a_deleted_file() {
     assert_eq!(machine.names(), [""; 0]);
 }
 
+/// Node 2 returns with an empty store, and is left out of the upload's placement until the next
+/// epoch.
 #[test]
 fn a_node_with_another_store_is_not_asked_for_chunks_of_an_earlier_placement() {
     let mut machine = Machine::with_nodes(3);

@@ -51,6 +51,8 @@ fn the_list_has_each_entry_once_in_the_order_of_arrival() {
     }
 }
 
+/// Administrators cannot revoke themselves, and of two who revoke each other, only the first
+/// succeeds.
 #[test]
 fn one_admin_remains_whatever_admins_revoke() {
     let mut machine = Machine::checked();

@@ -1,6 +1,6 @@
 //! Sessions, their locks, and the files that they hold.
 
-use super::edit::with_file;
+use super::edit::with_100_byte_file_a;
 use super::recovery::recover;
 use super::*;
 use crate::id::SessionId;
@@ -16,7 +16,7 @@ fn lock(mode: LockMode, range: Range<u64>) -> Lock {
     Lock { kind: LockKind::Record, mode, range, process: 1 }
 }
 
-/// Builds a session's next claim request. Passing `None` for `locks` releases the claim.
+/// Builds a request that holds a file open with these `locks`, or releases it if `locks` is `None`.
 fn request(
     machine: &Machine,
     session: SessionId,
@@ -31,7 +31,8 @@ fn request(
     }
 }
 
-/// Sets or releases a session's claim on a file, and returns false on a conflict.
+/// Holds a file open with these `locks`, or releases it for `None`. Returns false on a lock
+/// conflict.
 fn claim(
     machine: &mut Machine,
     session: SessionId,
@@ -45,7 +46,7 @@ fn claim(
 
 #[test]
 fn locks_of_one_kind_conflict_where_they_overlap_unless_both_are_shared() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let first = open(&mut machine);
     let second = open(&mut machine);
     let outcome = machine.apply(request(
@@ -84,7 +85,7 @@ fn locks_of_one_kind_conflict_where_they_overlap_unless_both_are_shared() {
 
 #[test]
 fn a_late_or_repeated_request_changes_nothing() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let first = open(&mut machine);
     let second = open(&mut machine);
     let locks = [lock(Exclusive, 0..1)];
@@ -109,14 +110,15 @@ fn a_late_or_repeated_request_changes_nothing() {
     assert_eq!(machine.apply(refused_request.clone()), Ok(ClaimOutcome::Conflict));
     claim(&mut machine, second, &file, None).unwrap();
     assert_eq!(
-        (machine.apply(refused_request), machine.rows_of(CLAIMS.number())),
+        (machine.apply(refused_request), machine.row_count(CLAIMS.number())),
         (Ok(ClaimOutcome::Conflict), 0)
     );
 }
 
+/// After a session ends, its new requests are refused, but retries still get their stored results.
 #[test]
 fn a_change_that_depends_on_an_ended_session_is_refused_unless_it_was_executed() {
-    let (mut machine, _) = with_file();
+    let (mut machine, _) = with_100_byte_file_a();
     let session = open(&mut machine);
     let _ = machine.upload("b", 1);
     let delete = |machine: &Machine, id, text| {
@@ -138,7 +140,7 @@ fn a_change_that_depends_on_an_ended_session_is_refused_unless_it_was_executed()
 
 #[test]
 fn only_its_user_uses_a_session_and_an_administrator_can_end_it() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let session = open(&mut machine);
 
     machine.user = "other";
@@ -154,10 +156,11 @@ fn only_its_user_uses_a_session_and_an_administrator_can_end_it() {
     assert_eq!(query(session_lease(&machine.state, session, "client")), Err(Refusal::SessionEnded));
 }
 
+/// A deleted file stays readable and writable for as long as a session holds it open.
 #[test]
 fn a_claimed_file_outlives_its_grace_period_a_purge_and_a_lack_of_space() {
     for (purges, is_short) in [(true, false), (false, true), (false, false)] {
-        let (mut machine, file) = with_file();
+        let (mut machine, file) = with_100_byte_file_a();
         let session = open(&mut machine);
         machine.remove("a");
         let unlinked_query = FindUnlinked { inodes: vec![InodeId::ROOT, file.inode, InodeId(999)] };
@@ -173,27 +176,28 @@ fn a_claimed_file_outlives_its_grace_period_a_purge_and_a_lack_of_space() {
             delete_grace_ms()
         });
         assert!(
-            machine.origins(&file).is_ok()
+            machine.byte_origins(&file).is_ok()
                 && machine.locate_in(file.inode, file.blob.unwrap()).is_ok()
         );
 
         assert_eq!(machine.apply(ReclaimSpace { is_short, ..ReclaimSpace::default() }), Ok(true));
         let file = machine.send(write(&file, 0..10)).unwrap();
-        assert!(machine.origins(&file).is_ok() && machine.trash().is_empty());
+        assert!(machine.byte_origins(&file).is_ok() && machine.trash().is_empty());
 
         machine.apply(EndSession { session }).unwrap();
         machine.wait(PURGE_DELAY_MS);
         machine.reclaim_all();
         assert_eq!(
-            (machine.by_id(file.inode), machine.rows_of(BLOBS.number())),
+            (machine.by_id(file.inode), machine.row_count(BLOBS.number())),
             (Err(Refusal::NotFound), 0)
         );
     }
 }
 
+/// A deleted file that is still open can be linked again, even after it has left the trash.
 #[test]
 fn a_held_file_can_get_a_name_again() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let session = open(&mut machine);
     claim(&mut machine, session, &file, Some(&[])).unwrap();
     machine.remove("a");
@@ -205,24 +209,24 @@ fn a_held_file_can_get_a_name_again() {
 
     machine.wait(delete_grace_ms());
     machine.reclaim_all();
-    assert!(machine.origins(&file).is_ok() && machine.names() == ["b"]);
+    assert!(machine.byte_origins(&file).is_ok() && machine.names() == ["b"]);
 }
 
 #[test]
 fn a_recovery_ends_all_sessions_and_never_reuses_their_ids() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let session = open(&mut machine);
     claim(&mut machine, session, &file, Some(&[lock(Exclusive, 0..1)])).unwrap();
     let lost_session = open(&mut machine.clone());
 
     recover(&mut machine, 1_800_000_000);
     assert_eq!(claim(&mut machine, session, &file, None), Err(Refusal::SessionEnded));
-    assert!(open(&mut machine) > lost_session && machine.rows_of(CLAIMS.number()) == 0);
+    assert!(open(&mut machine) > lost_session && machine.row_count(CLAIMS.number()) == 0);
 }
 
 #[test]
 fn bad_requests_are_refused() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     let session = open(&mut machine);
 
     let label = "a".repeat(SESSION_LABEL_BYTES_MAX + 1);
@@ -247,7 +251,7 @@ fn expire(machine: &mut Machine, session: SessionId) -> Result<Option<String>, R
 
 /// Returns a machine on which a session with a shared lock on the file `d/a` has expired.
 fn with_expired_session() -> (Machine, FileInfo, SessionId) {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     machine.link(file.inode, "d/a").unwrap();
     machine.remove("a");
 
@@ -263,7 +267,7 @@ fn an_expired_session_returns_with_its_locks_if_nobody_has_used_its_files() {
     let other = open(&mut machine);
     assert_eq!(claim(&mut machine, session, &file, None), Err(Refusal::SessionEnded));
 
-    // Neither a claim without locks nor a new file in the directory counts as a use.
+    // Neither opening the file without locks nor adding a file beside it prevents the resumption.
     claim(&mut machine, other, &file, Some(&[])).unwrap();
     machine.upload("d/b", 1);
 
@@ -275,11 +279,12 @@ fn an_expired_session_returns_with_its_locks_if_nobody_has_used_its_files() {
     assert!((0..2).all(|_| machine.apply(ResumeSession { session }).is_ok()));
     assert_eq!(claim(&mut machine, other, &file, Some(&[lock(Exclusive, 0..1)])), Ok(false));
     assert_eq!(
-        machine.rows_of(EXPIRED_SESSIONS.number()) + machine.rows_of(EXPIRED_LOCKS.number()),
+        machine.row_count(EXPIRED_SESSIONS.number()) + machine.row_count(EXPIRED_LOCKS.number()),
         0
     );
 }
 
+/// Two expired sessions with shared locks on the same file can both be resumed.
 #[test]
 fn sessions_that_share_a_lock_all_return() {
     let (mut machine, file, first) = with_expired_session();
@@ -337,6 +342,7 @@ fn an_expired_session_is_kept_for_a_day() {
     assert_eq!(abandoned_sessions(&machine.state).unwrap(), [session]);
 }
 
+/// An expired session cannot resume once a lock query has reported its locked range as free.
 #[test]
 fn an_expired_session_stays_ended_after_a_test_has_found_no_conflict() {
     let (mut machine, file, session) = with_expired_session();

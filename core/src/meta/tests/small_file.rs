@@ -29,7 +29,7 @@ pub fn small(machine: &Machine, number: BlobNumber) -> SmallBlob {
 
 /// Returns a commit that stores a small blob under the name `text`.
 pub fn stored_as(text: &str, blob: SmallBlob) -> CheckedCommit {
-    whole(text, Expect::Any, blob.chunk.length.into())
+    new_file(text, Expect::Any, blob.chunk.length.into())
         .with_upload(Some(CheckedUpload::Small(Box::new(blob))))
 }
 
@@ -47,6 +47,7 @@ fn inventory_verdict(machine: &Machine, blob: BlobNumber) -> CheckedInventory {
     .unwrap()
 }
 
+/// Storing a small file with a single log entry writes the same rows as a regular upload.
 #[test]
 fn one_entry_gives_the_same_state_as_a_whole_upload() {
     let mut machine = Machine::with_nodes(3);
@@ -57,7 +58,7 @@ fn one_entry_gives_the_same_state_as_a_whole_upload() {
         let mut regular_machine = machine.clone();
         let small_blob = small(&machine, counters(&machine.state).unwrap().next_blob);
         let new_upload = regular_machine.create(replace_request(1, text), &[1, 2, 3]).unwrap();
-        let upload = CheckedUpload::Open(finished(
+        let upload = CheckedUpload::Open(finished_upload(
             new_upload.blob,
             1,
             9,
@@ -81,9 +82,11 @@ fn one_entry_gives_the_same_state_as_a_whole_upload() {
         assert_eq!(pairs, regular_machine.state.pairs);
     }
 
+    // The totals are [files, bytes, open uploads, storage nodes].
     assert_eq!(machine.totals(), [2, 18, 0, 3]);
 }
 
+/// Retrying a small file's commit never stores it again, even after it was deleted and freed.
 #[test]
 fn a_file_is_stored_once() {
     let mut machine = Machine::checked();
@@ -109,6 +112,8 @@ fn a_file_is_stored_once() {
     assert_eq!(machine.names(), [""; 0]);
 }
 
+/// A late commit gets `TokenExpired` (upload again) only while an earlier success would still be
+/// remembered. After that, its outcome is unknown.
 #[test]
 fn a_late_file_is_uploaded_again_only_while_a_stored_one_would_have_a_result() {
     let mut machine = Machine::with_nodes(3);
@@ -122,6 +127,8 @@ fn a_late_file_is_uploaded_again_only_while_a_stored_one_would_have_a_result() {
     assert_eq!(machine.apply(command), Err(Refusal::OutcomeUnknown));
 }
 
+/// A small file is refused if its blob number is not reserved, or its chunk or replicas are
+/// invalid.
 #[test]
 fn a_file_is_refused_if_its_chunk_or_its_id_does_not_count() {
     let mut machine = Machine::with_nodes(3);
@@ -160,6 +167,8 @@ fn a_file_is_refused_if_its_chunk_or_its_id_does_not_count() {
     assert_eq!(machine.once(stored_as("a", upload)), Err(Refusal::CopiesLost));
 }
 
+/// An uncommitted small file's chunk becomes garbage only when its blob number's reservation
+/// expires.
 #[test]
 fn a_chunk_is_kept_until_its_file_can_no_longer_be_stored() {
     let mut machine = Machine::with_nodes(3);
@@ -210,6 +219,8 @@ fn a_recovery_keeps_the_chunks_of_files_that_were_stored_after_the_backup() {
     assert_eq!(inventory_verdict(&backup, lost_blob).unknown.len(), 1);
 }
 
+/// A small file's commit must carry the leader's signed placement unchanged, and a proof of each
+/// replica.
 #[test]
 fn a_client_brings_back_what_the_leader_has_signed() {
     let mut machine = Machine::with_nodes(3);

@@ -14,17 +14,21 @@ use SnapshotRefusal::*;
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
-/// The names below a directory, each with the attributes and the origins of its bytes.
+/// The names below a directory, each with its attributes and the blob and offset of each byte.
 type Contents = BTreeMap<String, (FileAttributes, Origins)>;
 
 impl Machine {
     /// Takes a snapshot of a directory.
-    pub(super) fn take(&mut self, directory: &str, name: &str) -> Result<SnapshotInfo, Refusal> {
+    pub(super) fn take_snapshot(
+        &mut self,
+        directory: &str,
+        name: &str,
+    ) -> Result<SnapshotInfo, Refusal> {
         self.once(CreateSnapshot { directory: by_name(directory), name: name.to_owned() })
     }
 
     /// Applies an action, such as a deletion or a hold, to a snapshot.
-    pub(super) fn act(
+    pub(super) fn change_snapshot(
         &mut self,
         directory: &str,
         name: &str,
@@ -48,7 +52,7 @@ impl Machine {
             let page = self.access().list(&request).unwrap();
             for entry in &page.entries {
                 let origins = match entry {
-                    ListEntry::File(file) => self.origins(file).unwrap(),
+                    ListEntry::File(file) => self.byte_origins(file).unwrap(),
                     ListEntry::Directory(_) => Origins::new(),
                 };
                 contents.insert(
@@ -118,7 +122,7 @@ impl Machine {
 
     /// Returns the number of old rows that snapshots preserve.
     fn past_rows(&self) -> usize {
-        self.rows_of(PAST.number())
+        self.row_count(PAST.number())
     }
 
     pub(super) fn snapshot_names(&self, directory: &str) -> Vec<String> {
@@ -138,11 +142,11 @@ fn with_snapshot() -> (Machine, FileInfo, Contents) {
     for (request, directory) in [(1, "r"), (2, "r/d"), (3, "out")] {
         machine.make_directory(request, directory).unwrap();
     }
-    let file = machine.send(whole("r/d/a", Expect::Absent, 30)).unwrap();
+    let file = machine.send(new_file("r/d/a", Expect::Absent, 30)).unwrap();
     let file = machine.send(write(&file, 10..20)).unwrap();
 
     let contents = machine.contents("r/");
-    machine.take("r", "s").unwrap();
+    machine.take_snapshot("r", "s").unwrap();
     (machine, file, contents)
 }
 
@@ -162,9 +166,9 @@ fn a_snapshot_keeps_its_bytes_whatever_happens_to_the_file() {
         },
         |machine, file| {
             machine.rename(9, "r/d/a", "out/a").unwrap();
-            machine.take("out", "other").unwrap();
+            machine.take_snapshot("out", "other").unwrap();
             machine.send(write(file, 0..30)).unwrap();
-            machine.act("out", "other", SnapshotAction::Delete).unwrap();
+            machine.change_snapshot("out", "other", SnapshotAction::Delete).unwrap();
         },
         |machine, _| _ = recover(machine, 1_800_000_000),
     ];
@@ -176,11 +180,12 @@ fn a_snapshot_keeps_its_bytes_whatever_happens_to_the_file() {
         machine.expire_all();
         assert_eq!(machine.contents("r/.snapshots/s/"), contents, "{number}");
 
-        machine.act("r", "s", SnapshotAction::Delete).unwrap();
-        assert_eq!(machine.past_rows() + machine.rows_of(ROOTS.number()), 0, "{number}");
+        machine.change_snapshot("r", "s", SnapshotAction::Delete).unwrap();
+        assert_eq!(machine.past_rows() + machine.row_count(ROOTS.number()), 0, "{number}");
     }
 }
 
+/// Bytes that are copied back from a snapshot survive the deletion of that snapshot.
 #[test]
 fn a_file_takes_back_bytes_that_only_its_snapshot_keeps() {
     let (mut machine, file, contents) = with_snapshot();
@@ -192,11 +197,13 @@ fn a_file_takes_back_bytes_that_only_its_snapshot_keeps() {
     machine.expire_all();
     assert_eq!(machine.contents("r/.snapshots/s/"), contents);
 
-    machine.act("r", "s", SnapshotAction::Delete).unwrap();
+    machine.change_snapshot("r", "s", SnapshotAction::Delete).unwrap();
     machine.expire_all();
     assert_eq!(machine.contents("r/")["d/a"].1, contents["d/a"].1);
 }
 
+/// A diff reports an edited file under its name in the snapshot, even if another link is now its
+/// primary name.
 #[test]
 fn a_difference_has_the_former_name_of_an_edited_file_with_another_first_name() {
     let (mut machine, file, _) = with_snapshot();
@@ -213,37 +220,40 @@ fn a_difference_has_the_former_name_of_an_edited_file_with_another_first_name() 
     );
 }
 
+/// Deleting a snapshot passes its saved rows to an older one that has the file, skipping one that
+/// does not.
 #[test]
 fn rows_move_to_the_next_snapshot_that_has_their_file() {
     let (mut machine, file, contents) = with_snapshot();
     machine.remove("r/d/a");
-    machine.take("r", "without").unwrap();
+    machine.take_snapshot("r", "without").unwrap();
     machine.link(file.inode, "r/d/a").unwrap();
-    machine.take("r", "newest").unwrap();
+    machine.take_snapshot("r", "newest").unwrap();
     machine.send(write(&file, 0..30)).unwrap();
 
-    machine.act("r", "newest", SnapshotAction::Delete).unwrap();
+    machine.change_snapshot("r", "newest", SnapshotAction::Delete).unwrap();
     machine.expire_all();
     assert_eq!(machine.contents("r/.snapshots/s/"), contents);
 
-    machine.act("r", "s", SnapshotAction::Delete).unwrap();
+    machine.change_snapshot("r", "s", SnapshotAction::Delete).unwrap();
     machine.reclaim_all();
-    assert_eq!(machine.rows_of(BLOBS.number()), 1, "the snapshot in between keeps nothing");
+    assert_eq!(machine.row_count(BLOBS.number()), 1, "the snapshot in between keeps nothing");
 }
 
+/// A write while a newer snapshot is half deleted does not change the older snapshot `s`.
 #[test]
 fn a_write_during_a_deletion_does_not_hide_the_older_value() {
     let (mut machine, file, contents) = with_snapshot();
     machine.is_checked = false;
-    machine.take("r", "deleted").unwrap();
+    machine.take_snapshot("r", "deleted").unwrap();
 
     // Preserve so many rows that the snapshot's deletion needs more than one entry.
     for number in 0..SNAPSHOT_ROWS_PER_ENTRY_MAX {
-        machine.send(whole(&format!("r/{number}"), Expect::Absent, 0)).unwrap();
+        machine.send(new_file(&format!("r/{number}"), Expect::Absent, 0)).unwrap();
     }
     let file = machine.send(write(&file, 0..30)).unwrap();
-    machine.act("r", "deleted", SnapshotAction::Delete).unwrap();
-    assert_eq!(machine.rows_of(DELETED_SNAPSHOTS.number()), 1);
+    machine.change_snapshot("r", "deleted", SnapshotAction::Delete).unwrap();
+    assert_eq!(machine.row_count(DELETED_SNAPSHOTS.number()), 1);
 
     machine.send(write(&file, 0..15)).unwrap();
     assert_eq!(machine.contents("r/.snapshots/s/"), contents);
@@ -251,11 +261,12 @@ fn a_write_during_a_deletion_does_not_hide_the_older_value() {
     machine.expire_all();
     consistency::check(&machine.state);
     assert_eq!(
-        (machine.contents("r/.snapshots/s/"), machine.rows_of(DELETED_SNAPSHOTS.number())),
+        (machine.contents("r/.snapshots/s/"), machine.row_count(DELETED_SNAPSHOTS.number())),
         (contents, 0)
     );
 }
 
+/// Clients that support only format level 1 do not see the `.snapshots` directory.
 #[test]
 fn a_client_of_level_1_sees_no_snapshots() {
     let (machine, ..) = with_snapshot();
@@ -281,11 +292,11 @@ fn a_listing_of_a_snapshot_needs_no_scan_for_each_name() {
     let (mut machine, ..) = with_snapshot();
     machine.is_checked = false;
     for number in 0..200 {
-        machine.send(whole(&format!("r/many/{number}"), Expect::Absent, 0)).unwrap();
+        machine.send(new_file(&format!("r/many/{number}"), Expect::Absent, 0)).unwrap();
     }
-    machine.take("r", "many").unwrap();
+    machine.take_snapshot("r", "many").unwrap();
     for number in (0..200).step_by(2) {
-        machine.send(whole(&format!("r/many/{number}"), Expect::Any, 0)).unwrap();
+        machine.send(new_file(&format!("r/many/{number}"), Expect::Any, 0)).unwrap();
     }
 
     machine.state.scans.set(0);
@@ -298,12 +309,12 @@ fn a_listing_of_a_snapshot_needs_no_scan_for_each_name() {
 fn scans_of_nested_snapshots_return_the_same_in_pages_of_any_size() {
     let mut machine = with_snapshot().0;
     let put = |machine: &mut Machine, number| {
-        machine.send(whole(&format!("r/in/{number:02}"), Expect::Any, 0)).unwrap()
+        machine.send(new_file(&format!("r/in/{number:02}"), Expect::Any, 0)).unwrap()
     };
     let original_inodes =
         Vec::from_iter((0..24).step_by(2).map(|number| put(&mut machine, number).inode));
-    let snapshots =
-        [("r", "outer"), ("r/in", "inner")].map(|(root, name)| machine.take(root, name).unwrap());
+    let snapshots = [("r", "outer"), ("r/in", "inner")]
+        .map(|(root, name)| machine.take_snapshot(root, name).unwrap());
 
     // Replace some files, and add others between them.
     for number in (0..24).filter(|number| number % 5 < 3) {
@@ -331,6 +342,8 @@ fn scans_of_nested_snapshots_return_the_same_in_pages_of_any_size() {
     }
 }
 
+/// Hard links and directory moves cannot cross the boundary of a directory with snapshots, such as
+/// `r`.
 #[test]
 fn no_hard_link_and_no_directory_crosses_a_root() {
     let (mut machine, file, _) = with_snapshot();
@@ -340,10 +353,10 @@ fn no_hard_link_and_no_directory_crosses_a_root() {
         [const { Some(Refusal::CrossesMark) }; 2]
     );
 
-    let linked = machine.send(whole("out/a", Expect::Absent, 1)).unwrap();
+    let linked = machine.send(new_file("out/a", Expect::Absent, 1)).unwrap();
     machine.link(linked.inode, "new/a").unwrap();
     let prepare = PrepareSnapshots { directory: by_name("new") };
-    assert_eq!(machine.take("new", "s"), Err(LinksUnchecked.into()));
+    assert_eq!(machine.take_snapshot("new", "s"), Err(LinksUnchecked.into()));
     assert_eq!(
         machine.apply(prepare.clone()),
         Ok(RootReadiness::CrossingLinks(vec![name("new/a")]))
@@ -352,9 +365,11 @@ fn no_hard_link_and_no_directory_crosses_a_root() {
     machine.link(linked.inode, "new/b").unwrap();
     machine.remove("out/a");
     assert_eq!(machine.apply(prepare), Ok(RootReadiness::Ready));
-    machine.take("new", "s").unwrap();
+    machine.take_snapshot("new", "s").unwrap();
 }
 
+/// A deleted directory cannot be restored outside the snapshotted directory `r`, but `r` itself can
+/// move.
 #[test]
 fn a_directory_is_not_restored_outside_of_its_root_and_a_root_can_move() {
     let (mut machine, _, contents) = with_snapshot();
@@ -366,7 +381,7 @@ fn a_directory_is_not_restored_outside_of_its_root_and_a_root_can_move() {
     assert_eq!(machine.remove_directory(8, "r", false), Err(IsRoot.into()));
 
     machine.rename(9, "r", "gone/r").unwrap();
-    machine.take("gone/r", "later").unwrap();
+    machine.take_snapshot("gone/r", "later").unwrap();
     machine.set_attributes("gone/r", AttributeChange::default());
     machine.rename(10, "gone/r", "new/r").unwrap();
     machine.set_attributes("new/r", AttributeChange::default());
@@ -379,6 +394,7 @@ fn a_directory_is_not_restored_outside_of_its_root_and_a_root_can_move() {
     assert_eq!(machine.access().stat(&FileTarget::Revision(file.revision())).unwrap(), file);
 }
 
+/// A snapshot's blobs still need three replicas after the live file drops to one and is deleted.
 #[test]
 fn a_snapshot_keeps_the_copies_of_a_file_and_has_them_repaired() {
     let (mut machine, file, _) = with_snapshot();
@@ -446,7 +462,7 @@ fn only_an_administrator_lowers_the_copies_in_a_snapshot() {
 fn a_client_walks_through_snapshots_by_ids_until_they_are_deleted() {
     let (mut machine, file, _) = with_snapshot();
     machine.remove("r/d/a");
-    machine.take("r", "t").unwrap();
+    machine.take_snapshot("r", "t").unwrap();
 
     // Walk down from `.snapshots`.
     let snapshots_id = machine.past_id("r/.snapshots");
@@ -481,25 +497,26 @@ fn a_client_walks_through_snapshots_by_ids_until_they_are_deleted() {
     assert_eq!(machine.list_past(past), Err(Refusal::DirectoryGone));
 
     // The ids of a deleted snapshot stay invalid, even if a new snapshot takes its name.
-    machine.act("r", "s", SnapshotAction::Delete).unwrap();
+    machine.change_snapshot("r", "s", SnapshotAction::Delete).unwrap();
     let after = directory(&machine, snapshots_id);
     assert!(
         after.attributes.modified > before.attributes.modified
             && (before.entries, after.entries) == (2, 1)
     );
-    machine.take("r", "s").unwrap();
+    machine.take_snapshot("r", "s").unwrap();
     assert_eq!(
         (machine.open_past(past, None), machine.list_past(d_in_s)),
         (Ok(None), Err(Refusal::DirectoryGone))
     );
 }
 
+/// A snapshot's listing skips names created after it, but only a limited number per page.
 #[test]
 fn a_page_passes_over_a_bounded_number_of_later_names() {
     let (mut machine, _, contents) = with_snapshot();
     machine.is_checked = false;
     for number in 0..=ABSENT_NAMES_PER_PAGE_MAX {
-        machine.send(whole(&format!("r/d/{number:05}"), Expect::Absent, 0)).unwrap();
+        machine.send(new_file(&format!("r/d/{number:05}"), Expect::Absent, 0)).unwrap();
     }
 
     let mut request =
@@ -527,11 +544,13 @@ fn a_file_is_copied_from_a_snapshot_and_cannot_be_changed_there() {
     machine.expire_all();
     let copy = machine.send(copy_of(&past, "r/d/a", Expect::Any)).unwrap();
 
-    machine.act("r", "s", SnapshotAction::Delete).unwrap();
+    machine.change_snapshot("r", "s", SnapshotAction::Delete).unwrap();
     machine.expire_all();
-    assert_eq!(machine.origins(&copy).unwrap(), contents["d/a"].1);
+    assert_eq!(machine.byte_origins(&copy).unwrap(), contents["d/a"].1);
 }
 
+/// Access to a snapshot depends on the current grants of the directories that held a file at that
+/// time.
 #[test]
 fn present_grants_on_the_directories_of_that_time_decide() {
     let mut machine = Machine::checked();
@@ -539,9 +558,9 @@ fn present_grants_on_the_directories_of_that_time_decide() {
         machine.make_directory(request, directory).unwrap();
         machine.grant(directory, user(owner), "all").unwrap();
     }
-    let file = machine.send(whole("home/bob/secret", Expect::Absent, 9)).unwrap();
-    machine.send(whole("home/alice/own", Expect::Absent, 9)).unwrap();
-    machine.take("home", "s").unwrap();
+    let file = machine.send(new_file("home/bob/secret", Expect::Absent, 9)).unwrap();
+    machine.send(new_file("home/alice/own", Expect::Absent, 9)).unwrap();
+    machine.take_snapshot("home", "s").unwrap();
     let secret = machine.access().stat(&by_name("home/.snapshots/s/bob/secret")).unwrap();
     let [top, bob] =
         ["home/.snapshots/s", "home/.snapshots/s/bob"].map(|name| machine.past_id(name));
@@ -631,7 +650,7 @@ fn a_snapshotter_takes_few_snapshots_and_deletes_only_its_own() {
     machine.grant("r", user("alice"), "all").unwrap();
 
     machine.user = "alice";
-    assert_eq!(machine.take("r", "own"), Err(NotSnapshotter.into()));
+    assert_eq!(machine.take_snapshot("r", "own"), Err(NotSnapshotter.into()));
 
     machine.user = ADMIN;
     machine
@@ -644,22 +663,24 @@ fn a_snapshotter_takes_few_snapshots_and_deletes_only_its_own() {
 
     machine.user = "alice";
     for number in 0..USER_SNAPSHOTS_MAX {
-        machine.take("r", &number.to_string()).unwrap();
+        machine.take_snapshot("r", &number.to_string()).unwrap();
     }
-    assert_eq!(machine.take("r", "more"), Err(TooMany.into()));
+    assert_eq!(machine.take_snapshot("r", "more"), Err(TooMany.into()));
 
-    assert_eq!(machine.act("r", "s", SnapshotAction::Delete), Err(NotOwn.into()));
-    assert_eq!(machine.act("r", "0", SnapshotAction::Hold), Err(Refusal::NotPermitted));
+    assert_eq!(machine.change_snapshot("r", "s", SnapshotAction::Delete), Err(NotOwn.into()));
+    assert_eq!(machine.change_snapshot("r", "0", SnapshotAction::Hold), Err(Refusal::NotPermitted));
 
     machine.user = ADMIN;
-    machine.act("r", "0", SnapshotAction::Hold).unwrap();
+    machine.change_snapshot("r", "0", SnapshotAction::Hold).unwrap();
     machine.user = "alice";
     assert_eq!(
-        ["0", "1"].map(|name| machine.act("r", name, SnapshotAction::Delete)),
+        ["0", "1"].map(|name| machine.change_snapshot("r", name, SnapshotAction::Delete)),
         [Err(Held.into()), Ok(())]
     );
 }
 
+/// The limit on the bytes that a user's snapshots keep covers all directories under the quota
+/// together.
 #[test]
 fn a_snapshotter_cannot_keep_more_by_using_more_directories() {
     let mut machine = Machine::checked();
@@ -682,9 +703,9 @@ fn a_snapshotter_cannot_keep_more_by_using_more_directories() {
 
     // Each round leaves 90 more bytes that only a snapshot keeps.
     let refusals = [1, 2, 3, 4, 5].map(|number| {
-        machine.send(whole(&format!("home/{number}/a"), Expect::Absent, 90)).unwrap();
+        machine.send(new_file(&format!("home/{number}/a"), Expect::Absent, 90)).unwrap();
         machine.user = "alice";
-        let refusal = machine.take(&format!("home/{number}"), "s").err();
+        let refusal = machine.take_snapshot(&format!("home/{number}"), "s").err();
         machine.user = ADMIN;
         machine.remove(&format!("home/{number}/a"));
         machine.expire_all();
@@ -699,7 +720,7 @@ fn a_hard_link_that_a_user_can_read_is_readable_in_a_snapshot_too() {
     let (mut machine, file, contents) = with_snapshot();
     machine.link(file.inode, "r/lent/a").unwrap();
     machine.grant("r/lent", user("bob"), "all").unwrap();
-    machine.take("r", "linked").unwrap();
+    machine.take_snapshot("r", "linked").unwrap();
 
     machine.user = "bob";
     let past = machine.access().stat(&by_name("r/.snapshots/linked/lent/a")).unwrap();
@@ -718,27 +739,30 @@ fn a_hard_link_that_a_user_can_read_is_readable_in_a_snapshot_too() {
 fn bad_requests_are_refused() {
     let (mut machine, ..) = with_snapshot();
     for name in ["", ".a", "a/b", "a b", "2026-12-29_07.00.00", &"a".repeat(65)] {
-        assert_eq!(machine.take("r", name), Err(InvalidName.into()), "{name}");
+        assert_eq!(machine.take_snapshot("r", name), Err(InvalidName.into()), "{name}");
     }
 
     assert_eq!(
-        [machine.take("r", "s"), machine.take("r/d/a", "s")],
+        [machine.take_snapshot("r", "s"), machine.take_snapshot("r/d/a", "s")],
         [Err(NameTaken.into()), Err(Refusal::NotDirectory)]
     );
-    assert_eq!(machine.act("r", "a\0", SnapshotAction::Delete), Err(NoSuchSnapshot.into()));
+    assert_eq!(
+        machine.change_snapshot("r", "a\0", SnapshotAction::Delete),
+        Err(NoSuchSnapshot.into())
+    );
 
     machine.make_directory(7, "out/.snapshots").unwrap();
-    assert_eq!(machine.take("out", "s"), Err(NameInUse.into()));
+    assert_eq!(machine.take_snapshot("out", "s"), Err(NameInUse.into()));
 
     machine.make_directory(8, "r/a/b/c/d").unwrap();
     for directory in ["r/a/b/c/d", "r/a", "r/a/b"] {
-        machine.take(directory, "s").unwrap();
+        machine.take_snapshot(directory, "s").unwrap();
     }
-    assert_eq!(machine.take("r/a/b/c", "s"), Err(TooDeep.into()));
+    assert_eq!(machine.take_snapshot("r/a/b/c", "s"), Err(TooDeep.into()));
 
     let mut old = Machine::at_level(FormatLevel::FIRST, 3);
     old.make_directory(1, "r").unwrap();
-    assert!(matches!(old.take("r", "s"), Err(Refusal::LevelTooLow { .. })));
+    assert!(matches!(old.take_snapshot("r", "s"), Err(Refusal::LevelTooLow { .. })));
 }
 
 #[test]
@@ -752,7 +776,7 @@ fn a_snapshot_costs_the_same_for_any_tree_and_temporary_files_leave_nothing() {
 
     let before = changes(&machine);
     for number in 0..20 {
-        machine.send(whole(&format!("r/t{number}"), Expect::Absent, 1)).unwrap();
+        machine.send(new_file(&format!("r/t{number}"), Expect::Absent, 1)).unwrap();
     }
     assert_eq!(changes(&machine), before);
 
@@ -765,8 +789,8 @@ fn a_snapshot_costs_the_same_for_any_tree_and_temporary_files_leave_nothing() {
 #[test]
 fn a_difference_names_what_has_changed() {
     let (mut machine, file, _) = with_snapshot();
-    machine.send(whole("r/gone", Expect::Absent, 1)).unwrap();
-    machine.take("r", "t").unwrap();
+    machine.send(new_file("r/gone", Expect::Absent, 1)).unwrap();
+    machine.take_snapshot("r", "t").unwrap();
 
     machine.remove("r/gone");
     machine.rename(7, "r/d", "r/e").unwrap();
@@ -793,6 +817,8 @@ fn a_difference_names_what_has_changed() {
     assert_eq!(diff("s", Some("t")), [(String::new(), Modified), ("gone".to_owned(), Added)]);
 }
 
+/// A schedule keeps its hourly and daily counts plus held snapshots. A jump of the wall clock alone
+/// adds or deletes none.
 #[test]
 fn a_schedule_keeps_counts_and_is_not_hurried_by_a_clock() {
     let mut machine = Machine::with_nodes(3);
@@ -812,7 +838,7 @@ fn a_schedule_keeps_counts_and_is_not_hurried_by_a_clock() {
         machine.wait(HOUR_MS);
         run_at(&mut machine, hour);
         if hour == 1 {
-            machine.act("r", "2026-12-29_01.00.00", SnapshotAction::Hold).unwrap();
+            machine.change_snapshot("r", "2026-12-29_01.00.00", SnapshotAction::Hold).unwrap();
         }
     }
     let kept_names = ["29_01", "30_00", "31_00", "31_01", "31_02", "31_03"]
@@ -855,5 +881,8 @@ fn schedules_and_roots_have_limits() {
         *counters.snapshot_roots = crate::limit::SNAPSHOT_ROOTS_MAX;
         COUNTERS.put(state, (), &counters);
     });
-    assert_eq!(machine.take("d", "first").map(drop), Err(SnapshotRefusal::TooManyRoots.into()));
+    assert_eq!(
+        machine.take_snapshot("d", "first").map(drop),
+        Err(SnapshotRefusal::TooManyRoots.into())
+    );
 }

@@ -31,7 +31,7 @@ fn a_path_follows_its_directory_when_that_is_moved() {
         |text| machine.once(DeleteFile { path: inside(start, text), expected: None }).map(drop);
     assert_eq!(["precious", "old"].map(&mut delete), [Err(Refusal::NotFound), Ok(())]);
     assert_eq!(
-        machine.send(whole_at(inside(start, "a"), Expect::Absent, 1)).unwrap().name,
+        machine.send(new_file_at(inside(start, "a"), Expect::Absent, 1)).unwrap().name,
         name("a")
     );
     assert_eq!(machine.names(), ["cur/precious", "trash/", "trash/a"]);
@@ -73,7 +73,7 @@ fn every_request_in_a_directory_that_is_gone_is_refused() {
             let upload =
                 CreateBlob { target: UploadTarget::Replace(path()), ..create_request(1, "a") };
             let refusals = [
-                machine.once(whole_at(path(), Expect::Any, 0)).err(),
+                machine.once(new_file_at(path(), Expect::Any, 0)).err(),
                 machine.create(upload, &[1, 2, 3]).err(),
                 machine
                     .once(MakeDirectory {
@@ -112,10 +112,12 @@ fn every_request_in_a_directory_that_is_gone_is_refused() {
     );
 }
 
+/// A path relative to a directory's inode creates no missing parents, and the directory then stays
+/// when empty.
 #[test]
 fn a_path_with_existing_parents_creates_none_and_keeps_its_directory() {
     let mut machine = Machine::checked();
-    let missing = whole_at(inside(InodeId::ROOT, "missing/a"), Expect::Any, 0);
+    let missing = new_file_at(inside(InodeId::ROOT, "missing/a"), Expect::Any, 0);
     assert_eq!(machine.once(missing), Err(Refusal::DirectoryGone));
 
     for text in ["added/a", "removed/a", "moved/a", "untouched/a"] {
@@ -124,7 +126,7 @@ fn a_path_with_existing_parents_creates_none_and_keeps_its_directory() {
 
     // Change three of the directories through relative paths, which keeps them from being pruned.
     let [added, removed, moved] = ["added", "removed", "moved"].map(|text| machine.inode(text));
-    machine.once(whole_at(inside(added, "b"), Expect::Absent, 0)).unwrap();
+    machine.once(new_file_at(inside(added, "b"), Expect::Absent, 0)).unwrap();
     machine.once(DeleteFile { path: inside(removed, "a"), expected: None }).unwrap();
     machine.once(MoveName { from: inside(moved, "a"), ..move_of("a", "a") }).unwrap();
 
@@ -150,7 +152,7 @@ fn the_length_of_a_name_counts_from_the_root() {
     let deep_path = vec!["x".repeat(250); NAME_BYTES_MAX / 251].join("/");
     let start = machine.make_directory(1, &deep_path).unwrap().inode;
     let mut create = |bytes| {
-        machine.once(whole_at(inside(start, &"y".repeat(bytes)), Expect::Absent, 0)).map(drop)
+        machine.once(new_file_at(inside(start, &"y".repeat(bytes)), Expect::Absent, 0)).map(drop)
     };
 
     let remaining_bytes = NAME_BYTES_MAX - deep_path.len() - 1;
@@ -165,7 +167,7 @@ fn the_depth_of_a_name_counts_from_the_root() {
     let mut machine = Machine::with_nodes(0);
     let mut create_below = |request, levels| {
         let start = machine.make_directory(request, &vec!["d"; levels].join("/")).unwrap().inode;
-        machine.once(whole_at(inside(start, "f"), Expect::Absent, 0)).map(drop)
+        machine.once(new_file_at(inside(start, "f"), Expect::Absent, 0)).map(drop)
     };
 
     assert_eq!(

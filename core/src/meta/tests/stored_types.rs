@@ -98,7 +98,7 @@ fn with_parts(mut pending: Vec<TypeUse>) -> BTreeSet<TypeUse> {
 fn stored_types() -> Vec<TypeUse> {
     let mut stored_types = type_uses("", "Entry");
 
-    // A command's result is stored only if the command is executed once.
+    // Only `once` commands store their results for retries, so skip the result types of the others.
     for row in COMMANDS.lines().map(str::trim) {
         if row.starts_with("once ") {
             stored_types.extend(type_uses(COMMANDS, row));

@@ -1,6 +1,6 @@
 //! Replicas that are surplus, missing from a disk, or not yet recorded in the metadata.
 
-use super::receipts::{copy, holders, made, record, verified};
+use super::receipts::{copied_receipt, copy, holders, record, verified_receipt};
 use super::*;
 use crate::wire::membership::{
     CheckInventory, CheckedInventory, CopyOrder, CopyReason, DroppedCopies, InventoryRecord,
@@ -43,6 +43,7 @@ fn with_surplus() -> (Machine, BlobNumber) {
     let blob = machine.upload_blob("a", 1);
     copy(&mut machine, blob, 0, 3, 1);
     copy(&mut machine, blob, 0, 4, 1);
+    // Each holder is (node, bit mask of held chunks, bit mask of verified chunks).
     assert_eq!(holders(&machine, blob), [(1, 1, 1), (2, 1, 0), (3, 1, 1), (4, 1, 1)]);
     (machine, blob)
 }
@@ -69,6 +70,7 @@ fn a_copy_can_be_deleted_only_if_enough_others_are_verified_on_live_nodes() {
         drop_copies(&mut machine, 2, &[1, 3, 4], chunk.clone()),
         DroppedCopies { dropped: vec![0], drops: 1 }
     );
+    // Each holder is (node, bit mask of held chunks, bit mask of verified chunks).
     assert_eq!(holders(&machine, blob), [(1, 1, 1), (3, 1, 1), (4, 1, 1)]);
 
     // The remaining three replicas are all needed.
@@ -130,9 +132,10 @@ fn a_deleted_copy_is_not_counted_again_by_late_messages() {
             reports: vec![report],
         })
         .unwrap();
-    let old_receipt = made(blob, 0, 2, 1, None);
+    let old_receipt = copied_receipt(blob, 0, 2, 1, None);
     record(&mut machine, 1, vec![old_receipt.clone()]);
-    record(&mut machine, 2, vec![verified(blob, 0)]);
+    record(&mut machine, 2, vec![verified_receipt(blob, 0)]);
+    // Each holder is (node, bit mask of held chunks, bit mask of verified chunks).
     assert_eq!(holders(&machine, blob), [(1, 1, 1), (3, 1, 1), (4, 1, 1)]);
 
     // An order that was issued after the deletion does count.
@@ -148,17 +151,18 @@ fn a_chunk_of_an_open_upload_has_no_surplus_copies() {
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2, 3])])];
     machine.allocate(AllocateGroup { reports, ..allocate_request(blob, 1, 0, 1) }, &[]).unwrap();
     copy(&mut machine, blob, 0, 4, 1);
-    record(&mut machine, 2, vec![verified(blob, 0)]);
-    record(&mut machine, 3, vec![verified(blob, 0)]);
+    record(&mut machine, 2, vec![verified_receipt(blob, 0)]);
+    record(&mut machine, 3, vec![verified_receipt(blob, 0)]);
 
     let chunk = vec![record_of(blob, 0)];
     assert_eq!(inventory(&machine, 1, &[2, 3, 4], chunk.clone()), CheckedInventory::default());
     assert_eq!(drop_copies(&mut machine, 1, &[2, 3, 4], chunk.clone()).dropped, [0; 0]);
 
-    machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
+    machine.commit(finished_upload(blob, 1, u64::from(CHUNK), vec![])).unwrap();
     assert_eq!(drop_copies(&mut machine, 1, &[2, 3, 4], chunk).dropped, [0]);
 }
 
+/// A replica on node 3 that the metadata does not list is recorded once the node has verified it.
 #[test]
 fn a_copy_that_does_not_count_is_read_back_and_counts_then() {
     let mut machine = Machine::with_nodes(4);
@@ -171,10 +175,11 @@ fn a_copy_that_does_not_count_is_read_back_and_counts_then() {
     let verdict = inventory(&machine, 3, &[1, 2, 3], vec![record_of(blob, 0)]);
     assert_eq!(verdict, CheckedInventory { unverified: vec![0], ..CheckedInventory::default() });
 
-    let receipt = made(blob, 0, 3, 1, None);
+    let receipt = copied_receipt(blob, 0, 3, 1, None);
     let copy = receipt.copy.map(|copy| CopyOrder { reason: CopyReason::Found, ..copy });
     let receipt = Receipt { mark: OrderMark::NONE, copy, ..receipt };
     record(&mut machine, 3, vec![receipt.clone()]);
+    // Each holder is (node, bit mask of held chunks, bit mask of verified chunks).
     assert_eq!(holders(&machine, blob), [(1, 1, 0), (2, 1, 0), (3, 1, 1)]);
 
     record(&mut machine, 3, vec![receipt]);
@@ -186,6 +191,8 @@ fn a_copy_that_does_not_count_is_read_back_and_counts_then() {
     );
 }
 
+/// The chunk has four recorded replicas on live nodes. An inventory marks none as surplus, since
+/// the leader picks one.
 #[test]
 fn an_inventory_leaves_the_choice_among_counted_copies_to_the_leader() {
     let (machine, blob) = with_surplus();
@@ -247,13 +254,15 @@ fn set_copies(machine: &mut Machine, copies: u8) {
     machine.once(SetReplication { target: by_name("a"), copies: Some(copies) }).unwrap();
 }
 
+/// After a file's replication is lowered, no replica may be deleted until a remaining one is
+/// verified again.
 #[test]
 fn a_file_that_needs_fewer_copies_loses_none_before_they_are_read_again() {
     let (mut machine, blob) = with_surplus();
     set_copies(&mut machine, 1);
     assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], vec![record_of(blob, 0)]).dropped, [0; 0]);
 
-    record(&mut machine, 1, vec![verified(blob, 0)]);
+    record(&mut machine, 1, vec![verified_receipt(blob, 0)]);
     assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], vec![record_of(blob, 0)]).dropped, [0]);
 }
 
@@ -264,7 +273,7 @@ fn bytes_that_are_being_appended_get_the_new_number_of_copies() {
 
     set_copies(&mut machine, 4);
     machine
-        .commit(finished(tail, 99, 1, vec![report(0, 1, vec![chunk(0, 1, 0, &[1, 2, 3])])]))
+        .commit(finished_upload(tail, 99, 1, vec![report(0, 1, vec![chunk(0, 1, 0, &[1, 2, 3])])]))
         .unwrap();
 
     let group = [(tail, GroupIndex(0))];

@@ -1,6 +1,6 @@
 //! The timestamps of files and directories.
 
-use super::edit::with_file;
+use super::edit::with_100_byte_file_a;
 use super::*;
 use crate::limit::CLIENT_CLOCK_AHEAD_MAX_MS;
 
@@ -18,14 +18,14 @@ fn the_ctime_rises_with_every_change_whatever_the_clock_of_the_client() {
         |machine, file| drop(machine.link(file.inode, "b").unwrap()),
         |machine, _| drop(machine.once(move_of("b", "c")).unwrap()),
         |machine, _| drop(machine.remove("c")),
-        |machine, _| drop(machine.send(whole("a", Expect::Any, 0)).unwrap()),
+        |machine, _| drop(machine.send(new_file("a", Expect::Any, 0)).unwrap()),
         |machine, file| drop(machine.link(file.inode, "restored").unwrap()),
     ];
 
     for is_behind in [false, true] {
         let mut machine = Machine::checked();
         machine.now = 1000;
-        let mut file = machine.send(whole("a", Expect::Absent, 100)).unwrap();
+        let mut file = machine.send(new_file("a", Expect::Absent, 100)).unwrap();
         assert_eq!(file.changed, file_time(1000));
 
         for change in changes {
@@ -49,7 +49,7 @@ fn a_directory_gets_the_time_at_which_its_entries_change() {
 
     let changes: [&dyn Fn(&mut Machine); 8] = [
         &|machine| drop(machine.upload("outer/d/b", 0)),
-        &|machine| drop(machine.send(whole("outer/d/b", Expect::Any, 0)).unwrap()),
+        &|machine| drop(machine.send(new_file("outer/d/b", Expect::Any, 0)).unwrap()),
         &|machine| drop(machine.link(file, "outer/d/c").unwrap()),
         &|machine| drop(machine.once(move_of("outer/d/c", "c")).unwrap()),
         &|machine| drop(machine.once(move_of("c", "outer/d/c")).unwrap()),
@@ -83,7 +83,7 @@ fn a_directory_gets_the_time_at_which_its_entries_change() {
 
 #[test]
 fn the_times_that_a_client_sets_are_stored() {
-    let (mut machine, file) = with_file();
+    let (mut machine, file) = with_100_byte_file_a();
     machine.upload("d/b", 0);
     let modified = Some(FileTime(5));
     let accessed = Some(FileTime(6));
@@ -104,13 +104,14 @@ fn the_times_that_a_client_sets_are_stored() {
     }
 }
 
+/// A client's timestamp is replaced by the leader's (1000 ms here) if it is too far ahead of it.
 #[test]
 fn a_time_far_ahead_of_the_leaders_is_replaced() {
     let limit = CLIENT_CLOCK_AHEAD_MAX_MS;
     for (client_ms, stored_ms) in [(0, 0), (1000 + limit, 1000 + limit), (1001 + limit, 1000)] {
         let mut machine = Machine::checked();
         let key = RequestKey { time: file_time(client_ms), ..machine.key(1) };
-        let mut entry = machine.entry(key.of(whole("a", Expect::Absent, 0)));
+        let mut entry = machine.entry(key.of(new_file("a", Expect::Absent, 0)));
         let digest = entry.request_digest();
 
         entry.set_wall_time(WallTime(START.0 + 1000), FormatLevel::NEWEST);

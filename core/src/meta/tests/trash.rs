@@ -1,6 +1,6 @@
 //! Listing the trash, and restoring its items.
 
-use super::edit::with_file;
+use super::edit::with_100_byte_file_a;
 use super::*;
 use crate::limit::DISPLACED_KEPT_MS;
 
@@ -40,6 +40,7 @@ fn a_deleted_file_can_be_restored_for_a_while_with_its_identity() {
 
     let restored = FileInfo { changed: file_time(1_400), ..file.clone() };
     assert_eq!(machine.link(file.inode, "a/b"), Ok(ListEntry::File(restored)));
+    // The totals are [files, bytes, open uploads, storage nodes].
     assert_eq!(
         (inodes(&machine, "", 9), machine.totals()),
         (vec![other.inode], [1, file.size, 0, 3])
@@ -52,7 +53,7 @@ fn a_deleted_file_can_be_restored_for_a_while_with_its_identity() {
 
     machine.reclaim_all();
     assert!(machine.link(file.inode, "elsewhere").is_ok());
-    assert_eq!(machine.rows_of(TRASH.number()), 0);
+    assert_eq!(machine.row_count(TRASH.number()), 0);
 }
 
 #[test]
@@ -87,7 +88,7 @@ fn each_removal_records_its_operation() {
     machine.remove("p/journal");
 
     machine.operation = OperationId(2);
-    machine.send(whole("p/config", Expect::Any, 1)).unwrap();
+    machine.send(new_file("p/config", Expect::Any, 1)).unwrap();
     machine.send(rewrite(&database, 1)).unwrap();
 
     machine.operation = OperationId(3);
@@ -114,9 +115,9 @@ fn each_removal_records_its_operation() {
 
 #[test]
 fn an_overwritten_version_is_listed_and_a_copy_restores_it() {
-    let (mut machine, first) = with_file();
+    let (mut machine, first) = with_100_byte_file_a();
     let old = machine.send(write(&first, 0..10)).unwrap();
-    let bytes = machine.origins(&old);
+    let bytes = machine.byte_origins(&old);
     let empty = machine.send(rewrite(&old, 0)).unwrap();
     let new = machine.send(rewrite(&empty, 7)).unwrap();
     assert_eq!(
@@ -140,14 +141,14 @@ fn an_overwritten_version_is_listed_and_a_copy_restores_it() {
     let restored_file = machine.send(copy_of(&trashed_version, "b", Expect::Absent)).unwrap();
     machine.wait(1);
     machine.reclaim_all();
-    assert_eq!((machine.origins(&old), machine.trash()), (Err(Refusal::NotFound), vec![]));
-    assert_eq!((machine.origins(&restored_file), machine.stat("a")), (bytes, Ok(new)));
+    assert_eq!((machine.byte_origins(&old), machine.trash()), (Err(Refusal::NotFound), vec![]));
+    assert_eq!((machine.byte_origins(&restored_file), machine.stat("a")), (bytes, Ok(new)));
 }
 
 #[test]
 fn both_names_of_a_file_can_be_restored_in_any_order() {
     for order in [["a", "d/b"], ["d/b", "a"]] {
-        let (mut machine, file) = with_file();
+        let (mut machine, file) = with_100_byte_file_a();
         machine.link(file.inode, "d/b").unwrap();
         machine.remove("a");
         machine.remove("d/b");
@@ -160,10 +161,10 @@ fn both_names_of_a_file_can_be_restored_in_any_order() {
         let mut fork = machine.clone();
         fork.wait(delete_grace_ms());
         fork.reclaim_all();
-        assert!(fork.origins(&file).is_ok());
+        assert!(fork.byte_origins(&file).is_ok());
 
         machine.link(file.inode, order[1]).unwrap();
-        assert_eq!((machine.stat("a").unwrap().links, machine.rows_of(TRASH.number())), (2, 0));
+        assert_eq!((machine.stat("a").unwrap().links, machine.row_count(TRASH.number())), (2, 0));
     }
 }
 
@@ -186,7 +187,7 @@ fn a_removed_directory_comes_back_with_its_identity_and_attributes() {
     fork.wait(delete_grace_ms());
     assert_eq!(fork.link(directory, "p/d"), Err(Refusal::NotFound));
     fork.reclaim_all();
-    assert_eq!(fork.rows_of(INODES.number()), 1);
+    assert_eq!(fork.row_count(INODES.number()), 1);
 
     // It cannot replace a file or be restored into itself.
     machine.upload("taken", 0);
@@ -206,14 +207,14 @@ fn a_removed_directory_comes_back_with_its_identity_and_attributes() {
 
     machine.link(file, "p/d/a").unwrap();
     assert_eq!(machine.names(), ["p/d/", "p/d/a", "taken"]);
-    assert_eq!(machine.rows_of(TRASH.number()), 0);
+    assert_eq!(machine.row_count(TRASH.number()), 0);
 }
 
 #[test]
 fn a_nameless_file_stays_if_it_gets_a_name_in_time() {
     let mut machine = Machine::checked();
-    let linked_file = machine.send(nameless(5)).unwrap();
-    let expired_file = machine.send(nameless(5)).unwrap();
+    let linked_file = machine.send(nameless_file(5)).unwrap();
+    let expired_file = machine.send(nameless_file(5)).unwrap();
 
     machine.wait(DISPLACED_KEPT_MS - 1);
     machine.link(linked_file.inode, "a").unwrap();
@@ -222,6 +223,7 @@ fn a_nameless_file_stays_if_it_gets_a_name_in_time() {
     assert_eq!(machine.link(expired_file.inode, "b"), Err(Refusal::NotFound));
 
     machine.reclaim_all();
-    assert!(machine.origins(&linked_file).is_ok());
-    assert_eq!((machine.totals(), machine.rows_of(BLOBS.number())), ([1, 5, 0, 3], 1));
+    assert!(machine.byte_origins(&linked_file).is_ok());
+    // The totals are [files, bytes, open uploads, storage nodes].
+    assert_eq!((machine.totals(), machine.row_count(BLOBS.number())), ([1, 5, 0, 3], 1));
 }

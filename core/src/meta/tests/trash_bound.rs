@@ -1,6 +1,6 @@
 //! The trash does not count against a quota, but the quota still bounds its size.
 
-use super::quota::{bytes, excess, files};
+use super::quota::{assert_over_quota, bytes, files};
 use super::*;
 use crate::limit::{DISPLACED_BYTES_ALLOWED, DISPLACED_KEPT_MS, PURGE_DELAY_MS};
 
@@ -15,6 +15,7 @@ fn restorable(machine: &Machine) -> Vec<String> {
     machine.deleted("", 100).iter().map(|item| item.entry.text().to_string()).collect()
 }
 
+/// Once a directory's trash exceeds the size of its quota, its oldest items are purged.
 #[test]
 fn above_one_quota_the_oldest_trash_of_that_directory_is_freed_early() {
     for quota in [bytes(100), files(2)] {
@@ -50,6 +51,7 @@ fn overwritten_versions_count_and_a_lower_quota_frees_them() {
     assert_eq!(restorable(&machine).len(), 1);
 }
 
+/// Uploads are refused while a directory's trash holds three times its quota, until it is freed.
 #[test]
 fn at_three_quotas_uploads_wait_until_the_space_is_freed() {
     let mut machine = Machine::with_quota(bytes(100));
@@ -84,16 +86,18 @@ fn a_deleted_file_that_a_session_holds_is_charged() {
 
     machine.wait(delete_grace_ms());
     machine.reclaim_all();
+    // The usage is (bytes, files).
     assert_eq!(machine.used("q"), (140, 2));
 
     machine.remove("q/b");
-    excess(machine.store("q/b", 31));
-    excess(machine.send(write(&file, 70..101)));
+    assert_over_quota(machine.store("q/b", 31));
+    assert_over_quota(machine.send(write(&file, 70..101)));
 
     machine.apply(EndSession { session }).unwrap();
     assert_eq!(machine.used("q"), (0, 0));
 }
 
+/// Holding each replaced file open cannot take a directory beyond three times its quota.
 #[test]
 fn holding_replaced_files_does_not_store_more_and_more() {
     let mut machine = Machine::with_quota(bytes(100));

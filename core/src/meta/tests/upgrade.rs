@@ -28,7 +28,7 @@ fn restart(
     machine.apply(RegisterNode { node: NodeId(node), boot, store, address, location, build })
 }
 
-/// Returns the refusal which says that a storage node does not support the trial level.
+/// Returns the refusal for a storage node that lacks the test-only format level `TRIAL`.
 fn unsupported_by<T>(node: u64) -> Result<T, Refusal> {
     let unsupported = LevelRange::default().check(FormatLevel::TRIAL).unwrap_err();
     Err(Refusal::LevelUnsupported { node: NodeName::storage(NodeId(node)), unsupported })
@@ -54,6 +54,8 @@ fn the_level_rises_only_when_every_node_that_is_not_removed_supports_it() {
     assert_eq!(restart(&mut machine, 1, 11, LevelRange::default()), unsupported_by(1));
 }
 
+/// Commands, settings and record fields of a newer format level are written only after the cluster
+/// is raised to it.
 #[test]
 fn nothing_of_a_level_is_written_before_the_cluster_has_it() {
     let mut machine = Machine::with_nodes(0);
@@ -62,7 +64,8 @@ fn nothing_of_a_level_is_written_before_the_cluster_has_it() {
     let settings =
         |machine: &Machine| Vec::from(CLUSTER.referred(&machine.state, ()).unwrap().settings).len();
     let settings_before = SettingKey::SessionLeaseMs as usize + 1;
-    // The user's encoded record, with a limit of 7 buckets. The trial level appends the note.
+    // The user's encoded record, with a limit of 7 buckets. The test-only level `TRIAL` adds a
+    // field.
     let row_at_level_2 = vec![3, 0, 7, 0, 0, 0, 0, 0, 0, 0];
     let limit = ChangeSettings {
         changes: vec![SettingChange { key: SettingKey::TrialNoteMax, value: 50 }],
@@ -85,6 +88,7 @@ fn nothing_of_a_level_is_written_before_the_cluster_has_it() {
     );
 }
 
+/// A result that is stored for retries keeps only the fields of the format level at that time.
 #[test]
 fn a_kept_result_has_the_fields_of_the_level_at_which_it_was_kept() {
     // A result whose second field was added at level 2.

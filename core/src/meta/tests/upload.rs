@@ -18,12 +18,12 @@ fn a_file_is_visible_only_once_it_is_committed() {
     let blob = machine.open(7, "a/b");
     assert_eq!(blob, BlobNumber(1));
     assert_eq!(machine.stat("a/b"), Err(Refusal::NotFound));
-    assert_eq!(machine.rows_of(INODES.number()), 0);
+    assert_eq!(machine.row_count(INODES.number()), 0);
     assert_eq!(machine.names(), [""; 0]);
 
     let reports =
         vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2, 3]), chunk(1, 10, 0, &[2, 3])])];
-    let info = machine.commit(finished(blob, 7, u64::from(CHUNK) + 10, reports)).unwrap();
+    let info = machine.commit(finished_upload(blob, 7, u64::from(CHUNK) + 10, reports)).unwrap();
     assert_eq!(
         (info.name.to_string().as_str(), info.size, info.replication),
         ("a/b", u64::from(CHUNK) + 10, 3)
@@ -38,6 +38,7 @@ fn a_file_is_visible_only_once_it_is_committed() {
         groups[0].holders.iter().map(|holder| (holder.node.0, holder.held.0)).collect();
     assert_eq!(held, [(1, 0b01), (2, 0b11), (3, 0b11)]);
     assert!(groups[0].holders.iter().all(|holder| holder.verified.is_empty()));
+    // The totals are [files, bytes, open uploads, storage nodes].
     assert_eq!(machine.totals(), [1, info.size, 0, 3]);
 }
 
@@ -55,7 +56,7 @@ fn a_repeated_request_returns_the_first_result_and_changes_nothing() {
     assert_eq!(machine.allocate(request.clone(), &[1, 3]).unwrap(), allocation);
     assert_eq!(machine.state.pairs, before);
 
-    let commit = finished(created.blob, 7, u64::from(CHUNK), vec![]);
+    let commit = finished_upload(created.blob, 7, u64::from(CHUNK), vec![]);
     let info = machine.commit(commit.clone()).unwrap();
     let before = machine.state.pairs.clone();
     assert_eq!(machine.commit(commit).unwrap(), info);
@@ -63,11 +64,13 @@ fn a_repeated_request_returns_the_first_result_and_changes_nothing() {
 
     assert_eq!(machine.allocate(request, &[1, 3]), Err(Refusal::UploadGone));
     assert_eq!(
-        machine.commit(finished(created.blob, 8, u64::from(CHUNK), vec![])),
+        machine.commit(finished_upload(created.blob, 8, u64::from(CHUNK), vec![])),
         Err(Refusal::UploadGone)
     );
 }
 
+/// The leader can tell from a read whether an upload request needs a log entry or was already
+/// applied.
 #[test]
 fn the_leader_knows_which_requests_need_an_entry() {
     let mut machine = Machine::with_nodes(3);
@@ -124,7 +127,7 @@ fn taken_and_impossible_names_are_refused_at_create_and_at_commit() {
         );
         let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
         assert_eq!(
-            machine.commit(finished(blob, nonce, u64::from(CHUNK), reports)),
+            machine.commit(finished_upload(blob, nonce, u64::from(CHUNK), reports)),
             Err(refusal),
             "{text}"
         );
@@ -177,13 +180,13 @@ fn an_empty_file_has_no_groups() {
     assert_eq!(created.first_group, None);
 
     let incomplete = Refusal::Incomplete { reported: 0, expected: 1 };
-    assert_eq!(machine.commit(finished(created.blob, 1, 1, vec![])), Err(incomplete));
+    assert_eq!(machine.commit(finished_upload(created.blob, 1, 1, vec![])), Err(incomplete));
 
-    let info = machine.commit(finished(created.blob, 1, 0, vec![])).unwrap();
+    let info = machine.commit(finished_upload(created.blob, 1, 0, vec![])).unwrap();
     assert_eq!((info.size, info.blob, info.extents), (0, None, 0));
     assert_eq!(machine.bytes_of(&[BLOBS.number(), GROUPS.number()]), 0);
     assert_eq!(
-        machine.once(whole("other", Expect::Absent, 0)).unwrap().file.size,
+        machine.once(new_file("other", Expect::Absent, 0)).unwrap().file.size,
         0,
         "it needs no upload"
     );
@@ -236,7 +239,7 @@ fn groups_placed_in_advance_are_limited_and_deleted_by_the_commit() {
     request.reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
     machine.allocate(request, &[1, 2]).unwrap();
 
-    machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
+    machine.commit(finished_upload(blob, 1, u64::from(CHUNK), vec![])).unwrap();
     assert_eq!(machine.state.pairs.keys().filter(|key| key[0] == GROUPS.number()).count(), 1);
     assert_eq!(machine.locate(blob).len(), 1);
 }
@@ -263,7 +266,7 @@ fn an_incomplete_upload_cannot_be_committed() {
         let refusal = Err(Refusal::Incomplete { reported, expected });
         let text = format!("{chunks:?} as {size} bytes");
         assert_eq!(
-            machine.commit(finished(blob, 1, size, vec![report(0, 1, chunks)])),
+            machine.commit(finished_upload(blob, 1, size, vec![report(0, 1, chunks)])),
             refusal,
             "{text}"
         );
@@ -286,7 +289,7 @@ fn a_commit_reads_no_more_for_a_large_file_than_for_a_small_one() {
 
         machine.state.gets.set(0);
         machine
-            .commit(finished(blob, 1, u64::from(groups) * 16 * u64::from(CHUNK), vec![]))
+            .commit(finished_upload(blob, 1, u64::from(groups) * 16 * u64::from(CHUNK), vec![]))
             .unwrap();
         machine.state.gets.get()
     };
@@ -299,14 +302,14 @@ fn a_request_with_too_many_reports_is_malformed() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.open(1, "a");
     let reports = vec![report(0, 1, vec![]); REPORT_GROUPS_MAX + 1];
-    assert_eq!(machine.commit(finished(blob, 1, 0, reports)), Err(Refusal::Malformed));
+    assert_eq!(machine.commit(finished_upload(blob, 1, 0, reports)), Err(Refusal::Malformed));
 }
 
 #[test]
 fn an_entry_that_is_too_large_is_refused_before_it_is_proposed() {
     let reports = vec![report(0, 1, vec![chunk(0, 1, 0, &[u64::MAX; 30_000])])];
-    let upload = CheckedUpload::Open(finished(BlobNumber(1), 1, 1, reports));
-    let command = request_key(1, 0).of(whole("a", Expect::Any, 1).with_upload(Some(upload)));
+    let upload = CheckedUpload::Open(finished_upload(BlobNumber(1), 1, 1, reports));
+    let command = request_key(1, 0).of(new_file("a", Expect::Any, 1).with_upload(Some(upload)));
 
     assert_eq!(
         Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, command).check_size(),
@@ -330,7 +333,7 @@ fn a_commit_is_refused_if_reported_chunks_have_lost_copies() {
 
     // Node 2 loses its store, which leaves one replica.
     machine.register(2, 20, 99).unwrap();
-    let commit = finished(blob, 1, u64::from(CHUNK), Vec::new());
+    let commit = finished_upload(blob, 1, u64::from(CHUNK), Vec::new());
     assert_eq!(machine.commit(commit.clone()), Err(Refusal::CopiesPending { chunks: 1 }));
 
     // If node 1 loses its store too, the chunk cannot be repaired.
@@ -353,7 +356,7 @@ fn a_commit_is_refused_if_reported_chunks_have_lost_copies() {
 
     // The lost replicas do not affect another upload.
     let other_reports = vec![report(0, 1, vec![chunk(0, CHUNK, 8, &[1, 3])])];
-    assert!(machine.commit(finished(other, 2, u64::from(CHUNK), other_reports)).is_ok());
+    assert!(machine.commit(finished_upload(other, 2, u64::from(CHUNK), other_reports)).is_ok());
 }
 
 #[test]
@@ -386,7 +389,7 @@ fn the_random_part_of_a_blob_id_is_chosen_once_and_checked() {
         incarnation: Incarnation(1),
         reports: vec![late(random)],
     };
-    let commit = finished(created.blob, 1, u64::from(CHUNK), vec![]);
+    let commit = finished_upload(created.blob, 1, u64::from(CHUNK), vec![]);
 
     machine.apply(reports(6)).unwrap();
     assert_eq!(

@@ -49,7 +49,11 @@ fn a_quota_a_move_and_a_write_cost_the_same_however_large_the_tree_is() {
         let steps: [&dyn Fn(&mut Machine); 3] = [
             &|machine| machine.set_quota("tree", bytes(9)),
             &|machine| {
-                drop(machine.once(whole(&format!("tree/{deep}/next"), Expect::Absent, 0)).unwrap())
+                drop(
+                    machine
+                        .once(new_file(&format!("tree/{deep}/next"), Expect::Absent, 0))
+                        .unwrap(),
+                )
             },
             &|machine| drop(machine.once(move_of("tree", "target/tree")).unwrap()),
         ];
@@ -95,6 +99,8 @@ fn du_reads_no_files_and_lists_directories_in_pages() {
     assert!(machine.state.touched.get() < 20, "{:?}", machine.state.touched);
 }
 
+/// The reported capacity is the nearest quota's, and the free space is the smallest under any
+/// quota.
 #[test]
 fn space_is_that_of_the_nearest_quota_and_free_is_the_least_of_all() {
     let mut machine = Machine::with_quota(Quota { bytes: Some(100), files: Some(10) });

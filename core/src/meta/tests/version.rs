@@ -5,14 +5,14 @@ use crate::wire::membership::LateReport;
 
 /// Commits an upload without chunks.
 fn commit(machine: &mut Machine, blob: BlobNumber, nonce: u128) -> Result<FileInfo, Refusal> {
-    machine.commit(finished(blob, nonce, 0, vec![]))
+    machine.commit(finished_upload(blob, nonce, 0, vec![]))
 }
 
 #[test]
 fn a_commit_replaces_the_version_that_its_upload_saw_in_one_entry() {
     let mut machine = Machine::checked();
     let old = machine.upload("a/b", 2);
-    let new = machine.open_over(1, "a/b");
+    let new = machine.open_replacing(1, "a/b");
     assert_eq!(machine.stat("a/b"), Ok(old.clone()), "the old version is there until the commit");
 
     let entries = machine.log.len();
@@ -21,6 +21,7 @@ fn a_commit_replaces_the_version_that_its_upload_saw_in_one_entry() {
     assert_eq!((machine.stat("a/b"), info.size), (Ok(info.clone()), 0));
     assert_ne!(info.inode, old.inode);
     assert_eq!(machine.names(), ["a/b"]);
+    // The totals are [files, bytes, open uploads, storage nodes].
     assert_eq!(machine.totals(), [1, 0, 0, 3]);
 }
 
@@ -31,7 +32,7 @@ fn a_replaced_version_stays_readable_by_its_id_until_its_grace_ends() {
     let groups = machine.locate(old.blob.unwrap());
 
     machine.now = 5_000;
-    let new = machine.open_over(1, "a/b");
+    let new = machine.open_replacing(1, "a/b");
     commit(&mut machine, new, 1).unwrap();
     machine.delete(1, "a/b").unwrap();
 
@@ -55,15 +56,15 @@ fn a_replaced_version_stays_readable_by_its_id_until_its_grace_ends() {
 fn of_two_uploads_that_replace_the_same_version_one_is_refused() {
     let mut machine = Machine::checked();
     machine.upload("a", 1);
-    let first = machine.open_over(1, "a");
-    let second = machine.open_over(2, "a");
+    let first = machine.open_replacing(1, "a");
+    let second = machine.open_replacing(2, "a");
 
     let winner = commit(&mut machine, second, 2).unwrap();
     assert_eq!(commit(&mut machine, first, 1), Err(Refusal::Replaced));
     assert_eq!(machine.stat("a"), Ok(winner));
 
     // A new upload can replace the winner.
-    let third = machine.open_over(3, "a");
+    let third = machine.open_replacing(3, "a");
     let last = commit(&mut machine, third, 3).unwrap();
     assert_eq!(machine.stat("a"), Ok(last));
 }
@@ -71,23 +72,28 @@ fn of_two_uploads_that_replace_the_same_version_one_is_refused() {
 #[test]
 fn a_version_that_took_the_name_later_is_not_replaced() {
     let mut machine = Machine::checked();
-    let slow_upload = machine.open_over(1, "a");
+    let slow_upload = machine.open_replacing(1, "a");
     let current_file = machine.upload("a", 1);
 
     assert_eq!(commit(&mut machine, slow_upload, 1), Err(Refusal::NameExists));
     assert_eq!(machine.stat("a"), Ok(current_file));
 }
 
+/// If the file to replace is deleted meanwhile, the commit fails, but can be repeated to create the
+/// file.
 #[test]
 fn an_upload_can_take_a_name_that_became_free_with_another_commit() {
     let mut machine = Machine::checked();
     machine.upload("a", 1);
-    let new = machine.open_over(1, "a");
+    let new = machine.open_replacing(1, "a");
     machine.delete(1, "a").unwrap();
 
     assert_eq!(commit(&mut machine, new, 1), Err(Refusal::Replaced));
     machine
-        .once(Commit { expect: Expect::Absent, ..machine.commit_of(finished(new, 1, 0, vec![])) })
+        .once(Commit {
+            expect: Expect::Absent,
+            ..machine.commit_of(finished_upload(new, 1, 0, vec![]))
+        })
         .unwrap();
     assert_eq!(counters(&machine.state).unwrap().files, 1);
 }
@@ -102,7 +108,7 @@ fn directories_are_not_replaced_and_files_do_not_become_directories() {
         assert_eq!(machine.create(request, &[1, 2, 3]), Err(Refusal::NameConflict), "{text}");
     }
 
-    let late = machine.open_over(2, "x");
+    let late = machine.open_replacing(2, "x");
     machine.upload("x/y", 1);
     assert_eq!(commit(&mut machine, late, 2), Err(Refusal::NameConflict));
 }
@@ -116,7 +122,7 @@ fn an_existing_file_is_replaced_only_on_request() {
     assert_eq!(machine.create(create_request(2, "a"), &[1, 2, 3]), Err(Refusal::NameExists));
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
     assert_eq!(
-        machine.commit(finished(blob, 1, u64::from(CHUNK), reports)),
+        machine.commit(finished_upload(blob, 1, u64::from(CHUNK), reports)),
         Err(Refusal::NameExists)
     );
     assert_eq!(machine.stat("a"), Ok(current_file));
@@ -125,9 +131,9 @@ fn an_existing_file_is_replaced_only_on_request() {
 #[test]
 fn a_repeated_commit_has_the_same_result_after_the_version_was_replaced_or_deleted() {
     let mut machine = Machine::checked();
-    let first = machine.open_over(1, "a");
+    let first = machine.open_replacing(1, "a");
     let first_result = commit(&mut machine, first, 1).unwrap();
-    let second = machine.open_over(2, "a");
+    let second = machine.open_replacing(2, "a");
     let second_result = commit(&mut machine, second, 2).unwrap();
 
     let before = machine.state.pairs.clone();
@@ -148,11 +154,12 @@ fn a_repeated_commit_has_the_same_result_after_the_version_was_replaced_or_delet
     assert_eq!(machine.stat("a"), Err(Refusal::NotFound), "it is not visible again");
 }
 
+/// A replica that is reported late (on node 3) is recorded even though its file has been replaced.
 #[test]
 fn late_copies_of_a_replaced_version_are_recorded_for_its_readers() {
     let mut machine = Machine::checked();
     let old = machine.upload("a", 1);
-    let new = machine.open_over(1, "a");
+    let new = machine.open_replacing(1, "a");
     commit(&mut machine, new, 1).unwrap();
 
     let chunk_report = chunk(0, CHUNK, 0, &[3]);
@@ -176,8 +183,8 @@ fn late_copies_of_a_replaced_version_are_recorded_for_its_readers() {
 fn a_resumed_upload_replaces_the_version_that_exists_when_it_resumes() {
     let mut machine = Machine::checked();
     machine.upload("a", 1);
-    let slow_upload = machine.open_over(1, "a");
-    let other_upload = machine.open_over(2, "a");
+    let slow_upload = machine.open_replacing(1, "a");
+    let other_upload = machine.open_replacing(2, "a");
     commit(&mut machine, other_upload, 2).unwrap();
     assert_eq!(commit(&mut machine, slow_upload, 1), Err(Refusal::Replaced));
 
@@ -190,7 +197,7 @@ fn a_resumed_upload_replaces_the_version_that_exists_when_it_resumes() {
     assert!(matches!(machine.resume(resume.clone()).unwrap(), FoundUpload::Resumed(_)));
 
     // The file is replaced again after the upload has resumed.
-    let newest = machine.open_over(4, "a");
+    let newest = machine.open_replacing(4, "a");
     commit(&mut machine, newest, 4).unwrap();
     assert!(
         matches!(machine.apply(resume).unwrap(), FoundUpload::Resumed(_)),

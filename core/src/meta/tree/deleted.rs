@@ -234,8 +234,8 @@ fn select_for_purge(
         return Err(Refusal::TooYoungToPurge { after_ms }.into());
     }
 
-    // If young items remain, make the client ask again, so that a later request fails and reports
-    // them.
+    // If items were too recent to purge, make the client ask again, so that a later request fails
+    // and reports them.
     Ok(PurgeBatch { keys, has_more: is_full || young_items > 0 })
 }
 
@@ -268,6 +268,7 @@ fn purge_oldest(
     directory: InodeId,
     budget: &mut usize,
 ) -> Result<bool, MetadataError> {
+    // Include this transaction's pending changes, such as the items that it has already purged.
     let record = CHARGES.referred(&tx.state, directory)?;
     let charges = record.charges + tx.usage.charges.get(&directory).copied().unwrap_or_default();
     if !usage::has_excess_trash(account::lowest_limits(&tx.state, directory)?, charges.trash) {
@@ -311,7 +312,8 @@ fn purge_item(
             if item.origin.is_some() { Some(old.version.removed_bytes()) } else { None }
         }
         TrashItem::Entry(target) => {
-            // If the inode has another name, or lost one later, only this name is purged.
+            // If the inode has another name, or a later removal moved it to the trash, purge only
+            // this name.
             let id = target.inode();
             let Some(record) =
                 tx.get(INODES, id)?.filter(|record| record.place == InodePlace::Trash(key))

@@ -2,7 +2,7 @@
 
 use super::path::NameLookup;
 use super::{entries, path, removal};
-use crate::meta::inode::facts::{self, Facts, Origin};
+use crate::meta::inode::facts::{self, NewAttributes, Origin};
 use crate::meta::inode::{description, inodes};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord};
 use crate::meta::state::Transaction;
@@ -14,7 +14,8 @@ use crate::refusal::Refusal;
 
 /// Creates a directory, or updates the attributes of an existing one.
 ///
-/// An existing explicit directory is left unchanged if the request has no mode.
+/// An existing directory becomes explicit (`is_kept`), so it stays when it is empty. One that is
+/// already explicit is left unchanged if the request has no mode.
 pub fn make(
     tx: &mut Transaction<'_>,
     request: &MakeDirectory,
@@ -33,8 +34,12 @@ pub fn make(
                 tx.request.time,
                 true,
             );
-            let facts =
-                Facts::stated(empty.attributes).complete(tx, Origin::Directory, parent, None)?;
+            let facts = NewAttributes::stated(empty.attributes).complete(
+                tx,
+                Origin::Directory,
+                parent,
+                None,
+            )?;
             (id, facts.of(empty))
         }
         NameLookup::Found(_, EntryTarget::Directory(id)) if !is_exclusive => {
@@ -65,7 +70,7 @@ pub fn make(
 /// Removes an empty directory.
 ///
 /// With `when_empty`, a directory that still has entries is removed later, together with its last
-/// entry. A marked directory stays in that case.
+/// entry. That does not apply to a bucket, or to a directory with grants, a quota or snapshots.
 pub fn remove(tx: &mut Transaction<'_>, request: &RemoveDirectory) -> Result<(), MetadataError> {
     let (link, target @ EntryTarget::Directory(id)) =
         path::existing(&tx.state, &request.path, request.expected)?

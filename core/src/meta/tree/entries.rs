@@ -7,7 +7,7 @@
 use super::{former_name, path};
 use crate::id::InodeId;
 use crate::limit::{DEPTH_MAX, NAME_BYTES_MAX};
-use crate::meta::inode::facts::{Facts, Origin};
+use crate::meta::inode::facts::{NewAttributes, Origin};
 use crate::meta::inode::inodes;
 use crate::meta::inode::past;
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord, Link};
@@ -30,8 +30,9 @@ pub fn add(
     let mut directory = path.start;
     components.next_back();
 
-    // Give each new parent its final bounds at once. Otherwise every new parent would have to raise
-    // the bounds of all its ancestors.
+    // Each directory stores bounds on the length and depth of the paths below it. Give each new
+    // parent its final bounds at once, or every new parent would have to raise those of all its
+    // ancestors.
     let subtree = moved.unwrap_or_default();
     let mut longest = path.name.as_bytes().len()
         + usize::from(subtree.longest)
@@ -77,7 +78,8 @@ fn create_parent(
     insert(tx, &link, EntryTarget::Directory(id), Some(state), parents)?;
 
     let now = tx.request.time;
-    let facts = Facts::stated(now.into()).complete(tx, Origin::Directory, link.directory, None)?;
+    let facts =
+        NewAttributes::stated(now.into()).complete(tx, Origin::Directory, link.directory, None)?;
     let place = InodePlace::Linked { first: link, count: 1 };
     let record = facts.of(inodes::new_directory(place, now.into(), now, false));
     inodes::put(tx, id, &InodeRecord { body: InodeBody::Directory(state), ..record })?;
@@ -85,7 +87,7 @@ fn create_parent(
     Ok(id)
 }
 
-/// Adds an entry to an existing directory, and updates the bounds of its ancestors.
+/// Adds an entry to a directory, and updates its ancestors' bounds on path length and depth.
 fn insert(
     tx: &mut Transaction<'_>,
     link: &Link,
@@ -169,6 +171,7 @@ fn adjust_counts(
     let entries = adjust(state.entries, entries_delta)?;
     let subdirectories = adjust(state.subdirectories, subdirectories_delta)?;
 
+    // A caller that requires existing parents expects the directory to stay when it becomes empty.
     let is_kept = state.is_kept || parents == Parents::Existing;
     let state = DirectoryState { entries, subdirectories, is_kept, ..state };
     record.body = InodeBody::Directory(state);

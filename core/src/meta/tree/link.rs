@@ -58,6 +58,7 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
     }
 
     let link = entries::add(tx, path, target, None)?;
+    // Buckets with versioning allow no links to their files, and no links into them.
     bucket::check_unsealed(tx, &record)?;
     if directory.is_none() {
         bucket::check_open(tx, link.directory)?;
@@ -79,7 +80,8 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
     record.place = match record.place {
         InodePlace::Linked { count: LINKS_MAX.., .. } => return Err(Refusal::TooManyLinks.into()),
         InodePlace::Linked { first, count } => {
-            // A hard link must not cross a marked directory, except during a mirror round.
+            // A hard link must not cross the boundary of a bucket, grant, quota or snapshot root,
+            // except while a mirror syncs.
             if !fence::is_round_in(tx, first.directory, link.directory)? {
                 mark::check_same(&tx.state, first.directory, link.directory)?;
             }
@@ -90,7 +92,7 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
     };
 
     if let Some(state) = directory {
-        // A restored directory is empty, so reset its bounds.
+        // A restored directory is empty, so reset its bounds on path length and depth.
         record.body =
             InodeBody::Directory(DirectoryState { is_kept: true, longest: 0, deepest: 0, ..state });
     }
@@ -100,7 +102,7 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
     Ok(description::entry(id, path.name.clone(), record))
 }
 
-/// Refuses to restore a directory outside a root whose snapshots contain it.
+/// Refuses to restore a directory outside a snapshot root whose snapshots contain it.
 ///
 /// The directory could otherwise become an ancestor of that root, and so contain itself.
 fn check_same_snapshot_roots(

@@ -18,7 +18,7 @@ use crate::wire::metadata::ObjectSummary;
 
 /// A version of an object, or a delete marker.
 pub struct FoundObject {
-    /// True if its key has no later version.
+    /// True if the object's key has no later version.
     pub is_latest: bool,
     /// The row in the table of older versions; absent for the current version.
     pub row: Option<VersionRow>,
@@ -31,8 +31,8 @@ pub struct FoundObject {
 impl FoundObject {
     /// Wraps an inode in the tree as the current version of its key.
     ///
-    /// Returns `None` unless the inode is a regular file or an explicit directory. `path_moved` is
-    /// the result of [`path_time`].
+    /// Returns `None` unless the inode is a regular file or an explicitly created directory.
+    /// `path_moved` is the last time that a directory above it was moved.
     pub fn current(
         id: InodeId,
         record: InodeRecord,
@@ -168,11 +168,13 @@ impl FoundObject {
     }
 }
 
-/// Returns the digests of a version of the file `inode`.
-pub fn digests_of(inode: InodeId, bytes: &VersionRecord) -> Digests {
-    let stored_digests = bytes.object.as_ref().and_then(|object| object.digests.clone());
+/// Returns the ETag and checksum of a version of the file `inode`.
+///
+/// A file without stored digests gets an ETag that is derived from its revision.
+pub fn digests_of(inode: InodeId, version: &VersionRecord) -> Digests {
+    let stored_digests = version.object.as_ref().and_then(|object| object.digests.clone());
     stored_digests.unwrap_or_else(|| Digests {
-        etag: Etag::of_revision(Revision { inode, commit: bytes.commit }),
+        etag: Etag::of_revision(Revision { inode, commit: version.commit }),
         checksum: None,
     })
 }
@@ -245,7 +247,7 @@ pub fn find(
     Ok(row.map(|row| FoundObject::of_row(view, row, is_latest)).transpose()?)
 }
 
-/// Like [`find`], but fails if the version does not exist.
+/// Returns a version of a key, or the latest if `version` is `None`. Fails if there is none.
 pub fn existing(
     view: &dyn StateReader,
     bucket: &BucketInfo,

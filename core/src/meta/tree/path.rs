@@ -96,7 +96,8 @@ pub fn check_start(view: &dyn StateReader, start: InodeId) -> Result<(), Metadat
     }
 }
 
-/// Fails if `component` is the reserved name under which a snapshot root shows snapshots.
+/// Fails if `component` is the reserved, read-only name under which `directory` shows its
+/// snapshots.
 pub fn check_writable(
     view: &dyn StateReader,
     directory: InodeId,

@@ -17,6 +17,6 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetQuota) -> Result<ChangedQuota,
     usage::set_quota(tx, id, after);
     mark::change(tx, id, |marks| marks.has_quota = after != Quota::default())?;
 
-    let place = EventPlace::new(id, &description::whole_name_of(&tx.state, id, &record)?);
+    let place = EventPlace::new(id, &description::path_bytes_of(&tx.state, id, &record)?);
     Ok(ChangedQuota { place, before, after })
 }

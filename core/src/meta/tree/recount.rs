@@ -77,6 +77,7 @@ fn has_wrong_totals(cursor: &UsageCursor) -> bool {
     cursor.recorded.is_some_and(|(totals, _)| totals != cursor.counted)
 }
 
+/// Returns true if an empty directory still has a usage row, which is an error.
 fn has_totals_without_entries(
     view: &dyn StateReader,
     directory: InodeId,

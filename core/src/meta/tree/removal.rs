@@ -138,6 +138,7 @@ pub fn discard(
     let key = trash::add(tx, Retention::Grace, &TrashRecord { origin: Some(origin), ..item });
     entries::remove(tx, link, target, parents)?;
 
+    // The inode itself goes to the trash only with its last name.
     record.place = match record.place {
         InodePlace::Linked { first, count: count @ 2.. } if first == *link => {
             InodePlace::Linked { first: take_next_link(tx, id)?, count: count - 1 }
@@ -165,7 +166,7 @@ fn take_next_link(tx: &mut Transaction<'_>, id: InodeId) -> Result<Link, Metadat
     Ok(link)
 }
 
-/// Removes empty implicit directories, from `directory` upwards.
+/// Removes the empty directories that were only created as parents, from `directory` upwards.
 pub fn prune(tx: &mut Transaction<'_>, mut directory: InodeId) -> Result<(), MetadataError> {
     loop {
         let (record, state) = inodes::referred_directory(&tx.state, directory)?;

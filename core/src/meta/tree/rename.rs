@@ -42,7 +42,8 @@ pub fn move_name(tx: &mut Transaction<'_>, request: &MoveName) -> Result<MovedNa
         }
     }
 
-    // A mirror round may move names across marked directories without this check.
+    // Check that the move splits no hard links across quota or grant boundaries. A syncing mirror
+    // is exempt.
     if !fence::is_round_in(tx, old_link.directory, directory)? {
         mark::check_move(&tx.state, id, old_link.directory, directory)?;
     }
@@ -113,6 +114,7 @@ fn relink(
     }
 
     let new = entries::add(tx, to, target, record.directory())?;
+    // Nothing can move into, out of or within a bucket with versioning.
     bucket::check_open(tx, old.directory)?;
     bucket::check_open(tx, new.directory)?;
 

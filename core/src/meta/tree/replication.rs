@@ -62,7 +62,7 @@ pub fn show_replication(
     of_inode(view, id, &record)
 }
 
-/// Like [`show_replication`], for an inode that the caller has already read.
+/// Returns a file's replication factor, or the one that new files in a directory inherit.
 pub fn of_inode(
     view: &dyn StateReader,
     id: InodeId,
@@ -111,7 +111,7 @@ pub fn set(
         }
     }
 
-    let place = EventPlace::new(id, &description::whole_name_of(&tx.state, id, &record)?);
+    let place = EventPlace::new(id, &description::path_bytes_of(&tx.state, id, &record)?);
     Ok(ChangedReplication { place, before, after: of_inode(&tx.state, id, &record)? })
 }
 
@@ -148,7 +148,7 @@ fn adjust_blob(
 
     // Ignore this file's old versions. Otherwise the factor could not fall until they expire.
     let copies_for_others =
-        need::asked_copies(&tx.state, blob, &record, u8::MAX, |user| user.inode != file)?;
+        need::highest_replication(&tx.state, blob, &record, u8::MAX, |user| user.inode != file)?;
     let copies = redundancy.copies().max(copies_for_others);
 
     if copies == record.copies() {

@@ -145,7 +145,7 @@ pub fn root_quota(view: &dyn StateReader) -> Result<Option<QuotaInfo>, StateErro
     describe(view, ApplyingQuota { directory: InodeId::ROOT, quota, user: None }).map(Some)
 }
 
-/// Returns the files under a quota that hold the most unused bytes, worst first.
+/// Returns the files under a quota whose blobs hold the most overwritten bytes, worst first.
 ///
 /// The search reads a bounded number of entries, so it can miss files in very large directories.
 ///
@@ -221,7 +221,8 @@ fn of_inode(
         usage::of_inode(record)
     };
 
-    // Only marked directories track bytes that have no name in the tree.
+    // Only buckets and directories with grants, a quota or snapshots track their uploads, nameless
+    // files and trash.
     let charges = if record.is_marked() { Some(usage::charges(view, inode)?) } else { None };
     let unnamed = charges.map(|Charges { reserved, held, trash, purged }| UnnamedUsage {
         kept_bytes: saturated(held.bytes),

@@ -70,7 +70,7 @@ pub fn keeps(bucket: &BucketInfo, file: &InodeRecord) -> bool {
     bucket.versioning == Versioning::Enabled || has_id(file)
 }
 
-/// Returns false if a file is the null version of its key.
+/// Returns true if a file has an S3 version id, and false if it is its key's null version.
 pub fn has_id(file: &InodeRecord) -> bool {
     file.version().and_then(|version| version.object.as_ref()).is_some_and(|object| object.has_id)
 }
@@ -201,7 +201,7 @@ pub fn uncover(
 ) -> Result<bool, MetadataError> {
     let InodePlace::Kept(marked) = &file.place else { return Ok(false) };
     let bucket = bucket::versioned_among(&tx.state, marked)?;
-    let start = description::whole_name_of(
+    let start = description::path_bytes_of(
         &tx.state,
         path.start,
         &inodes::referred(&tx.state, path.start)?,

@@ -249,6 +249,7 @@ impl Rules {
         whole_milliseconds(self.clock.age(since)) >= u64::from(days) * DAY_MS
     }
 
+    /// Returns true if the rule's age or date limit has passed for an object stored at `since`.
     fn has_expired(&self, rule: &LifecycleRule, since: ClusterTime) -> bool {
         rule.expiry.is_some_and(|expiry| match expiry {
             ObjectExpiry::Days(days) => self.is_older(since, days),
@@ -290,8 +291,8 @@ impl Rules {
                 .is_some_and(|since| rules.any(|rule| self.has_expired(rule, since))));
         };
 
-        // If the latest version is a row, it is a delete marker. It expires only when it hides no
-        // other version.
+        // A latest version that is not in the tree is a delete marker. It expires only when it
+        // hides no other version.
         if object.is_latest {
             let is_due =
                 rules.any(|rule| rule.removes_lone_markers || self.has_expired(rule, row.since));

@@ -74,7 +74,8 @@ pub fn reclaim(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Result<bool,
         return Err(Refusal::Malformed.into());
     }
 
-    // Ignore quota limits, because a file that becomes held starts to count against its quota here.
+    // Ignore quota limits: an expired file that a session holds open starts to count against its
+    // quota again here.
     tx.usage.allowance = QuotaAllowance::Unlimited;
 
     let mut made_progress = freed::forget_deleted(tx, command.deleted_before)?;
@@ -105,18 +106,18 @@ pub fn can_reclaim(
 
 /// Checks the page of open uploads that follows `after`, and returns the expired ones.
 ///
-/// Also returns the cursor for the next page, or `None` if all uploads were checked. `is_short` is
-/// true if storage nodes have little free space.
+/// Also returns the cursor for the next page, or `None` if all uploads were checked. Uploads expire
+/// sooner if the cluster `is_low_on_space`.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn expired_uploads(
     view: &dyn StateReader,
-    is_short: bool,
+    is_low_on_space: bool,
     after: Option<UploadNonce>,
 ) -> Result<(Vec<UploadNonce>, Option<UploadNonce>), StateError> {
     let now = query::time(view)?;
-    let expiry = upload_expiry(view, is_short)?;
+    let expiry = upload_expiry(view, is_low_on_space)?;
     let uploads = UPLOADS.range(..).after_key(after).rows(view, UPLOADS_CHECKED_AT_ONCE)?;
 
     let mut expired_nonces = Vec::new();
@@ -133,10 +134,14 @@ pub fn expired_uploads(
 }
 
 /// Returns how long an upload may be idle, which is less if free space is short.
-fn upload_expiry(view: &dyn StateReader, is_short: bool) -> Result<Duration, StateError> {
+fn upload_expiry(view: &dyn StateReader, is_low_on_space: bool) -> Result<Duration, StateError> {
     let settings = query::cluster(view)?.map(|(_, settings)| settings).unwrap_or_default();
     let expiry = Duration::from_millis(settings.upload_expiry_ms);
-    Ok(if is_short { expiry.min(Duration::from_millis(UPLOAD_EXPIRY_MIN_MS)) } else { expiry })
+    Ok(if is_low_on_space {
+        expiry.min(Duration::from_millis(UPLOAD_EXPIRY_MIN_MS))
+    } else {
+        expiry
+    })
 }
 
 /// Returns true if an upload has been idle for too long.
@@ -196,11 +201,12 @@ fn expire_trash(tx: &mut Transaction<'_>, is_short: bool) -> Result<bool, Metada
             item_count += 1;
             expire(tx, key, &mut extent_budget)?;
 
+            // Decide how soon the storage nodes must delete the freed chunks.
             match retention {
                 Retention::Grace => {}
                 Retention::Brief => freed::count_waste(tx, tx.counters.freed_bytes - freed_before)?,
-                // Purged data must be deleted soon. Hurry for `Expired` too: such an item needs
-                // several log entries, and may have been purged at first.
+                // Purged data must be deleted soon. So must a partly removed (`Expired`) item,
+                // because it may have been purged.
                 Retention::Purged | Retention::Expired => freed::hurry(tx)?,
             }
         }
@@ -249,7 +255,7 @@ fn expire(
                 return Ok(());
             };
 
-            // A file that a session still claims stays until it is released.
+            // A file that a session has open or locked stays until it is released.
             if record.version().is_some() && hold::keeps(&tx.state, id, key)? {
                 inodes::put(
                     tx,

@@ -46,7 +46,7 @@ const SKIPPED_INCARNATIONS: u64 = 1000;
 /// The number of uploads that [`close_uploads`] closes at a time.
 const UPLOADS_AT_ONCE: usize = 256;
 
-/// Returns the changes that begin a new history.
+/// Returns the changes that make restored metadata safe to use, and start its new history.
 ///
 /// They skip the ids and cluster time that may have been used since the state was saved, end all
 /// sessions, and replace the token secret. Clients then have to wait until the storage nodes return
@@ -65,7 +65,7 @@ pub fn begin_history(
 
     reservation::end_all(&mut tx)?;
     lifetime::end_all(&mut tx)?;
-    role::doubt_all(&mut tx)?;
+    role::mark_all_unconfirmed(&mut tx)?;
     host::forget_recent(&mut tx)?;
     returned_lists::await_all(&mut tx, now)?;
 
@@ -159,14 +159,15 @@ pub fn close_uploads(view: &dyn StateReader) -> Result<Option<Changes>, StateErr
     Ok(Some(tx.into_changes()))
 }
 
-/// Discards the chunks that belong to other histories of the metadata.
+/// Discards the chunks that were kept because a metadata recovery may have lost their files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiscardChunks {
     /// The current history. The command is refused if there has been another recovery since.
     pub history: History,
 }
 
-/// Applies [`DiscardChunks`], and frees a batch of the uploads that recoveries closed.
+/// Allows the deletion of chunks that recoveries left unknown, and frees a batch of the uploads
+/// that they closed.
 ///
 /// Returns true if more such uploads may remain, so that the command must be repeated.
 pub(in crate::meta) fn discard_unknown(

@@ -74,6 +74,8 @@ fn the_most_urgent_due_groups_come_first() {
     assert_eq!(blobs(backlog.due(HOUR, 9)), [4, 2, 3]);
 }
 
+/// When a busy source node finishes an order, its free slot goes to the chunks with the fewest
+/// replicas.
 #[test]
 fn urgent_groups_that_wait_for_busy_nodes_get_them_before_others() {
     let facts =
@@ -135,6 +137,7 @@ fn urgent_groups_that_wait_for_busy_nodes_get_them_before_others() {
 
 #[test]
 fn a_full_backlog_replaces_its_least_urgent_group() {
+    // Each case lists the replicas of three kinds of group. Node 3 is dead.
     for (others, more_urgent, as_urgent) in [
         (&[on(1), on(2)][..], &[on(1)][..], &[on(1), on(4)][..]),
         (&[on(3)], &[on(1), on(2)], &[on(3)]),
@@ -152,6 +155,7 @@ fn a_full_backlog_replaces_its_least_urgent_group() {
 
 #[test]
 fn groups_that_cannot_be_repaired_come_last_until_a_node_returns() {
+    // Fill the backlog with blobs from 1000 up, which have one replica and no node to copy it to.
     let mut backlog = full_backlog(&[on(1)]);
     let stuck = Some((WaitReason::NoTarget, 1));
     for blob in (1000..).take(REPAIR_BACKLOG_MAX) {
@@ -168,6 +172,7 @@ fn groups_that_cannot_be_repaired_come_last_until_a_node_returns() {
 
 #[test]
 fn groups_without_a_live_copy_do_not_delay_others() {
+    // The blobs from 1000 up have their only replica on the dead node 3. Free one slot for blob 1.
     let mut backlog = full_backlog(&[on(3)]);
     backlog.forget(first_group(1000));
 
@@ -176,6 +181,7 @@ fn groups_without_a_live_copy_do_not_delay_others() {
     assert_eq!(blobs(backlog.due(HOUR, 256))[..2], [1, 1001]);
 }
 
+/// Blob 1 is less urgent than the others, but gets one of four slots because it has waited longest.
 #[test]
 fn a_quarter_of_each_selection_goes_to_the_groups_due_longest() {
     let mut backlog = RepairBacklog::default();
@@ -268,6 +274,7 @@ fn deleted_files_are_repaired_last_and_not_reported_as_unavailable() {
 #[test]
 fn a_file_is_counted_once_for_all_its_groups() {
     let mut backlog = RepairBacklog::default();
+    // Node 3 is dead, so two of blob 1's three groups are unavailable.
     for (blob, index, copies) in
         [(1, 0, vec![on(3)]), (1, 1, vec![on(1)]), (1, 2, vec![on(3)]), (2, 0, vec![on(1)])]
     {
@@ -301,6 +308,7 @@ fn the_list_of_degraded_blobs_is_bounded_and_begins_with_the_worst() {
     );
 }
 
+/// A full backlog reserves some slots for chunks without a live replica (here, on the dead node 3).
 #[test]
 fn a_full_backlog_still_knows_of_unreadable_chunks() {
     let mut backlog = full_backlog(&[on(1), on(2), on(3)]);

@@ -45,6 +45,7 @@ fn balance(groups: &mut [GroupFacts], nodes: &mut KnownNodes) -> bool {
                 copy.verified = true;
             }
             balancer.choose_surplus(group, &view);
+            // `hand_out` returns the replicas that a node must delete.
             group.chunks[0].copies.retain(|copy| balancer.hand_out(copy.node).is_empty());
         }
 
@@ -60,6 +61,7 @@ proptest! {
     #[test]
     fn moves_end_with_spread_copies_and_balanced_zones(zones in prop::collection::vec(0..4_u64, 4..9)) {
         let mut nodes = in_zones(&zones);
+        // All 40 chunks start with replicas on nodes 1, 2 and 3.
         let blob = |blob| group(blob, vec![chunk(blob, 0, &[on(1), on(2), on(3)])]).0;
         let mut groups: Vec<GroupFacts> = (1..=40).map(blob).collect();
 
@@ -89,6 +91,7 @@ fn first_second(new_disks: u64) -> (u64, Option<BalanceLeft>) {
         (NodeId(node), NodeFacts { domains: Domains([0, 0, node]), ..facts })
     };
     let nodes: KnownNodes = (1..=12 + new_disks).map(disk).collect();
+    // Each blob is one chunk, with replicas on three consecutive old disks.
     let blob = |blob: u64| {
         group(blob, vec![chunk(blob, 0, &[0, 1, 2].map(|next| on((blob + next) % 12 + 1)))]).0
     };
@@ -105,25 +108,29 @@ fn first_second(new_disks: u64) -> (u64, Option<BalanceLeft>) {
     (balancer.summary().bytes >> 20, balancer.left(now))
 }
 
+/// Each new disk receives 16 MiB/s, so four new disks rebalance four times as fast as one.
 #[test]
 fn each_disk_has_its_own_budget_and_the_estimate_follows_it() {
     let (mib_with_one, _) = first_second(1);
     let (mib_with_four, estimate) = first_second(4);
     assert_eq!((mib_with_one, mib_with_four), (16, 64));
 
-    // Each new disk gets 768 GiB at 16 MiB/s.
+    // Each of the four disks gets 768 GiB, 3,072 GiB in all. At 16 MiB/s, that takes 819 minutes.
     assert_eq!(
         estimate.map(|estimate| (estimate.bytes.div_ceil(1 << 30), estimate.time.as_secs() / 60)),
         Some((3072, 819))
     );
 }
 
+/// A chunk has four replicas and needs three. Nodes 1 and 2 share a zone, so node 2 deletes its
+/// replica, although node 4 is fuller.
 #[test]
 fn the_last_copy_in_a_zone_is_not_surplus() {
     let mut nodes = in_zones(&[1, 1, 2, 3]);
     nodes.entry(NodeId(4)).and_modify(|fullest| fullest.chunk_bytes = 1 << 30);
     let view = ClusterView { nodes: &nodes, listened: true, now: HOUR, time: ClusterTime(0) };
 
+    // `deleted` has one count per node. Nothing is deleted until the replicas are verified.
     for (verified, deleted) in [(false, [0, 0, 0, 0]), (true, [0, 1, 0, 0])] {
         let mut balancer = Balancer::default();
         let copies = [1, 2, 3, 4].map(|node| CopyFacts { verified, ..on(node) });
@@ -132,8 +139,10 @@ fn the_last_copy_in_a_zone_is_not_surplus() {
     }
 }
 
+/// `explain` picks the chunk with the fewest replicas, and says which nodes could take another.
 #[test]
 fn the_worst_chunk_is_explained() {
+    // Node 4 shares a zone with node 1, and node 5 is full.
     let mut nodes = in_zones(&[1, 2, 3, 1, 3]);
     nodes.entry(NodeId(5)).and_modify(|full| full.takes_chunks = false);
     let view = ClusterView { nodes: &nodes, listened: true, now: HOUR, time: ClusterTime(0) };
@@ -168,6 +177,8 @@ fn a_failing_disk_is_drained_alone_and_only_if_there_is_space() {
     let rising_errors = [(0, 0), (60, 1), (120, 2)];
     assert!(is_drained(&[alive(); 4], &rising_errors));
     assert!(!is_drained(&[alive(); 4], &[(0, 0), (60, 1), (120, 30)]), "not within a day");
+
+    // No drain starts if too few nodes would remain, if they lack space, or during another drain.
     assert!(!is_drained(&[alive(); 3], &rising_errors));
     assert!(!is_drained(&[NodeFacts { chunk_bytes: 2 << 40, ..alive() }; 4], &rising_errors));
     assert!(!is_drained(

@@ -7,7 +7,7 @@ const LEASE: Duration = Duration::from_millis(ORDER_LEASE_MS);
 
 /// The planner's state after it has issued one copy order.
 struct PendingCopy {
-    /// The groups, each with the time since which it needs repair.
+    /// The groups, each with the time at which it began to need repair.
     groups: Vec<(GroupFacts, Duration)>,
     nodes: KnownNodes,
     leases: OrderLeases,
@@ -36,6 +36,9 @@ fn copies_in_progress_are_not_planned_again() {
 #[test]
 fn an_order_that_times_out_is_planned_again() {
     let PendingCopy { groups, nodes, mut leases, source, order } = pending_copy();
+
+    // The order was planned at `HOUR`. Sending it just before its lease ends renews the lease.
+    // `expire` returns the number of leases that ended.
     let handed_out_at = HOUR + LEASE.checked_sub(Duration::from_millis(1)).unwrap();
     assert_eq!(leases.expire(&nodes, handed_out_at), 0);
     assert!(
@@ -50,11 +53,13 @@ fn an_order_that_times_out_is_planned_again() {
         "what is out of time is not handed out"
     );
 
+    // The same order now goes to another source node.
     let second_plan = plan_for(&groups, &nodes, &mut leases);
     assert_eq!(second_plan.orders[0].1, order, "as before: the copy may be there");
     assert_ne!(second_plan.orders[0].0, source, "it did not arrive from there");
 }
 
+/// After a copy order's source dies, the leader assumes for one lease period that it still runs.
 #[test]
 fn copies_that_ended_without_a_result_may_still_run() {
     let PendingCopy { mut nodes, mut leases, source, .. } = pending_copy();
@@ -64,6 +69,7 @@ fn copies_that_ended_without_a_result_may_still_run() {
     assert!(leases.copies_may_run(HOUR), "a silent node may still work");
     assert!(!leases.copies_may_run(HOUR + LEASE));
 
+    // An earlier leader's orders may run for up to two lease periods.
     leases.expect_unknown_copies(HOUR);
     assert!(leases.copies_may_run(HOUR + LEASE));
     assert!(!leases.copies_may_run(HOUR + 2 * LEASE));
@@ -89,10 +95,13 @@ fn an_order_is_planned_again_if_its_source_dies_or_a_node_restarts() {
     }
 }
 
+/// A finished copy keeps its lease until the next round, so stale metadata cannot repeat it.
 #[test]
 fn a_recorded_copy_is_in_progress_until_the_state_is_read_again() {
     let PendingCopy { groups, nodes, mut leases, source, order } = pending_copy();
     let success = receipt(&order, OrderOutcome::Done { read_back: Digest::of(b"") });
+
+    // `settle` returns the bytes copied, and ignores a duplicate receipt.
     assert_eq!(leases.settle(source, &success, HOUR), Some(4 << 20));
     assert_eq!(leases.settle(source, &success, HOUR), None, "told twice, made once");
     assert_eq!(
@@ -115,6 +124,7 @@ fn a_recorded_copy_is_in_progress_until_the_state_is_read_again() {
 #[test]
 fn a_verification_is_planned_again_if_its_node_restarts() {
     let mut nodes = nodes(&[alive(), alive()]);
+    // Only node 1's replica is verified, so the planner orders node 2 to verify its own.
     let groups = [group(1, vec![chunk(1, 0, &[CopyFacts { verified: true, ..on(1) }, on(2)])])];
     let mut leases = OrderLeases::default();
     assert_eq!(verifies(&plan_for(&groups, &nodes, &mut leases)), [(2, chunk_id(1, 0))]);
@@ -141,6 +151,7 @@ fn a_source_whose_copy_did_not_arrive_is_the_last_choice() {
     assert!(leases.begin_round());
     assert_eq!(copies(&plan_for(&groups, &later_nodes, &mut leases))[0].source, source);
 
+    // After `ORDER_AVOID_MS`, the first source's failure is forgotten.
     leases.expire(&nodes, HOUR + Duration::from_millis(ORDER_AVOID_MS));
     assert!(!leases.is_doubted(chunk_id(1, 0), source, HOUR));
 }
@@ -167,6 +178,7 @@ fn finished_copies_make_space_for_the_next_round() {
     assert_eq!((orders.len(), leases.copies()), (REPAIR_COPIES_MAX, REPAIR_COPIES_MAX));
     assert!(!leases.begin_round(), "all are under way");
 
+    // Finish all copies, of one byte each. `begin_round` then reports that more can be planned.
     for (source, order) in &orders {
         let done = receipt(order, OrderOutcome::Done { read_back: Digest::of(b"") });
         assert_eq!(leases.settle(*source, &done, HOUR), Some(1));
@@ -178,9 +190,11 @@ fn finished_copies_make_space_for_the_next_round() {
 #[test]
 fn a_recorded_copy_is_not_also_counted_as_in_progress() {
     let PendingCopy { mut nodes, mut leases, order, .. } = pending_copy();
+    // The receipt is built only to look up the order's target.
     let target = receipt(&order, OrderOutcome::TargetFailed).copy.unwrap().target;
 
-    // The new replica is recorded while its lease still runs, and node 2 dies.
+    // The new replica is recorded while its lease still runs, and node 2 dies. Two live replicas
+    // remain, so one more copy is needed.
     nodes.insert(NodeId(2), with_health(Health::Dead));
     let groups = [group(1, vec![chunk(1, 0, &[on(1), on(2), on(target.0)])])];
     assert_eq!(copies(&plan_for(&groups, &nodes, &mut leases)).len(), 1);

@@ -8,11 +8,12 @@ use crate::wire::membership::Order;
 
 const RESEND_INTERVAL: Duration = Duration::from_millis(ORDER_HAND_OUT_AGAIN_MS);
 
+/// Returns an order's fencing token: Raft term 1 and this log index.
 fn mark(index: u64) -> OrderMark {
     OrderMark { term: 1, index }
 }
 
-/// An outbox with orders, and the planner's state that belongs to it.
+/// An outbox with queued orders, and the nodes and leases with which they were planned.
 struct QueuedOrders {
     nodes: KnownNodes,
     leases: OrderLeases,
@@ -46,6 +47,7 @@ fn an_order_without_a_receipt_is_sent_again() {
         "the node may well have it"
     );
 
+    // The order is sent `ORDER_HAND_OUTS_MAX` times in all, and then dropped.
     let mut last_sent_at = HOUR;
     for _ in 1..ORDER_HAND_OUTS_MAX {
         last_sent_at += RESEND_INTERVAL;
@@ -66,6 +68,7 @@ fn an_order_without_a_receipt_is_sent_again() {
 
 #[test]
 fn an_order_that_is_done_or_expired_is_not_sent_again() {
+    // Nodes 1 and 2 each have one order.
     let QueuedOrders { mut leases, mut outbox, .. } = queue_copies(2);
     let orders = outbox.hand_out(NodeId(1), &mut leases, HOUR);
     let [order] = &orders[..] else { panic!("{orders:?}") };
@@ -75,16 +78,19 @@ fn an_order_that_is_done_or_expired_is_not_sent_again() {
     assert_eq!(outbox.hand_out(NodeId(1), &mut leases, HOUR), []);
     assert_eq!(outbox.waiting(NodeId(1)), 0, "nothing of it is kept");
 
+    // Node 2's order is dropped if it has no lease, as after an expiry.
     let mut no_leases = OrderLeases::default();
     assert_eq!(outbox.hand_out(NodeId(2), &mut no_leases, HOUR), []);
     assert_eq!(outbox.waiting(NodeId(2)), 0);
 }
 
+/// A resent order carries the newest fencing token (its mark), because nodes refuse older ones.
 #[test]
 fn a_repeated_order_has_the_newest_mark() {
     let QueuedOrders { nodes, mut leases, mut outbox } = queue_copies(1);
     outbox.hand_out(NodeId(1), &mut leases, HOUR);
 
+    // The first order had log index 7. Queue two more for the same node, with index 9.
     let more_groups = [group(2, vec![chunk(2, 0, &[on(1)])])];
     for (node, task) in plan_for(&more_groups, &nodes, &mut leases).orders {
         outbox.put(node, Order { mark: mark(9), task, token: None }, HOUR + RESEND_INTERVAL);
@@ -104,6 +110,7 @@ fn an_order_that_is_planned_twice_is_queued_once() {
     let order = outbox.hand_out(NodeId(1), &mut leases, HOUR).remove(0);
     assert_eq!(leases.expire(&nodes, HOUR * 2), 1);
 
+    // The lease has expired. Plan the same copy again, now as urgent because node 2 is gone.
     let without_node_2: KnownNodes =
         nodes.into_iter().filter(|(node, _)| *node != NodeId(2)).collect();
     let second_plan =
@@ -121,6 +128,8 @@ fn an_order_that_is_planned_twice_is_queued_once() {
 #[test]
 fn replies_have_a_limited_number_of_orders_and_dead_nodes_get_none() {
     let QueuedOrders { mut nodes, mut leases, mut outbox } = queue_copies(1);
+
+    // Queue one more order than fits into a heartbeat's reply.
     for blob in 100.. {
         if outbox.waiting(NodeId(1)) > ORDERS_PER_HEARTBEAT_MAX {
             break;

@@ -48,6 +48,7 @@ fn a_new_leader_plans_nothing_until_it_knows_the_nodes() {
     let nodes = nodes(&[alive(), alive(), with_health(Health::Dead), alive()]);
     let groups =
         [group(1, vec![chunk(1, 0, &[CopyFacts { verified: true, ..on(1) }, on(2), on(3)])])];
+    // `listened: false`: the leader is too new to tell from heartbeats which nodes are dead.
     let view = ClusterView { nodes: &nodes, listened: false, now: HOUR, time: ClusterTime(1) };
 
     let plan = plan(&groups, &view, &mut OrderLeases::default());
@@ -67,6 +68,7 @@ fn chunks_with_the_fewest_copies_come_first() {
         group(4, vec![one_live(4)]),
     ];
 
+    // Blobs 2 and 4 each need two copies, so they come before blobs 1 and 3, which need one.
     let plan = plan_for(&groups, &nodes, &mut OrderLeases::default());
     let order: Vec<u64> = copies(&plan).iter().map(|copy| copy.chunk.blob.number.0).collect();
     assert_eq!(order, [2, 2, 4, 4, 1, 3]);
@@ -74,6 +76,7 @@ fn chunks_with_the_fewest_copies_come_first() {
 
 #[test]
 fn copies_of_a_lost_store_are_replaced_at_once_even_on_the_same_node() {
+    // Node 3 has lost its data directory, so its replica no longer counts.
     let lost = CopyFacts { counts: false, ..on(3) };
     let groups = [group(1, vec![chunk(1, 0, &[on(1), on(2), lost])])];
     let plan = plan_for(&groups, &nodes(&[alive(), alive(), alive()]), &mut OrderLeases::default());
@@ -89,6 +92,7 @@ fn copies_of_a_lost_store_are_replaced_at_once_even_on_the_same_node() {
 fn each_lost_copy_is_replaced_once_and_those_of_dead_nodes_first() {
     let dead = with_health(Health::Dead);
     let nodes = nodes(&[alive(), dead, alive(), alive(), alive()]);
+    // Node 2 is dead. Node 3 is alive, but has lost its replica.
     let lost = CopyFacts { counts: false, ..on(3) };
     let plan = plan_for(
         &[group(1, vec![chunk(1, 0, &[on(1), lost, on(2)])])],
@@ -100,12 +104,14 @@ fn each_lost_copy_is_replaced_once_and_those_of_dead_nodes_first() {
     assert_eq!(replaced_nodes, [Some(NodeId(2)), Some(NodeId(3))]);
 }
 
+/// Repair gives an upload's primary node time to forward a missing replica, and then takes over.
 #[test]
 fn pending_copies_are_left_to_their_primary_for_a_while() {
     let nodes = nodes(&[alive(), alive(), alive()]);
     let (facts, _) = group(1, vec![chunk(1, 0, &[on(1), on(2)])]);
     let lease = Duration::from_millis(PENDING_COPY_LEASE_MS);
 
+    // Each group is paired with the time at which it began to need repair. It is now `HOUR`.
     let young = [(facts.clone(), HOUR.checked_sub(lease / 2).unwrap())];
     assert_eq!(
         reasons(&plan_for(&young, &nodes, &mut OrderLeases::default())),
@@ -122,6 +128,8 @@ fn pending_copies_are_left_to_their_primary_for_a_while() {
 fn an_upload_in_progress_is_repaired_only_if_it_loses_copies() {
     let draining = NodeFacts { mode: NodeMode::Draining, ..alive() };
     let nodes = nodes(&[alive(), alive(), with_health(Health::Dead), alive(), draining]);
+
+    // An active upload is repaired if a replica is on a dead or draining node, or is the only one.
     for replicas in [&[on(1), on(2), on(3)][..], &[on(1), on(2), on(5)], &[on(1)]] {
         let (facts, since) = group(1, vec![chunk(1, 0, replicas)]);
         let upload = GroupFacts {
@@ -150,6 +158,7 @@ fn an_upload_in_progress_is_repaired_only_if_it_loses_copies() {
         1
     );
 
+    // A file that no longer exists is not repaired.
     let gone = [(GroupFacts { purpose: FileStatus::Gone, ..facts }, since)];
     assert_eq!(plan_for(&gone, &nodes, &mut OrderLeases::default()), RepairPlan::default());
 }
@@ -177,6 +186,7 @@ fn chunks_that_must_wait_have_a_reason() {
         assert_eq!(plan.held_back[0].missing, 1);
     }
 
+    // The only replicas are on nodes 1 and 2, and neither node can send one.
     let groups = [group(1, vec![chunk(1, 0, &[on(1), on(2)])])];
     let silent = nodes(&[suspect, dead, alive()]);
     assert_eq!(
@@ -241,10 +251,12 @@ fn the_other_copies_of_a_repaired_chunk_are_verified() {
     let verified_replica = CopyFacts { verified: true, ..on(1) };
     let nodes = nodes(&[alive(), alive(), with_health(Health::Suspect), alive()]);
     let repaired = chunk(1, 0, &[verified_replica, on(2), on(3)]);
+    // Chunk 1 has no verified replica, so repair has not touched it and it needs no check.
     let untouched = chunk(1, 1, &[on(1), on(2), on(4)]);
     let mut leases = OrderLeases::default();
     let groups = [group(1, vec![repaired, untouched])];
 
+    // Only node 2 gets an order: node 1's replica is verified, and node 3 is suspect.
     assert!(assess(&groups[0].0, &nodes).is_needy());
     assert_eq!(verifies(&plan_for(&groups, &nodes, &mut leases)), [(2, chunk_id(1, 0))]);
     assert_eq!(plan_for(&groups, &nodes, &mut leases), RepairPlan::default(), "it is under way");
@@ -252,6 +264,7 @@ fn the_other_copies_of_a_repaired_chunk_are_verified() {
 
 #[test]
 fn a_node_checks_many_small_copies_or_a_few_large_ones_at_once() {
+    // Node 1's verified replica makes the planner verify those on nodes 2 and 3 too.
     let verified_replica = CopyFacts { verified: true, ..on(1) };
     let nodes = nodes(&[alive(), alive(), alive()]);
 

@@ -39,7 +39,7 @@ fn copies_of_one() -> impl Strategy<Value = Vec<CopyFacts>> {
     )
 }
 
-/// Generates groups, each with the time since which it needs repair.
+/// Generates groups, each with the time at which it began to need repair.
 fn groups() -> impl Strategy<Value = Vec<(GroupFacts, Duration)>> {
     let purpose = prop_oneof![
         8 => Just(FileStatus::Visible),

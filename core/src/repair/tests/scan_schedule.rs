@@ -31,22 +31,28 @@ fn read_all(schedule: &mut ScanSchedule, now: Duration) -> Vec<ScanRange> {
     std::iter::from_fn(|| read(schedule, None, now)).map(|(range, _)| range).collect()
 }
 
+/// A new leader's urgent scans cover dead nodes, replaced disks, and known missing replicas.
 #[test]
 fn a_new_leader_first_reads_the_groups_that_can_miss_copies() {
     let mut schedule = ScanSchedule::default();
-    let old = NodeFacts { generation: 4, ..with_health(Health::Dead) };
-    schedule.observe(&nodes(&[alive(), old]));
+    let dead_node = NodeFacts { generation: 4, ..with_health(Health::Dead) };
+    schedule.observe(&nodes(&[alive(), dead_node]));
 
     for range in [on_node(2), ScanRange::OnReplacedStores, COPIES] {
         assert!(schedule.is_urgent() && schedule.swept().is_none());
         assert_eq!(read(&mut schedule, None, HOUR), Some((range, None)));
     }
 
+    // `swept` is the time at which the urgent scans finished. The routine scans follow.
     assert!(!schedule.is_urgent());
     assert_eq!(schedule.swept(), Some(HOUR));
     assert_eq!(read_all(&mut schedule, HOUR), [CHECKS, ScanRange::All]);
 }
 
+/// Scans repeat after a pause. The audit, which reads all groups, also pauses after each page.
+///
+/// `read` takes the cursor at which a page ends (`None` ends the scan), and returns the page's
+/// range and start cursor.
 #[test]
 fn all_scans_are_repeated_and_the_audit_pauses_after_each_page() {
     let mut schedule = ScanSchedule::default();
@@ -79,6 +85,7 @@ fn the_groups_of_nodes_that_die_are_read_at_once_and_in_turns() {
         assert!(schedule.is_urgent() && schedule.swept().is_none());
     }
 
+    // The two scans alternate. Each has two pages, and the second page starts at cursor 9.
     let later = HOUR + PAUSE;
     assert_eq!(read(&mut schedule, Some(9), later), Some((on_node(2), None)));
     assert_eq!(read(&mut schedule, Some(9), later), Some((on_node(3), None)));
@@ -100,13 +107,15 @@ fn the_groups_of_a_replaced_store_are_read_at_once() {
     schedule.observe(&nodes(&[alive(), alive()]));
     read_all(&mut schedule, HOUR);
 
-    let page = GroupScan {
+    // Node 2 replaces its data directory (a new generation) while an earlier scan's last page is
+    // being read. That page must not complete the new scan.
+    let stale_page = GroupScan {
         range: ScanRange::OnReplacedStores,
         after: Some(ScanCursor(vec![7])),
         number: 0,
     };
     schedule.observe(&nodes(&[alive(), NodeFacts { generation: 1, ..alive() }]));
-    schedule.read(&page, None, HOUR);
+    schedule.read(&stale_page, None, HOUR);
     assert!(schedule.is_urgent(), "this page belongs to the scan before");
 
     assert_eq!(read(&mut schedule, None, HOUR), Some((ScanRange::OnReplacedStores, None)));

@@ -13,6 +13,7 @@ fn on_hosts(hosts: &[u64]) -> KnownNodes {
     )
 }
 
+/// Returns a layout with one node for each entry of `hosts`, on that host. No node is leaving.
 fn layout(hosts: &[u64], write_domains_max: u64) -> HostLayout {
     HostLayout::new(
         on_hosts(hosts).iter().map(|(node, facts)| (*node, facts.domains, true)),
@@ -25,6 +26,9 @@ fn on_first_nodes(blob: u64) -> (GroupFacts, Duration) {
     group(blob, vec![chunk(blob, 0, &[on(1), on(2), on(3)])])
 }
 
+/// A chunk is "confined" if all its replicas are on one host although another host could take one.
+///
+/// `is_confined` takes the replication factor, and `on_hosts` lists the hosts of nodes 1 to 4.
 #[test]
 fn a_chunk_is_confined_only_if_it_asks_for_several_copies_and_another_host_stays() {
     let chunk = chunk(1, 0, &[on(1), on(2), on(3)]);
@@ -38,6 +42,7 @@ fn a_chunk_is_confined_only_if_it_asks_for_several_copies_and_another_host_stays
     );
     assert!(!chunk.is_confined(1, &on_hosts(&[1, 1, 1, 2])));
 
+    // The other host does not count if its only node, node 4, is draining.
     for (node, is_confined) in [(3, true), (4, false)] {
         let mut nodes = on_hosts(&[1, 1, 1, 2]);
         nodes.entry(NodeId(node)).and_modify(|node| node.mode = NodeMode::Draining);
@@ -45,8 +50,10 @@ fn a_chunk_is_confined_only_if_it_asks_for_several_copies_and_another_host_stays
     }
 }
 
+/// A chunk with all replicas on one host is copied to another, but single replicas come first.
 #[test]
 fn a_confined_chunk_gets_one_copy_on_another_host_after_chunks_with_their_last_copy() {
+    // Nodes 1 to 4 share a host, which has all three replicas of blob 1. Blob 2 is only on node 5.
     let nodes = on_hosts(&[1, 1, 1, 1, 2]);
     let mut leases = OrderLeases::default();
     let groups = [(on_first_nodes(1).0, HOUR), group(2, vec![chunk(2, 0, &[on(5)])])];
@@ -60,6 +67,7 @@ fn a_confined_chunk_gets_one_copy_on_another_host_after_chunks_with_their_last_c
     assert_eq!((copies(&second_plan), reasons(&second_plan)), (vec![], vec![WaitReason::UnderWay]));
 }
 
+/// A chunk with all replicas on one host stays there while the other host's only node is full.
 #[test]
 fn a_confined_chunk_waits_while_the_other_host_is_full() {
     let mut nodes = on_hosts(&[1, 1, 1, 1, 2]);
@@ -68,8 +76,10 @@ fn a_confined_chunk_waits_while_the_other_host_is_full() {
     assert_eq!((copies(&plan), reasons(&plan)), (vec![], vec![WaitReason::NoTarget]));
 }
 
+/// Only some layout changes require a search for chunks with all replicas on one host.
 #[test]
 fn only_some_changes_of_the_hosts_can_confine_chunks() {
+    // Each list gives every node's host. The 8 is `write_domains_max`.
     let confines =
         |before: &[u64], after: &[u64]| layout(after, 8).may_have_confined(&layout(before, 8));
     assert!(confines(&[], &[1, 1, 2]), "a new leader knows nothing");
@@ -79,13 +89,18 @@ fn only_some_changes_of_the_hosts_can_confine_chunks() {
             && !confines(&[], &[1, 1, 1])
             && !confines(&[1, 1, 2], &[1, 1, 2, 3, 3])
     );
+
+    // Raising `write_domains_max` from 1 also requires a search.
     assert!(layout(&[1, 1, 2], 8).may_have_confined(&layout(&[1, 1, 2], 1)));
 }
 
+/// After a second host joins, replicas count as spread over hosts only once a full search finds no
+/// chunk that is confined to one host.
 #[test]
 fn the_spread_is_checked_only_after_a_whole_search_has_found_nothing() {
     let mut schedule = ScanSchedule::default();
     let backlog = RepairBacklog::default();
+    // A layout takes each node's host, and `write_domains_max`.
     let two_hosts = layout(&[1, 1, 1, 2], 8);
 
     schedule.observe_layout(layout(&[1, 1, 1], 8));
@@ -99,7 +114,8 @@ fn the_spread_is_checked_only_after_a_whole_search_has_found_nothing() {
     let group = on_first_nodes(1).0;
     let page = GroupScan { range: ScanRange::Confined, after: None, number: 0 };
 
-    // The first search finds a confined group, which does not get into the backlog.
+    // The first search finds a group with all replicas on one host. The test leaves it out of the
+    // repair backlog, so another search is due at once.
     schedule.note(&group, &assess(&group, &on_hosts(&[1, 1, 1, 2])));
     schedule.read(&page, None, HOUR);
     assert!(!schedule.spread(&two_hosts, &backlog).is_checked && schedule.hurry_confined(&backlog));

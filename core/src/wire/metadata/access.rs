@@ -87,7 +87,7 @@ pub struct Grant {
 impl UserInfo {
     /// Returns the principals whose rights the user has: the user and all its groups.
     ///
-    /// The user of a mirror gets no rights from groups.
+    /// A user that runs a mirror gets no rights from groups.
     pub fn principals(&self) -> impl Iterator<Item = Principal> {
         let mut principals = vec![Principal::User(self.name.clone())];
         if !self.settings.is_mirror {

@@ -37,13 +37,13 @@ pub struct BackupPage {
     pub next: Option<BackupPosition>,
 }
 
-/// Discards the chunks that belong to other histories of the metadata.
+/// Discards the chunks of files that were lost in metadata recoveries.
 ///
 /// Storage nodes then delete them, after which no backup can bring their files back. The request is
 /// idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiscardUnknown {
-    /// The current history. The request is refused if there has been another recovery since.
+    /// Identifies the latest recovery. The request is refused if there has been another since.
     pub history: History,
 }
 

@@ -185,6 +185,7 @@ impl MetadataNodeInfo {
     /// Returns true if the node responds, and stores the log entries that it receives.
     #[must_use]
     pub fn replicates(&self) -> bool {
+        // A duplicate process has no vote, and does not stop the real one from replicating.
         self.responds() && matches!(self.fault, None | Some(MemberFault::RunsTwice(_)))
     }
 
@@ -281,10 +282,9 @@ pub struct StorageLoad {
     /// Milliseconds since the node last stored a metadata backup; absent if this process has stored
     /// none.
     pub backup_age_ms: Option<u64>,
-    /// Number of chunks on the node that belong to an earlier history of the metadata. They are
-    /// kept.
+    /// Number of chunks on the node that a metadata recovery has orphaned. They are kept.
     pub unknown_chunks: u64,
-    /// The disk space that `unknown_chunks` use, in bytes.
+    /// The disk space that chunks orphaned by a metadata recovery use, in bytes.
     pub unknown_bytes: u64,
     /// When the certificate of the node expires.
     pub certificate_expires: Option<WallTime>,
@@ -329,7 +329,7 @@ pub struct ClusterStatus {}
 pub struct ClusterSummary {
     /// The id of the cluster.
     pub cluster: ClusterId,
-    /// The history of the metadata, which changes with each recovery.
+    /// Identifies the metadata's lineage, which changes with each recovery from a backup.
     pub history: History,
     /// The cluster's format level.
     pub level: FormatLevel,
@@ -365,10 +365,10 @@ pub struct ClusterSummary {
     /// Why the freed blobs are not deleted yet; absent if there are none, or if the leader has not
     /// checked yet.
     pub freeing_waits: Option<FreeingWait>,
-    /// Number of replicas from other histories of the metadata that live storage nodes have found
-    /// so far.
+    /// Number of replicas orphaned by metadata recoveries that live storage nodes have found so
+    /// far.
     pub unknown_chunks: u64,
-    /// The disk space that `unknown_chunks` use, in bytes.
+    /// The disk space that replicas orphaned by metadata recoveries use, in bytes.
     pub unknown_bytes: u64,
     /// Number of storage nodes, without removed ones.
     pub storage_nodes: u32,

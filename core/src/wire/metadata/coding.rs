@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Asks how much space erasure coding has saved and could save, for a page of blobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SurveyCoding {
-    /// [`CodingSurvey::next`] of the previous page.
+    /// Where this page starts: [`CodingSurvey::next`] of the previous page, if any.
     pub after: Option<BlobNumber>,
 }
 

@@ -101,8 +101,8 @@ impl fmt::Display for Credential {
 pub enum CredentialState {
     /// The cluster accepts the credential.
     Valid,
-    /// The key is unknown since a recovery. The cluster refuses it until an administrator admits
-    /// it.
+    /// The recovered metadata has no record of the key, so it is refused until an administrator
+    /// admits it.
     Waiting,
     /// The key of a metadata node that was replaced before format level 2. It is accepted until it
     /// is revoked.
@@ -158,7 +158,7 @@ pub struct ListCredentials {
     pub after: Option<CredentialId>,
 }
 
-/// Asks which revocation lists and admissions are still outstanding after a recovery.
+/// Asks what still blocks clients after a recovery: missing revocation lists and unknown keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowAdmission {}
 

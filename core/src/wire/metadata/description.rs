@@ -18,8 +18,8 @@ pub struct NodeDescription {
     pub role: Role,
     /// The id of the node among the nodes of its role.
     pub node: NodeId,
-    /// The cluster that the node belongs to, and the newest history that it knows; absent if it has
-    /// not joined.
+    /// The node's cluster and the latest metadata recovery that it knows of; absent if it has not
+    /// joined.
     pub cluster: Option<ClusterIdentity>,
     /// The version and the commit of the node's program.
     pub build: Build,

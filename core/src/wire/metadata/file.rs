@@ -139,7 +139,7 @@ pub struct ParityLocations {
 }
 
 impl GroupLocations {
-    /// Returns the parity as a group of its own.
+    /// Returns the locations of this group's parity chunks as a separate group, if it has parity.
     #[must_use]
     pub fn parity_group(&self) -> Option<GroupLocations> {
         let ParityLocations { epoch, chunks, holders, .. } = self.parity.0.clone()?;
@@ -197,6 +197,7 @@ impl GroupLocations {
             }
             None => margin(&[holders_of(chunk)], 0),
         };
+        // Surviving the loss of n disks is equivalent to having n + 1 replicas.
         margin.map_or(0, |margin| margin.disks + 1)
     }
 }
@@ -251,11 +252,11 @@ pub struct OpenEntry {
 pub struct OpenedEntry {
     /// The file or directory, if there is one.
     pub entry: Option<ListEntry>,
-    /// The rights of the caller, as in [`FoundEntry`](super::FoundEntry).
+    /// The caller's rights on the entry, or the rights that would apply if the name existed.
     pub rights: Rights,
-    /// See [`FoundEntry::is_sealed`](super::FoundEntry::is_sealed).
+    /// True if the name is in a bucket with versioning, where files cannot be edited or moved.
     pub is_sealed: bool,
-    /// See [`FoundEntry::is_read_only`](super::FoundEntry::is_read_only).
+    /// True if the name is in a mirror's read-only directory.
     pub is_read_only: crate::format::Added<2, bool>,
     /// The locations of all chunks of the file.
     ///

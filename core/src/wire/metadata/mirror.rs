@@ -33,8 +33,8 @@ pub struct MirrorStatus {
 /// Reports the activity of a *runner*, a process that updates a mirror target.
 ///
 /// The reply is a [`MirrorStatus`], whose activity names the runner that should do the work. The
-/// leader keeps these reports only in memory, to stop several machines from competing. Correctness
-/// does not depend on them, but on the session of each round.
+/// leader keeps these reports only in memory, to stop several machines from competing. They are
+/// only advisory: sessions ensure that a single process writes to the target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportMirror {
     /// The mirror's target directory.
@@ -69,7 +69,7 @@ pub struct MirrorActivity {
     pub failure: Option<MirrorFailure>,
 }
 
-/// The progress of a round or a verification, since the process started or resumed it.
+/// The progress of a mirror's copying or verification, since it was started or resumed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorWork {
     /// True for a verification, false for a round of copying.

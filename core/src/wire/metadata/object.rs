@@ -1,6 +1,7 @@
 //! Requests about buckets, objects and access keys.
 //!
-//! These requests are either read-only, or the leader has to add to them before it can log them.
+//! These requests are either read-only, or are completed by the leader before they enter the Raft
+//! log.
 
 use super::{
     AccessKeyId, AccessKeyInfo, AccessSecret, BucketAcl, BucketInfo, BucketName, BucketSettings,
@@ -27,7 +28,7 @@ pub struct ServeSigned {
     pub request: ForwardRequest,
 }
 
-/// Like [`ServeSigned`], for a change that the leader must refuse if it arrives late.
+/// A change that a gateway sends for an S3 user, and that is refused if it arrives late.
 ///
 /// The gateway confirms that its S3 client was still waiting at the leader's time `seen`. A client
 /// that timed out may have written a newer value through another gateway, and a delayed change must
@@ -138,7 +139,7 @@ pub struct FoundBucket {
     pub has_grant_below: Added<2, bool>,
 }
 
-/// Requests all settings of a bucket. Needs `manage` on it.
+/// Requests all settings of a bucket. Needs the `manage` right on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowBucket {
     /// The directory of the bucket.
@@ -165,7 +166,7 @@ pub struct ListBuckets {
     pub after: Option<String>,
 }
 
-/// Looks up a version of an object. Needs `read`.
+/// Looks up a version of an object. Needs the `read` right.
 ///
 /// Fails with [`NotFound`](crate::refusal::Refusal::NotFound) if the key has no version at all, or
 /// with [`NoSuchVersion`](super::BucketRefusal::NoSuchVersion).
@@ -210,7 +211,7 @@ pub struct OpenedObject {
     pub part_count: u16,
     /// The requested parts.
     pub parts: Vec<PartInfo>,
-    /// See [`OpenedEntry::locations`](super::OpenedEntry::locations).
+    /// The locations of the object's chunks, if requested and if it is a single group of chunks.
     pub locations: GroupPage,
 }
 
@@ -233,7 +234,7 @@ pub struct ObjectSummary {
     pub digests: Option<Digests>,
 }
 
-/// Selects the keys of a listing. Needs `list` on the directory of the prefix.
+/// Selects the keys of a listing. Needs the `list` right on the directory of the prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeySelection {
     /// The directory of the bucket.
@@ -321,7 +322,7 @@ pub struct MultipartInfo {
     pub checksum: Option<ChecksumKind>,
 }
 
-/// Describes an open multipart upload, and lists its parts. Needs `write`.
+/// Describes an open multipart upload, and lists its parts. Needs the `write` right.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListParts {
     /// The upload.
@@ -353,7 +354,10 @@ mod tests {
         };
         let now = at(7, 9000);
 
+        // A reading may be up to 5,000 ms old.
         assert_eq!([at(7, 4000), now].map(|seen| seen.check_recent(now)), [Ok(()), Ok(())]);
+
+        // Refuse readings that are too old, from the future, from another leader, or unset.
         for seen in [at(7, 3999), at(7, 9001), at(6, 9000), LeaderTime::default()] {
             assert_eq!(seen.check_recent(now), Err(Refusal::Late { now }), "{seen:?}");
         }

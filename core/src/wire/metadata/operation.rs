@@ -31,45 +31,44 @@ pub struct CountedCopies {
     pub files: Vec<FileAtRisk>,
     /// Where the next page begins; absent after the last one.
     pub next: Option<ScanCursor>,
-    /// References at risk that `totals` excludes, because they raise no alarm or do not block a
-    /// drain.
+    /// Items at risk that `totals` excludes, because they raise no alarm or do not block a drain.
     pub others: Added<2, Vec<FileAtRisk>>,
 }
 
 /// A file, or another reference to a blob, with under-replicated or misplaced chunks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileAtRisk {
-    /// The name to display. See [`FileKind::of`].
+    /// The path to display, with a suffix for an older version, a part or a deleted open file.
     pub name: FileName,
-    /// Whether the file has this name now.
+    /// Whether the file is current, still being uploaded, or deleted.
     pub kind: FileKind,
     /// The number of replicas that the file needs.
     pub copies: u8,
     /// The chunks that were checked.
     pub totals: ChunkTotals,
-    /// The reference; absent at format level 1.
+    /// Exactly which file, version or upload is at risk; absent at format level 1.
     pub found: Added<2, Option<ReferenceAtRisk>>,
 }
 
 /// The details of a [`FileAtRisk`] that were added in format level 2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReferenceAtRisk {
-    /// The reference.
+    /// The file, version or upload that is at risk.
     pub reference: BlobReference,
     /// A group in which some chunk has no live replica, if there is one.
     pub lost: Option<GroupId>,
-    /// True if an administrator has abandoned the reference as lost.
+    /// True if an administrator has written this item off as lost.
     pub is_given_up: bool,
 }
 
 impl FileAtRisk {
-    /// Returns the reference, or `None` at format level 1.
+    /// Returns the file, version or upload at risk, or `None` if the sender's format is too old.
     #[must_use]
     pub fn reference(&self) -> Option<&BlobReference> {
         self.found.as_ref().map(|found| &found.reference)
     }
 
-    /// Returns true if an administrator has abandoned the reference as lost.
+    /// Returns true if an administrator has written this item off as lost.
     #[must_use]
     pub fn is_given_up(&self) -> bool {
         self.found.as_ref().is_some_and(|found| found.is_given_up)
@@ -108,15 +107,15 @@ pub struct DegradedFiles {
 /// A file with chunks that lack live replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DegradedFile {
-    /// The name to display. See [`FileKind::of`].
+    /// The path to display, with a suffix for an older version, a part or a deleted open file.
     pub name: FileName,
-    /// Whether the file has this name now.
+    /// Whether the file is current, still being uploaded, or deleted.
     pub kind: FileKind,
     /// The number of replicas that the file needs.
     pub copies: u8,
     /// The file's under-replicated chunks.
     pub lacking: LackingChunks,
-    /// The reference; absent at format level 1.
+    /// Exactly which file, version or upload is degraded; absent at format level 1.
     pub reference: Added<2, Option<BlobReference>>,
 }
 
@@ -147,10 +146,10 @@ impl std::ops::AddAssign for LackingChunks {
     }
 }
 
-/// How a [`FileAtRisk`] or a [`DegradedFile`] relates to its name.
+/// Whether a listed file is current, still being uploaded, or deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum FileKind {
-    /// The file has the name.
+    /// The file currently exists under the listed name.
     Named,
     /// The upload is open. The file gets the name with its commit.
     Upload,
@@ -159,10 +158,10 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// Returns the kind and name of a reference for format level 1, which has fewer kinds.
+    /// Describes a file, version or upload for old clients, which know only three kinds.
     ///
-    /// If that level lacks the kind, the name gets a suffix, so that an older version is not
-    /// mistaken for the current one.
+    /// Older versions, parts and deleted open files appear as named files, with a suffix that
+    /// distinguishes them from the current file.
     #[must_use]
     pub fn of(reference: &BlobReference) -> (FileKind, FileName) {
         let name = reference.name.clone();

@@ -7,9 +7,10 @@ use crate::name::NameBytes;
 use crate::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 
-/// Lists the references of one kind that are visible to the caller.
+/// Lists the items of one kind that reference blobs, such as older versions or open uploads.
 ///
-/// For named files, use [`ListFiles`](super::ListFiles) instead.
+/// Only items visible to the caller are listed. For named files, use
+/// [`ListFiles`](super::ListFiles) instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListReferences {
     /// The kind of references to list.
@@ -27,12 +28,12 @@ pub struct ReferenceNames {
     pub prefix: NameBytes,
     /// True if names must equal `prefix` exactly.
     ///
-    /// Held files and displaced bytes are then left out, because they are not indexed by name.
+    /// Deleted open files and overwritten bytes are then left out: they are not indexed by name.
     pub is_whole: bool,
 }
 
 impl ReferenceNames {
-    /// Returns true if a name is selected.
+    /// Returns true if `name` starts with the prefix, or equals it if `is_whole` is set.
     #[must_use]
     pub fn has(&self, name: &[u8]) -> bool {
         if self.is_whole { *name == *self.prefix } else { name.starts_with(&self.prefix) }
@@ -54,16 +55,16 @@ pub struct ReferenceCursor {
 /// One page of the reply to [`ListReferences`]. It can be empty even if more pages follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReferencePage {
-    /// The references. Displaced bytes can be listed on several pages.
+    /// The listed items. A file's overwritten bytes can appear on several pages.
     pub references: Vec<ListedReference>,
     /// Where the next page begins; absent after the last one.
     pub next: Option<ReferenceCursor>,
 }
 
-/// A reference in a listing.
+/// A file, version or upload in a listing of the items that reference blobs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedReference {
-    /// The reference.
+    /// The item's name, kind and id.
     pub reference: BlobReference,
     /// The number of replicas that the reference requires.
     pub copies: u8,
@@ -74,11 +75,11 @@ pub struct ListedReference {
     pub blob: Option<KeptBlob>,
     /// True if the caller may locate the reference's chunks.
     pub may_read: bool,
-    /// True if an administrator has abandoned the reference as lost.
+    /// True if an administrator has written this item off as lost.
     pub is_given_up: bool,
 }
 
-/// A blob that a reference keeps alive.
+/// A blob that a file, version or upload keeps from being freed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptBlob {
     /// The number of the blob.
@@ -89,10 +90,10 @@ pub struct KeptBlob {
     pub chunk_size: ChunkSize,
 }
 
-/// Lists the blobs of a reference, in the order of their numbers.
+/// Lists the blobs that a file, version or upload uses, in the order of their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListKeptBlobs {
-    /// The reference.
+    /// The file, version or upload whose blobs are listed.
     pub reference: ReferenceId,
     /// [`KeptBlobs::next`] of the previous page.
     pub after: Option<BlobNumber>,

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 /// The reply to [`SetClaim`](super::SetClaim).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimOutcome {
-    /// The claim was granted. Contains the file's current state, if the file exists in the cluster.
+    /// The locks were granted. Contains the file's current state, if it exists in the cluster.
     Granted(Option<Box<FileInfo>>),
-    /// The claim is unchanged, because another session holds a conflicting lock.
+    /// Nothing changed, because another session holds a conflicting lock.
     Conflict,
 }
 
@@ -75,7 +75,7 @@ pub struct SessionInfo {
     pub files: u32,
 }
 
-/// Lists a page of the files that a session claims, ordered by id. An empty page ends the list.
+/// Lists the files that a session locks or holds open, by id. An empty page ends the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListClaims {
     /// The session.
@@ -84,7 +84,7 @@ pub struct ListClaims {
     pub after: Option<InodeId>,
 }
 
-/// Describes the claim of a session on a file.
+/// Describes a file that a session locks or holds open.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimInfo {
     /// The file.

@@ -48,8 +48,7 @@ pub struct ListSnapshots {
     pub after: Option<CommitNumber>,
 }
 
-/// Like [`OpenEntry`](super::OpenEntry), for a client that names files and directories in a
-/// snapshot by their ids.
+/// Looks up a file or directory in a snapshot for reading, starting from an inode id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenInSnapshot {
     /// Where the lookup starts, as returned by
@@ -59,8 +58,7 @@ pub struct OpenInSnapshot {
     pub name: Option<FileName>,
 }
 
-/// Like [`ListLevel`](super::ListLevel), for a client that names directories in a snapshot by their
-/// ids.
+/// Lists a page of the entries of a directory in a snapshot, given by its inode id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListInSnapshot {
     /// The directory to list, as returned by

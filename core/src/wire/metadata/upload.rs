@@ -78,6 +78,7 @@ impl GroupPlacement {
         &self,
         index: ChunkIndex,
     ) -> Option<(NodeAddress, Vec<NodeAddress>)> {
+        // The primary role rotates through the nodes, by the chunk's position in its group.
         let primary = (index.slot() as usize).checked_rem(self.nodes.len())?;
         let mut nodes = self.nodes[primary..].iter().chain(&self.nodes[..primary]).copied();
         Some((nodes.next()?, nodes.collect()))
@@ -158,7 +159,7 @@ pub struct PrepareBlob {
     pub size: u32,
 }
 
-/// Like [`PrepareBlob`], but also prepares spare blobs for the sender's next small files.
+/// Requests an id and storage nodes for a small blob, plus spares for the next small files.
 ///
 /// A spare blob can be used for any target with the same replication. The reply has at least one
 /// blob, but may have fewer than requested.
@@ -195,7 +196,7 @@ pub enum UploadedBytes {
 }
 
 impl UploadedBytes {
-    /// Returns true for a spare blob from [`PrepareBlobs`].
+    /// Returns true if the blob was allocated in advance, as a spare from [`PrepareBlobs`].
     #[must_use]
     pub fn is_ahead(&self) -> bool {
         matches!(self, UploadedBytes::Ahead(_))

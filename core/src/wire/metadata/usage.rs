@@ -49,7 +49,7 @@ pub struct Usage {
 /// The stored bytes that belong to a directory, but not to a named file in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnnamedUsage {
-    /// The bytes of older versions, parts and held files. They count against quotas.
+    /// The bytes of older versions, multipart parts and deleted open files. Quotas count them.
     pub kept_bytes: u64,
     /// The bytes that open uploads have reserved.
     pub reserved_bytes: u64,
@@ -110,8 +110,8 @@ pub struct QuotaInfo {
     /// The user, if this is a user's quota. Limits and usage then cover the user's other
     /// directories too.
     pub user: Added<2, Option<String>>,
-    /// The bytes in the blobs of edited files that these files no longer use. They may reach twice
-    /// the quota.
+    /// Overwritten bytes that remain stored because edited files still use other parts of their
+    /// blobs. They may reach twice the quota.
     pub unused_bytes: Added<2, u64>,
 }
 
@@ -251,9 +251,9 @@ impl QuotaInfo {
         self.percent() >= QUOTA_NEARLY_FULL_PERCENT
     }
 
-    /// Returns true if `unused_bytes` exceeds three quarters of its allowance.
+    /// Returns true if overwritten but still stored bytes exceed three quarters of their allowance.
     ///
-    /// As long as clients merge their edited files, it stays below half.
+    /// They stay below half of it as long as clients defragment the files that they edit.
     #[must_use]
     pub fn is_wasteful(&self) -> bool {
         let Some(limit) = self.quota.bytes else { return false };

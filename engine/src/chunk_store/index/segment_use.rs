@@ -11,7 +11,7 @@ use std::ops::Bound;
 pub struct SegmentUse {
     /// Total size of the records.
     pub bytes: u64,
-    /// No indexed record ends after this offset. Deleting a record does not lower it.
+    /// An upper bound for the end offsets of the segment's records. Deletions do not lower it.
     pub end: u64,
 }
 
@@ -55,7 +55,7 @@ impl ChunkIndex {
         let change = UseChange { added: SegmentUse { bytes, end: 0 }, removed_bytes: 0 };
 
         let mut batch = Batch::new();
-        self.put_uses(&mut batch, UseChanges(BTreeMap::from([(segment, change)])))?;
+        self.put_segment_usage(&mut batch, UseChanges(BTreeMap::from([(segment, change)])))?;
         self.pairs.commit(batch, Durability::Buffered)
     }
 
@@ -67,7 +67,7 @@ impl ChunkIndex {
     }
 
     /// Adds the new usage of each changed segment to `batch`.
-    pub(super) fn put_uses(
+    pub(super) fn put_segment_usage(
         &self,
         batch: &mut Batch,
         changes: UseChanges,
@@ -87,7 +87,7 @@ impl ChunkIndex {
     }
 }
 
-/// Adds a segment's usage to `batch`. An unused segment loses its row.
+/// Writes a segment's usage to `batch`, or deletes its row if no bytes are used.
 fn put_use(batch: &mut Batch, segment: u32, usage: SegmentUse) {
     match usage.bytes {
         0 => batch.delete(encode_key(segment)),
@@ -101,6 +101,7 @@ fn encode_key(segment: u32) -> Vec<u8> {
     [&[SEGMENT_TABLE][..], &segment.to_be_bytes()].concat()
 }
 
+/// Decodes the segment number that follows the one-byte table prefix.
 fn decode_key(key: &[u8]) -> Result<u32, KeyValueError> {
     key.get(1..)
         .and_then(|number| number.try_into().ok())

@@ -100,6 +100,7 @@ async fn every_kind_of_damage_is_told_apart() {
     drop(writer);
 }
 
+/// A record counts as damaged if its payload matches its CRCs but not its SHA-256 digests.
 #[tokio::test]
 async fn sealed_bytes_that_are_not_those_of_the_tree_are_damaged() {
     let (_world, disk, store) = store().await;

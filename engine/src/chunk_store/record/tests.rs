@@ -116,9 +116,12 @@ proptest! {
 
         let trailers: Vec<_> = Trailer::find_all(&bytes).collect();
         prop_assert_eq!(trailers, [trailer.clone(), trailer]);
+
+        // Cut the input 80 bytes into the first trailer, which follows the stray 8-byte magic.
         prop_assert_eq!(Trailer::find_all(&bytes[..prefix_bytes + 8 + 80]).count(), 0);
     }
 
+    /// Random bytes decode as neither a header nor a trailer.
     #[test]
     fn arbitrary_bytes_are_nothing(bytes in prop::collection::vec(any::<u8>(), 0..400), length: u32) {
         prop_assert_eq!(Header::decode(&bytes, &OWNER, Position { segment: 0, offset: 0 }), None);
@@ -132,6 +135,7 @@ proptest! {
         offset in prop::sample::select(vec![10_usize, 72, 76, 80]),
         length: u32,
     ) {
+        // Randomise the header's state or one of its layout fields, and recompute the CRC.
         let valid_header = header(10);
         let mut bytes = valid_header.encode();
         bytes[offset..offset + 4].copy_from_slice(&fields[offset..offset + 4]);
@@ -142,6 +146,7 @@ proptest! {
             prop_assert!(header.layout.is_possible());
         }
 
+        // A random trailer is refused, even with the right magic, length and CRC.
         let mut bytes = fields;
         bytes[..8].copy_from_slice(b"DFS-END\n");
         bytes[8..12].copy_from_slice(&length.to_le_bytes());

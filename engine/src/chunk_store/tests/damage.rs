@@ -15,8 +15,10 @@ use std::io::IoSlice;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Opens a store with a small and a large chunk, each followed by another chunk.
-async fn filled(machine: &Machine, world: &World) -> ChunkStore {
+/// Opens a store and writes the chunks 0 to 3, of which only chunk 2 is large.
+///
+/// In the first segment, the record of chunk 0 starts at byte 0, and that of chunk 2 at 12,288.
+async fn store_with_four_chunks(machine: &Machine, world: &World) -> ChunkStore {
     let store = open(machine.place(world)).await;
     for (number, size) in [(0, 5000), (1, 3000), (2, 150_000), (3, 10)] {
         put(&store, chunk(number), Epoch(1), &content(number, size)).await.unwrap();
@@ -28,7 +30,7 @@ async fn filled(machine: &Machine, world: &World) -> ChunkStore {
 async fn a_flipped_bit_is_never_served() {
     let world = World::production("test");
     let machine = Machine::new();
-    let store = filled(&machine, &world).await;
+    let store = store_with_four_chunks(&machine, &world).await;
 
     let mut refusals = 0;
     // Flip bits throughout the small and the large record, given by their ranges in the segment.
@@ -49,6 +51,7 @@ async fn a_flipped_bit_is_never_served() {
     assert!(!store.is_failed());
 }
 
+/// Rebuilding the index skips a damaged record, and still finds all the records after it.
 #[tokio::test]
 async fn a_lost_index_finds_everything_behind_what_is_damaged() {
     let world = World::production("test");
@@ -63,7 +66,7 @@ async fn a_lost_index_finds_everything_behind_what_is_damaged() {
         (12_288 + 4096 + 150_050, 2),
     ] {
         let machine = Machine::new();
-        let store = filled(&machine, &world).await;
+        let store = store_with_four_chunks(&machine, &world).await;
         store.close().await;
 
         machine.with_file(&path(0), |bytes| bytes[offset] ^= 4);
@@ -90,8 +93,9 @@ async fn a_lost_index_finds_everything_behind_what_is_damaged() {
 async fn a_segment_that_is_cut_short_costs_only_what_is_cut() {
     let world = World::production("test");
     let machine = Machine::new();
-    let store = filled(&machine, &world).await;
+    let store = store_with_four_chunks(&machine, &world).await;
 
+    // Cut the segment in the middle of chunk 2. Chunks 0 and 1 stay intact.
     machine.with_file(&path(0), |bytes| bytes.truncate(50_000));
     assert_eq!(get(&store, chunk(2), Epoch(1)).await.err(), Some(StoreError::Damaged));
     assert!(get(&store, chunk(1), Epoch(1)).await.is_ok());
@@ -105,12 +109,14 @@ async fn a_segment_that_is_cut_short_costs_only_what_is_cut() {
     assert_eq!(store.load().chunk_count, 2);
 }
 
+/// At startup, the store marks the records of a missing or truncated segment as lost.
 #[tokio::test]
 async fn a_start_finds_the_records_of_a_missing_or_shortened_segment() {
     let world = World::production("test");
+    // Remove the segment with the chunks 0 to 3, or truncate it in the middle of chunk 2.
     for (length, lost_chunks) in [(None, &[0, 1, 2, 3][..]), (Some(50_000), &[2, 3])] {
         let machine = Machine::new();
-        filled(&machine, &world).await.close().await;
+        store_with_four_chunks(&machine, &world).await.close().await;
 
         let store = open(machine.place(&world)).await;
         assert!(!store.may_have_lost_chunks());
@@ -153,7 +159,7 @@ async fn a_start_finds_the_records_of_a_missing_or_shortened_segment() {
 async fn a_segment_that_returns_after_the_index_was_rebuilt_is_used() {
     let world = World::production("test");
     let machine = Machine::new();
-    filled(&machine, &world).await.close().await;
+    store_with_four_chunks(&machine, &world).await.close().await;
     let store = open(machine.place(&world)).await;
     put(&store, chunk(4), Epoch(1), b"in the next segment").await.unwrap();
     store.close().await;
@@ -171,7 +177,7 @@ async fn a_segment_that_returns_after_the_index_was_rebuilt_is_used() {
 async fn a_chunk_that_looks_like_records_is_not_taken_for_them() {
     let world = World::production("test");
     let machine = Machine::new();
-    let store = filled(&machine, &world).await;
+    let store = store_with_four_chunks(&machine, &world).await;
 
     // Store a copy of the segment as a chunk. The headers in the copy then lie on page boundaries,
     // like real headers.
@@ -208,7 +214,7 @@ async fn the_index_of_another_store_is_not_used() {
     let world = World::production("test");
     let machine = Machine::new();
     let other_machine = Machine::new();
-    let store = filled(&machine, &world).await;
+    let store = store_with_four_chunks(&machine, &world).await;
     store.close().await;
 
     let other_store = open(other_machine.place(&world)).await;
@@ -254,11 +260,12 @@ impl KeyValue for DamagedIndex {
     }
 }
 
+/// Index damage, found at startup or later, is recorded on the disk for the next start.
 #[tokio::test]
 async fn a_damaged_index_is_noted_for_the_next_start() {
     let world = World::production("test");
     let machine = Machine::new();
-    let store = filled(&machine, &world).await;
+    let store = store_with_four_chunks(&machine, &world).await;
     store.close().await;
     assert!(!is_index_damaged(&*machine.disk()).unwrap());
 
@@ -289,10 +296,11 @@ pub fn take_reports(store: &ChunkStore) -> Vec<(ChunkId, Epoch)> {
 }
 
 /// Returns how many chunks of a blob's first group the store reports as stored.
-async fn held(store: &ChunkStore, blob: BlobId) -> usize {
+async fn stored_chunk_count(store: &ChunkStore, blob: BlobId) -> usize {
     store.held(blob, GroupIndex(0), Epoch(1)).await.unwrap().len()
 }
 
+/// A damaged record can be rewritten, but only with its original bytes.
 #[tokio::test]
 async fn a_damaged_record_is_written_again_from_the_same_bytes_alone() {
     let world = World::production("test");
@@ -306,17 +314,17 @@ async fn a_damaged_record_is_written_again_from_the_same_bytes_alone() {
         (2, 12_288 + 4096 + 150_050),
     ] {
         let machine = Machine::new();
-        let store = filled(&machine, &world).await;
+        let store = store_with_four_chunks(&machine, &world).await;
         let damaged_chunk = chunk(number);
         let size = if number == 0 { 5000 } else { 150_000 };
         let initial_load = store.load();
-        let initial_count = held(&store, damaged_chunk.blob).await;
+        let initial_count = stored_chunk_count(&store, damaged_chunk.blob).await;
 
         machine.with_file(&path(0), |bytes| bytes[offset] ^= 4);
         // The damage has not been detected yet.
-        assert_eq!(held(&store, damaged_chunk.blob).await, initial_count);
+        assert_eq!(stored_chunk_count(&store, damaged_chunk.blob).await, initial_count);
         assert_eq!(get(&store, damaged_chunk, Epoch(1)).await.err(), Some(StoreError::Damaged));
-        assert_eq!(held(&store, damaged_chunk.blob).await, initial_count - 1);
+        assert_eq!(stored_chunk_count(&store, damaged_chunk.blob).await, initial_count - 1);
 
         // The damage is reported only once, even if the chunk is read several times.
         assert_eq!(take_reports(&store), [(damaged_chunk, Epoch(1))]);
@@ -340,7 +348,7 @@ async fn a_damaged_record_is_written_again_from_the_same_bytes_alone() {
         // The original bytes repair it.
         put(&store, damaged_chunk, Epoch(1), &content(number, size)).await.unwrap();
         assert_eq!(get(&store, damaged_chunk, Epoch(1)).await.unwrap(), content(number, size));
-        assert_eq!(held(&store, damaged_chunk.blob).await, initial_count);
+        assert_eq!(stored_chunk_count(&store, damaged_chunk.blob).await, initial_count);
         assert_eq!(take_reports(&store), []);
         assert!(!store.is_damaged(damaged_chunk, Epoch(1)));
 
@@ -373,13 +381,15 @@ async fn a_damaged_record_is_written_again_from_the_same_bytes_alone() {
     }
 }
 
+/// A reader that still has the old, damaged record open cannot mark its replacement as damaged.
 #[tokio::test]
 async fn a_slow_reader_of_what_was_damaged_says_nothing_of_the_record_in_its_place() {
     let world = World::production("test");
     let machine = Machine::new();
-    let store = filled(&machine, &world).await;
+    let store = store_with_four_chunks(&machine, &world).await;
     let slow_reader = store.read(chunk(2), Epoch(1)).await.unwrap();
 
+    // Damage the payload of chunk 2.
     machine.with_file(&path(0), |bytes| bytes[30_000] ^= 4);
     assert_eq!(get(&store, chunk(2), Epoch(1)).await.err(), Some(StoreError::Damaged));
     assert_eq!(take_reports(&store), [(chunk(2), Epoch(1))]);
@@ -402,11 +412,13 @@ async fn a_record_that_was_written_again_survives_a_power_cut_at_any_step() {
 
     for cut in 1_u64.. {
         let machine = Machine::new();
-        let store = filled(&machine, &world).await;
+        let store = store_with_four_chunks(&machine, &world).await;
         store.close().await;
         drop(store);
+        // Damage the payload of chunk 2.
         machine.with_file(&path(0), |bytes| bytes[30_000] ^= 4);
 
+        // Rewrite the chunk, with a power cut after `cut` disk operations.
         machine.cut_after(cut);
         let mut acknowledged = false;
         if let Ok(store) = open_with(machine.place(&world), settings).await

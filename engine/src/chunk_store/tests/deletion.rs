@@ -24,7 +24,7 @@ async fn put_all(store: &ChunkStore) {
 }
 
 /// Saves enough checkpoints for the store to remove its empty segments. Ignores failures.
-pub async fn tidy(store: &ChunkStore) {
+pub async fn remove_empty_segments(store: &ChunkStore) {
     for _ in 0..3 {
         let stored = store.stored.clone();
         let _ = store.workers.flushes.run(move || stored.save_checkpoint()).await;
@@ -48,6 +48,7 @@ fn bytes_in_segments(machine: &Machine) -> u64 {
 #[tokio::test]
 async fn deleted_chunks_stay_deleted_and_free_their_space_whenever_the_power_fails() {
     let world = World::production("test");
+    // With `keeps_holes`, the file system does not free the space of punched holes.
     for keeps_holes in [false, true] {
         for cut in 1_u64.. {
             let machine = Machine::new();
@@ -57,9 +58,10 @@ async fn deleted_chunks_stay_deleted_and_free_their_space_whenever_the_power_fai
             let store = restart(&machine, &world).await.unwrap();
             put_all(&store).await;
 
+            // Delete the blob with the chunks 0 to 3, with a power cut after `cut` disk operations.
             machine.cut_after(cut);
             let is_deleted = store.delete(vec![chunk(0).blob]).await.is_ok();
-            tidy(&store).await;
+            remove_empty_segments(&store).await;
             let lost_power = !machine.has_power();
             drop(store);
 
@@ -126,24 +128,26 @@ async fn a_segment_without_chunks_is_removed() {
         put_all(&store).await;
         assert_eq!(files(), ["00000000.seg", "00000001.seg"]);
 
+        // The blob of chunk 0 fills the first segment, and the blob of chunk 4 is in the second.
         store.delete(vec![chunk(0).blob]).await.unwrap();
-        tidy(&store).await;
+        remove_empty_segments(&store).await;
         assert_eq!(files(), ["00000001.seg"]);
 
         store.delete(vec![chunk(4).blob]).await.unwrap();
-        tidy(&store).await;
+        remove_empty_segments(&store).await;
         assert_eq!(files(), [""; 0]);
 
         put_all(&store).await;
         drop(store);
         machine.restart();
         let store = restart(&machine, &world).await.unwrap();
-        tidy(&store).await;
+        remove_empty_segments(&store).await;
         assert_eq!(files(), ["00000002.seg", "00000003.seg"]);
         assert_eq!(get(&store, chunk(3), Epoch(1)).await.unwrap(), content(3, SIZES[3]));
     }
 }
 
+/// If punching holes frees no space, compaction moves the live chunks. A power cut loses none.
 #[tokio::test]
 async fn where_holes_keep_their_space_the_other_chunks_move_and_survive_power_failures() {
     let world = World::production("test");
@@ -166,7 +170,7 @@ async fn where_holes_keep_their_space_the_other_chunks_move_and_survive_power_fa
         machine.cut_after(cut * 3);
         let mut stuck = StuckSegments::new();
         while let Ok(true) = compact_next(&store.workers, &mut stuck).await {}
-        tidy(&store).await;
+        remove_empty_segments(&store).await;
         let lost_power = !machine.has_power();
         if !lost_power {
             assert_eq!(segments(), 1, "the last one");
@@ -219,6 +223,8 @@ async fn a_segment_is_emptied_only_if_all_its_chunks_can_move() {
     drop(store);
     machine.restart();
     let store = restart(&machine, &world).await.unwrap();
+
+    // The restarted store has to probe the file system to learn that holes free no space.
     assert!(!store.stored.segments.keeps_holes());
     store.stored.segments.probe_holes().unwrap();
     assert!(store.stored.segments.keeps_holes());
@@ -226,9 +232,11 @@ async fn a_segment_is_emptied_only_if_all_its_chunks_can_move() {
     let mut stuck = StuckSegments::new();
     let compact_and_list = async |stuck: &mut StuckSegments| {
         while compact_next(&store.workers, stuck).await.unwrap() {}
-        tidy(&store).await;
+        remove_empty_segments(&store).await;
         machine.disk().list("segments").unwrap()
     };
+
+    // The damaged chunk cannot move, so segment 0 stays until that chunk is rewritten.
     assert_eq!(compact_and_list(&mut stuck).await, ["00000000.seg", "00000002.seg"]);
     assert_eq!(get(&store, chunk(0), Epoch(1)).await, Err(StoreError::Damaged));
 
@@ -292,11 +300,13 @@ async fn single_chunks_are_listed_and_deleted() {
     assert_eq!(get(&store, chunk(1), Epoch(1)).await, Err(StoreError::Missing));
     assert_eq!(get(&store, chunk(1), Epoch(2)).await.unwrap(), b"rewritten");
 
+    // The store also saves how far scrubbing has come.
     assert_eq!(store.scrubbed().await, Ok(None));
     store.save_scrubbed(cursor).await.unwrap();
     assert_eq!(store.scrubbed().await, Ok(cursor));
 }
 
+/// A running write blocks its blob's deletion. A reader of a deleted chunk reports no damage.
 #[tokio::test]
 async fn a_chunk_is_not_deleted_while_it_is_written_and_not_damaged_once_it_is_deleted() {
     let world = World::production("test");
@@ -320,6 +330,7 @@ async fn a_chunk_is_not_deleted_while_it_is_written_and_not_damaged_once_it_is_d
     put(&store, chunk(3), Epoch(1), b"new").await.unwrap();
 }
 
+/// If punching holes fails, only the first deletion reports it. A later one frees the space.
 #[tokio::test]
 async fn space_that_cannot_be_freed_delays_a_deletion_once() {
     let world = World::production("test");
@@ -387,6 +398,7 @@ async fn a_damaged_record_that_was_replaced_frees_its_space() {
     let store = open(machine.place(&world)).await;
     put_all(&store).await;
 
+    // Damage the payload of chunk 1.
     machine.with_file(&path(0), |bytes| bytes[30_000] ^= 4);
     assert_eq!(get(&store, chunk(1), Epoch(1)).await, Err(StoreError::Damaged));
 

@@ -29,6 +29,7 @@ fn encodings_are_those_of_the_releases() {
     catalog.check("storage");
 }
 
+/// Adds the encoded header and trailer of a small and a large record to the format catalog.
 fn add_records(catalog: &mut Catalog, key: RecordKey) {
     for (state, length) in [(State::Live, 10), (State::Dead, 100_000)] {
         let header = Header {
@@ -49,6 +50,7 @@ fn add_records(catalog: &mut Catalog, key: RecordKey) {
     }
 }
 
+/// Adds one index row of each kind to the format catalog. The numbers are arbitrary.
 fn add_index(catalog: &mut Catalog, key: RecordKey) {
     let pairs = MemoryStores::default().open("index").unwrap();
     let index = ChunkIndex::new(OWNER.store, pairs.clone());
@@ -76,6 +78,7 @@ fn add_index(catalog: &mut Catalog, key: RecordKey) {
     }
 }
 
+/// Adds a store's identity, revocation and format-level files to the format catalog.
 fn add_files(catalog: &mut Catalog) {
     let machine = Machine::new();
     let (cluster, key, revocations) = catalog.sample().value;

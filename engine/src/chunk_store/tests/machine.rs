@@ -264,7 +264,7 @@ impl Machine {
         work(&mut state)
     }
 
-    /// Runs `work` as a counted operation. Fails if the power fails during it.
+    /// Runs `work` as one operation towards the scheduled power cut. Fails if the cut is due now.
     fn change<T>(
         &self,
         incarnation: u64,
@@ -547,6 +547,7 @@ impl DiskFile for MachineFile {
         }
     }
 
+    /// Simulates punching a hole by writing zeros. Returns false if hole punching is disabled.
     fn deallocate(&self, offset: u64, length: u64) -> io::Result<bool> {
         if self.machine.0.lock().refuse_deallocations {
             return Err(io::Error::other("the file system is busy"));

@@ -86,6 +86,7 @@ async fn an_acknowledged_chunk_survives_a_power_cut_at_any_step() {
         };
         let lost_power = !machine.has_power();
 
+        // Recover from the same cut in five ways. Each seed loses different unsynced writes.
         for seed in 0..5 {
             let machine = machine.duplicate();
             if seed == 4 {

@@ -1,7 +1,7 @@
 //! Tests with unreadable sectors, and with an offline disk.
 
 use super::damage::take_reports;
-use super::deletion::tidy;
+use super::deletion::remove_empty_segments;
 use super::machine::Machine;
 use crate::chunk_store::conformance::{chunk, content, get, open, put, try_open};
 use crate::chunk_store::record::{HEADER_BYTES, Layout, PAGE_BYTES, RecordKey};
@@ -118,12 +118,14 @@ async fn an_unreadable_sector_costs_one_record_and_never_the_store() {
     }
 }
 
+/// A segment whose only remaining record is unreadable is kept, because the disk may recover.
 #[tokio::test]
 async fn a_segment_stays_while_the_disk_cannot_read_one_of_its_records() {
     let world = World::production("test");
     let start = start_of(2);
     let layout = Layout::of(SIZES[2]);
 
+    // Break a sector in chunk 2's header, at two places in its payload, or in its trailer.
     for offset in [0, layout.payload_offset as usize, 90_000, layout.trailer_offset() as usize] {
         let machine = killed(&world).await;
         machine.lose_index();
@@ -133,7 +135,7 @@ async fn a_segment_stays_while_the_disk_cannot_read_one_of_its_records() {
         let other_records =
             [0, 1, 3].map(|number| RecordKey { chunk: chunk(number), epoch: Epoch(1) });
         assert_eq!(store.delete_records(other_records.to_vec()).await.unwrap().chunks, 3);
-        tidy(&store).await;
+        remove_empty_segments(&store).await;
 
         drop(store);
         machine.restart();
@@ -153,6 +155,7 @@ async fn an_unreadable_sector_before_the_checkpoint_does_not_matter_to_a_start()
     let machine = killed(&world).await;
     open(machine.place(&world)).await.close().await;
 
+    // Closing wrote a checkpoint. Now break the header and the payload of chunk 0.
     machine.break_range(&path(0), 0..512);
     machine.break_range(&path(0), 1024..1536);
     let store = open(machine.place(&world)).await;
@@ -216,6 +219,7 @@ async fn a_store_opens_with_either_copy_of_its_identity() {
     }
 }
 
+/// If the disk goes offline at any read during startup, opening fails but no data is lost.
 #[tokio::test]
 async fn a_disk_that_is_away_ends_the_start_and_costs_nothing() {
     let world = World::production("test");

@@ -33,6 +33,7 @@ impl Site {
         Arc::new(DirectoryDisk::open(self.directory.path()).unwrap())
     }
 
+    /// Opens the log of node 3. A new log gets the id 7.
     async fn log(&self) -> LogStore {
         LogStore::open(&self.world.scope, NodeId(3), self.disk(), 7, None).await.unwrap()
     }
@@ -104,6 +105,7 @@ async fn a_log_is_read_as_it_was_written() {
     assert_ne!(last.hash, stored_log.entries.last().unwrap().hash);
 }
 
+/// The state's hash depends on the applied entries, but not on how they were batched.
 #[tokio::test]
 async fn a_state_has_the_same_hash_in_whatever_batches_it_came_to_be() {
     let first_site = Site::new();
@@ -140,6 +142,7 @@ async fn a_state_has_the_same_hash_in_whatever_batches_it_came_to_be() {
     );
 }
 
+/// Installing a snapshot switches to a new key-value store, and inspection follows the switch.
 #[tokio::test]
 async fn the_current_state_is_found_after_a_snapshot_took_its_place() {
     let source_site = Site::new();

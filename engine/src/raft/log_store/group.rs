@@ -68,6 +68,8 @@ pub(super) fn group_bytes(payload: usize) -> usize {
 
 /// Encodes a group of records. Returns the bytes to write, and the checksum of the payload.
 pub(super) fn encode(header: &GroupHeader, payload: &[u8]) -> (Vec<u8>, u32) {
+    // XOR the payload with a mask so that no sector is all zeros, which would look like a torn
+    // write.
     let mask = mask_for(payload);
     let mut group = vec![0; HEADER_BYTES];
     group.reserve_exact(group_bytes(payload.len()) - HEADER_BYTES);
@@ -117,7 +119,7 @@ pub(super) fn decode_header(bytes: &[u8]) -> Option<StoredHeader> {
     })
 }
 
-/// Reads the group that starts at `offset`, a sector boundary in `segment`.
+/// Decodes the group of log records at `offset`, a sector boundary in the bytes of `segment`.
 pub(super) fn read(segment: &[u8], offset: usize) -> ReadOutcome {
     let rest = &segment[offset..];
     let Some(stored_header) = decode_header(rest) else {
@@ -139,8 +141,8 @@ pub(super) fn read(segment: &[u8], offset: usize) -> ReadOutcome {
         };
     }
 
-    // The checksum is wrong. A complete group has no zero sector, so one indicates a torn write and
-    // not damage.
+    // The checksum is wrong. A completely written group never contains an all-zero sector, so such
+    // a sector means a torn write rather than later damage.
     if group.chunks(SECTOR_BYTES).any(is_zero) {
         ReadOutcome::Unwritten
     } else {
@@ -216,10 +218,11 @@ mod tests {
         let mut mixed = vec![0; 2000];
         mixed.extend([1; 600]);
         mixed.extend([0xFF; 600]);
-        // Users choose names and attributes, so there can be a long run of every byte.
+        // Users control parts of the payload, so test long runs of every byte and of small words.
         let runs = (0..=u8::MAX).flat_map(|byte| [byte; 2 * SECTOR_BYTES]).collect();
         let words = (0..9_u32).flat_map(|word| word.to_le_bytes().repeat(SECTOR_BYTES)).collect();
 
+        // A payload of 464 bytes exactly fills the first sector, after the 48-byte header.
         for payload in [
             runs,
             words,
@@ -247,22 +250,25 @@ mod tests {
         }
     }
 
+    /// A zeroed sector makes a group read as a torn write, and a flipped bit makes it read as
+    /// damaged.
     #[test]
     fn a_group_with_a_missing_sector_was_never_finished_and_one_with_a_flipped_bit_is_damaged() {
         let payload: Vec<u8> = (0..3000_u32).flat_map(|number| number.to_le_bytes()).collect();
-        let whole = segment(&payload);
-        let sectors = (whole.len() - 1024) / SECTOR_BYTES;
+        // The group starts at byte 512 of the segment, and is followed by 1024 zeros.
+        let intact = segment(&payload);
+        let sectors = (intact.len() - 1024) / SECTOR_BYTES;
 
         for sector in 1..sectors {
-            let mut torn = whole.clone();
+            let mut torn = intact.clone();
             torn[sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES].fill(0);
             assert_eq!(read(&torn, 512), ReadOutcome::Unwritten, "sector {sector}");
         }
 
         for byte in 512..512 + HEADER_BYTES + payload.len() {
-            let mut rotten = whole.clone();
-            rotten[byte] ^= 4;
-            assert_eq!(read(&rotten, 512), ReadOutcome::Damaged, "byte {byte}");
+            let mut corrupted = intact.clone();
+            corrupted[byte] ^= 4;
+            assert_eq!(read(&corrupted, 512), ReadOutcome::Damaged, "byte {byte}");
         }
     }
 }

@@ -17,7 +17,8 @@ const GROUP_BYTES_MAX: usize = 1024 * 1024;
 /// durable.
 const FLUSHES_KEPT: usize = 4;
 
-/// Minimum time after which a flush is overdue. A flush that starts a segment needs three fsyncs.
+/// A flush must run at least this long before the disk counts as hung. The limit is generous,
+/// because starting a segment takes three fsyncs.
 const OVERDUE_MIN: Duration = Duration::from_secs(5);
 /// On a slow disk, a flush is overdue only after this many times the usual duration.
 const OVERDUE_FACTOR: u32 = 4;
@@ -83,7 +84,7 @@ impl Drop for QueuedWrite {
     }
 }
 
-/// The writes to the Raft log that wait for the next group.
+/// The writes to the Raft log that wait for the next flush.
 #[derive(Default)]
 pub(super) struct Queue {
     writes: VecDeque<QueuedWrite>,
@@ -151,7 +152,7 @@ impl Queue {
         started_at.elapsed() > OVERDUE_MIN.max(self.usual_flush_time() * OVERDUE_FACTOR)
     }
 
-    /// Returns the shortest duration among the recent flushes.
+    /// Estimates a normal flush's duration as the shortest recent one, which ignores slow outliers.
     fn usual_flush_time(&self) -> Duration {
         self.flushes.iter().min().copied().unwrap_or_default()
     }

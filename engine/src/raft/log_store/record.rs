@@ -89,7 +89,7 @@ impl codec::Stored for LogHead {
     const VERSION: u8 = 1;
 }
 
-/// Appends the encoded value to the payload, and returns `kind` unchanged.
+/// Appends an encoded record body to `payload`, and passes `kind` through for the record's header.
 fn put<T: codec::Stored + Serialize>(payload: &mut Vec<u8>, kind: u8, value: &T) -> u8 {
     payload.extend(codec::encode(value));
     kind

@@ -129,7 +129,9 @@ impl ReadLog {
         Ok(SalvagedLog { log: Some(log), problem })
     }
 
-    /// Returns about `bytes_max` bytes of entries from index `first` on, and at least one if any.
+    /// Returns the entries from index `first` on, up to about `bytes_max` bytes.
+    ///
+    /// The first entry is returned even if it is larger. Purged entries are skipped.
     pub(in crate::raft) fn page(&self, first: u64, bytes_max: usize) -> io::Result<Vec<LogEntry>> {
         let first = first.max(self.head.purged.map_or(0, |purged| purged.index + 1));
         let encoded_entries = self.index.read(first..u64::MAX, bytes_max)?;
@@ -178,7 +180,7 @@ impl Segments {
     }
 }
 
-/// Reads a segment and adds its groups to `replay`.
+/// Reads a log segment into memory, and applies its records to the log state in `replay`.
 fn read_segment(
     disk: &dyn Disk,
     number: u64,
@@ -206,7 +208,10 @@ fn read_all(file: &dyn DiskFile) -> Result<Vec<u8>, LogOpenError> {
     }
 }
 
-/// Adds a segment's groups to `replay`, and returns the byte range of the last one.
+/// Applies a segment's groups of records to the log state in `replay`.
+///
+/// Returns the byte range of the last complete group. A torn write is accepted only at the end of
+/// the last segment (`is_last`).
 fn replay_segment(
     replay: &mut Option<Replay>,
     segment: &Segment,
@@ -229,7 +234,7 @@ fn replay_segment(
 
                 for record in records(&payload) {
                     let record = record?;
-                    // The log's first record must be a head, which provides the initial state.
+                    // The first record must be a `Head`, which contains the log's initial state.
                     let replay = match (&mut *replay, &record) {
                         (Some(replay), _) => replay,
                         (slot, Record::Head(head)) => slot.insert(Replay {

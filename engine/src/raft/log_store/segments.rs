@@ -80,6 +80,7 @@ impl Segments {
         let index = Arc::default();
         let mut new_log =
             Segments { disk, log, segment_bytes, segments, end: 0, previous: 0, head, index };
+        // Create segment 0 with the default size.
         new_log.begin_segment(0, 0)?;
         Ok(new_log)
     }
@@ -192,8 +193,8 @@ impl Segments {
 
 /// Writes zeros to a range of the file, so that the file system allocates its blocks.
 pub(super) fn fill_with_zeros(file: &dyn DiskFile, range: Range<u64>) -> io::Result<()> {
-    // Write in small pieces. Larger writes would bypass the page cache, so the first appends would
-    // have to read the file.
+    // Write in small pieces, which go through the page cache. Large writes would use direct IO, and
+    // later appends would then have to read each page from the disk first.
     static ZEROS: [u8; DIRECT_BYTES_MIN / 2] = [0; DIRECT_BYTES_MIN / 2];
 
     let mut offset = range.start;
@@ -212,8 +213,8 @@ pub(super) fn fill_with_zeros(file: &dyn DiskFile, range: Range<u64>) -> io::Res
 /// The record does not match the records before it.
 pub(super) fn apply(head: &mut LogHead, record: &Record<'_>) -> Result<(), CodecError> {
     match record {
-        // A segment's head must repeat the state so far, and an entry must directly follow the
-        // previous one.
+        // A `Head` record must equal the state built from the earlier records, and an entry's index
+        // must follow the previous entry's.
         Record::Head(new) if new == head => {}
         Record::Entry(id, _) if head.last.is_none_or(|last| last.index + 1 == id.index) => {
             head.last = Some(*id)
@@ -249,8 +250,9 @@ struct Run {
 }
 
 impl Index {
-    /// Updates the index with a record. `offset` is the position of the record's group in
-    /// `segment`.
+    /// Updates the index with a record whose group is at `offset` in `segment`.
+    ///
+    /// The index stores one position for each run of consecutive entries.
     pub(super) fn apply(&self, record: &Record<'_>, segment: &Segment, offset: u64) {
         let mut runs = self.0.lock();
         match record {
@@ -276,7 +278,8 @@ impl Index {
                     runs.pop_back();
                 }
 
-                // Close the last run, because the removed entries still follow it on disk.
+                // Do not extend the last run of entries again, because the removed entries still
+                // follow it on disk.
                 if let Some(run) = runs.back_mut() {
                     run.last = run.last.min(first_removed - 1);
                     run.open = false;

@@ -46,6 +46,7 @@ impl Site {
         self.open_as(NODE, None).await
     }
 
+    /// Opens the log as `node`, whose state machine has applied the entries up to `applied`.
     async fn open_as(
         &self,
         node: NodeId,
@@ -176,6 +177,7 @@ async fn a_log_opened_again_has_everything() {
     assert_eq!(log.limited_get_log_entries(4, 6).await.unwrap(), [tick(1, 4), tick(1, 5)]);
 }
 
+/// The saved commit index never exceeds the log's last durable entry.
 #[tokio::test]
 async fn nothing_is_called_committed_that_is_not_durable() {
     let site = Site::new();
@@ -211,6 +213,7 @@ async fn committed_entries_are_never_removed_from_the_end() {
     log.truncate_after(Some(log_id(1, 7))).await.unwrap();
 }
 
+/// A limited read returns about as many entries as fit into one Raft append message.
 #[tokio::test]
 async fn one_read_returns_as_many_bytes_as_a_message_carries() {
     let site = Site::new();
@@ -258,6 +261,7 @@ async fn one_read_returns_as_many_bytes_as_a_message_carries() {
     }
 }
 
+/// Opening fails if entries were applied but the log is missing, or if it is another node's log.
 #[tokio::test]
 async fn a_log_that_is_gone_is_refused_where_the_state_remembers_it() {
     let site = Site::new();

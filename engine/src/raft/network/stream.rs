@@ -28,8 +28,9 @@ const OPEN_WAIT: Duration = Duration::from_secs(1);
 const STEP_WAIT: Duration = Duration::from_secs(5);
 /// Minimum time between two updates of a follower's commit index under steady load.
 ///
-/// Rare updates let the follower apply large batches, and no client waits for them. A request that
-/// carries only the commit index waits up to this long to share a packet with the next request.
+/// Infrequent updates let the follower apply entries in large batches, and delay no client. A
+/// request that carries only the commit index waits up to this long, so that it can share a packet
+/// with the next request.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(25);
 
 type Answers<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
@@ -77,7 +78,10 @@ where
     })))
 }
 
-/// Sends the requests in order, and queues the result of each send in `in_flight`.
+/// Sends the append requests in order, and queues the result of each send in `in_flight`.
+///
+/// Under load, the commit index is advanced only once per [`COMMIT_INTERVAL`], so that the follower
+/// applies entries in large batches.
 async fn send_all<S>(
     member: MemberId,
     requests: S,
@@ -114,7 +118,7 @@ async fn send_all<S>(
         }
     }
 
-    // If this end marker is lost, the receiver sees a reset instead.
+    // Ignore a failure to close the stream. The receiver then sees a reset instead.
     let _ = send.finish();
 }
 

@@ -43,7 +43,7 @@ impl StateMachine {
             .await?
     }
 
-    /// Records that the state can be used again. Blocks the thread.
+    /// Clears the "state has diverged" flag, on disk and in memory. Blocks the thread.
     pub(super) fn unmark_diverged(&self) -> io::Result<()> {
         if is_marked(self.disk())? {
             self.0.disk.remove(MARKER)?;
@@ -63,7 +63,7 @@ impl StateMachine {
                 .snapshot
                 .lock()
                 .as_ref()
-                .and_then(|own_snapshot_end| own_snapshot_end.position.last);
+                .and_then(|own_snapshot| own_snapshot.position.last);
             if machine.has_diverged() && own_snapshot_end <= snapshot.position()?.last {
                 machine.install(&snapshot)
             } else {
@@ -75,14 +75,14 @@ impl StateMachine {
     }
 
     /// Returns the number of diverged states that are saved in the data directory.
-    pub(in crate::raft) async fn kept_states(&self) -> io::Result<usize> {
+    pub(in crate::raft) async fn count_saved_states(&self) -> io::Result<usize> {
         let disk = self.0.disk.clone();
         let names = self.0.scope.blocking(move || disk.list(DIRECTORY)).await??;
         Ok(names.iter().filter(|name| name.starts_with(KEPT_PREFIX)).count())
     }
 
     /// Saves a diverged state in a file that is never removed automatically. Blocks the thread.
-    pub(super) fn keep_diverged(&self, state: &StateStore) -> io::Result<()> {
+    pub(super) fn save_diverged_state(&self, state: &StateStore) -> io::Result<()> {
         let (temporary_path, snapshot) = write_snapshot(self, state.store.snapshot())?;
         let path = format!(
             "{DIRECTORY}/{KEPT_PREFIX}{}",

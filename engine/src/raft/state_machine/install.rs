@@ -104,7 +104,7 @@ impl StateMachine {
     pub(super) fn install(&self, snapshot: &SnapshotFile) -> io::Result<()> {
         let old = self.current()?;
         if self.has_diverged() {
-            self.keep_diverged(&old)?;
+            self.save_diverged_state(&old)?;
         }
 
         // Remove any remains of an earlier attempt.
@@ -128,10 +128,10 @@ impl StateMachine {
         let applied = summary.applied;
         *self.0.state.lock() = Some(Arc::new(StateStore::new(number, store, self.0.disk.clone())));
         self.publish(summary);
-        // Drop the checkpoints, because the digests of the entries that the snapshot skipped are
-        // unknown.
+        // Drop the digests that were kept for comparison with other nodes. They belong to the
+        // replaced state.
         self.0.checkpoints.lock().clear();
-        self.keep_snapshot(&path, CurrentSnapshot { position, file })?;
+        self.make_snapshot_current(&path, CurrentSnapshot { position, file })?;
         self.unmark_diverged()?;
 
         self.0.retired.lock().push(old);
@@ -144,7 +144,7 @@ impl StateMachine {
     /// Makes a verified snapshot file the current one, unless the current one is newer.
     ///
     /// Returns the snapshot that is current afterwards.
-    pub(super) fn keep_snapshot(
+    pub(super) fn make_snapshot_current(
         &self,
         path: &str,
         snapshot: CurrentSnapshot,
@@ -239,7 +239,7 @@ fn current_snapshot(disk: &dyn Disk) -> io::Result<Option<CurrentSnapshot>> {
     }
 }
 
-/// Reads the current store's number from the pointer file. Returns 0 if there is no file.
+/// Reads the number of the key-value store with the current state. Returns 0 if none was recorded.
 pub(in crate::raft) fn read_pointer(disk: &dyn Disk) -> io::Result<u64> {
     let file = match disk.open(POINTER, false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
@@ -256,7 +256,7 @@ pub(in crate::raft) fn read_pointer(disk: &dyn Disk) -> io::Result<u64> {
     Ok(codec::decode(content)?)
 }
 
-/// Replaces the pointer file atomically and durably.
+/// Records, atomically and durably, that the key-value store `number` has the current state.
 fn write_pointer(disk: &dyn Disk, number: u64) -> io::Result<()> {
     let content = codec::encode(&number);
     let checksum = crc32c(&content).to_le_bytes();

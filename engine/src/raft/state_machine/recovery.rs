@@ -47,9 +47,10 @@ impl StateMachine {
         Ok(result.map_err(io::Error::other)?.unwrap_or_default())
     }
 
-    /// Begins a new history with these members, closes all uploads, and writes a snapshot.
+    /// Starts a new history (generation) of the metadata after a disaster recovery.
     ///
-    /// The state records `entry` as its last applied log entry.
+    /// Sets the membership, admits `admin`, closes all uploads, and writes a snapshot. The state
+    /// records `entry` as its last applied log entry.
     pub(in crate::raft) async fn begin_history(
         &self,
         history: History,
@@ -89,8 +90,7 @@ impl StateMachine {
                 write(store, changes)?;
             }
 
-            // Clear the mark of divergence: the operator has chosen this state, whatever the other
-            // members had.
+            // The operator chose to recover from this state, so it no longer counts as diverged.
             machine.unmark_diverged()
         });
         job.await??;

@@ -30,14 +30,17 @@ pub(super) struct SnapshotRequests {
 
 impl StateMachine {
     /// Starts a check of the snapshot file, because a part of it could not be read.
-    pub(in crate::raft) fn suspect_snapshot(&self, error: &io::Error) {
+    pub(in crate::raft) fn request_snapshot_check(&self, error: &io::Error) {
         tracing::warn!(%error, "cannot read the metadata snapshot; checking it");
         self.0.requests.check.notify_one();
     }
 
     /// Requests a new snapshot, because the log after the current snapshot is unreadable.
-    pub(in crate::raft) fn supersede_log(&self, error: &io::Error) {
-        tracing::error!(%error, "cannot read the Raft log on this node's disk; writing a new snapshot");
+    pub(in crate::raft) fn request_snapshot_after_log_error(&self, error: &io::Error) {
+        tracing::error!(
+            %error,
+            "cannot read the Raft log on this node's disk; writing a new snapshot"
+        );
         self.0.requests.replace.store(true, Ordering::Relaxed);
         self.0.requests.check.notify_one();
     }

@@ -39,6 +39,7 @@ enum StoreFailure {
 }
 
 impl StoreFailure {
+    /// Returns the path of the marker file that records this failure for the next start.
     fn path(self) -> &'static str {
         match self {
             StoreFailure::Unknown => "raft/state-failed",
@@ -92,7 +93,11 @@ pub(super) fn open(
     let usable_state = match open_existing(stores, &name, failure) {
         Ok(state) => state.filter(|(_, summary)| summary.applied >= snapshot_index),
         Err(KeyValueError::Damaged(error)) => {
-            tracing::error!(%error, "the metadata state is damaged; it is set aside and restored from the last snapshot");
+            tracing::error!(
+                %error,
+                "the metadata state is damaged; it is set aside and restored from the last \
+                 snapshot"
+            );
             stores.set_aside(&name).map_err(io::Error::other)?;
             None
         }
@@ -113,7 +118,10 @@ pub(super) fn open(
     Ok((StateStore::new(number, store, disk.clone()), summary))
 }
 
-/// Opens a store if it exists and is complete. After a `failure`, checks it for damage.
+/// Opens the store `name`. Returns `None` if it does not exist or was never filled completely.
+///
+/// `failure` is what the previous process recorded. Known damage is returned as an error, and after
+/// any other failure the whole store is read to check it.
 fn open_existing(
     stores: &dyn KeyValueStores,
     name: &str,
@@ -192,6 +200,7 @@ pub(super) fn fill(
 /// Reads the position of a state in the log. Returns `None` if the store is incomplete.
 pub(super) fn position(view: &dyn KeyValueView) -> Result<Option<StatePosition>, KeyValueError> {
     let damaged = |error: CodecError| KeyValueError::Damaged(Box::new(error));
+    // This key is written last when a store is filled.
     let Some(log_bytes) = view.get(&LOG_BYTES_KEY)? else { return Ok(None) };
 
     let last = view
@@ -225,6 +234,7 @@ fn summary(store: &dyn KeyValue) -> Result<Option<StateSummary>, KeyValueError> 
 
     let view = StoreView(store);
     let state = StorageNodes::read(&view).and_then(|nodes| summarise(&view, Arc::new(nodes)));
+    // Unwrap the store's own errors. Any other error means that the state is damaged.
     let state = state.map_err(|error| match error {
         StateError::Damaged(record) => KeyValueError::Damaged(Box::new(record)),
         StateError::Store(error) => {
@@ -277,7 +287,10 @@ impl FailureRecorder {
         let result =
             self.disk.open(failure.path(), true).and_then(|_| self.disk.sync_directory(DIRECTORY));
         if let Err(error) = result {
-            tracing::error!(%error, "cannot record the failure of the store; the next start may use the damaged store");
+            tracing::error!(
+                %error,
+                "cannot record the failure of the store; the next start may use the damaged store"
+            );
         }
     }
 }

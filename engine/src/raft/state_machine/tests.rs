@@ -124,6 +124,7 @@ async fn an_installed_snapshot_has_the_same_bytes_and_replaces_the_store() {
             .unwrap();
     apply_all(&mut target, vec![entry(1, Tick)]).await;
 
+    // Each installation creates a new store. An old store is removed only when no view reads it.
     let old_view = target.view();
     target.install_snapshot(&snapshot.meta, snapshot.snapshot.clone()).await.unwrap();
     assert_eq!(bytes(&target), bytes(&source));
@@ -138,6 +139,7 @@ async fn an_installed_snapshot_has_the_same_bytes_and_replaces_the_store() {
     target.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
     assert_eq!(stores.names().unwrap(), ["raft-state-2"]);
 
+    // The installed state survives a restart.
     let installed_state = bytes(&target);
     let store = target.close();
     assert_eq!(store.strong_count(), 0);

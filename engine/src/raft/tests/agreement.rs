@@ -60,7 +60,8 @@ impl Cluster {
     ) {
         let raft = &self.nodes[&node].raft;
 
-        // This takes two rounds of introductions, and a snapshot of the leader.
+        // Allow extra time: the nodes compare their states twice, and then the leader sends a
+        // snapshot.
         let rebuild = async {
             while self.kept_incarnations(node).is_empty() || self.has_diverged(node) {
                 tokio::time::sleep(Duration::from_millis(50)).await;
@@ -91,7 +92,7 @@ fn restart_of_storage_node() -> RegisterNode {
     RegisterNode { boot: BootId(9), ..register(1) }
 }
 
-/// Repeating the registration changes only the damaged state, which puts it one change ahead.
+/// A follower whose state diverged is rebuilt. It stays a voter, and saves the diverged state.
 #[tokio::test]
 async fn a_diverged_follower_is_rebuilt_and_keeps_its_log_its_vote_and_its_old_state() {
     let mut cluster = Cluster::start(3).await;
@@ -99,17 +100,24 @@ async fn a_diverged_follower_is_rebuilt_and_keeps_its_log_its_vote_and_its_old_s
     let member = cluster.nodes[&node].raft.local.member();
 
     cluster.write(restart_of_storage_node()).await;
+
+    // Delete the follower's record of storage node 1. Repeating that node's registration then
+    // changes the state only on this follower.
     cluster.damage(node).await;
     cluster.write(register(1)).await;
     cluster.wait_for_rebuild(node, member, Incarnation(1)).await;
 }
 
+/// A diverged node is rebuilt only once it runs the same version as the others.
+///
+/// Until then it votes, but does not lead.
 #[tokio::test]
 async fn a_diverged_node_of_another_build_votes_but_never_leads_until_the_builds_are_the_same() {
     let mut cluster = Cluster::start(3).await;
     let node = cluster.follower().await;
     let member = cluster.nodes[&node].raft.local.member();
 
+    // Restart only this node with another version, and with a record missing from its state.
     cluster.build.version = Version([9, 9, 9]);
     cluster.damage(node).await;
     cluster.build = Build::default();
@@ -127,6 +135,7 @@ async fn a_diverged_node_of_another_build_votes_but_never_leads_until_the_builds
     })
     .await;
 
+    // This write has a different result on the damaged node.
     cluster.write(restart_of_storage_node()).await;
     wait_until("the node notices it", || cluster.has_diverged(node)).await;
     wait_until("another node leads, and reports it", || {
@@ -154,6 +163,7 @@ async fn a_diverged_node_of_another_build_votes_but_never_leads_until_the_builds
     cluster.start_node(leader, address).await;
     assert_eq!((cluster.has_diverged(node), cluster.kept_incarnations(node)), (true, vec![]));
 
+    // Restart the node with the same version as the others.
     let address = cluster.kill(node).await;
     cluster.start_node(node, address).await;
     assert!(cluster.has_diverged(node), "a restart does not forget it");

@@ -3,6 +3,7 @@
 use super::*;
 use crate::key_value::KeyValueError;
 
+/// A damaged state is rebuilt from the snapshot and the log. Without the snapshot, opening fails.
 #[tokio::test]
 async fn a_damaged_state_is_restored_but_not_without_the_purged_entries() {
     let mut cluster = Cluster::start(1).await;

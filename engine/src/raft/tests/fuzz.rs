@@ -130,6 +130,7 @@ fn backups_survive_fuzzing() {
     dfs_fuzz::run!(|input| {
         let has_snapshot = !input.one_in(4);
         let snapshot = if has_snapshot {
+            // Backups omit the snapshot's first frame, which holds the secret.
             mutate_and_seal(snapshot_frames().split_off(1), input)
         } else {
             Vec::new()

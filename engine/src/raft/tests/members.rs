@@ -50,9 +50,10 @@ async fn all_disks_can_be_replaced_one_after_the_other() {
     assert_eq!(registered(cluster.node(1)), 4);
 }
 
-/// A member gets its vote once it has the entry that was last at the leader's previous check.
+/// Followers report `u64::MAX` as their last index, so a new leader cannot promote a learner early.
 ///
-/// A new leader was still a follower at that check, so followers report an unreachable index.
+/// The leader checks its learners periodically, and promotes those that reached the last index of
+/// the previous check. A new leader was still a follower at that check.
 #[tokio::test]
 async fn a_new_leader_gives_no_vote_before_its_second_check() {
     let cluster = Cluster::start(3).await;
@@ -66,6 +67,7 @@ async fn a_new_leader_gives_no_vote_before_its_second_check() {
     }
 }
 
+/// When a node returns with an empty disk, the leader stops counting it as a voter at once.
 #[tokio::test]
 async fn a_lost_log_is_reported_as_soon_as_its_node_is_back() {
     let mut cluster = Cluster::start(3).await;
@@ -152,6 +154,7 @@ async fn nodes_that_move_to_other_addresses_stay_members() {
     .await;
 }
 
+/// A moved node advertises its new address even while no quorum can commit the change.
 #[tokio::test]
 async fn a_node_that_has_moved_names_its_new_address_before_the_log_has_it() {
     let mut cluster = Cluster::start(3).await;
@@ -204,6 +207,7 @@ async fn a_node_with_a_damaged_log_joins_again_and_keeps_the_old_log() {
     assert_eq!(std::fs::read(old_segment).unwrap(), bytes);
 }
 
+/// A membership change that was abandoned in joint consensus is completed automatically.
 #[tokio::test]
 async fn a_change_of_voters_that_its_leader_left_unfinished_is_completed() {
     let mut cluster = Cluster::start(3).await;

@@ -69,6 +69,7 @@ async fn expect_kept_entries(cluster: &Cluster, old_leader: NodeId) {
     assert_eq!((nodes, old_raft.state().running), (vec![1, 2, 3, 4, 5, 6], Ok(())));
 }
 
+/// If only one node has some committed entries, it keeps them, and the cluster refuses writes.
 #[tokio::test]
 async fn the_only_node_with_committed_entries_keeps_them_and_stops_the_metadata() {
     let mut cluster = Cluster::start(3).await;
@@ -77,6 +78,7 @@ async fn the_only_node_with_committed_entries_keeps_them_and_stops_the_metadata(
     expect_kept_entries(&cluster, old_leader).await;
 }
 
+/// A snapshot recognises earlier positions of its own log, but not those of a log that diverged.
 #[tokio::test]
 async fn a_snapshot_has_the_positions_of_its_own_history_only() {
     let mut cluster = Cluster::start(3).await;

@@ -8,7 +8,7 @@ use dfs_core::task::TaskName;
 use std::sync::atomic::AtomicU64;
 
 /// Waits until a leader serves reads, and returns it with the ids of its followers.
-async fn settled(cluster: &Cluster) -> (RaftHandle, Vec<NodeId>) {
+async fn leader_and_followers(cluster: &Cluster) -> (RaftHandle, Vec<NodeId>) {
     within(async {
         loop {
             let leader = cluster.leader().await;
@@ -43,7 +43,7 @@ impl Dispatch for Voter {
 #[tokio::test]
 async fn a_member_that_has_voted_in_a_later_term_does_not_confirm_the_leader() {
     let mut cluster = Cluster::start(3).await;
-    let (leader, followers) = settled(&cluster).await;
+    let (leader, followers) = leader_and_followers(&cluster).await;
     let term = leader.state().term;
 
     // Replace both followers with fakes whose term the test controls.
@@ -58,8 +58,9 @@ async fn a_member_that_has_voted_in_a_later_term_does_not_confirm_the_leader() {
         endpoints.push(endpoint);
     }
 
+    // Wait until the fakes confirm the leader's term.
     within(async {
-        while !leader.reader.ask_few(term).await {
+        while !leader.reader.confirm_with_bare_majority(term).await {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     })
@@ -78,9 +79,9 @@ async fn reads_go_on_without_either_follower() {
     for victim in 0..2 {
         let mut cluster = Cluster::start(3).await;
         cluster.write(register(1)).await;
-        let (_, followers) = settled(&cluster).await;
+        let (_, followers) = leader_and_followers(&cluster).await;
         cluster.kill(followers[victim]).await;
-        let (leader, _) = settled(&cluster).await;
+        let (leader, _) = leader_and_followers(&cluster).await;
         assert_eq!(
             within(leader.read(|view| meta::all_nodes(view))).await.map(|nodes| nodes.len()),
             Ok(1)
@@ -91,30 +92,34 @@ async fn reads_go_on_without_either_follower() {
 #[tokio::test]
 async fn records_in_memory_are_looked_up_without_another_thread() {
     let cluster = Cluster::start(1).await;
-    let (leader, _) = settled(&cluster).await;
+    let (leader, _) = leader_and_followers(&cluster).await;
     let test_thread = std::thread::current().id();
-    let is_here = move || std::thread::current().id() == test_thread;
+    let is_test_thread = move || std::thread::current().id() == test_thread;
+
+    // Returns whether storage node 7 exists, and whether the lookup ran on the test's thread.
     let find = async || {
         leader
             .look_up(move |view| {
-                meta::node(view, NodeId(7)).map(|record| (record.is_some(), is_here()))
+                meta::node(view, NodeId(7)).map(|record| (record.is_some(), is_test_thread()))
             })
             .await
     };
 
+    // The first lookup misses the cache. The write then puts the record into it.
     assert_eq!(find().await, Ok((false, false)));
     cluster.write(register(7)).await;
     assert_eq!(find().await, Ok((true, true)));
 
-    let scan =
-        leader.look_up(move |view| meta::all_nodes(view).map(|nodes| (nodes.len(), is_here())));
+    // A scan needs another thread.
+    let scan = leader
+        .look_up(move |view| meta::all_nodes(view).map(|nodes| (nodes.len(), is_test_thread())));
     assert_eq!(scan.await, Ok((1, false)));
 }
 
 #[tokio::test]
 async fn slow_scans_leave_threads_for_other_reads() {
     let cluster = Cluster::start(1).await;
-    let (leader, _) = settled(&cluster).await;
+    let (leader, _) = leader_and_followers(&cluster).await;
 
     // Each scan blocks its thread until `release` is dropped.
     let started_scans = Arc::new(AtomicU64::new(0));
@@ -143,10 +148,11 @@ async fn slow_scans_leave_threads_for_other_reads() {
     assert!(results.iter().all(Result::is_ok));
 }
 
+/// A member id includes the id of the node's log. `ShowTerm` for any other log is refused.
 #[tokio::test]
 async fn a_node_reports_its_term_only_for_its_present_log() {
     let cluster = Cluster::start(1).await;
-    let (leader, _) = settled(&cluster).await;
+    let (leader, _) = leader_and_followers(&cluster).await;
     let world = World::production("other");
     let peers = cluster.endpoint(&world, Role::Metadata, "2", ([127, 0, 0, 1], 0).into()).peers();
     let node = Destination {

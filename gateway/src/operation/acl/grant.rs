@@ -125,6 +125,7 @@ pub(super) fn parse_document(
     combine(&grants)
 }
 
+/// Converts an S3 grantee into a user or group. `kind` is `id`, `uri` or `emailAddress`.
 fn parse_grantee(kind: &str, value: &str) -> S3Result<Principal> {
     let principal = match (kind.to_ascii_lowercase().as_str(), value) {
         ("id", user) => Some(Principal::User(user.to_owned())),
@@ -200,6 +201,7 @@ pub(super) fn show(acl: &BucketAcl) -> Vec<dto::Grant> {
     grants
 }
 
+/// Converts a user or group into an S3 grantee. Users get an id, and groups a URI.
 fn show_grantee(principal: &Principal) -> dto::Grantee {
     let (kind, id, uri) = match principal {
         Principal::User(user) => (dto::Type::CANONICAL_USER, Some(user.clone()), None),
@@ -224,10 +226,12 @@ fn show_grantee(principal: &Principal) -> dto::Grantee {
 mod tests {
     use super::*;
 
+    /// Every set of rights survives the round trip to an S3 ACL and back, for users and groups.
     #[test]
     fn any_rights_of_any_principal_come_back_from_their_acl() {
         let groups = [ANONYMOUS, EVERYONE, "team"].map(|name| Principal::Group(name.to_owned()));
         for principal in groups.into_iter().chain([Principal::User("bob".to_owned())]) {
+            // Each bit mask selects a non-empty subset of the four rights.
             for bits in 1..16 {
                 let subset = Right::ALL.into_iter().filter(|right| bits & (1 << *right as u8) != 0);
                 let rights = subset.fold(Rights::NONE, |rights, right| rights | right.into());

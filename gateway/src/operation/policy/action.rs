@@ -25,6 +25,9 @@ enum Need {
     Never,
 }
 
+/// Describes an S3 action that `right` allows.
+///
+/// `need` says when a policy must list this action in order to grant that right.
 const fn action(name: &'static str, right: Right, need: Need) -> Action {
     Action { name, right: Some(right), need }
 }
@@ -84,20 +87,22 @@ impl Action {
     }
 }
 
-/// Returns the rights that allow these actions.
+/// Converts the S3 actions that a policy allows into the cluster's coarser rights.
 ///
-/// Fails if one of those rights would also allow a main action that is not in `actions`.
+/// Fails if a right would allow much more than the policy lists. For example, `write` requires both
+/// `s3:PutObject` and `s3:DeleteObject`. With `has_versions`, the matching actions on object
+/// versions are required too.
 pub(super) fn rights(actions: &BTreeSet<Action>, has_versions: bool) -> S3Result<Rights> {
-    let is_main = |action: &Action| {
+    let is_required = |action: &Action| {
         action.need == Need::Always || (action.need == Need::WithVersioning && has_versions)
     };
 
     let mut rights = Rights::NONE;
     for action in actions {
         let Some(right) = action.right else { continue };
-        let mut main_actions =
-            ACTIONS.iter().filter(|other| other.right == action.right && is_main(other));
-        if let Some(missing_action) = main_actions.find(|other| !actions.contains(other)) {
+        let mut required_actions =
+            ACTIONS.iter().filter(|other| other.right == action.right && is_required(other));
+        if let Some(missing_action) = required_actions.find(|other| !actions.contains(other)) {
             let name = action.name;
             let missing_name = missing_action.name;
             return Err(s3_error!(

@@ -127,6 +127,7 @@ fn to_grants(allowances: &Allowances, has_versions: bool) -> S3Result<Vec<Policy
             }
         }
 
+        // `s3:*` on both the bucket and its objects gives all rights, including `manage`.
         let has_all = allowance.has_all_on_bucket && allowance.has_all_on_objects;
         let rights = if has_all { Rights::ALL } else { action::rights(&actions, has_versions)? };
         if !rights.is_empty() {
@@ -188,7 +189,8 @@ fn add_statement(statement: &Statement, bucket: &str, allowances: &mut Allowance
     }
     let actions = parse_actions(patterns.items(), &resources)?;
 
-    // A condition on the listing prefix limits the bucket's actions to those directories.
+    // The only supported condition is `s3:prefix` on a listing. It grants the listing actions on
+    // the named directories, instead of on the whole bucket.
     if let Some(condition) = &statement.condition {
         let is_listing = resources == [Resource::Bucket].into()
             && actions.iter().all(|action| action.is_about_bucket());
@@ -213,7 +215,7 @@ fn add_statement(statement: &Statement, bucket: &str, allowances: &mut Allowance
         return Ok(());
     }
 
-    let has_all = patterns
+    let allows_all_actions = patterns
         .items()
         .iter()
         .any(|pattern| pattern == "*" || pattern.eq_ignore_ascii_case("s3:*"));
@@ -223,8 +225,8 @@ fn add_statement(statement: &Statement, bucket: &str, allowances: &mut Allowance
                 if let Resource::Objects(directory) = resource { directory.clone() } else { None };
             let allowance = allowances.entry((directory, principal.clone())).or_default();
             allowance.actions.extend(actions.iter().filter(|action| applies(**action, resource)));
-            allowance.has_all_on_bucket |= has_all && *resource == Resource::Bucket;
-            allowance.has_all_on_objects |= has_all && *resource != Resource::Bucket;
+            allowance.has_all_on_bucket |= allows_all_actions && *resource == Resource::Bucket;
+            allowance.has_all_on_objects |= allows_all_actions && *resource != Resource::Bucket;
             check_count(allowances)?;
         }
     }
@@ -253,6 +255,7 @@ fn parse_actions(
     Ok(actions)
 }
 
+/// Fails if a policy needs more grants than the limit allows.
 fn check_count(allowances: &Allowances) -> S3Result<()> {
     if allowances.len() > POLICY_GRANTS_MAX {
         return Err(s3_error!(
@@ -290,9 +293,9 @@ fn listed_directories(condition: &Condition) -> Option<Vec<Option<FileName>>> {
     Some(directories)
 }
 
-/// Returns the directory for a key prefix without wildcards or variables.
+/// Returns the directory that a key prefix names, or `None` if it has wildcards or variables.
 ///
-/// The MinIO client `mc` writes `logs` for `logs/`, so both mean only that directory.
+/// The trailing slash is optional, because the MinIO client `mc` writes `logs` for `logs/`.
 fn directory_of(prefix: &str) -> Option<FileName> {
     if prefix.contains(['*', '?']) || prefix.contains("${") {
         return None;
@@ -300,11 +303,12 @@ fn directory_of(prefix: &str) -> Option<FileName> {
     FileName::new(prefix.strip_suffix('/').unwrap_or(prefix)).ok()
 }
 
-/// Returns true if the action and the resource both concern the bucket, or both objects.
+/// Returns true for a bucket action on a bucket, or an object action on objects.
 fn applies(action: Action, resource: &Resource) -> bool {
     action.is_about_bucket() == (*resource == Resource::Bucket)
 }
 
+/// Parses a policy's `Principal` element: `"*"`, or a map such as `{"AWS": [names]}`.
 fn parse_principals(principals: &Principals) -> S3Result<BTreeSet<Principal>> {
     match principals {
         Principals::Text(text) if text == "*" => Ok([parse_principal("AWS", text)?].into()),
@@ -319,6 +323,9 @@ fn parse_principals(principals: &Principals) -> S3Result<BTreeSet<Principal>> {
     }
 }
 
+/// Parses one principal of a policy: `*`, a user name, or the ARN of a user or group.
+///
+/// `kind` is the key under which the policy lists it, such as `AWS`.
 fn parse_principal(kind: &str, text: &str) -> S3Result<Principal> {
     let arn_parts = text.strip_prefix("arn:aws:iam:::").and_then(|rest| rest.split_once('/'));
     let principal = match (kind, arn_parts) {
@@ -352,6 +359,7 @@ fn parse_resource(text: &str, bucket: &str) -> S3Result<Vec<Resource>> {
 
     match keys {
         None if bucket_pattern == bucket => Ok(vec![Resource::Bucket]),
+        // A lone `*` covers the bucket and all its objects.
         None => Ok(vec![Resource::Bucket, Resource::Objects(None)]),
         Some("*") => Ok(vec![Resource::Objects(None)]),
         Some(keys) => match keys.strip_suffix('*').and_then(directory_of) {
@@ -387,6 +395,7 @@ mod tests {
         }
     }
 
+    /// Builds a policy statement that allows the user `bob` these actions on these resources.
     fn allow(actions: &[&str], resources: &[&str]) -> Value {
         let resources: Vec<String> =
             resources.iter().map(|resource| format!("arn:aws:s3:::{resource}")).collect();
@@ -395,6 +404,8 @@ mod tests {
 
     #[test]
     fn statements_become_grants_on_directories() {
+        // The bucket is `b`, without versioning. Each expected grant reads "directory principal
+        // rights".
         for (actions, resources, expected) in [
             (&["s3:GetObject"][..], &["b/*"][..], "/ user bob read"),
             (&["s3:listbucket", "s3:GetBucketLocation"], &["b", "b/*"], "/ user bob list"),
@@ -416,31 +427,40 @@ mod tests {
         }
     }
 
+    /// A policy is refused if it lists only some of the actions that a right would allow.
+    ///
+    /// For example, `write` needs both PutObject and DeleteObject on the same directory.
     #[test]
     fn a_right_needs_all_of_its_main_actions_on_the_same_directory() {
         let put = &["s3:PutObject"];
         let delete = &["s3:DeleteObject"];
+        let unversioned = false;
+        let versioned = true;
 
-        assert_eq!(check(allow(put, &["b/*"]), false), "NotImplemented");
+        assert_eq!(check(allow(put, &["b/*"]), unversioned), "NotImplemented");
         assert_eq!(
-            check(json!([allow(put, &["b/*"]), allow(delete, &["b/tmp/*"])]), false),
+            check(json!([allow(put, &["b/*"]), allow(delete, &["b/tmp/*"])]), unversioned),
             "NotImplemented"
         );
         assert_eq!(
-            check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), false),
+            check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), unversioned),
             "/ user bob write"
         );
+
+        // A versioned bucket also needs DeleteObjectVersion to write, and GetObjectVersion to read.
         assert_eq!(
-            check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), true),
+            check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), versioned),
             "NotImplemented"
         );
+        assert_eq!(check(allow(&["s3:GetObject"], &["b/*"]), versioned), "NotImplemented");
 
-        assert_eq!(check(allow(&["s3:GetObject"], &["b/*"]), true), "NotImplemented");
-        assert_eq!(check(allow(&["s3:GetObjectTagging"], &["b/*"]), false), "NotImplemented");
+        assert_eq!(check(allow(&["s3:GetObjectTagging"], &["b/*"]), unversioned), "NotImplemented");
     }
 
+    /// A policy is refused if it cannot be expressed as grants on directories of its bucket, `b`.
     #[test]
     fn what_no_grant_can_say_is_refused() {
+        // Resources that are not a whole directory.
         for resource in
             ["b/key", "b/st*rt*", "b/*/x/*", "*/x/*", "b/${aws:username}/*", "b/../*", "b/"]
         {
@@ -451,6 +471,7 @@ mod tests {
             );
         }
 
+        // Resources that include no object of this bucket.
         for resource in ["other/*", "b"] {
             assert_eq!(
                 check(allow(&["s3:GetObject"], &[resource]), false),
@@ -459,6 +480,7 @@ mod tests {
             );
         }
 
+        // Unsupported elements in an otherwise valid statement.
         for (element, value) in [
             ("Effect", json!("Deny")),
             ("Condition", json!({ "Bool": { "aws:SecureTransport": "true" } })),

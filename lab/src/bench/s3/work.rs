@@ -91,6 +91,8 @@ impl<'a> S3Bench<'a> {
         // Upload the source of the multipart copies. This also opens the gateway's connections
         // before the first measurement.
         self.put("part", PART_BYTES_MIN).await?;
+
+        // `measure` takes a name, the concurrency, the maximum number of runs and the time limit.
         let mut work = vec![
             self.measure("large PUT", 1, 1, no_time_limit, async |_| self.put("large", size).await)
                 .await?,
@@ -134,7 +136,8 @@ impl<'a> S3Bench<'a> {
         Ok(S3BenchReport { work, gateway_memory_peak_bytes: self.gateway_memory_peak() })
     }
 
-    /// Runs an operation with [`repeat`], and reports its speed and its CPU cost.
+    /// Repeats an operation at most `times` times or for `duration`, and reports speed and CPU
+    /// cost.
     async fn measure(
         &self,
         work: &'static str,
@@ -223,7 +226,7 @@ impl<'a> S3Bench<'a> {
         .await
     }
 
-    /// Lists a page that begins at a random key.
+    /// Lists a page that begins at a random key. Returns 0, the number of object bytes transferred.
     async fn list(&self) -> Result<u64, Failure> {
         let page_keys = self.plan.keys.min(PAGE_KEYS);
         let mut request = Request::new("GET", self.bucket.as_str())

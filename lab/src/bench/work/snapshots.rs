@@ -110,6 +110,7 @@ impl Bench {
         format!("{}0/{snapshot_path}below-{}/", self.prefix, self.round.get())
     }
 
+    /// Creates or replaces a small test file, and returns its size.
     async fn put_small(&self, directory: &str, number: u64) -> Result<u64, Failure> {
         let request =
             UploadRequest::new(file_name(format!("{directory}small-{number}"))?, WallTime(0));
@@ -143,6 +144,9 @@ impl Bench {
     }
 
     /// Measures one snapshot task.
+    ///
+    /// `repeat` takes the concurrency and the maximum number of runs. Each run returns the number
+    /// of file bytes that it transferred.
     pub(super) async fn measure_snapshots(
         &self,
         task: SnapshotTask,
@@ -211,7 +215,7 @@ impl Bench {
                 })
                 .await
             }
-            SnapshotTask::Free => self.free_beside_writes(parallel).await,
+            SnapshotTask::Free => self.measure_deletion_during_writes(parallel).await,
             SnapshotTask::WriteMeanwhile => {
                 Ok(progress.written_meanwhile.take().expect("the task before has run"))
             }
@@ -221,11 +225,12 @@ impl Bench {
     /// Measures the deletion of all snapshots while small files are written elsewhere.
     ///
     /// Saves the measurement of the writes for [`SnapshotTask::WriteMeanwhile`].
-    async fn free_beside_writes(&self, parallel: u16) -> Result<Measurement, Failure> {
+    async fn measure_deletion_during_writes(&self, parallel: u16) -> Result<Measurement, Failure> {
         let other_directory = format!("{}meanwhile-{}/", self.prefix, self.round.get());
         let snapshots = self.snapshots()?;
 
-        // Delete all snapshots but the last two before measuring: they have no rows to free.
+        // Delete all snapshots but the last two before measuring. No file changed between them, so
+        // they have no metadata to free.
         for number in 0..SNAPSHOTS - 1 {
             snapshots.change(&number.to_string(), SnapshotAction::Delete).await?;
         }
@@ -257,8 +262,7 @@ impl Bench {
         Ok(deletion)
     }
 
-    /// Deletes all snapshots of the benchmark, the oldest first, and waits until their rows are
-    /// gone.
+    /// Deletes the benchmark's snapshots, oldest first, and waits until their metadata is freed.
     pub(super) async fn delete_snapshots(&self) -> Result<(), Failure> {
         if !self.snapshots.has_snapshots.get() {
             return Ok(());

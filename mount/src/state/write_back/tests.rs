@@ -1,8 +1,8 @@
 use super::*;
 use crate::dirty::DirtyBytes;
-use crate::error::StoreError::{Final, Temporary};
+use crate::error::WriteBackError::{Final, Temporary};
 use crate::state::Naming;
-use crate::state::tests::{created, known};
+use crate::state::tests::{created, stored_file};
 use dfs_core::id::RequestId;
 use dfs_core::time::FileTime;
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn append(state: &mut InodeState, length: u64) {
 
 /// Applies `change` every second. Returns the number of seconds until a write-back is due.
 fn seconds_until_due(change: impl Fn(&mut InodeState)) -> Option<u32> {
-    let (mut state, now) = known();
+    let (mut state, now) = stored_file();
     (0..100).find(|second| {
         change(&mut state);
         state.poll_due(now + SECOND * *second)
@@ -27,18 +27,19 @@ fn seconds_until_due(change: impl Fn(&mut InodeState)) -> Option<u32> {
 /// Reports a failed write-back. Returns whether the changes are kept for a retry.
 fn fail(
     state: &mut InodeState,
-    cause: StoreError,
+    cause: WriteBackError,
     written: Option<StagedUpload>,
     now: Instant,
 ) -> bool {
     state.handle_failed(
         cause,
-        StoreProgress { tries: CommitTries::new(RequestId(1)), written },
+        WriteBackProgress { tries: CommitTries::new(RequestId(1)), written },
         now,
         NO_JITTER,
     )
 }
 
+/// A write-back is due after 5 s, or after 30 s if the file is being appended to quickly.
 #[test]
 fn changes_are_due_after_seconds_and_a_fast_stream_in_larger_steps() {
     assert_eq!(seconds_until_due(|_| {}), None);
@@ -50,6 +51,7 @@ fn changes_are_due_after_seconds_and_a_fast_stream_in_larger_steps() {
     };
     assert_eq!(seconds_until_due(overwrite), Some(5));
 
+    // The write-back waits a little longer for the rest of an append that the kernel has split.
     let append_a_part = |state: &mut InodeState| {
         append(state, 4096);
         state.pending.store.is_within_append = true;
@@ -59,7 +61,7 @@ fn changes_are_due_after_seconds_and_a_fast_stream_in_larger_steps() {
 
 #[test]
 fn retries_back_off_and_end() {
-    let (mut state, start) = known();
+    let (mut state, start) = stored_file();
     let mut pauses = Vec::new();
     append(&mut state, 100);
 
@@ -73,15 +75,19 @@ fn retries_back_off_and_end() {
     assert!((KEPT_TIME_MAX..KEPT_TIME_MAX + 20 * SECOND).contains(&(now - start)));
 }
 
+/// After a failed write-back, changes are kept only if a retry can succeed.
+///
+/// That needs a temporary error, and for streamed bytes also a finished upload.
 #[test]
 fn changes_are_kept_only_if_a_retry_can_store_them() {
+    // Returns whether the changes are kept, and whether the commit must be retried unchanged.
     let outcome = |cause, is_streamed, upload| {
-        let (mut state, now) = known();
+        let (mut state, now) = stored_file();
         append(&mut state, 100);
         if is_streamed {
             state.handle_stream_started();
         }
-        (fail(&mut state, cause, upload, now), state.is_frozen())
+        (fail(&mut state, cause, upload, now), state.has_unfinished_commit())
     };
 
     assert_eq!(outcome(Temporary(Errno::IO), false, None), (true, false));
@@ -90,6 +96,7 @@ fn changes_are_kept_only_if_a_retry_can_store_them() {
     assert_eq!(outcome(Final(Errno::IO), false, None), (false, false));
 }
 
+/// If a new file's first write-back is abandoned, the file loses its name and later writes fail.
 #[test]
 fn a_new_file_that_loses_its_name_with_its_bytes_takes_no_more() {
     for cause in [Temporary(Errno::IO), Final(Errno::IO)] {
@@ -104,13 +111,15 @@ fn a_new_file_that_loses_its_name_with_its_bytes_takes_no_more() {
     }
 }
 
+/// With `OnFailure::Undo`, a failed write-back is rolled back instead of being retried.
 #[test]
 fn the_change_of_a_call_that_fails_is_never_retried() {
-    let (mut state, now) = known();
+    let (mut state, now) = stored_file();
     state.handle_truncate(10, FileTime(2));
     state.pending.store.on_failure = OnFailure::Undo;
     assert!(!fail(&mut state, Temporary(Errno::IO), None, now) && state.can_undo(Errno::IO));
 
+    // Written bytes cannot be rolled back after `EIO`, because they may have been committed.
     append(&mut state, 100);
     assert_eq!([Errno::DQUOT, Errno::IO].map(|error| state.can_undo(error)), [true, false]);
 }

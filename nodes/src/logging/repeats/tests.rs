@@ -30,7 +30,7 @@ impl<S: Subscriber> Layer<S> for Log {
     }
 }
 
-/// Calls `line` once a second for `seconds` seconds, and returns the reports that became due.
+/// Calls `line` once a second, and returns the "repeated N times" summaries that became due.
 async fn seconds(repeats: &Repeats, seconds: u32, mut line: impl FnMut()) -> Vec<String> {
     let mut reports = Vec::new();
     for _ in 0..seconds {
@@ -88,8 +88,18 @@ async fn a_condition_that_ends_is_reported_and_logged_again_when_it_returns() {
 async fn changes_and_debug_lines_are_always_logged() {
     let (log, repeats, _guard) = Log::capture();
     let toggle = || {
-        tracing::warn!(name: "health_change", cause = "silence", "storage node {} changed to suspect", 3);
-        tracing::info!(name: "health_change", cause = "heartbeat", "storage node {} changed to alive", 3);
+        tracing::warn!(
+            name: "health_change",
+            cause = "silence",
+            "storage node {} changed to suspect",
+            3
+        );
+        tracing::info!(
+            name: "health_change",
+            cause = "heartbeat",
+            "storage node {} changed to alive",
+            3
+        );
         tracing::debug!("a detail");
     };
 
@@ -99,6 +109,7 @@ async fn changes_and_debug_lines_are_always_logged() {
     assert_eq!(lines[12], "WARN storage node 3 changed to suspect cause=\"silence\"");
 }
 
+/// One log statement can emit only a limited number of distinct lines. The rest are summarised.
 #[tokio::test(start_paused = true)]
 async fn lines_that_always_differ_are_bounded() {
     let (log, repeats, _guard) = Log::capture();
@@ -121,6 +132,7 @@ async fn lines_that_always_differ_are_bounded() {
     assert!(repeats.0.lock().is_empty(), "ended conditions use no memory");
 }
 
+/// "Repeated N times" summaries are logged, and are never suppressed as repetitions themselves.
 #[tokio::test(start_paused = true)]
 async fn reports_are_lines_of_the_log_and_are_not_counted_themselves() {
     let (log, repeats, _guard) = Log::capture();

@@ -120,6 +120,7 @@ async fn an_unreadable_copy_counts_as_damaged_if_the_disk_reads_others() {
     let info = client.commit(commit, &first, &reply).await;
     let page = client.holders(&info).await;
 
+    // Check the two written chunks, and a third that does not exist.
     let copies = [0, 1, 2]
         .map(|index| RecordedCopy { index: ChunkIndex(index), epoch: first.placement.epoch });
     let request =

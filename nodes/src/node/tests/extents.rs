@@ -95,8 +95,8 @@ async fn a_file_can_be_appended_to_for_ever() {
     let ServingCluster { cluster, metadata, storage, .. } = TestCluster::serving().await;
     let client = client(&cluster);
 
-    // Only one appender learns that a range is crowded. If the range is full, every appender has to
-    // merge it.
+    // Start just below the extent count at which one appender is asked to merge extents
+    // ("crowded"), and at the hard limit, where every appender must merge first ("full").
     for (name, count, appends) in
         [("crowded", RANGE_EXTENTS_CROWDED - 10, 20), ("full", RANGE_EXTENTS_MAX, 2)]
     {
@@ -124,6 +124,8 @@ async fn a_file_with_more_extents_than_a_commit_can_remove_is_truncated_in_parts
     let ServingCluster { cluster, metadata, storage, .. } = TestCluster::serving().await;
     let client = client(&cluster);
 
+    // Clone the file's one-byte extents to further offsets, until it has more than one commit can
+    // remove.
     let mut file = with_extents(&client, "log", COMMIT_RANGES_MAX as u64).await;
     for range in 1..=(COMMIT_EXTENTS_MAX / COMMIT_RANGES_MAX) as u64 {
         let span = FileSpan { offset: range * RANGE_BYTES, length: COMMIT_RANGES_MAX as u64 };
@@ -136,6 +138,7 @@ async fn a_file_with_more_extents_than_a_commit_can_remove_is_truncated_in_parts
         .await;
     }
 
+    // Truncate the file to three bytes.
     assert_eq!(edit(&client, &file, Vec::new(), 3).await.extents, 3);
     assert_eq!(client.get("log").await.unwrap(), b"xxx");
     drop((storage, metadata));
@@ -148,6 +151,8 @@ async fn an_overwrite_frees_a_blob_of_which_little_is_left() {
     let mut content = vec![0; 2 << 20];
     client.put("a", &content[..]).await.unwrap();
 
+    // Each overwrite leaves only one byte of the previous 2 MiB blob in use. The stored size would
+    // keep growing if these blobs were not freed.
     for round in 1..5 {
         let file = client.tree().stat(FileName::new("a").unwrap()).await.unwrap();
         assert!(file.stored_bytes <= 5 << 20, "{file:?}");

@@ -231,6 +231,7 @@ async fn listings_and_deletions_span_several_requests() {
     assert_eq!(objects.list(selection).await.unwrap().items, []);
 }
 
+/// Refused anonymous S3 requests do not grow the Raft log.
 #[tokio::test]
 async fn a_refused_request_without_a_key_writes_no_log_entry() {
     let mut cluster = TestCluster::new();

@@ -116,6 +116,7 @@ async fn a_gateway_serves_again_after_a_panic_of_its_server_or_its_client() {
     }
 }
 
+/// A panic in an auxiliary task restarts only that task, and not the S3 server.
 #[tokio::test]
 async fn a_gateway_restarts_its_other_tasks_without_its_server() {
     let gateway = TestGateway::start(true).await;

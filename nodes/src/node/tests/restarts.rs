@@ -140,6 +140,7 @@ fn an_index_that_was_found_damaged_is_built_again() {
     open().commit(batch, Durability::Synced).unwrap();
     assert!(open().get(&[1]).unwrap().is_some());
 
+    // With this marker file, opening replaces the index by an empty one and removes the marker.
     disk.open("INDEX-DAMAGED", true).unwrap();
     assert!(open().get(&[1]).unwrap().is_none());
     assert_eq!(stores.names().unwrap(), ["chunks"]);

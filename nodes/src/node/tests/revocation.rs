@@ -91,7 +91,7 @@ fn metadata_settings(cluster: &TestCluster, node: u64, listen: SocketAddr) -> No
     NodeSettings { listen, ..cluster.settings(role, node) }
 }
 
-/// Tests promise A120 (`docs/GUARANTEES.md`).
+/// All nodes refuse a revoked key, even after a restore from an older backup (guarantee A120).
 #[tokio::test]
 async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery() {
     let mut cluster = TestCluster::new();
@@ -187,7 +187,9 @@ async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery
     metadata.stop().await;
 }
 
-/// Tests promises A121 and A123 (`docs/GUARANTEES.md`).
+/// Only storage nodes chosen to keep metadata backups may read them, and removed nodes are refused.
+///
+/// See guarantees A121 and A123 in `docs/GUARANTEES.md`.
 #[tokio::test]
 async fn only_chosen_storage_nodes_get_backups_and_a_removed_one_gets_nothing() {
     let ServingCluster { cluster, metadata, mut storage, client } = TestCluster::serving().await;
@@ -244,7 +246,9 @@ async fn only_chosen_storage_nodes_get_backups_and_a_removed_one_gets_nothing() 
     }
 }
 
-/// Tests promise A121 (`docs/GUARANTEES.md`).
+/// A removed metadata node is refused until it is added again (guarantee A121).
+///
+/// A member that was offline during the addition accepts the node once another member tells it.
 #[tokio::test]
 async fn a_removed_metadata_node_is_barred_until_it_is_added_again_even_at_a_node_that_was_away() {
     let cluster = TestCluster::new();

@@ -26,10 +26,10 @@ fn check_file(
     state: &NewestState,
     file: &AcknowledgedFile,
 ) -> Result<u64, String> {
-    let mut facts = 0;
+    let mut comparisons = 0;
     for index in (0..file.chunks).map(ChunkIndex) {
         match file.blob.and_then(|blob| state.chunk(blob, index)) {
-            // Skip coded chunks, which `stripes-keep-their-margin` checks.
+            // Skip erasure-coded chunks. The invariant `stripes-keep-their-margin` checks them.
             Some(chunk) if state.is_coded(chunk.chunk) => {}
             Some(chunk) => check_chunk(evidence, chunk, file.write_quorum)?,
             None if state.is_complete => {
@@ -38,12 +38,13 @@ fn check_file(
                     file.name, state.applied
                 ));
             }
+            // The state may lag behind the acknowledgement, so a missing chunk is not an error yet.
             None => continue,
         }
-        facts += 1;
+        comparisons += 1;
     }
 
-    Ok(facts)
+    Ok(comparisons)
 }
 
 /// Checks that a chunk has a write quorum of intact replicas, minus the destroyed ones.
@@ -83,14 +84,17 @@ impl Invariant for AcknowledgedDataIsKept {
 mod tests {
     use super::super::tests::{TestEvidence, acknowledged, damaged, digest, key, record};
     use super::*;
-    use crate::cluster::inspect::WholeRecords;
+    use crate::cluster::inspect::IntactRecords;
     use dfs_core::id::NodeId;
 
     fn check(test: &TestEvidence) -> Result<u64, String> {
         AcknowledgedDataIsKept.check(&test.evidence())
     }
 
-    /// Returns evidence of a file with two chunks, which have epochs 1 and 2.
+    /// Returns evidence of an acknowledged file with two chunks and a write quorum of 2.
+    ///
+    /// Chunk 0 is on nodes 1 and 2, and chunk 1 on nodes 1 and 3. The arguments of `record` are
+    /// blob, chunk index, epoch and content.
     fn test() -> TestEvidence {
         let mut test = TestEvidence::new();
         test.set_storage(1, &[record(1, 0, 1, 7), record(1, 1, 2, 8)]);
@@ -104,9 +108,11 @@ mod tests {
 
     #[test]
     fn an_acknowledged_chunk_needs_a_quorum_of_durable_copies() {
+        // The fixture has two chunks and a write quorum of 2. Chunk 1 is on nodes 1 and 3.
         let mut test = test();
         assert_eq!(check(&test).unwrap(), 2);
 
+        // Node 3's replica is missing, is damaged, has the wrong epoch, or has the wrong content.
         for bad_records in
             [vec![], vec![damaged(1, 1, 2)], vec![record(1, 1, 1, 8)], vec![record(1, 1, 2, 9)]]
         {
@@ -114,23 +120,26 @@ mod tests {
             assert!(check(&test).is_err(), "{bad_records:?}");
         }
 
-        // Replicas that the metadata does not list count too.
+        // Give node 2 a replica of chunk 1. It counts, although the metadata does not list it.
         test.set_storage(2, &[record(1, 0, 1, 7), record(1, 1, 2, 8)]);
         assert!(check(&test).is_ok());
     }
 
     #[test]
     fn only_destroyed_copies_may_be_missing() {
+        // The fixture has chunk 0 on nodes 1 and 2, and chunk 1 on nodes 1 and 3. A fault destroys
+        // node 3's replica.
         let mut test = test();
-        let before = WholeRecords::from([(key(1, 1, 2), digest(8))]);
+        let before = IntactRecords::from([(key(1, 1, 2), digest(8))]);
         test.set_storage(3, &[]);
-        test.destroyed.record(NodeId(3), &before, &WholeRecords::new());
+        test.destroyed.record(NodeId(3), &before, &IntactRecords::new());
         assert!(check(&test).is_ok());
 
+        // Node 1 loses chunk 1 too, at first without a fault that explains it.
         test.set_storage(1, &[record(1, 0, 1, 7)]);
         assert!(check(&test).is_err(), "one store was destroyed, and two replicas are gone");
 
-        test.destroyed.record(NodeId(1), &before, &WholeRecords::new());
+        test.destroyed.record(NodeId(1), &before, &IntactRecords::new());
         assert!(check(&test).is_ok(), "beyond the fault model");
 
         test.set_storage(2, &[]);
@@ -139,10 +148,12 @@ mod tests {
 
     #[test]
     fn a_complete_state_has_every_acknowledged_chunk() {
+        // The acknowledged file has two chunks, but the metadata lists only the first.
         let mut test = test();
         test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2])]);
         assert!(check(&test).is_err());
 
+        // If the state may be outdated, only the listed chunk is checked.
         test.view.newest_state.as_mut().unwrap().is_complete = false;
         assert_eq!(check(&test).unwrap(), 1);
 

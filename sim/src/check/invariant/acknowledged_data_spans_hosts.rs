@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 #[derive(Default)]
 pub(super) struct AcknowledgedDataSpansHosts {
-    /// The lowest value of the `write_domains_max` setting so far.
+    /// The lowest `write_domains_max` so far. This setting caps the hosts that a write must reach.
     lowest_domains_max: Option<u64>,
 }
 
@@ -29,15 +29,17 @@ impl Invariant for AcknowledgedDataSpansHosts {
     const STATEMENT: &'static str = "Each chunk of an acknowledged file has durable replicas on W \
                                      hosts, or on all, unless a fault destroyed them.";
 
+    /// Checks that each replicated chunk is on enough hosts. Returns the number of chunks.
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
+        // Use the lowest cap ever set, because older files may have been written under it.
         self.lowest_domains_max =
             self.lowest_domains_max.into_iter().chain(state.tables.write_domains_max).min();
 
         let nodes = || state.tables.nodes.values();
         let host_count = hosts(nodes().filter(|node| node.mode != NodeMode::Removed)).len() as u64;
 
-        let mut facts = 0;
+        let mut comparisons = 0;
         for file in evidence.truth.acknowledged {
             let hosts_min = host_count
                 .min(file.write_quorum.into())
@@ -65,10 +67,10 @@ impl Invariant for AcknowledgedDataSpansHosts {
                         file.name
                     ));
                 }
-                facts += 1;
+                comparisons += 1;
             }
         }
 
-        Ok(facts)
+        Ok(comparisons)
     }
 }

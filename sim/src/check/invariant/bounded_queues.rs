@@ -96,6 +96,7 @@ impl Invariant for BoundedQueues {
             }
         }
 
+        // Each node was compared with two limits.
         Ok(2 * evidence.truth.loads.len() as u64)
     }
 }
@@ -113,6 +114,7 @@ mod tests {
             NodeLoad { name: NodeName::storage(NodeId(1)), peers: 12, tasks: 200, queued_jobs: 20 };
         test.loads =
             vec![load.clone(), NodeLoad { name: NodeName::metadata(NodeId(1)), ..load.clone() }];
+        // The check counts two comparisons for each node.
         assert_eq!(BoundedQueues.check(&test.evidence()).unwrap(), 4);
 
         for (tasks, queued_jobs) in [(load.tasks_max() + 1, 0), (0, load.queued_jobs_max() + 1)] {

@@ -28,7 +28,9 @@ pub(super) struct CopiesAreAccountedFor {
 }
 
 impl CopiesAreAccountedFor {
-    /// Validates the receipts since the last check, and remembers their replicas.
+    /// Validates the new repair receipts, and remembers the replicas that they report.
+    ///
+    /// A receipt is the metadata's record that repair created or dropped a replica.
     fn read_receipts(&mut self, tables: &StateTables) -> Result<(), String> {
         let start = self.last_receipt.map_or(Bound::Unbounded, Bound::Excluded);
         for (number, receipt) in tables.receipts.range((start, Bound::Unbounded)) {
@@ -41,7 +43,8 @@ impl CopiesAreAccountedFor {
             let chunk = receipt.chunk;
             let epoch = receipt.epoch;
 
-            // The source equals the target exactly if the node found the chunk on its own disk.
+            // A node may be its own source only if it found the chunk on its disk, and then it must
+            // be.
             let is_found = *reason == CopyReason::Found;
             if *replaced == Some(*target) || (receipt.source == *target) != is_found {
                 return Err(format!(
@@ -75,7 +78,10 @@ impl CopiesAreAccountedFor {
         Ok(())
     }
 
-    /// Checks that a placement or a receipt explains each of a holder's replicas in a group.
+    /// Checks that each replica that `holder` has in a group came from an upload or from repair.
+    ///
+    /// The node must be in the chunk's placement or in a repair receipt. `chunk_at` maps a position
+    /// in the group to its chunk id.
     fn check_holder(
         &self,
         group: &GroupRecord,
@@ -116,12 +122,13 @@ impl Invariant for CopiesAreAccountedFor {
     const STATEMENT: &'static str =
         "Each replica in the metadata is in its chunk's placement, or has a repair receipt.";
 
+    /// Checks the origin of every replica in the metadata. Returns the number of holders checked.
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
         let tables = &*state.tables;
         self.read_receipts(tables)?;
 
-        let mut facts = 0;
+        let mut comparisons = 0;
         for ((number, index), group) in &tables.groups {
             let record = tables
                 .blobs
@@ -130,6 +137,8 @@ impl Invariant for CopiesAreAccountedFor {
             let blob = record.id(*number);
 
             for holder in group.holders() {
+                // A holder must not refer to a store generation or an incarnation that its node has
+                // not reached.
                 let node = tables.nodes.get(&holder.node);
                 let matches_node = node.is_some_and(|node| {
                     holder.generation <= node.generation && holder.verified_in <= node.incarnation
@@ -144,11 +153,11 @@ impl Invariant for CopiesAreAccountedFor {
                     blob,
                     index: index.chunk(slot),
                 })?;
-                facts += 1;
+                comparisons += 1;
             }
         }
 
-        Ok(facts)
+        Ok(comparisons)
     }
 }
 
@@ -173,7 +182,7 @@ mod tests {
     }
 
     /// Lists `node` as a holder of the first chunk.
-    fn holds(state: &mut StateTables, node: u64, generation: u32) {
+    fn add_holder(state: &mut StateTables, node: u64, generation: u32) {
         let placed = PlacedNode { node: NodeId(node), generation };
         state.groups.get_mut(&GROUP).unwrap().add_holders(0, &[placed]);
     }
@@ -198,14 +207,18 @@ mod tests {
 
     #[test]
     fn a_holder_needs_a_placement_or_a_receipt() {
-        assert!(!fails(|state| holds(state, 3, 0)), "placed");
-        assert!(fails(|state| holds(state, 4, 0)), "not placed");
-        assert!(fails(|state| holds(state, 3, 1)), "on an unknown store");
-        assert!(fails(|state| holds(state, 9, 0)), "unknown node");
+        // The fixture has nodes 1 to 4, and places its chunk on nodes 1 to 3. The arguments are the
+        // node and its store generation, which is 0 in the fixture.
+        assert!(!fails(|state| add_holder(state, 3, 0)), "placed");
+        assert!(fails(|state| add_holder(state, 4, 0)), "not placed");
+        assert!(fails(|state| add_holder(state, 3, 1)), "on an unknown store");
+        assert!(fails(|state| add_holder(state, 9, 0)), "unknown node");
 
+        // A repair receipt explains node 4's replica if it has the chunk's epoch (1) and content
+        // (7).
         let fails_with_receipt = |epoch, source, read_back| {
             fails(|state| {
-                holds(state, 4, 0);
+                add_holder(state, 4, 0);
                 receipt(state, epoch, source, read_back);
             })
         };
@@ -229,6 +242,7 @@ mod tests {
             })
         };
 
+        // The fixture's nodes are all in incarnation 1.
         assert!(!fails_if_verified_in(1));
         assert!(fails_if_verified_in(2));
     }
@@ -237,8 +251,9 @@ mod tests {
     fn dropped_receipts_still_count() {
         let mut invariant = CopiesAreAccountedFor::default();
         let mut test = TestEvidence::consistent();
+        // Node 4 is not in the chunk's placement, so only the repair receipt explains its replica.
         test.change_tables(|state| {
-            holds(state, 4, 0);
+            add_holder(state, 4, 0);
             receipt(state, 1, 1, 7);
         });
         assert!(invariant.check(&test.evidence()).is_ok());

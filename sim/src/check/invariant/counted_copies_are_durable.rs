@@ -17,8 +17,9 @@ impl Invariant for CountedCopiesAreDurable {
     const STATEMENT: &'static str = "Each replica in the metadata is on its node's disk: durable, \
                                      intact and with the recorded checksum.";
 
+    /// Checks that each listed replica is intact on disk, unless a fault destroyed it.
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
-        let mut facts = 0;
+        let mut comparisons = 0;
         for chunk_info in evidence.view.newest_state.iter().flat_map(|state| state.chunks.values())
         {
             let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
@@ -37,11 +38,11 @@ impl Invariant for CountedCopiesAreDurable {
                         "node {holder} is listed for chunk {key} ({checksum}), but has {condition}"
                     ));
                 }
-                facts += 1;
+                comparisons += 1;
             }
         }
 
-        Ok(facts)
+        Ok(comparisons)
     }
 }
 
@@ -49,7 +50,7 @@ impl Invariant for CountedCopiesAreDurable {
 mod tests {
     use super::super::tests::{TestEvidence, damaged, digest, key, record};
     use super::*;
-    use crate::cluster::inspect::WholeRecords;
+    use crate::cluster::inspect::IntactRecords;
     use dfs_core::id::NodeId;
 
     fn check(test: &TestEvidence) -> Result<u64, String> {
@@ -58,12 +59,15 @@ mod tests {
 
     #[test]
     fn a_counted_copy_must_be_whole_and_have_the_recorded_checksum() {
+        // Nodes 1 and 2 store a chunk (blob 1, index 0, epoch 1, content 7), and the metadata lists
+        // both.
         let mut test = TestEvidence::new();
         test.set_storage(1, &[record(1, 0, 1, 7)]);
         test.set_storage(2, &[record(1, 0, 1, 7)]);
         test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2])]);
         assert_eq!(check(&test).unwrap(), 2);
 
+        // Node 2's replica is missing, is damaged, has the wrong content, or has the wrong epoch.
         for bad_records in
             [vec![], vec![damaged(1, 0, 1)], vec![record(1, 0, 1, 8)], vec![record(1, 0, 2, 7)]]
         {
@@ -77,15 +81,18 @@ mod tests {
 
     #[test]
     fn only_destroyed_copies_may_be_missing() {
+        // The metadata lists a chunk on nodes 1 and 2, but only node 1 stores it.
         let mut test = TestEvidence::new();
         test.set_storage(1, &[record(1, 0, 1, 7)]);
         test.set_storage(2, &[]);
         test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2])]);
 
-        let before = WholeRecords::from([(key(1, 0, 1), digest(7))]);
-        test.destroyed.record(NodeId(2), &before, &WholeRecords::new());
+        // A fault explains node 2's missing replica.
+        let before = IntactRecords::from([(key(1, 0, 1), digest(7))]);
+        test.destroyed.record(NodeId(2), &before, &IntactRecords::new());
         assert_eq!(check(&test).unwrap(), 1);
 
+        // No fault explains the loss on node 1.
         test.set_storage(1, &[]);
         assert!(check(&test).is_err());
     }

@@ -17,8 +17,9 @@ impl Invariant for CountedCopiesAreIndexed {
     const NAME: &'static str = "counted-copies-are-indexed";
     const STATEMENT: &'static str = "Each replica in the metadata is in its node's chunk index.";
 
+    /// Checks that each listed replica is in its node's index. Skips indexes that were not read.
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
-        let mut facts = 0;
+        let mut comparisons = 0;
         for chunk_info in evidence.view.newest_state.iter().flat_map(|state| state.chunks.values())
         {
             let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
@@ -37,11 +38,11 @@ impl Invariant for CountedCopiesAreIndexed {
                          index"
                     ));
                 }
-                facts += 1;
+                comparisons += 1;
             }
         }
 
-        Ok(facts)
+        Ok(comparisons)
     }
 }
 
@@ -54,6 +55,7 @@ mod tests {
 
     #[test]
     fn a_counted_copy_must_be_in_the_index() {
+        // Node 1 stores one chunk. The arguments of `key` are blob, chunk index and epoch.
         let mut test = TestEvidence::new();
         test.set_storage(1, &[record(1, 0, 1, 7)]);
         test.set_chunks(&[(key(1, 0, 1), 7, &[1])]);
@@ -67,6 +69,7 @@ mod tests {
         node.indexed = Some(BTreeSet::from([key(1, 0, 1), key(2, 0, 1)]));
         assert_eq!(CountedCopiesAreIndexed.check(&test.evidence()).unwrap(), 1);
 
+        // The index has the chunk only under another epoch.
         let node = test.view.storage.get_mut(&NodeId(1)).unwrap();
         node.indexed = Some(BTreeSet::from([key(1, 0, 2)]));
         assert!(CountedCopiesAreIndexed.check(&test.evidence()).is_err());

@@ -4,7 +4,7 @@
 //! The simulator compares the node's data before and after each of these faults, so the invariants
 //! excuse only the replicas that it really destroyed.
 
-use crate::cluster::inspect::WholeRecords;
+use crate::cluster::inspect::IntactRecords;
 use dfs_core::id::NodeId;
 use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ impl DestroyedCopies {
     /// Records the replicas that were intact on `node` before a fault, but not after it.
     ///
     /// Returns the number of newly destroyed replicas.
-    pub fn record(&mut self, node: NodeId, before: &WholeRecords, after: &WholeRecords) -> u64 {
+    pub fn record(&mut self, node: NodeId, before: &IntactRecords, after: &IntactRecords) -> u64 {
         let mut count = 0;
         for (key, checksum) in before {
             if after.get(key) != Some(checksum) {
@@ -48,20 +48,20 @@ mod tests {
     #[test]
     fn a_copy_is_destroyed_if_it_was_there_before_and_is_gone_after() {
         let mut destroyed = DestroyedCopies::default();
-        let one = key(1, 0, 1);
-        let two = key(1, 1, 1);
-        let three = key(1, 2, 1);
-        let before = WholeRecords::from([(one, digest(1)), (two, digest(2))]);
-        let after = WholeRecords::from([(one, digest(1)), (three, digest(3))]);
+        let surviving_key = key(1, 0, 1);
+        let lost_key = key(1, 1, 1);
+        let new_key = key(1, 2, 1);
+        let before = IntactRecords::from([(surviving_key, digest(1)), (lost_key, digest(2))]);
+        let after = IntactRecords::from([(surviving_key, digest(1)), (new_key, digest(3))]);
 
         assert_eq!(destroyed.record(NodeId(1), &before, &after), 1);
         assert_eq!(destroyed.record(NodeId(1), &before, &after), 0, "a store loses a replica once");
-        assert_eq!(destroyed.record(NodeId(2), &before, &WholeRecords::new()), 2);
+        assert_eq!(destroyed.record(NodeId(2), &before, &IntactRecords::new()), 2);
         assert!(
-            destroyed.contains(NodeId(1), &two)
-                && !destroyed.contains(NodeId(1), &one)
-                && !destroyed.contains(NodeId(3), &two)
+            destroyed.contains(NodeId(1), &lost_key)
+                && !destroyed.contains(NodeId(1), &surviving_key)
+                && !destroyed.contains(NodeId(3), &lost_key)
         );
-        assert_eq!([one, two, three].map(|key| destroyed.count(&key)), [1, 2, 0]);
+        assert_eq!([surviving_key, lost_key, new_key].map(|key| destroyed.count(&key)), [1, 2, 0]);
     }
 }

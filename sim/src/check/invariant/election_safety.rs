@@ -24,8 +24,9 @@ impl Invariant for ElectionSafety {
     const NAME: &'static str = "election-safety";
     const STATEMENT: &'static str = "At most one metadata node is elected leader in a term.";
 
+    /// Checks that each term has one election winner, and one log entry per index.
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
-        let mut facts = 0;
+        let mut comparisons = 0;
         for node in evidence.view.metadata.values() {
             if let Some(vote) = node.vote.filter(|vote| vote.won) {
                 let leader = *self.leaders.entry(vote.term).or_insert(vote.node);
@@ -35,7 +36,7 @@ impl Invariant for ElectionSafety {
                         vote.node, vote.term
                     ));
                 }
-                facts += 1;
+                comparisons += 1;
             }
 
             for entry in &node.entries[node.first_new..] {
@@ -45,11 +46,11 @@ impl Invariant for ElectionSafety {
                         node.name, entry.place
                     ));
                 }
-                facts += 1;
+                comparisons += 1;
             }
         }
 
-        Ok(facts)
+        Ok(comparisons)
     }
 }
 
@@ -66,6 +67,8 @@ mod tests {
     fn a_term_has_at_most_one_leader() {
         let mut invariant = ElectionSafety::default();
         let mut test = TestEvidence::new();
+        // The arguments of `vote` are the term, the candidate, and whether it won. Both nodes agree
+        // that node 1 won term 1.
         test.set_metadata(1, metadata(&[(1, 1)]).with_vote(vote(1, 1, true)));
         test.set_metadata(2, metadata(&[]).with_vote(vote(1, 1, true)));
         assert_eq!(invariant.check(&test.evidence()).unwrap(), 3);
@@ -75,6 +78,7 @@ mod tests {
         test.set_metadata(1, metadata(&[]).with_vote(vote(2, 1, false)));
         assert!(!fails(&mut invariant, &test));
 
+        // Now nodes 1 and 2 both claim to have won term 2.
         test.set_metadata(1, metadata(&[]).with_vote(vote(2, 1, true)));
         assert!(fails(&mut invariant, &test));
     }
@@ -83,12 +87,15 @@ mod tests {
     fn a_term_has_one_entry_per_index_even_over_time() {
         let mut invariant = ElectionSafety::default();
         let mut test = TestEvidence::new();
+        // A log is a list of `(term, index)` pairs.
         test.set_metadata(1, metadata(&[(1, 1), (1, 2)]));
         assert!(!fails(&mut invariant, &test));
 
+        // A later term may replace entry 2.
         test.set_metadata(1, metadata(&[(1, 1), (2, 2)]));
         assert!(!fails(&mut invariant, &test));
 
+        // The original entry 2 of term 1 reappears on node 2, with a different hash.
         test.set_metadata(1, metadata(&[(1, 1)]));
         test.set_metadata(2, metadata(&[(1, 1), (1, 2)]).with_hash(2, 99));
         assert!(fails(&mut invariant, &test));

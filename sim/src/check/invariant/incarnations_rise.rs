@@ -18,7 +18,7 @@ pub(super) struct IncarnationsRise {
     nodes: BTreeMap<NodeId, NodeRecord>,
 }
 
-/// Checks that a restart raised the node's incarnation, and a new store its generation.
+/// Checks that a restart raised the node's incarnation, and a new store raised its generation.
 fn check_change(old: &NodeRecord, new: &NodeRecord) -> Result<(), String> {
     let is_same_process = new.boot == old.boot && new.incarnation == old.incarnation;
     if !is_same_process && new.incarnation <= old.incarnation {
@@ -45,17 +45,17 @@ impl Invariant for IncarnationsRise {
                                      generation with each new store.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
-        let mut facts = 0;
+        let mut comparisons = 0;
         for record in
             evidence.view.newest_state.iter().flat_map(|state| state.tables.nodes.values())
         {
             if let Some(old_record) = self.nodes.insert(record.node, record.clone()) {
                 check_change(&old_record, record)?;
             }
-            facts += 1;
+            comparisons += 1;
         }
 
-        Ok(facts)
+        Ok(comparisons)
     }
 }
 
@@ -66,7 +66,12 @@ mod tests {
     use dfs_core::id::{BootId, Incarnation, StoreId};
 
     /// Returns evidence with a single storage node whose record has these values.
-    fn seen(boot: u128, incarnation: u64, store: u128, generation: u32) -> TestEvidence {
+    fn evidence_with_node(
+        boot: u128,
+        incarnation: u64,
+        store: u128,
+        generation: u32,
+    ) -> TestEvidence {
         let mut test = TestEvidence::new();
         test.set_chunks(&[]);
 
@@ -86,26 +91,32 @@ mod tests {
         test
     }
 
-    /// Returns true if the invariant fails when `next_state` follows `seen(7, 2, 5, 0)`.
+    /// Returns true if the invariant fails when a node's record changes to `next_state`.
+    ///
+    /// The node starts with boot id 7, incarnation 2, store 5 and generation 0.
     fn fails(next_state: &TestEvidence) -> bool {
         let mut invariant = IncarnationsRise::default();
-        assert_eq!(invariant.check(&seen(7, 2, 5, 0).evidence()).unwrap(), 1);
+        assert_eq!(invariant.check(&evidence_with_node(7, 2, 5, 0).evidence()).unwrap(), 1);
         invariant.check(&next_state.evidence()).is_err()
     }
 
     #[test]
     fn each_start_has_a_higher_incarnation() {
-        assert!(!fails(&seen(7, 2, 5, 0)));
-        assert!(!fails(&seen(8, 3, 5, 0)));
-        assert!(fails(&seen(8, 2, 5, 0)));
-        assert!(fails(&seen(7, 1, 5, 0)));
+        // The arguments are boot id, incarnation, store and generation. Each case follows (7, 2, 5,
+        // 0).
+        assert!(!fails(&evidence_with_node(7, 2, 5, 0)));
+        assert!(!fails(&evidence_with_node(8, 3, 5, 0)));
+        assert!(fails(&evidence_with_node(8, 2, 5, 0)));
+        assert!(fails(&evidence_with_node(7, 1, 5, 0)));
     }
 
     #[test]
     fn each_new_store_has_a_higher_generation() {
-        assert!(!fails(&seen(8, 3, 6, 1)));
-        assert!(fails(&seen(8, 3, 6, 0)));
+        // The arguments are boot id, incarnation, store and generation. Each case follows (7, 2, 5,
+        // 0).
+        assert!(!fails(&evidence_with_node(8, 3, 6, 1)));
+        assert!(fails(&evidence_with_node(8, 3, 6, 0)));
         // A store that was used before may be used again.
-        assert!(!fails(&seen(9, 4, 5, 2)));
+        assert!(!fails(&evidence_with_node(9, 4, 5, 2)));
     }
 }

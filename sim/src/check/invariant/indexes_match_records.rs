@@ -24,7 +24,9 @@ use std::fmt::Debug;
 #[derive(Default)]
 pub(super) struct IndexesMatchRecords;
 
-/// Compares a stored value with the value derived from the records. Counts as one fact.
+/// Compares a stored value with the value derived from the records.
+///
+/// Returns 1, the number of comparisons, if they are equal.
 fn compare<T: PartialEq + Debug>(what: &str, stored: &T, derived: &T) -> Result<u64, String> {
     if stored == derived {
         return Ok(1);
@@ -49,6 +51,7 @@ fn compare_tables<T: Ord + Debug>(
     }
 }
 
+/// Checks every index and counter against the records. Returns the number of comparisons.
 fn check_tables(tables: &StateTables) -> Result<u64, String> {
     Ok(check_groups(tables)?
         + check_uploads(tables)?
@@ -58,7 +61,7 @@ fn check_tables(tables: &StateTables) -> Result<u64, String> {
         + check_counters(tables)?)
 }
 
-/// Checks the file, node and receipt counters. Returns the number of compared facts.
+/// Checks the file, node and receipt counters. Returns the number of comparisons.
 fn check_counters(tables: &StateTables) -> Result<u64, String> {
     let counters = &tables.counters;
 
@@ -74,23 +77,23 @@ fn check_counters(tables: &StateTables) -> Result<u64, String> {
         files += u64::from(version.has_name);
     }
 
-    let mut facts = compare("files", &counters.files, &files)?;
-    facts += compare("bytes of files", &counters.file_bytes, &bytes)?;
-    facts += compare("bytes in the trash", &counters.removed_bytes, &removed_bytes)?;
+    let mut comparisons = compare("files", &counters.files, &files)?;
+    comparisons += compare("bytes of files", &counters.file_bytes, &bytes)?;
+    comparisons += compare("bytes in the trash", &counters.removed_bytes, &removed_bytes)?;
 
     let nodes = tables.nodes.values().filter(|node| node.mode != NodeMode::Removed);
     let nodes: Vec<Domains> = nodes.map(|node| node.location.domains()).collect();
-    facts += compare("storage nodes", &counters.storage_nodes, &(nodes.len() as u64))?;
+    comparisons += compare("storage nodes", &counters.storage_nodes, &(nodes.len() as u64))?;
     if counters.topology != Topology::OneDisk || nodes.len() > 1 {
-        facts += compare("failure domains", &counters.topology, &Topology::of(&nodes))?;
+        comparisons += compare("failure domains", &counters.topology, &Topology::of(&nodes))?;
     }
 
     let next_receipt = tables.receipts.last_key_value().map_or(0, |(number, _)| number + 1);
-    facts += compare("next receipt", &tables.queue(RECEIPT_QUEUE).next, &next_receipt)?;
-    Ok(facts)
+    comparisons += compare("next receipt", &tables.queue(RECEIPT_QUEUE).next, &next_receipt)?;
+    Ok(comparisons)
 }
 
-/// Checks the indexes of open and abandoned blobs. Returns the number of compared facts.
+/// Checks the indexes of open and abandoned blobs. Returns the number of comparisons.
 fn check_uploads(tables: &StateTables) -> Result<u64, String> {
     let mut open_blobs = Vec::new();
     let mut abandoned_blobs = BTreeSet::new();
@@ -105,21 +108,23 @@ fn check_uploads(tables: &StateTables) -> Result<u64, String> {
     }
 
     let uploads = tables.uploads.iter().map(|(nonce, upload)| (*nonce, upload.blob)).collect();
-    let mut facts = compare_tables("uploads", &uploads, &open_blobs.iter().copied().collect())?;
+    let mut comparisons =
+        compare_tables("uploads", &uploads, &open_blobs.iter().copied().collect())?;
 
     let names = open_blobs
         .iter()
         .map(|(nonce, number)| (NameBytes::from(&tables.uploads[nonce].name), *number))
         .collect();
-    facts += compare_tables("uploads by name", &tables.open_uploads, &names)?;
-    facts += compare("open uploads", &tables.counters.open_uploads, &(open_blobs.len() as u64))?;
+    comparisons += compare_tables("uploads by name", &tables.open_uploads, &names)?;
+    comparisons +=
+        compare("open uploads", &tables.counters.open_uploads, &(open_blobs.len() as u64))?;
 
     let abandoned_index =
         tables.abandoned.iter().map(|(number, row)| (*number, row.blob)).collect();
-    Ok(facts + compare_tables("abandoned uploads", &abandoned_index, &abandoned_blobs)?)
+    Ok(comparisons + compare_tables("abandoned uploads", &abandoned_index, &abandoned_blobs)?)
 }
 
-/// Checks the indexes and counters of the trash. Returns the number of compared facts.
+/// Checks the indexes and counters of the trash. Returns the number of comparisons.
 fn check_trash(tables: &StateTables) -> Result<u64, String> {
     let counters = &tables.counters;
     let mut removed_names = Vec::new();
@@ -135,6 +140,7 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
         }
 
         numbers.push(key.number);
+        // Items in their grace period are indexed by name, with a trailing slash for directories.
         if key.retention == Retention::Grace {
             let origin = record
                 .origin
@@ -153,19 +159,19 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
         }
     }
 
-    let mut facts =
+    let mut comparisons =
         compare("numbers in the trash", &tables.trash.len(), &BTreeSet::from_iter(numbers).len())?;
     let name_index =
         tables.removed.iter().map(|((name, number), at)| (name, *number, *at)).collect();
     let removed_names =
         removed_names.iter().map(|(name, number, at)| (name, *number, *at)).collect();
-    facts += compare_tables("removed names", &name_index, &removed_names)?;
+    comparisons += compare_tables("removed names", &name_index, &removed_names)?;
 
     let revisions = tables.old_versions.iter().map(|(id, old)| (*id, old.version.commit)).collect();
-    Ok(facts + compare_tables("old revisions", &tables.old_revisions, &revisions)?)
+    Ok(comparisons + compare_tables("old revisions", &tables.old_revisions, &revisions)?)
 }
 
-/// Checks the group indexes that repair uses. Returns the number of compared facts.
+/// Checks the group indexes that repair uses. Returns the number of comparisons.
 fn check_groups(tables: &StateTables) -> Result<u64, String> {
     let mut placed_on = BTreeSet::new();
     let mut needs = BTreeSet::new();
@@ -174,6 +180,7 @@ fn check_groups(tables: &StateTables) -> Result<u64, String> {
             group.holders().iter().map(|holder| (holder.node, holder.generation, *blob, *index)),
         );
 
+        // Parity needs no repair while its group is being converted to or from erasure coding.
         let stage = group.coding.map(|coding| coding.stage);
         let is_coded = stage == Some(CodingStage::Coded);
         let is_converting = stage.is_some() && !is_coded;
@@ -193,8 +200,8 @@ fn check_groups(tables: &StateTables) -> Result<u64, String> {
         }
     }
 
-    let facts = compare_tables("groups of a node", &tables.placed_on, &placed_on)?;
-    Ok(facts + compare_tables("groups that need repair", &tables.repair_needs, &needs)?)
+    let comparisons = compare_tables("groups of a node", &tables.placed_on, &placed_on)?;
+    Ok(comparisons + compare_tables("groups that need repair", &tables.repair_needs, &needs)?)
 }
 
 /// Returns the repair work that the chunk in `slot` needs, if any.
@@ -220,7 +227,7 @@ fn repair_need(
     }
 }
 
-/// Checks the queue of freed blobs. Returns the number of compared facts.
+/// Checks the queue of freed blobs. Returns the number of comparisons.
 ///
 /// No version may use these blobs, and their groups must be deleted in queue order.
 fn check_freed(tables: &StateTables) -> Result<u64, String> {
@@ -251,35 +258,36 @@ fn check_freed(tables: &StateTables) -> Result<u64, String> {
         .filter(|record| matches!(record.state, BlobState::Freed { .. }))
         .count();
     let bytes = tables.freed.values().map(|row| row.bytes).sum();
-    let facts = tables.freed.len() as u64 + compare("freed blobs", &tables.freed.len(), &count)?;
-    Ok(facts + compare("bytes of freed blobs", &counters.freed_bytes, &bytes)?)
+    let comparisons =
+        tables.freed.len() as u64 + compare("freed blobs", &tables.freed.len(), &count)?;
+    Ok(comparisons + compare("bytes of freed blobs", &counters.freed_bytes, &bytes)?)
 }
 
 /// Checks that the replies stored for retries are numbered consecutively, oldest first.
 ///
-/// Returns the number of compared facts.
+/// Returns the number of comparisons.
 fn check_request_order(tables: &StateTables) -> Result<u64, String> {
     let counters = &tables.counters;
     let numbers = tables.queue(REQUEST_QUEUE).first..tables.queue(REQUEST_QUEUE).next;
-    let mut facts =
+    let mut comparisons =
         compare("kept replies", &(numbers.end - numbers.start), &(tables.requests.len() as u64))?;
-    facts += compare_tables(
+    comparisons += compare_tables(
         "numbers of replies",
         &tables.request_order.keys().copied().collect(),
         &numbers.collect(),
     )?;
 
     let requests = tables.request_order.values().copied().collect();
-    facts +=
+    comparisons +=
         compare_tables("numbered replies", &requests, &tables.requests.keys().copied().collect())?;
 
     let times: Vec<_> =
         tables.request_order.values().map(|request| tables.requests[request].at).collect();
-    facts +=
+    comparisons +=
         compare("time of the oldest reply", &counters.oldest_request, &times.first().copied())?;
 
     if times.is_sorted() {
-        Ok(facts)
+        Ok(comparisons)
     } else {
         Err("the kept replies are not in the order of their age".to_owned())
     }
@@ -316,6 +324,8 @@ mod tests {
 
     #[test]
     fn the_trash_is_indexed() {
+        // The fixture's trash has two items from 1,000 ms: the deleted file `e` (item 0), and an
+        // old version of `d/a` (item 1). Only the deleted file belongs in the name index `removed`.
         assert!(fails(|state| state.removed.pop_first()));
         assert!(
             fails(|state| state.removed.insert(("e".into(), 0), ClusterTime(1))),
@@ -325,9 +335,12 @@ mod tests {
             fails(|state| state.removed.insert(("d/a".into(), 1), ClusterTime(1_000))),
             "only displaced"
         );
+
         assert!(fails(|state| state.old_revisions.pop_first()));
         let current = VersionId { inode: FILE, created: CommitNumber(3) };
         assert!(fails(|state| state.old_revisions.insert((current, CommitNumber(3)))));
+
+        // The counters must not exclude the time or the number of an existing item.
         assert!(fails(|state| state.counters.first_in_trash[1] = ClusterTime(1_001)));
         assert!(fails(|state| state.counters.next_trash = 1));
     }
@@ -344,6 +357,7 @@ mod tests {
             })
         };
 
+        // The valid case: the unused blob 9 has no groups and 7 bytes, and is the only queue entry.
         assert!(!fails_with_freed_blob(9, 0, 7, 1));
         assert!(fails_with_freed_blob(9, 0, 8, 1), "another size");
         assert!(fails_with_freed_blob(9, 0, 7, 0), "a number that was not given out");
@@ -353,6 +367,7 @@ mod tests {
 
     #[test]
     fn an_index_has_neither_missing_nor_extra_entries() {
+        // Each change adds an index entry without a record, or removes one that a record needs.
         let group = (NodeId(3), 0, BlobNumber(1), GroupIndex(0));
         assert!(fails(|state| state.placed_on.insert(group)));
         assert!(fails(|state| state.placed_on.pop_first()));

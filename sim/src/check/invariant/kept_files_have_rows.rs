@@ -11,7 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Default)]
 pub(super) struct KeptFilesHaveRows;
 
-/// Checks that kept files and their rows match one to one. Returns the number of files.
+/// Checks that each older object version and upload part has exactly one bucket table row.
+///
+/// Each row must also point to such a *kept* file. Returns the number of files.
 fn check_files(tables: &StateTables) -> Result<u64, String> {
     let mut files_with_rows = BTreeSet::new();
     let versions = tables.objects.kept.iter().filter_map(|((.., commit), row)| match row.item {
@@ -71,6 +73,8 @@ fn check_rows(tables: &StateTables) -> Result<u64, String> {
         return Err(format!("version {commit} is gone, and still has rows of its parts"));
     }
 
+    // S3 allows each key one null version, which was written without versioning. It must be
+    // indexed.
     let null_rows: Vec<_> = objects.kept.iter().filter(|(_, row)| row.is_null).collect();
     let expected_index: BTreeMap<_, _> = null_rows
         .iter()
@@ -124,6 +128,8 @@ mod tests {
 
     #[test]
     fn a_part_needs_one_row_and_an_upload() {
+        // In the fixture, the inode `DELETED` is part 1 of the ended upload 9, and `FILE` is an
+        // ordinary file.
         assert!(!fails(|_| ()));
         assert!(
             fails(|state| state.objects.parts.clear())

@@ -62,7 +62,7 @@ impl LeaderCompleteness {
 
     /// Records the entries that a node has applied since the last check as committed.
     ///
-    /// `highest_term` is the highest term on any node. Returns the number of compared facts.
+    /// `highest_term` is the highest term on any node. Returns the number of comparisons.
     fn add_applied(
         &mut self,
         node: NodeId,
@@ -82,16 +82,16 @@ impl LeaderCompleteness {
             if log_was_read_again { 0 } else { self.compared.get(&node).copied().unwrap_or(0) };
         let start = view.entries.partition_point(|entry| entry.place.index <= last_compared_index);
 
-        let mut facts = 1;
+        let mut comparisons = 1;
         for entry in
             view.entries[start..].iter().take_while(|entry| entry.place.index <= applied.index)
         {
             self.add(entry.place, Some(entry.hash), highest_term, &view.name)?;
-            facts += 1;
+            comparisons += 1;
         }
 
         self.compared.insert(node, applied.index);
-        Ok(facts)
+        Ok(comparisons)
     }
 
     /// Checks that a leader's log has every entry that was committed before `term`.
@@ -99,7 +99,7 @@ impl LeaderCompleteness {
     /// Returns the number of compared entries.
     fn check_leader(&self, view: &MetadataNodeView, term: u64) -> Result<u64, String> {
         let purged_index = view.purged.map_or(0, |place| place.index);
-        let mut facts = 0;
+        let mut comparisons = 0;
         let unpurged_entries = self.committed.range(purged_index + 1..);
 
         for (index, committed) in unpurged_entries.filter(|(_, entry)| entry.committed_by < term) {
@@ -115,10 +115,10 @@ impl LeaderCompleteness {
                      {old_term}"
                 ));
             }
-            facts += 1;
+            comparisons += 1;
         }
 
-        Ok(facts)
+        Ok(comparisons)
     }
 }
 
@@ -127,23 +127,24 @@ impl Invariant for LeaderCompleteness {
     const STATEMENT: &'static str = "A committed entry of the metadata log never changes, and \
                                      every later leader has it in its log.";
 
+    /// Records the newly committed entries, and checks that later leaders have all of them.
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let metadata = &evidence.view.metadata;
         let highest_term =
             metadata.values().filter_map(|view| Some(view.vote?.term)).max().unwrap_or(0);
 
-        let mut facts = 0;
+        let mut comparisons = 0;
         for (node, view) in metadata {
-            facts += self.add_applied(*node, view, highest_term)?;
+            comparisons += self.add_applied(*node, view, highest_term)?;
         }
 
         for (node, view) in metadata {
             if view.was_elected(*node) {
-                facts += self.check_leader(view, view.vote.map_or(0, |vote| vote.term))?;
+                comparisons += self.check_leader(view, view.vote.map_or(0, |vote| vote.term))?;
             }
         }
 
-        Ok(facts)
+        Ok(comparisons)
     }
 }
 
@@ -156,6 +157,7 @@ mod tests {
     fn every_node_applies_the_same_entries() {
         let mut invariant = LeaderCompleteness::default();
         let mut test = TestEvidence::new();
+        // All pairs are `(term, index)`. The logs differ at index 2, which only node 1 has applied.
         test.set_metadata(1, metadata(&[(1, 1), (1, 2)]).with_applied(1, 2));
         test.set_metadata(2, metadata(&[(1, 1), (2, 2)]).with_applied(1, 1));
         assert_eq!(invariant.check(&test.evidence()).unwrap(), 5);
@@ -165,6 +167,7 @@ mod tests {
         violation.set_metadata(2, metadata(&[(1, 1), (2, 2)]).with_applied(2, 2));
         assert!(invariant.check(&violation.evidence()).is_err());
 
+        // Node 2 applies an entry with the right term and index, but a different hash.
         let mut violation = test.clone();
         violation.set_metadata(2, metadata(&[(1, 1), (1, 2)]).with_hash(2, 99).with_applied(1, 2));
         assert!(invariant.check(&violation.evidence()).is_err());
@@ -178,6 +181,8 @@ mod tests {
     fn a_log_that_a_snapshot_replaces_is_ignored() {
         let mut invariant = LeaderCompleteness::default();
         let mut test = TestEvidence::new();
+        // All pairs are `(term, index)`. Both nodes have applied entry 3, but node 2's log is
+        // stale.
         test.set_metadata(1, metadata(&[(1, 1), (1, 2), (1, 3)]).with_applied(1, 3));
         test.set_metadata(2, metadata(&[(1, 1), (2, 2)]).with_applied(1, 3));
         assert!(
@@ -199,6 +204,8 @@ mod tests {
     fn a_later_leader_has_all_committed_entries() {
         let mut invariant = LeaderCompleteness::default();
         let mut test = TestEvidence::new();
+        // Node 1 leads term 1 and commits entry 2. Log entries are `(term, index)`, and votes are
+        // `(term, candidate, won)`.
         test.set_metadata(
             1,
             metadata(&[(1, 1), (1, 2)]).with_applied(1, 2).with_vote(vote(1, 1, true)),
@@ -206,14 +213,17 @@ mod tests {
         test.set_metadata(2, metadata(&[(1, 1)]).with_vote(vote(1, 1, true)));
         assert!(invariant.check(&test.evidence()).is_ok());
 
+        // Node 2 wins term 2 with a different entry 2.
         let mut violation = test.clone();
         violation.set_metadata(2, metadata(&[(1, 1), (2, 2)]).with_vote(vote(2, 2, true)));
         assert!(invariant.check(&violation.evidence()).is_err());
 
+        // Node 2 wins term 2 without entry 2.
         let mut violation = test.clone();
         violation.set_metadata(2, metadata(&[(1, 1)]).with_vote(vote(2, 2, true)));
         assert!(invariant.check(&violation.evidence()).is_err());
 
+        // A candidate that has not won may lack the entry.
         let mut candidate = test.clone();
         candidate.set_metadata(2, metadata(&[(1, 1)]).with_vote(vote(2, 2, false)));
         assert!(invariant.check(&candidate.evidence()).is_ok());
@@ -223,10 +233,13 @@ mod tests {
         assert!(invariant.check(&test.evidence()).is_ok());
     }
 
+    /// A deposed leader may lack the entries that were committed in later terms.
     #[test]
     fn a_leader_of_an_earlier_term_may_lack_them() {
         let mut invariant = LeaderCompleteness::default();
         let mut test = TestEvidence::new();
+        // Node 1 leads term 2 and commits entry 2, while node 2 still believes that it leads
+        // term 1.
         test.set_metadata(
             1,
             metadata(&[(1, 1), (2, 2)]).with_applied(2, 2).with_vote(vote(2, 1, true)),

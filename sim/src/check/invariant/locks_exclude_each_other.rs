@@ -49,9 +49,10 @@ fn check_locks(tables: &StateTables) -> Result<u64, String> {
     Ok(count)
 }
 
-/// Checks that files and sessions list the same claims, and that held files are claimed.
+/// Checks that files and sessions list the same claims. Returns the number of claims.
 ///
-/// Returns the number of claims.
+/// A claim is a session's lock or hold on a file. A *held* file has lost its last name while it was
+/// open, and must have a claim.
 fn check_claims(tables: &StateTables) -> Result<u64, String> {
     let mut claims = BTreeSet::new();
     for (inode, file_claims) in &tables.claims {
@@ -182,6 +183,7 @@ mod tests {
 
     #[test]
     fn an_exclusive_lock_overlaps_no_other_of_its_kind() {
+        // Session 2 has a shared record lock on bytes 0..10. Session 3 now takes the given lock.
         let conflicts = |kind, mode, range| fails(|state| open(state, 3, kind, mode, range));
         assert!(conflicts(Record, Exclusive, 9..20));
         assert!(!conflicts(Record, Exclusive, 10..20) && !conflicts(Record, Shared, 0..10));
@@ -190,6 +192,8 @@ mod tests {
 
     #[test]
     fn sessions_and_files_agree_about_claims() {
+        // The fixture has only session 2, with one lock (its claim). Each change leaves the tables
+        // inconsistent.
         assert!(fails(|state| state.claims.clear()) && fails(|state| state.claimed_by.clear()));
         assert!(fails(|state| state.sessions.values_mut().for_each(|session| session.files = 0)));
         assert!(fails(|state| state.counters.sessions = 2));
@@ -197,11 +201,14 @@ mod tests {
         assert!(fails(|state| open(state, 1, Record, Shared, 0..10)), "an ended session returns");
     }
 
+    /// A file that is held open after its deletion must be claimed by a session.
     #[test]
     fn a_held_file_is_claimed() {
-        let holds = |inode| {
+        let fails_if_held = |inode| {
             fails(|state| state.inode_mut(inode).place = InodePlace::Held(Default::default()))
         };
-        assert!(!holds(FILE) && holds(DELETED));
+
+        // The fixture's session claims `FILE`, but not `DELETED`.
+        assert!(!fails_if_held(FILE) && fails_if_held(DELETED));
     }
 }

@@ -64,8 +64,9 @@ impl Invariant for LogMatching {
     const STATEMENT: &'static str = "Metadata logs that have the same entry at one index and term \
                                      are equal in everything before it.";
 
+    /// Checks that each new log entry has the same hash and predecessor wherever it appears.
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
-        let mut facts = 0;
+        let mut comparisons = 0;
         for node in evidence.view.metadata.values() {
             for (position, entry) in node.entries.iter().enumerate().skip(node.first_new) {
                 let predecessor = match position.checked_sub(1) {
@@ -76,11 +77,11 @@ impl Invariant for LogMatching {
                 };
 
                 self.add(node, predecessor, entry)?;
-                facts += 1;
+                comparisons += 1;
             }
         }
 
-        Ok(facts)
+        Ok(comparisons)
     }
 }
 
@@ -96,6 +97,7 @@ mod tests {
     #[test]
     fn logs_may_differ_after_their_common_entries() {
         let mut test = TestEvidence::new();
+        // Entries are `(term, index)`. The check returns how many it compared.
         test.set_metadata(1, metadata(&[(1, 1), (1, 2), (2, 3)]));
         test.set_metadata(2, metadata(&[(1, 1), (1, 2), (3, 3), (3, 4)]));
         assert_eq!(check(&test).unwrap(), 7);
@@ -108,10 +110,12 @@ mod tests {
     #[test]
     fn a_common_entry_must_follow_the_same_entry() {
         let mut test = TestEvidence::new();
+        // Entries are `(term, index)`. Both logs have entry 3 of term 3, but differ at index 2.
         test.set_metadata(1, metadata(&[(1, 1), (1, 2), (3, 3)]));
         test.set_metadata(2, metadata(&[(1, 1), (2, 2), (3, 3)]));
         assert!(check(&test).is_err());
 
+        // Now only the hash of entry 2 differs.
         test.set_metadata(2, metadata(&[(1, 1), (1, 2), (3, 3)]).with_hash(2, 99));
         assert!(check(&test).is_err());
     }
@@ -119,6 +123,7 @@ mod tests {
     #[test]
     fn the_last_purged_entry_counts_as_predecessor() {
         let mut test = TestEvidence::new();
+        // All pairs are `(term, index)`. Node 2 has purged its log up to index 2.
         test.set_metadata(1, metadata(&[(1, 1), (1, 2), (3, 3)]));
         test.set_metadata(2, metadata(&[(3, 3)]).with_purged(1, 2));
         assert!(check(&test).is_ok());
@@ -130,6 +135,7 @@ mod tests {
     #[test]
     fn a_log_has_no_gap_and_terms_never_fall() {
         let mut test = TestEvidence::new();
+        // Entries are `(term, index)`.
         test.set_metadata(1, metadata(&[(1, 1), (1, 3)]));
         assert!(check(&test).is_err());
 

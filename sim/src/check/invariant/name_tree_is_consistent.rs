@@ -1,7 +1,8 @@
 //! Names, inodes and file contents agree with each other.
 //!
-//! Each name points to an inode that lists the name. Each inode has a name or a trash item, or is
-//! held or kept. Each file has all its chunks.
+//! Each name points to an inode that lists the name. An inode without a name must be in the trash,
+//! held open by a session, or kept as an older object version or upload part. Each file has all its
+//! chunks.
 //!
 //! A directory exists only while it has entries or its `is_kept` flag is set
 //! (`core/src/meta/tree.rs`). Its record counts the entries, and stores an upper bound for the
@@ -139,6 +140,8 @@ fn check_directories(tables: &StateTables) -> Result<u64, String> {
             ));
         }
 
+        // A directory in the trash must be empty. Any other may be empty only if it is flagged to
+        // be kept.
         let can_exist = if matches!(record.place, InodePlace::Trash(_)) {
             entries == 0
         } else {
@@ -201,7 +204,8 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
         }
     }
 
-    // A name's trash item may outlive its inode, but a version's item must not outlive the version.
+    // Each version in the trash must still exist. Removed names are exempt, because they may
+    // outlive their inode.
     let items =
         tables.trash.values().filter(|record| matches!(record.item, TrashItem::Version(_))).count();
     if items != tables.old_versions.len() {

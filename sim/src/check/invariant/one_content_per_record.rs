@@ -20,6 +20,7 @@ pub(super) struct OneContentPerRecord {
 }
 
 impl OneContentPerRecord {
+    /// Fails if `checksum` differs from the first one seen for `key`. `source` names its origin.
     fn compare(&mut self, key: RecordKey, checksum: Digest, source: &str) -> Result<(), String> {
         let first_checksum = *self.contents.entry(key).or_insert(checksum);
         if first_checksum == checksum {
@@ -35,13 +36,14 @@ impl Invariant for OneContentPerRecord {
     const STATEMENT: &'static str = "All stores and the metadata always agree on the content for \
                                      a blob, chunk index and epoch.";
 
+    /// Checks the checksums of new intact records, and those in the metadata, against earlier ones.
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
-        let mut facts = 0;
+        let mut comparisons = 0;
         for node in evidence.view.storage.values() {
             for record in &node.new_records {
                 let Some(checksum) = record.whole() else { continue };
                 self.compare(record.key, checksum, &node.name)?;
-                facts += 1;
+                comparisons += 1;
             }
         }
 
@@ -49,10 +51,10 @@ impl Invariant for OneContentPerRecord {
         {
             let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
             self.compare(key, chunk_info.checksum, "the metadata nodes")?;
-            facts += 1;
+            comparisons += 1;
         }
 
-        Ok(facts)
+        Ok(comparisons)
     }
 }
 
@@ -65,6 +67,8 @@ mod tests {
     fn a_record_has_the_same_content_on_every_disk() {
         let mut invariant = OneContentPerRecord::default();
         let mut test = TestEvidence::new();
+        // The arguments of `record` are blob, chunk index, epoch and content. The damaged record is
+        // not compared.
         test.set_storage(1, &[record(1, 0, 1, 7), damaged(1, 1, 1)]);
         test.set_storage(2, &[record(1, 0, 1, 7), record(1, 1, 1, 9)]);
         assert_eq!(invariant.check(&test.evidence()).unwrap(), 3);
@@ -85,10 +89,12 @@ mod tests {
     fn a_record_has_the_checksum_that_metadata_has() {
         let mut invariant = OneContentPerRecord::default();
         let mut test = TestEvidence::new();
+        // Node 1 and the metadata agree that the chunk has content 7.
         test.set_storage(1, &[record(1, 0, 1, 7)]);
         test.set_chunks(&[(key(1, 0, 1), 7, &[1])]);
         assert_eq!(invariant.check(&test.evidence()).unwrap(), 2);
 
+        // Now the metadata says content 8.
         test.set_chunks(&[(key(1, 0, 1), 8, &[1])]);
         assert!(invariant.check(&test.evidence()).is_err());
     }

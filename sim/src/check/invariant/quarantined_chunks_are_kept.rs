@@ -18,6 +18,10 @@ impl Invariant for QuarantinedChunksAreKept {
     const STATEMENT: &'static str =
         "No node deletes a chunk that may belong to another history of the metadata.";
 
+    /// Checks that no node has deleted a quarantined replica since the last check.
+    ///
+    /// A chunk is quarantined if its file may have been lost in a metadata recovery. Returns the
+    /// number of such replicas.
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
         let was_recovered = !state.tables.skipped.is_empty();

@@ -41,6 +41,7 @@ impl Invariant for RepairKeepsCopies {
     const STATEMENT: &'static str = "The metadata drops a replica only if a fault destroyed it, \
                                      or the chunk has more than it needs.";
 
+    /// Checks that faults explain every needed replica that a chunk lost since the last check.
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
         let stores: BTreeMap<NodeId, (StoreId, u32)> = state
@@ -109,7 +110,7 @@ impl Invariant for RepairKeepsCopies {
 mod tests {
     use super::super::tests::{TestEvidence, digest, key};
     use super::*;
-    use crate::cluster::inspect::WholeRecords;
+    use crate::cluster::inspect::IntactRecords;
 
     /// Returns true if a chunk's holders may change like this after faults on `damaged_nodes`.
     fn holds(old_holders: &[u64], new_holders: &[u64], damaged_nodes: &[u64]) -> bool {
@@ -119,9 +120,9 @@ mod tests {
         assert_eq!(invariant.check(&test.evidence()).unwrap(), 1);
 
         test.set_chunks(&[(key(1, 0, 1), 7, new_holders)]);
-        let records = WholeRecords::from([(key(1, 0, 1), digest(7))]);
+        let records = IntactRecords::from([(key(1, 0, 1), digest(7))]);
         for node in damaged_nodes {
-            test.destroyed.record(NodeId(*node), &records, &WholeRecords::new());
+            test.destroyed.record(NodeId(*node), &records, &IntactRecords::new());
         }
 
         invariant.check(&test.evidence()).is_ok()
@@ -129,7 +130,9 @@ mod tests {
 
     #[test]
     fn a_replaced_store_loses_its_copies() {
-        for (new_holders, store, holds) in
+        // The chunk starts on nodes 1 to 3, and node 3 has store 7. The chunk may lose one replica
+        // only if node 3 gets another store.
+        for (new_holders, store, is_allowed) in
             [(&[1, 2][..], 8, true), (&[1, 3], 8, true), (&[1, 2], 7, false)]
         {
             let mut invariant = RepairKeepsCopies::default();
@@ -140,10 +143,14 @@ mod tests {
 
             test.set_chunks(&[(key(1, 0, 1), 7, new_holders)]);
             test.set_store(3, store);
-            assert_eq!(invariant.check(&test.evidence()).is_ok(), holds);
+            assert_eq!(invariant.check(&test.evidence()).is_ok(), is_allowed);
         }
     }
 
+    /// If a node restarted after a fault destroyed its replica, the chunk may have one replica
+    /// less.
+    ///
+    /// This applies even if the node is listed as a holder again.
     #[test]
     fn a_restarted_node_may_receive_its_destroyed_copy_again() {
         for restarts in [0, 1] {
@@ -153,10 +160,12 @@ mod tests {
             test.set_store(3, 7);
             assert!(invariant.check(&test.evidence()).is_ok());
 
+            // A fault destroys node 3's replica, and the holders shrink from nodes 1 to 3 to nodes
+            // 1 and 3.
             test.destroyed.record(
                 NodeId(3),
-                &WholeRecords::from([(key(1, 0, 1), digest(7))]),
-                &WholeRecords::new(),
+                &IntactRecords::from([(key(1, 0, 1), digest(7))]),
+                &IntactRecords::new(),
             );
             test.set_chunks(&[(key(1, 0, 1), 7, &[1, 3])]);
             test.set_store(3, 7);
@@ -169,6 +178,8 @@ mod tests {
 
     #[test]
     fn a_copy_is_removed_only_if_replaced_or_destroyed() {
+        // The arguments are the chunk's old holders, its new holders, and the nodes on which a
+        // fault destroyed the replica.
         assert!(holds(&[1, 2, 3], &[1, 2, 4], &[]), "swapped");
         assert!(holds(&[1, 2], &[1, 2, 3], &[]), "added");
         assert!(!holds(&[1, 2, 3], &[1, 2], &[]), "gone");
@@ -181,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_copy_may_be_moved_and_destroyed_between_two_checks() {
-        let records = WholeRecords::from([(key(1, 0, 1), digest(7))]);
+        let records = IntactRecords::from([(key(1, 0, 1), digest(7))]);
         for is_destroyed_meanwhile in [true, false] {
             let mut invariant = RepairKeepsCopies::default();
             let mut test = TestEvidence::new();
@@ -189,11 +200,13 @@ mod tests {
                 test.set_chunks(&[(key(1, 0, 1), 7, holders)]);
                 test.set_store(4, 7);
                 if destroys {
-                    test.destroyed.record(NodeId(4), &records, &WholeRecords::new());
+                    test.destroyed.record(NodeId(4), &records, &IntactRecords::new());
                 }
                 invariant.check(&test.evidence()).is_ok()
             };
 
+            // Node 3's replica disappears. A fault on node 4 explains that only if it happened
+            // between the two checks.
             assert!(check(&[1, 2, 3], !is_destroyed_meanwhile));
             assert_eq!(check(&[1, 2], is_destroyed_meanwhile), is_destroyed_meanwhile);
         }

@@ -66,7 +66,8 @@ impl NewReplies {
     /// Records a reply. Returns its effect, if the reply identifies one.
     fn add(&mut self, at: ClusterTime, outcome: Outcome) -> Option<Effect> {
         match outcome {
-            // A merge, or a commit that changes no bytes, creates no new revision.
+            // Count a commit only if it created a new revision. Merging extents, or changing no
+            // bytes, does not.
             Outcome::CheckedCommit(Committed { file, previous, .. })
                 if previous != Some(file.revision()) =>
             {
@@ -104,7 +105,10 @@ impl NewReplies {
 }
 
 impl RequestsTakeEffectOnce {
-    /// Records new replies, and checks that no earlier one changed or was dropped too soon.
+    /// Records and returns the replies that the metadata newly stored for retries.
+    ///
+    /// Fails if an earlier reply changed or was dropped too soon, or if two requests had the same
+    /// effect.
     fn add_replies(&mut self, tables: &StateTables) -> Result<NewReplies, String> {
         let mut new_replies = NewReplies::default();
         for (request, record) in &tables.requests {
@@ -144,7 +148,9 @@ impl RequestsTakeEffectOnce {
         }
     }
 
-    /// Checks that each file deletion since the last check has its own reply, at the same time.
+    /// Checks that each new file deletion has its own stored reply with the same timestamp.
+    ///
+    /// A deletion without one means that a retried request was executed twice.
     fn check_deletions(
         &self,
         tables: &StateTables,
@@ -187,7 +193,9 @@ impl RequestsTakeEffectOnce {
         Ok(())
     }
 
-    /// Checks that each revision since the last check has a reply.
+    /// Checks that a stored reply reports each revision created since the last check.
+    ///
+    /// A revision without one means that a retried commit was executed twice.
     fn check_commits(
         &self,
         tables: &StateTables,
@@ -308,10 +316,13 @@ impl Invariant for RequestsTakeEffectOnce {
     const STATEMENT: &'static str =
         "A user's request takes effect once, and its stored reply never changes.";
 
+    /// Checks that each change since the last check matches exactly one stored reply.
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
         let tables = &*state.tables;
         let mut new_replies = self.add_replies(tables)?;
+        // The metadata drops the replies from before `forgotten_before`. If that is later than the
+        // last check, some were never seen.
         let has_all_replies = self.counters.time >= tables.counters.forgotten_before;
 
         self.check_deletions(tables, &mut new_replies)?;
@@ -348,7 +359,9 @@ mod tests {
         invariant.check(&test.evidence()).is_err()
     }
 
-    /// Like [`fails`], but first adds replies with these outcomes at 2,000 ms.
+    /// Returns true if the invariant fails after `change`, given new replies with `outcomes`.
+    ///
+    /// The replies are stored at 2,000 ms, with request ids from 10 on.
     fn fails_with<R>(outcomes: &[Outcome], change: impl FnOnce(&mut StateTables) -> R) -> bool {
         fails(|state| {
             state.requests.extend(
@@ -360,6 +373,8 @@ mod tests {
 
     #[test]
     fn a_kept_reply_never_changes() {
+        // The fixture stores replies to requests 1 to 4, all from 1,000 ms. Changing or dropping
+        // them is a violation.
         assert!(fails(
             |state| state.requests.get_mut(&RequestId(4)).unwrap().at = ClusterTime(1_500)
         ));
@@ -367,6 +382,8 @@ mod tests {
             .requests
             .insert(RequestId(3), reply(1_000, &committed(FILE, 4)))));
         assert!(fails(|state| state.requests.clear()));
+
+        // They may be dropped once the expiry cutoff has passed them.
         assert!(!fails(|state| {
             state.requests.clear();
             state.counters.forgotten_before = ClusterTime(1_001);
@@ -375,8 +392,11 @@ mod tests {
 
     #[test]
     fn two_requests_cannot_have_the_same_effect() {
+        // The fixture already has replies for this deletion and for commit 3.
         assert!(fails_with(&[Outcome::DeleteFile(info(DELETED, "e", 2))], |_| ()));
         assert!(fails_with(&[committed(FILE, 3)], |_| ()));
+
+        // A commit that leaves the revision unchanged has no effect, so it is not a duplicate.
         let file = info(FILE, "a", 3);
         assert!(!fails_with(
             &[Outcome::CheckedCommit(Committed {
@@ -391,6 +411,7 @@ mod tests {
 
     #[test]
     fn each_revision_needs_a_reply() {
+        // Commits 4 and 5 edit the file. The check passes only if both have a stored reply.
         let edits = |state: &mut StateTables| {
             state.change(FILE, 4, &[extent(1..100, 1, 1, 3)], &[]);
             state.change(FILE, 5, &[extent(2..100, 1, 2, 3)], &[]);
@@ -403,6 +424,8 @@ mod tests {
 
     #[test]
     fn each_deletion_needs_a_reply() {
+        // Adds `count` deletions of `FILE` at time `at` to the trash, after the fixture's two
+        // items.
         let deletes = |at, count: u64| {
             move |state: &mut StateTables| {
                 let record = TrashRecord {
@@ -418,6 +441,8 @@ mod tests {
             }
         };
 
+        // Each of these replies is stored at 2,000 ms, and explains exactly one deletion at that
+        // time.
         let one = [Outcome::DeleteFile(info(FILE, "a", 3))];
         let batch = [Outcome::DeleteFiles(vec![false, true])];
         assert!(!fails_with(&one, deletes(2_000, 1)) && !fails_with(&batch, deletes(2_000, 1)));
@@ -427,6 +452,8 @@ mod tests {
 
     #[test]
     fn moves_and_links_need_a_reply() {
+        // `named` gives an inode the name `d/new`. A stored reply must report that inode and that
+        // name.
         let named = |inode| {
             move |state: &mut StateTables| state.inode_mut(inode).place = linked(DIRECTORY, "new")
         };
@@ -447,6 +474,8 @@ mod tests {
         let stored_blob = || blob(BlobState::Stored { length: 1, first_user: None });
         assert!(invariant.check(&test.evidence()).is_ok());
 
+        // The fixture's open upload (nonce 2) finishes with blob 2. A duplicate request then
+        // reopens it with blob 9.
         test.change_tables(|state| {
             state.blobs.insert(BlobNumber(2), stored_blob());
             let duplicate =

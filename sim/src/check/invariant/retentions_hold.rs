@@ -28,7 +28,9 @@ struct RetainedFile {
 }
 
 impl RetainedFile {
-    /// Returns `None` unless the inode is a named or kept file with a compliance retention.
+    /// Returns the protected properties of a file that is under a compliance retention.
+    ///
+    /// Returns `None` for any other inode, including a deleted file.
     fn of(record: &InodeRecord) -> Option<RetainedFile> {
         let InodeBody::File(version, redundancy) = &record.body else { return None };
         if !matches!(record.place, InodePlace::Linked { .. } | InodePlace::Kept(_)) {
@@ -55,6 +57,7 @@ impl RetainedFile {
 }
 
 impl RetentionsHold {
+    /// Checks that no file was changed, deleted or made less protected during its retention.
     fn check_tables(&mut self, tables: &StateTables) -> Result<u64, String> {
         let files = tables
             .inodes
@@ -111,15 +114,21 @@ mod tests {
 
     #[test]
     fn a_retained_file_can_only_become_an_older_version() {
+        // The file is retained until 5,000 ms. It may become an older version (`Kept`), but must
+        // not be deleted or changed.
         assert!(!fails(|state| state.inode_mut(FILE).place = InodePlace::Kept(Default::default())));
         assert!(fails(|state| state.inode_mut(FILE).place = InodePlace::Trash(trash_key(2))));
         assert!(fails(|state| state.version_mut(FILE).commit.0 += 1));
+
+        // The duration of the retention must not shrink.
         assert!(fails(|state| state
             .version_mut(FILE)
             .object
             .get_or_insert_default()
             .retained
             .1 -= 1));
+
+        // The file may be deleted once the retention has ended.
         assert!(!fails(|state| (
             state.inodes.remove(&FILE),
             state.counters.time = ClusterTime(5_000)

@@ -23,7 +23,7 @@ impl Invariant for StateAgreement {
         "Metadata states that have applied the same entry are equal, byte for byte.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
-        let mut facts = 0;
+        let mut comparisons = 0;
         for node in evidence.view.metadata.values() {
             let (Some(applied), Some(hash)) = (node.applied, node.state_hash) else { continue };
 
@@ -35,10 +35,10 @@ impl Invariant for StateAgreement {
                     node.name
                 ));
             }
-            facts += 1;
+            comparisons += 1;
         }
 
-        Ok(facts)
+        Ok(comparisons)
     }
 }
 
@@ -51,6 +51,8 @@ mod tests {
     fn states_that_applied_the_same_entry_are_equal() {
         let mut invariant = StateAgreement::default();
         let mut test = TestEvidence::new();
+        // `with_applied` takes a term and an index, and `with_state` a number that stands for the
+        // state's hash.
         test.set_metadata(1, metadata(&[]).with_applied(1, 5).with_state(1));
         test.set_metadata(2, metadata(&[]).with_applied(1, 6).with_state(2));
         assert_eq!(invariant.check(&test.evidence()).unwrap(), 2);

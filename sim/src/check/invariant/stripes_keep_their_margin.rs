@@ -25,9 +25,12 @@ impl Invariant for StripesKeepTheirMargin {
     const STATEMENT: &'static str = "Each chunk with parity survives the loss of any two disks or \
                                      one host, or is still replicated.";
 
+    /// Checks that each stripe survives the loss of two disks or one host.
+    ///
+    /// A shard that a fault destroyed counts as present, because replacing it is up to repair.
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
-        check_stripes(evidence.view, 1, &|node, key, is_whole| {
-            is_whole || evidence.truth.destroyed.contains(node, key)
+        check_stripes(evidence.view, 1, &|node, key, is_intact| {
+            is_intact || evidence.truth.destroyed.contains(node, key)
         })
     }
 }
@@ -43,7 +46,7 @@ pub fn check_stripes(
 ) -> Result<u64, String> {
     let Some(state) = &view.newest_state else { return Ok(0) };
 
-    let mut facts = 0;
+    let mut comparisons = 0;
     for (&(blob, index), group) in &state.tables.groups {
         let Some(coding) = *group.coding else { continue };
         let Some(record) = state.tables.blobs.get(&blob) else { continue };
@@ -98,11 +101,11 @@ pub fn check_stripes(
                      and is lost if {disks:?} fail"
                 ));
             }
-            facts += 1;
+            comparisons += 1;
         }
     }
 
-    Ok(facts)
+    Ok(comparisons)
 }
 
 /// Returns the sets of disks whose simultaneous loss a stripe must survive.

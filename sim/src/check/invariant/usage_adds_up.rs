@@ -46,7 +46,10 @@ impl Recount {
         }
     }
 
-    /// Charges one file of `bytes` bytes to each marked directory, in the given category.
+    /// Adds one file of `bytes` bytes to the charges of each directory in `marked`.
+    ///
+    /// Marked directories, such as those with a quota, track usage outside their tree. `category`
+    /// selects the counter, such as trash or uploads.
     fn charge(
         &mut self,
         marked: &MarkedDirectories,
@@ -59,6 +62,7 @@ impl Recount {
         }
     }
 
+    /// Adds each named inode to its ancestors' usage, and charges nameless files that are in use.
     fn add_inodes(&mut self, tables: &StateTables) {
         for (id, record) in &tables.inodes {
             if let InodePlace::Held(marked) | InodePlace::Kept(marked) = &record.place {
@@ -91,7 +95,7 @@ impl Recount {
         }
     }
 
-    /// Charges each delete marker and each multipart upload as a held file without bytes.
+    /// Counts each S3 delete marker and multipart upload as an empty file in the `held` charges.
     fn add_bucket_rows(&mut self, tables: &StateTables) {
         let markers = tables.objects.kept.values().filter_map(|row| match &row.item {
             KeptItem::Marker { marked, .. } => Some(marked),
@@ -104,6 +108,7 @@ impl Recount {
         }
     }
 
+    /// Charges each trash item's bytes to the directories that it was removed from.
     fn add_trash(&mut self, tables: &StateTables) {
         for (key, record) in &tables.trash {
             let bytes = match record.item {
@@ -131,6 +136,11 @@ impl Recount {
         }
     }
 
+    /// Charges each open upload to its directories and its user.
+    ///
+    /// The directories pay for the *reserved* bytes, which were announced or already stored. The
+    /// user pays for the *unreported* bytes, which are assigned to nodes but not yet reported as
+    /// stored.
     fn add_uploads(&mut self, tables: &StateTables) {
         for upload in tables.uploads.values() {
             let Some(blob) = tables.blobs.get(&upload.blob) else { continue };
@@ -151,7 +161,8 @@ impl Recount {
                 .clamp(announced_bytes, reported_bytes.max(announced_bytes));
             self.charge(&upload.marked, reserved_bytes, |charges| &mut charges.reserved);
 
-            // Each placed chunk must be charged either as reserved or as unreported.
+            // Charge the user for at least the assigned chunks that the directories' reservation
+            // does not cover.
             let covered_bytes =
                 reserved_bytes.next_multiple_of(chunk_bytes).min(open.reported * chunk_bytes);
             let uncovered_bytes = placed_bytes.saturating_sub(covered_bytes);
@@ -182,6 +193,7 @@ fn compare<K: Ord + Debug, V: PartialEq + Debug>(
     }
 }
 
+/// Compares the stored usage tables with a recount. Returns the number of compared rows.
 fn check_tables(tables: &StateTables) -> Result<u64, String> {
     let recount = Recount::of(tables);
     if let Some((parent, directory)) =
@@ -222,6 +234,7 @@ mod tests {
 
     #[test]
     fn a_sum_that_drifts_is_noticed() {
+        // Each change alters either a stored total or the records behind it, but not both.
         let marked = || MarkedDirectories(vec![DIRECTORY]);
         assert!(!fails(|_| ()));
         assert!(fails(|state| state.usage.values_mut().for_each(|usage| usage.stored_bytes += 1)));

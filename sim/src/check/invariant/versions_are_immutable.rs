@@ -71,6 +71,8 @@ impl KnownBlob {
     }
 
     /// True if `before` may legally change into this state.
+    ///
+    /// An open blob may enter any stage. Any other blob can only keep its stage or be freed.
     fn can_follow(&self, before: &KnownBlob) -> bool {
         let is_valid_stage = before.stage == BlobStage::Open
             || [before.stage, BlobStage::Freed].contains(&self.stage);
@@ -95,6 +97,9 @@ impl KnownInode {
     }
 
     /// True if `before` may legally change into this state.
+    ///
+    /// The type is fixed, the ctime never falls, and a new revision needs a higher commit number
+    /// and ctime.
     fn can_follow(&self, before: &KnownInode) -> bool {
         let moves_forward = if self.commit == before.commit {
             self.changed >= before.changed
@@ -212,7 +217,7 @@ impl VersionsAreImmutable {
 
     /// Checks that a group's epoch never decreases, and that each epoch has one placement.
     fn check_groups(&mut self, tables: &StateTables) -> Result<u64, String> {
-        let mut facts = 0;
+        let mut comparisons = 0;
         for ((blob, index), group) in &tables.groups {
             let placements = self.placements.entry((*blob, *index)).or_default();
             let highest_epoch = placements.last_key_value().map(|(epoch, _)| *epoch);
@@ -233,11 +238,11 @@ impl VersionsAreImmutable {
                          {old_nodes:?} and on {nodes:?}"
                     ));
                 }
-                facts += 1;
+                comparisons += 1;
             }
         }
 
-        Ok(facts)
+        Ok(comparisons)
     }
 
     /// Checks that a chunk keeps its epoch and checksum once its upload has ended.
@@ -282,7 +287,7 @@ impl Invariant for VersionsAreImmutable {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
         let tables = &*state.tables;
 
-        let facts = check_counters(&self.counters, &tables.counters)?
+        let comparisons = check_counters(&self.counters, &tables.counters)?
             + self.check_blobs(tables)?
             + self.check_inodes(tables)?
             + self
@@ -292,7 +297,7 @@ impl Invariant for VersionsAreImmutable {
             + self.check_chunks(state)?;
 
         self.counters = tables.counters.clone();
-        Ok(facts)
+        Ok(comparisons)
     }
 }
 

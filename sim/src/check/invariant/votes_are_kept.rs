@@ -43,6 +43,7 @@ fn can_follow(old: StoredVote, new: StoredVote) -> bool {
 }
 
 impl VotesAreKept {
+    /// Checks that a node's vote and its purged log prefix have not regressed since the last check.
     fn check_node(&mut self, node: NodeId, view: &MetadataNodeView) -> Result<(), String> {
         let new = LogState { vote: view.vote, purged: view.purged };
         let old = self.logs.insert((node, view.log), new).unwrap_or_default();
@@ -100,6 +101,8 @@ mod tests {
 
     #[test]
     fn a_vote_is_neither_forgotten_nor_changed() {
+        // `votes` returns true if the first vote may change into the second. Each is
+        // `(term, candidate, won)`.
         assert!(votes(vote(2, 1, false), vote(2, 1, true)));
         assert!(votes(vote(2, 1, false), vote(2, 3, true)), "the other candidate has won");
         assert!(votes(vote(2, 1, true), vote(3, 3, false)));
@@ -112,6 +115,7 @@ mod tests {
     #[test]
     fn purged_entries_never_return() {
         let purged = |index| metadata(&[]).with_purged(1, index);
+        // `holds` returns true if a node may change from the first state to the second.
         assert!(holds(purged(4), purged(4)));
         assert!(holds(purged(4), purged(9)));
         assert!(!holds(purged(4), purged(3)));

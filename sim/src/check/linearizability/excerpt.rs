@@ -35,7 +35,7 @@ pub(super) fn choose(calls: &[Call], obstacle: &Obstacle) -> Vec<usize> {
     if selection.is_impossible() {
         selection.drop_prefix();
         selection.drop_reads(obstacle.call);
-        // Dropping reads can create new idle moments.
+        // Try again: without the reads, there may be new moments at which no call was running.
         selection.drop_prefix();
     }
 
@@ -157,6 +157,8 @@ impl CallSelection<'_> {
     }
 
     /// Returns the indexes of the calls for the error message, in start order.
+    ///
+    /// `obstacle` is the index of the call with the impossible outcome.
     fn worth_showing(&self, obstacle: usize) -> Vec<usize> {
         // Show the selection from its first completed call on.
         let first_call =
@@ -184,7 +186,9 @@ impl CallSelection<'_> {
     }
 }
 
-/// Returns the contents that these calls mention, plus one that represents all others.
+/// Returns the content ids that these calls write or read, plus one unused id.
+///
+/// The unused id stands for every content that the calls do not mention.
 fn contents(calls: &[Call]) -> BTreeSet<u64> {
     let mut contents = BTreeSet::new();
     for call in calls {

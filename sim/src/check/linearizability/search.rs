@@ -181,7 +181,8 @@ impl OrderProblem {
 
     /// Searches for an order that explains all outcomes, given the initial content `state`.
     ///
-    /// Tries at most `limit` configurations. Returns the result and the number that it tried.
+    /// Tries at most `limit` configurations (partial orders of the calls). Returns the result and
+    /// the number that it tried.
     pub(super) fn search(&self, state: NameContent, limit: u64) -> (SearchResult, u64) {
         // For each visited configuration, the sets of unknown writes that were used to reach it.
         let mut visits: HashMap<(BitSet, NameContent), Vec<BitSet>> = HashMap::new();
@@ -224,7 +225,9 @@ impl OrderProblem {
         )
     }
 
-    /// Returns the indexes in `known` of the unplaced calls that began before `horizon`.
+    /// Returns the calls that began before the moment `horizon` and are not in the order yet.
+    ///
+    /// The results are indexes into `known`.
     fn unplaced<'a>(
         &'a self,
         configuration: &'a PartialOrder,
@@ -282,6 +285,9 @@ impl OrderProblem {
     }
 
     /// Extends the order by each call that can come next, and pushes the results onto `stack`.
+    ///
+    /// Only calls that began before the moment `horizon` can come next. An *unknown write* is one
+    /// whose client never learned the outcome.
     fn expand(&self, configuration: &PartialOrder, horizon: u64, stack: &mut Vec<PartialOrder>) {
         // All deletions have the same effect, so try only the one that ended first.
         let mut candidates = Vec::new();
@@ -320,7 +326,10 @@ impl OrderProblem {
         }
     }
 
-    /// Returns the shortest sequences of unknown writes that make `effect` possible.
+    /// Returns the shortest sequences of writes with unknown outcomes that make `effect` possible.
+    ///
+    /// Only unused writes that began before the moment `horizon` qualify. Returns one empty
+    /// sequence if the effect is already possible, and no sequence if no write helps.
     fn enabling_writes(
         &self,
         configuration: &PartialOrder,
@@ -393,7 +402,7 @@ impl OrderProblem {
 
             let mut readers = self.readers.get(&content).into_iter().flatten();
             if readers.any(|reader| !configuration.placed.has(*reader)) {
-                // Prefer a create, and save the overwrite, which fits anywhere.
+                // Prefer a create. An overwrite is valid in any state, so keep it for later.
                 let choice = writes_by_content.entry(content).or_insert(index);
                 if is_create && !matches!(self.unknown[*choice].effect, CallEffect::Create(_)) {
                     *choice = index;
@@ -410,7 +419,10 @@ impl OrderProblem {
     }
 }
 
-/// Records the call that blocks a partial order, unless an earlier order got further.
+/// Tracks the call at which the most successful order got stuck, for the error report.
+///
+/// The call with the latest response wins. If several orders stop at that call, all their contents
+/// are collected.
 fn record_obstacle(obstacle: &mut Option<Obstacle>, blocked_call: &KnownCall, state: NameContent) {
     match obstacle {
         Some(furthest) if furthest.responded > blocked_call.responded => {}

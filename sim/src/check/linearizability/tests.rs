@@ -23,7 +23,7 @@ struct TestCall {
 }
 
 /// Returns a call that starts at time `invoked` and ends at time `responded`.
-fn of(operation: Operation, outcome: Outcome, invoked: u64, responded: u64) -> TestCall {
+fn timed_call(operation: Operation, outcome: Outcome, invoked: u64, responded: u64) -> TestCall {
     TestCall { operation, outcome, invoked, responded: Some(responded) }
 }
 
@@ -90,184 +90,237 @@ fn violation_in(calls: &[TestCall]) -> (Operation, Outcome, usize) {
 #[test]
 fn sequential_calls_are_linearizable() {
     assert_linearizable(&[
-        of(Read, Absent, 0, 1),
-        of(Delete, NotFound, 2, 3),
-        of(create(1), Done, 4, 5),
-        of(create(2), Exists, 6, 7),
-        of(Read, Found(1), 8, 9),
-        of(List, Present, 10, 11),
-        of(Delete, Done, 12, 13),
-        of(List, Absent, 14, 15),
-        of(create(2), Done, 16, 17),
-        of(Stat, Found(2), 18, 19),
+        timed_call(Read, Absent, 0, 1),
+        timed_call(Delete, NotFound, 2, 3),
+        timed_call(create(1), Done, 4, 5),
+        timed_call(create(2), Exists, 6, 7),
+        timed_call(Read, Found(1), 8, 9),
+        timed_call(List, Present, 10, 11),
+        timed_call(Delete, Done, 12, 13),
+        timed_call(List, Absent, 14, 15),
+        timed_call(create(2), Done, 16, 17),
+        timed_call(Stat, Found(2), 18, 19),
     ]);
 }
 
 #[test]
 fn overlapping_calls_may_take_effect_in_any_order() {
     assert_linearizable(&[
-        of(create(1), Done, 0, 10),
-        of(Read, Found(1), 1, 2),
-        of(Read, Found(1), 3, 4),
+        timed_call(create(1), Done, 0, 10),
+        timed_call(Read, Found(1), 1, 2),
+        timed_call(Read, Found(1), 3, 4),
     ]);
     assert_linearizable(&[
-        of(create(1), Done, 0, 10),
-        of(Read, Absent, 1, 2),
-        of(Read, Found(1), 3, 4),
+        timed_call(create(1), Done, 0, 10),
+        timed_call(Read, Absent, 1, 2),
+        timed_call(Read, Found(1), 3, 4),
     ]);
     assert_linearizable(&[
-        of(create(1), Done, 0, 9),
-        of(create(2), Done, 0, 9),
-        of(Delete, Done, 0, 9),
-        of(Read, Found(1), 10, 11),
+        timed_call(create(1), Done, 0, 9),
+        timed_call(create(2), Done, 0, 9),
+        timed_call(Delete, Done, 0, 9),
+        timed_call(Read, Found(1), 10, 11),
     ]);
     assert_linearizable(&[
-        of(create(1), Done, 0, 9),
-        of(create(2), Done, 0, 9),
-        of(Delete, Done, 0, 9),
-        of(Read, Found(2), 10, 11),
+        timed_call(create(1), Done, 0, 9),
+        timed_call(create(2), Done, 0, 9),
+        timed_call(Delete, Done, 0, 9),
+        timed_call(Read, Found(2), 10, 11),
     ]);
 }
 
 #[test]
 fn a_read_cannot_return_an_older_state_than_an_earlier_read() {
-    let calls = [of(create(1), Done, 0, 10), of(Read, Found(1), 1, 2), of(Read, Absent, 3, 4)];
+    let calls = [
+        timed_call(create(1), Done, 0, 10),
+        timed_call(Read, Found(1), 1, 2),
+        timed_call(Read, Absent, 3, 4),
+    ];
+    // The violation names the second read, and shows all three calls.
     assert_eq!(violation_in(&calls), (Read, Absent, 3));
 }
 
 #[test]
 fn a_stale_read_after_a_delete_is_refused() {
-    let calls = [of(create(1), Done, 0, 1), of(Delete, Done, 2, 3), of(Read, Found(1), 4, 5)];
+    let calls = [
+        timed_call(create(1), Done, 0, 1),
+        timed_call(Delete, Done, 2, 3),
+        timed_call(Read, Found(1), 4, 5),
+    ];
+    // A violation is the offending operation, its outcome and the number of calls shown.
     assert_eq!(violation_in(&calls), (Read, Found(1), 3));
 
-    let calls = [of(create(1), Done, 0, 1), of(Delete, Done, 2, 3), of(List, Present, 4, 5)];
+    let calls = [
+        timed_call(create(1), Done, 0, 1),
+        timed_call(Delete, Done, 2, 3),
+        timed_call(List, Present, 4, 5),
+    ];
     assert_eq!(violation_in(&calls), (List, Present, 2));
 }
 
 #[test]
 fn a_lost_create_is_refused() {
-    let calls = [of(create(1), Done, 0, 1), of(Read, Found(1), 2, 3), of(Read, Absent, 4, 5)];
+    let calls = [
+        timed_call(create(1), Done, 0, 1),
+        timed_call(Read, Found(1), 2, 3),
+        timed_call(Read, Absent, 4, 5),
+    ];
+    // A violation is the offending operation, its outcome and the number of calls shown.
     assert_eq!(violation_in(&calls), (Read, Absent, 3));
     assert_eq!(
-        violation_in(&[of(create(1), Done, 0, 1), of(Delete, NotFound, 2, 3)]),
+        violation_in(&[timed_call(create(1), Done, 0, 1), timed_call(Delete, NotFound, 2, 3)]),
         (Delete, NotFound, 2)
     );
 }
 
 #[test]
 fn a_content_that_was_not_written_is_refused() {
+    // A violation is the offending operation, its outcome and the number of calls shown.
     assert_eq!(
-        violation_in(&[of(create(1), Done, 0, 1), of(Read, Found(2), 2, 3)]),
+        violation_in(&[timed_call(create(1), Done, 0, 1), timed_call(Read, Found(2), 2, 3)]),
         (Read, Found(2), 2)
     );
     // A read cannot return content that is only written later.
     assert_eq!(
-        violation_in(&[of(Read, Found(1), 0, 1), of(create(1), Done, 2, 3)]),
+        violation_in(&[timed_call(Read, Found(1), 0, 1), timed_call(create(1), Done, 2, 3)]),
         (Read, Found(1), 2)
     );
 }
 
 #[test]
 fn an_upload_is_refused_only_if_the_name_exists() {
-    assert_eq!(violation_in(&[of(create(1), Exists, 0, 1)]), (create(1), Exists, 1));
+    // A violation is the offending operation, its outcome and the number of calls shown.
+    assert_eq!(violation_in(&[timed_call(create(1), Exists, 0, 1)]), (create(1), Exists, 1));
     assert_eq!(
-        violation_in(&[of(create(1), Failed, 0, 1), of(create(2), Exists, 2, 3)]),
+        violation_in(&[timed_call(create(1), Failed, 0, 1), timed_call(create(2), Exists, 2, 3)]),
         (create(2), Exists, 1)
     );
-    assert_linearizable(&[of(create(1), Unknown, 0, 1), of(create(2), Exists, 2, 3)]);
+    assert_linearizable(&[
+        timed_call(create(1), Unknown, 0, 1),
+        timed_call(create(2), Exists, 2, 3),
+    ]);
 }
 
 #[test]
 fn a_name_is_created_once_and_deleted_once() {
+    // A violation is the offending operation, its outcome and the number of calls shown.
     assert_eq!(
-        violation_in(&[of(create(1), Done, 0, 5), of(create(2), Done, 1, 6)]),
+        violation_in(&[timed_call(create(1), Done, 0, 5), timed_call(create(2), Done, 1, 6)]),
         (create(2), Done, 2)
     );
-    let calls = [of(create(1), Done, 0, 1), of(Delete, Done, 2, 5), of(Delete, Done, 3, 6)];
+    let calls = [
+        timed_call(create(1), Done, 0, 1),
+        timed_call(Delete, Done, 2, 5),
+        timed_call(Delete, Done, 3, 6),
+    ];
     assert_eq!(violation_in(&calls), (Delete, Done, 2));
     assert_linearizable(&[
-        of(create(1), Done, 0, 1),
-        of(Delete, Done, 2, 5),
-        of(Delete, NotFound, 3, 6),
+        timed_call(create(1), Done, 0, 1),
+        timed_call(Delete, Done, 2, 5),
+        timed_call(Delete, NotFound, 3, 6),
     ]);
 }
 
 #[test]
 fn an_unknown_create_may_take_effect_late_but_only_once() {
     let late_create = [
-        of(create(1), Unknown, 0, 1),
-        of(Read, Absent, 2, 3),
-        of(Delete, NotFound, 4, 5),
-        of(Read, Found(1), 6, 7),
+        timed_call(create(1), Unknown, 0, 1),
+        timed_call(Read, Absent, 2, 3),
+        timed_call(Delete, NotFound, 4, 5),
+        timed_call(Read, Found(1), 6, 7),
     ];
     assert_linearizable(&late_create);
 
-    let then_absent = [&late_create[..], &[of(Read, Absent, 8, 9)]].concat();
+    let then_absent = [&late_create[..], &[timed_call(Read, Absent, 8, 9)]].concat();
     assert_eq!(violation_in(&then_absent).1, Absent);
-    assert_linearizable(&[&then_absent[..], &[of(Delete, Unknown, 0, 1)]].concat());
+    assert_linearizable(&[&then_absent[..], &[timed_call(Delete, Unknown, 0, 1)]].concat());
 
     let created_twice =
-        [&late_create[..], &[of(Delete, Done, 8, 9), of(Read, Found(1), 10, 11)]].concat();
+        [&late_create[..], &[timed_call(Delete, Done, 8, 9), timed_call(Read, Found(1), 10, 11)]]
+            .concat();
     assert_eq!(violation_in(&created_twice).1, Found(1));
 }
 
 #[test]
 fn the_outcome_of_a_vanished_client_is_unknown() {
-    let unanswered_call = TestCall { responded: None, ..of(create(1), Unknown, 0, 0) };
-    assert_linearizable(&[unanswered_call, of(Read, Absent, 2, 3), of(Read, Found(1), 4, 5)]);
-    assert_linearizable(&[unanswered_call, of(Read, Unknown, 2, 3), of(Read, Absent, 4, 5)]);
+    let unanswered_call = TestCall { responded: None, ..timed_call(create(1), Unknown, 0, 0) };
+    assert_linearizable(&[
+        unanswered_call,
+        timed_call(Read, Absent, 2, 3),
+        timed_call(Read, Found(1), 4, 5),
+    ]);
+    assert_linearizable(&[
+        unanswered_call,
+        timed_call(Read, Unknown, 2, 3),
+        timed_call(Read, Absent, 4, 5),
+    ]);
 }
 
 #[test]
 fn an_unknown_create_may_explain_a_deletion() {
     assert_linearizable(&[
-        of(create(1), Unknown, 0, 1),
-        of(Delete, Done, 2, 3),
-        of(Read, Absent, 4, 5),
+        timed_call(create(1), Unknown, 0, 1),
+        timed_call(Delete, Done, 2, 3),
+        timed_call(Read, Absent, 4, 5),
     ]);
     // The delete must have removed content 2, because the later read finds content 1.
     assert_linearizable(&[
-        of(create(1), Unknown, 0, 1),
-        of(create(2), Unknown, 0, 1),
-        of(Delete, Done, 2, 3),
-        of(Read, Found(1), 4, 5),
+        timed_call(create(1), Unknown, 0, 1),
+        timed_call(create(2), Unknown, 0, 1),
+        timed_call(Delete, Done, 2, 3),
+        timed_call(Read, Found(1), 4, 5),
     ]);
 }
 
 #[test]
 fn an_overwrite_replaces_any_content() {
     assert_linearizable(&[
-        of(overwrite(1), Done, 0, 1),
-        of(overwrite(2), Done, 2, 3),
-        of(Read, Found(2), 4, 5),
-        of(create(3), Exists, 6, 7),
+        timed_call(overwrite(1), Done, 0, 1),
+        timed_call(overwrite(2), Done, 2, 3),
+        timed_call(Read, Found(2), 4, 5),
+        timed_call(create(3), Exists, 6, 7),
     ]);
 
-    let calls =
-        [of(overwrite(1), Done, 0, 1), of(overwrite(2), Done, 2, 3), of(Read, Found(1), 4, 5)];
+    let calls = [
+        timed_call(overwrite(1), Done, 0, 1),
+        timed_call(overwrite(2), Done, 2, 3),
+        timed_call(Read, Found(1), 4, 5),
+    ];
     assert_eq!(violation_in(&calls), (Read, Found(1), 3));
-    let calls = [of(create(1), Done, 0, 1), of(overwrite(2), Done, 2, 3), of(Read, Absent, 2, 4)];
+    let calls = [
+        timed_call(create(1), Done, 0, 1),
+        timed_call(overwrite(2), Done, 2, 3),
+        timed_call(Read, Absent, 2, 4),
+    ];
     assert_eq!(violation_in(&calls).0, Read, "the name exists while it is overwritten");
-    assert_eq!(violation_in(&[of(overwrite(1), Exists, 0, 1)]), (overwrite(1), Exists, 1));
+    assert_eq!(violation_in(&[timed_call(overwrite(1), Exists, 0, 1)]), (overwrite(1), Exists, 1));
 }
 
 #[test]
 fn an_unknown_overwrite_may_take_effect_late_but_only_once() {
-    let late_overwrite =
-        [of(create(1), Done, 0, 1), of(overwrite(2), Unknown, 2, 3), of(Read, Found(1), 4, 5)];
-    let late_overwrite = [&late_overwrite[..], &[of(Read, Found(2), 6, 7)]].concat();
+    let late_overwrite = [
+        timed_call(create(1), Done, 0, 1),
+        timed_call(overwrite(2), Unknown, 2, 3),
+        timed_call(Read, Found(1), 4, 5),
+    ];
+    let late_overwrite = [&late_overwrite[..], &[timed_call(Read, Found(2), 6, 7)]].concat();
 
     assert_linearizable(&late_overwrite);
     assert_eq!(
-        violation_in(&[&late_overwrite[..], &[of(Read, Found(1), 8, 9)]].concat()).1,
+        violation_in(&[&late_overwrite[..], &[timed_call(Read, Found(1), 8, 9)]].concat()).1,
         Found(1)
     );
     assert_linearizable(
-        &[&late_overwrite[..], &[of(Delete, Done, 8, 9), of(Read, Absent, 10, 11)]].concat(),
+        &[&late_overwrite[..], &[timed_call(Delete, Done, 8, 9), timed_call(Read, Absent, 10, 11)]]
+            .concat(),
     );
     assert_eq!(
         violation_in(
-            &[&late_overwrite[..], &[of(Delete, Done, 8, 9), of(Read, Found(2), 10, 11)]].concat()
+            &[
+                &late_overwrite[..],
+                &[timed_call(Delete, Done, 8, 9), timed_call(Read, Found(2), 10, 11)]
+            ]
+            .concat()
         )
         .1,
         Found(2)
@@ -279,20 +332,20 @@ fn the_search_continues_after_an_order_that_used_all_unknown_writes() {
     // An order that begins with `create(1)` uses up both unknown writes and cannot explain the last
     // call, so the search must backtrack.
     assert_linearizable(&[
-        of(Delete, Unknown, 0, 0),
-        of(create(3), Unknown, 0, 0),
-        of(create(1), Done, 0, 20),
-        of(create(2), Done, 0, 25),
-        of(Read, Found(2), 1, 2),
-        of(Delete, Done, 3, 30),
-        of(Delete, Done, 4, 30),
-        of(List, Present, 40, 41),
+        timed_call(Delete, Unknown, 0, 0),
+        timed_call(create(3), Unknown, 0, 0),
+        timed_call(create(1), Done, 0, 20),
+        timed_call(create(2), Done, 0, 25),
+        timed_call(Read, Found(2), 1, 2),
+        timed_call(Delete, Done, 3, 30),
+        timed_call(Delete, Done, 4, 30),
+        timed_call(List, Present, 40, 41),
     ]);
 }
 
 #[test]
 fn names_are_checked_separately() {
-    let history = history(&[of(create(1), Done, 0, 1)]);
+    let history = history(&[timed_call(create(1), Done, 0, 1)]);
     let other = FileName::new("b").unwrap();
     history.respond(history.invoke(1, &other, Read), Absent);
     assert_eq!(
@@ -388,11 +441,13 @@ fn agrees_with_the_definition(strategy: &impl Strategy<Value = Vec<TestCall>>) {
     );
 }
 
+/// The checker agrees with a brute-force search on nearly valid histories of up to seven calls.
 #[test]
 fn histories_with_one_changed_outcome_are_judged_by_the_definition() {
     agrees_with_the_definition(&random_history::with_one_change(7));
 }
 
+/// The checker agrees with a brute-force search on arbitrary histories of up to seven calls.
 #[test]
 fn random_calls_are_judged_by_the_definition() {
     agrees_with_the_definition(&random_history::nonsense(7));
@@ -442,7 +497,7 @@ fn long_history(random: &mut Random, count: u64, spread: u64) -> Vec<TestCall> {
                 _ => state,
             };
         }
-        calls.push(of(operation, outcome, invoked, responded));
+        calls.push(timed_call(operation, outcome, invoked, responded));
     }
     calls
 }
@@ -485,10 +540,14 @@ fn check_long_histories(count: u64, spread: u64) {
 
 #[test]
 fn long_histories_with_some_concurrent_calls_are_checked_quickly() {
-    check_long_histories(20, 25);
+    let histories = 20;
+    let call_time_spread = 25;
+    check_long_histories(histories, call_time_spread);
 }
 
 #[test]
 fn long_histories_with_many_concurrent_calls_are_checked_quickly() {
-    check_long_histories(8, 100);
+    let histories = 8;
+    let call_time_spread = 100;
+    check_long_histories(histories, call_time_spread);
 }

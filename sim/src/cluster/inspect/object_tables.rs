@@ -13,7 +13,9 @@ pub struct ObjectTables {
     pub buckets: BTreeMap<InodeId, BucketInfo>,
     /// The older versions and delete markers: by bucket, key, and the commit that created them.
     pub kept: BTreeMap<(InodeId, NameBytes, CommitNumber), KeptVersion>,
-    /// For each key whose null version is in `kept`, the commit that created that version.
+    /// The commit that created each key's S3 null version, if that version is in `kept`.
+    ///
+    /// A null version is one that was written while versioning was off.
     pub null_versions: BTreeMap<(InodeId, NameBytes), CommitNumber>,
     /// The open multipart uploads, by bucket and key.
     pub multiparts: BTreeMap<(InodeId, NameBytes, MultipartId), MultipartRecord>,

@@ -48,7 +48,7 @@ pub struct StateTables {
     pub reservations: BTreeMap<InodeId, InodeReservation>,
     /// All extents, by the commit that created their version and by their end offset.
     pub extents: BTreeMap<(CommitNumber, u64), ExtentRecord>,
-    /// The number of extents in each range of a version.
+    /// The number of extents in each fixed-size byte range of a file, by version and range number.
     pub ranges: BTreeMap<(CommitNumber, u64), u64>,
     /// The bytes of each blob that a version's extents use, by version and blob.
     pub shares: BTreeMap<(CommitNumber, BlobNumber), BlobShare>,
@@ -64,7 +64,7 @@ pub struct StateTables {
     /// The removal time of each trash item that users can list, by name and item number.
     pub removed: BTreeMap<(NameBytes, u64), ClusterTime>,
     pub blobs: BTreeMap<BlobNumber, BlobRecord>,
-    /// The versions that use each blob, except its first user.
+    /// The versions that use each blob, except the first one, which the blob's record names.
     pub uses: BTreeSet<(BlobNumber, VersionId)>,
     /// The unfinished uploads, by the random number (nonce) that identifies each.
     pub uploads: BTreeMap<UploadNonce, UploadRecord>,
@@ -101,7 +101,8 @@ pub struct StateTables {
     pub usage: BTreeMap<InodeId, TreeUsage>,
     /// All pairs of a parent directory and a subdirectory.
     pub subdirectories: BTreeSet<(InodeId, InodeId)>,
-    /// The uploads, held files and trash of each marked directory.
+    /// The space that uploads, nameless files and trash use in each directory with a quota, grants,
+    /// snapshots or a bucket.
     pub charges: BTreeMap<InodeId, Charges>,
     /// For each user, the upload bytes that are placed but not yet reported as stored.
     pub unreported: BTreeMap<String, u64>,
@@ -115,7 +116,7 @@ pub struct StateTables {
 pub struct StoredVersion<'t> {
     pub id: VersionId,
     pub record: &'t VersionRecord,
-    /// The file's requested redundancy; for an old version, as of its replacement.
+    /// The file's requested redundancy. An old version keeps the value from when it was replaced.
     pub redundancy: Redundancy,
     /// True if a newer version has replaced this one.
     pub is_old: bool,
@@ -228,7 +229,7 @@ impl StateTables {
             .chain(self.extents.range((commit, 0)..=(commit, u64::MAX)).map(|(_, extent)| *extent))
     }
 
-    /// Returns a version's displaced extents, each with the commit that displaced it.
+    /// Returns a version's recently overwritten extents, each with the commit that overwrote it.
     pub fn displaced_of(
         &self,
         version: &VersionRecord,
@@ -241,7 +242,7 @@ impl StateTables {
         rows.map(|((_, _, commit, _), extent)| (*commit, *extent))
     }
 
-    /// Returns the recent changes of a version.
+    /// Returns the ids of a version's recent edits, appends and merges.
     pub fn changes_of(
         &self,
         VersionId { inode, created }: VersionId,
@@ -273,7 +274,8 @@ impl StateTables {
 
     /// True if a named file, an older object version or an upload part uses the blob.
     ///
-    /// Abandoned versions do not count.
+    /// A version does not count if an administrator abandoned it, or if all its bytes from this
+    /// blob were overwritten.
     pub fn has_named_user(&self, blob: BlobNumber) -> bool {
         self.users(blob).any(|VersionId { inode, created }| {
             let is_listed = |file: &&InodeRecord| {

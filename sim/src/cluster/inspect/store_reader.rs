@@ -46,6 +46,7 @@ impl StoreReader {
         self.read_disk(&node.disk.durable(), view).map_err(|error| node.unreadable(error))
     }
 
+    /// Updates `view` from the segment files that changed since the last read.
     fn read_disk(&mut self, disk: &DurableDisk, view: &mut StorageNodeView) -> io::Result<()> {
         // Start over if the disk now has a different store.
         let current_owner = owner(disk)?.map(|store_file| store_file.owner);

@@ -147,24 +147,25 @@ async fn injected_bit_flips_are_ignored_and_other_damage_is_seen() {
     fixture.put(1).await;
     fixture.put(2).await;
     let position = fixture.inspect().records[&key(2)].position;
-    let before = whole_records(&*fixture.node.disk.durable_copy().mount()).unwrap();
+    let before = read_intact_records(&*fixture.node.disk.durable_copy().mount()).unwrap();
 
     // The inspector ignores an injected bit flip, but the replica counts as destroyed.
     fixture.node.disk.flip_bit("segments/00000000.seg", position.offset + 5000, 3).unwrap();
     assert_eq!(fixture.inspect().records[&key(2)].whole(), Some(checksum(2)));
-    let after = whole_records(&*fixture.node.disk.durable_copy().mount()).unwrap();
+    let after = read_intact_records(&*fixture.node.disk.durable_copy().mount()).unwrap();
     let mut destroyed = DestroyedCopies::default();
     assert_eq!(destroyed.record(NodeId(1), &before, &after), 1);
     assert!(destroyed.contains(NodeId(1), &key(2)));
 
+    // Damage both copies of the store's identity file.
     for path in ["STORE", "STORE.copy"] {
         fixture.node.disk.flip_bit(path, 20, 3).unwrap();
     }
     assert!(
-        whole_records(&*fixture.node.disk.durable_copy().mount()).unwrap().is_empty(),
+        read_intact_records(&*fixture.node.disk.durable_copy().mount()).unwrap().is_empty(),
         "a store without identity has lost everything"
     );
-    assert_eq!(whole_records(&fixture.node.disk.durable()).unwrap(), before);
+    assert_eq!(read_intact_records(&fixture.node.disk.durable()).unwrap(), before);
 
     // The inspector sees damage from an ordinary write.
     let file = fixture.node.disk.mount().open("segments/00000000.seg", false).unwrap();
@@ -312,6 +313,7 @@ async fn upload(user: &User, name: &str, bytes: Vec<u8>) -> AcknowledgedFile {
     AcknowledgedFile::of(0, &info)
 }
 
+/// A running cluster satisfies all invariants, which in turn detect a missing file or a wiped disk.
 #[tokio::test(start_paused = true)]
 async fn a_real_cluster_keeps_the_invariants_and_every_loss_is_noticed() {
     let mut world = SimWorld::new(7, WorldSettings::default(), Trace::new(None));
@@ -385,14 +387,14 @@ async fn a_real_cluster_keeps_the_invariants_and_every_loss_is_noticed() {
     // An emptied disk is a violation unless the simulator emptied it.
     let mut inspected_nodes = nodes(&cluster);
     let index = inspected_nodes.iter().position(|node| node.name.role == Role::Storage).unwrap();
-    let before = whole_records(&inspected_nodes[index].disk.durable()).unwrap();
+    let before = read_intact_records(&inspected_nodes[index].disk.durable()).unwrap();
     inspected_nodes[index].disk = SimDisk::new(Seed::new(0));
     let failure =
         invariants.check(&inspected_nodes, InspectionDepth::Changes, truth, &tally).unwrap_err();
     assert_eq!(failure.guarantee, "counted-copies-are-durable", "{failure}");
 
     let mut destroyed = DestroyedCopies::default();
-    assert!(destroyed.record(inspected_nodes[index].name.id, &before, &WholeRecords::new()) > 0);
+    assert!(destroyed.record(inspected_nodes[index].name.id, &before, &IntactRecords::new()) > 0);
     let truth = GroundTruth { destroyed: &destroyed, ..truth };
     invariants.check(&inspected_nodes, InspectionDepth::Changes, truth, &tally).unwrap();
 }

@@ -4,7 +4,7 @@ use super::{HALF_PPM, TestCluster};
 use crate::check::verdict::{AnyError, Verdict};
 use crate::cluster::NodeName;
 use crate::cluster::fault::FaultKind;
-use crate::cluster::inspect::{ByteLocation, locate_payload, whole_records};
+use crate::cluster::inspect::{ByteLocation, locate_payload, read_intact_records};
 use crate::world::disk::{Crash, SimDisk};
 use dfs_core::id::{BlobNumber, ChunkIndex};
 use dfs_engine::chunk_store::DIRECTORY;
@@ -58,7 +58,7 @@ impl TestCluster {
         damage: impl Fn(&SimDisk, &str, u64) -> io::Result<()>,
     ) -> Result<ByteLocation, AnyError> {
         let disk = self.machine(node)?.disk().clone();
-        let old_records = whole_records(&disk.durable())?;
+        let old_records = read_intact_records(&disk.durable())?;
 
         let ByteLocation { path, offset } = locate_payload(&disk, blob, index)?
             .ok_or_else(|| format!("{node} has no replica of chunk {blob}:{index}"))?;
@@ -69,7 +69,11 @@ impl TestCluster {
             kind.name(),
             format_args!("{node} chunk {blob}:{index} at {path} byte {offset}"),
         );
-        self.losses.record(node.id, &old_records, &whole_records(&*disk.durable_copy().mount())?);
+        self.losses.record(
+            node.id,
+            &old_records,
+            &read_intact_records(&*disk.durable_copy().mount())?,
+        );
         Ok(ByteLocation { path, offset })
     }
 
@@ -96,7 +100,7 @@ impl TestCluster {
         let disk = self.machine(node)?.disk().clone();
         let path = segment_path(number);
         self.trace.record("lost", format_args!("{node} {path} from byte {length:?}"));
-        let old_records = whole_records(&disk.durable())?;
+        let old_records = read_intact_records(&disk.durable())?;
 
         // Work on a copy of the disk, so that other active disk faults do not interfere.
         let disk_copy = disk.durable_copy();
@@ -112,7 +116,7 @@ impl TestCluster {
         mount.sync_directory(DIRECTORY)?;
 
         disk.restore(&disk_copy);
-        self.losses.record(node.id, &old_records, &whole_records(&*mount)?);
+        self.losses.record(node.id, &old_records, &read_intact_records(&*mount)?);
         Ok(())
     }
 }

@@ -7,7 +7,7 @@
 
 use super::TestCluster;
 use crate::check::verdict::{AnyError, Failure, Verdict};
-use crate::cluster::inspect::{ClusterView, whole_records};
+use crate::cluster::inspect::{ClusterView, read_intact_records};
 use dfs_client::Client;
 use dfs_core::health::Problem;
 use dfs_core::id::{NodeId, NodeName, Role};
@@ -29,9 +29,9 @@ pub const STATUS_IS_HONEST: &str = "status-is-honest";
 
 /// The delay before the first status request about a defect, and between later requests.
 const ASK_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum time for which consecutive summaries may hide a defect.
+/// Maximum time for which `status` may keep omitting a known defect.
 const HEALTHY_MAX: Duration = Duration::from_secs(20);
-/// Maximum time to wait for a summary. There may be no leader.
+/// Maximum time to wait for a `status` reply, which never comes if there is no leader.
 const SUMMARY_WAIT: Duration = Duration::from_millis(500);
 /// How late a backup may be, on top of two backup intervals.
 const BACKUP_LATE: Duration = Duration::from_secs(2 * 60);
@@ -147,7 +147,9 @@ struct DefectTimes {
 pub struct KnownDefects(Rc<RefCell<BTreeMap<Defect, DefectTimes>>>);
 
 impl KnownDefects {
-    /// Checks the leader's status summary against the defects that it should know by now.
+    /// Checks that the leader's `status` reports each defect that it has had time to notice.
+    ///
+    /// A defect is a problem that the simulator found on the disks, such as a lost chunk.
     ///
     /// # Errors
     /// The summary has hidden a defect for too long.
@@ -188,7 +190,7 @@ impl TestCluster {
         self.defects.clone()
     }
 
-    /// Updates the defects from the data that the invariants have just read.
+    /// Updates the list of problems that `status` must report, from the last inspection.
     pub(super) fn find_defects(&self) -> Verdict {
         let view = self.invariants.view();
         let mut tracked_defects = self.defects.0.borrow_mut();
@@ -306,7 +308,7 @@ impl TestCluster {
             for node in &chunk_info.holders {
                 if is_lost && !intact_records.contains_key(node) {
                     let disk = self.machine(NodeName::storage(*node))?.disk().durable_copy();
-                    intact_records.insert(*node, whole_records(&*disk.mount())?);
+                    intact_records.insert(*node, read_intact_records(&*disk.mount())?);
                 }
                 is_lost = is_lost && !intact_records[node].contains_key(&key);
             }

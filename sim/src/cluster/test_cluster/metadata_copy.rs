@@ -58,7 +58,7 @@ impl TestCluster {
             .iter()
             .filter(|fault| fault.node == node || fault.kind == FaultKind::Blackout);
         let original = self.cluster.member(node)?;
-        // The list already contains this fault.
+        // The list already contains the clone fault itself, so look for a second entry.
         let has_other_fault = faults.nth(1).is_some();
         if has_other_fault || !original.runs() || self.excused.contains(&node) {
             return Ok(());
@@ -134,7 +134,8 @@ impl TestCluster {
         let disk = self.machine(node)?.disk().clone();
         let Ok(file) = disk.mount().open(SNAPSHOT_FILE, false) else { return Ok(()) };
 
-        // Skip the start of the file. Its first frame holds the secret, which backups do not read.
+        // Skip the first quarter of the file. It starts with the cluster's secret, which backups do
+        // not read.
         let offset = self.random.within(file.length()? / 4..=file.length()? - 1);
         self.trace.record("rot", format_args!("{node} {SNAPSHOT_FILE} byte {offset}"));
         Ok(disk.flip_bit(SNAPSHOT_FILE, offset, FLIPPED_BIT)?)

@@ -3,7 +3,7 @@
 use super::TestCluster;
 use crate::check::invariant::Invariants;
 use crate::check::verdict::{Failure, Verdict};
-use crate::cluster::inspect::{WholeRecords, whole_records};
+use crate::cluster::inspect::{IntactRecords, read_intact_records};
 use crate::cluster::{Member, NodeName, User};
 use dfs_client::ClientError;
 use dfs_core::model::RecoveryAdmin;
@@ -49,19 +49,20 @@ impl TestCluster {
     }
 
     /// Returns the intact chunks of each storage node.
-    pub fn stored_chunks(&self) -> Result<Vec<WholeRecords>, Failure> {
+    pub fn stored_chunks(&self) -> Result<Vec<IntactRecords>, Failure> {
         self.cluster
             .storage
             .iter()
-            .map(|node| whole_records(&node.machine().disk().durable()))
+            .map(|node| read_intact_records(&node.machine().disk().durable()))
             .collect()
     }
 
     /// Resets the invariants after a recovery from older metadata.
     ///
-    /// That metadata may list surplus replicas that were deleted after
-    /// [`TestCluster::stored_chunks`] returned `old_chunks`. They count as destroyed.
-    pub fn forget_history(&mut self, old_chunks: &[WholeRecords]) -> Verdict {
+    /// `old_chunks` lists each storage node's replicas at the time of the recovered state. Replicas
+    /// that were deleted since then count as destroyed, because the recovered metadata may still
+    /// list them.
+    pub fn forget_history(&mut self, old_chunks: &[IntactRecords]) -> Verdict {
         let new_chunks = self.stored_chunks()?;
         for ((node, old_records), new_records) in
             self.cluster.storage.iter().zip(old_chunks).zip(new_chunks)

@@ -40,7 +40,7 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Injects a fault for which [`FaultKind::affects_users`] is true.
+    /// Slows down a node or a user by narrowing its link, starving it of CPU, or suspending it.
     pub(super) fn slow_down(&mut self, Fault { kind, node, .. }: Fault) -> Verdict {
         match kind {
             FaultKind::NarrowLink => {
@@ -64,7 +64,7 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Undoes [`TestCluster::slow_down`].
+    /// Restores the normal speed of a node or a user after a narrow link, starvation or a pause.
     pub(super) fn speed_up(&self, Fault { kind, node, .. }: Fault) -> Verdict {
         let (address, process) = self.address_and_process(node)?;
 

@@ -112,6 +112,7 @@ mod tests {
         log.append(&SweepEntry { summary: other, repetition: None }).unwrap();
         drop(log);
 
+        // Append the start of a line, as an interrupted write would leave it.
         let text = std::fs::read_to_string(&path).unwrap();
         std::fs::write(&path, format!("{text}{}", &text[..40])).unwrap();
 

@@ -65,7 +65,8 @@ impl FromStr for SeedRange {
 
 /// True if `seed` must run twice. Selects `percent` percent of all seeds, spread evenly.
 pub fn is_repeated(seed: u64, percent: u8) -> bool {
-    // Select each seed at which the rounded-down number of repeats goes up.
+    // `n * percent / 100` of the first `n` seeds are repeated. Select a seed if it raises that
+    // count.
     let repeats_below = |seed: u128| seed * u128::from(percent) / 100;
     repeats_below(u128::from(seed) + 1) > repeats_below(u128::from(seed))
 }

@@ -180,6 +180,8 @@ mod tests {
             total.exit_code()
         };
 
+        // Add increasingly bad results. Liveness exits with 3, determinism and crashes with 4, and
+        // correctness with 1.
         let codes =
             [None, Some("liveness"), Some("determinism"), Some("crash"), Some("correctness")]
                 .map(&mut code_after);

@@ -62,7 +62,8 @@ impl Files {
     pub async fn add(&mut self, client: &Client, random: &mut Random) -> Verdict {
         let seed = random.number();
         let length = random.within((1 << 20) + 1..=1_400_000);
-        // Zero is invalid and gives `None`. While coding is on, the file then becomes one stripe.
+        // A size of zero gives `None`, which selects the default. With erasure coding on, the
+        // default makes the file a single stripe.
         let chunk_size =
             ChunkSize::try_from([0_u64, 64 << 10, 128 << 10, 256 << 10][random.index(4)]).ok();
         let directory = [VERSIONED, "files"][random.index(2)];
@@ -183,6 +184,8 @@ fn parity_shard(stripe: &[u8], chunk_bytes: usize, row: u8) -> Vec<u8> {
     let mut parity = vec![0; stripe.len().min(chunk_bytes)];
 
     for (column, data) in (0_u8..).zip(stripe.chunks(chunk_bytes)) {
+        // The matrix entry is 1 / (x + y) with x = 4 + row and y = column. Addition in GF(2⁸) is
+        // XOR.
         let denominator = (4 + row) ^ column;
         let coefficient = (0..=255)
             .find(|factor| multiply(*factor, denominator) == 1)

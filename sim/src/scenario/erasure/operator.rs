@@ -18,7 +18,7 @@ const IS_HONEST: &str = "stripes-are-judged-by-margin";
 /// Name of the guarantee that the shards of a lost host are rebuilt on the other hosts.
 const GETS_TEMPORARY_REPLICAS: &str = "lost-hosts-get-stand-ins";
 
-/// The operations that can run between two periods. Each entry is equally likely.
+/// The operator actions that can follow a period of faults. Duplicates make an action more likely.
 const OPERATIONS: [&str; 13] = [
     "switch",
     "switch",
@@ -181,7 +181,7 @@ impl ErasureRun {
         }
 
         self.cluster.recover_all().await?;
-        self.cluster.until_whole(&self.users[0]).await.map(drop)
+        self.cluster.until_healthy(&self.users[0]).await.map(drop)
     }
 
     /// Replaces disks with empty ones. Repair must rebuild the shards that were on them.
@@ -193,7 +193,7 @@ impl ErasureRun {
         self.read_with_new_client().await?;
 
         self.cluster.recover_all().await?;
-        self.cluster.until_whole(&self.users[0]).await?;
+        self.cluster.until_healthy(&self.users[0]).await?;
         self.settle().await?;
         self.verify(0).await
     }
@@ -316,7 +316,7 @@ impl ErasureRun {
         self.read_with_new_client().await?;
 
         self.cluster.recover_all().await?;
-        self.cluster.until_whole(&self.users[0]).await.map(drop)
+        self.cluster.until_healthy(&self.users[0]).await.map(drop)
     }
 
     /// Recovers the metadata from a backup that was taken before or during a conversion.
@@ -335,8 +335,8 @@ impl ErasureRun {
         let survivor = self.cluster.cluster.names()[0];
         replace_metadata(&mut self.cluster, judge, survivor, Some(&backup), &stored_chunks).await?;
 
-        // Wait for the inventories, because the recovered metadata lacks the replicas that were
-        // made after the backup.
+        // Wait until the storage nodes have reported their chunks, because the recovered metadata
+        // lacks the replicas that were made after the backup.
         self.settle().await?;
         self.read_with_new_client().await
     }

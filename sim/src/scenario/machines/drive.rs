@@ -1,7 +1,7 @@
 //! A data disk of a simulated machine.
 
 use crate::check::verdict::Failure;
-use crate::cluster::inspect::{WholeRecords, whole_records};
+use crate::cluster::inspect::{IntactRecords, read_intact_records};
 use crate::world::Machine;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -33,12 +33,12 @@ pub struct Release {
     /// The command that released the disk.
     pub by: String,
     /// The chunks that were on the disk when it was released.
-    pub records: WholeRecords,
+    pub records: IntactRecords,
 }
 
 impl Drive {
     /// Returns the intact, durable chunks on the disk.
-    pub fn records(&self) -> Result<WholeRecords, Failure> {
-        whole_records(&self.machine.lock().disk().durable())
+    pub fn records(&self) -> Result<IntactRecords, Failure> {
+        read_intact_records(&self.machine.lock().disk().durable())
     }
 }

@@ -64,6 +64,7 @@ pub struct ServiceProcess {
 struct ProcessGuard(Arc<Mutex<Machine>>);
 
 impl ProcessGuard {
+    /// Boots `machine`. Returns its resources, and a guard that kills it when dropped.
     fn new(machine: Arc<Mutex<Machine>>) -> (MachineResources, ProcessGuard) {
         let resources = machine.lock().boot();
         (resources, ProcessGuard(machine))
@@ -139,6 +140,7 @@ impl Host {
 
     /// Switches the machine on again after a power cut.
     pub fn restore_power(&self) {
+        // First apply the power cut to the disks, which may lose unsynced data.
         for drive in &self.system.state.lock().drives {
             drive.machine.lock().crash(Crash::Power, || {});
         }

@@ -97,7 +97,7 @@ impl<'o> Operator<'o> {
         sleep(Duration::from_millis(self.up_to(limit.as_millis() as u64))).await;
     }
 
-    /// Lets the user write for a while.
+    /// Lets the background user write files for eight seconds, so that the disks get data.
     async fn fill(&self) {
         self.is_busy.set(true);
         sleep(Duration::from_secs(8)).await;
@@ -278,6 +278,8 @@ impl<'o> Operator<'o> {
         member.recover_metadata(RecoverySource::Own, Default::default(), Some(admin)).await?;
         member.start().await?;
         sleep(DEAD_AFTER).await;
+        // After a recovery, the cluster waits for each storage node's list of revoked keys. Stop
+        // waiting for the offline nodes.
         client.admin().skip_revocation_lists(client.admin().admission_waits().await?.lists).await?;
 
         disk.set_broken(self.chance(500_000));

@@ -36,7 +36,9 @@ impl StoredFiles {
         StoredFiles { names: RefCell::default(), abandoned_blobs: RefCell::default(), tally }
     }
 
-    /// Writes files while the operator `is_busy`. Returns only if a name is invalid.
+    /// Keeps uploading small files whenever `is_busy` is set, half of them with a single replica.
+    ///
+    /// Never returns in normal operation.
     pub async fn write(&self, user: &User, mut random: Random, is_busy: &Cell<bool>) -> Verdict {
         for number in 0..u64::MAX {
             sleep(Duration::from_millis(random.within(1..=PAUSE_MS_MAX))).await;
@@ -68,6 +70,8 @@ impl StoredFiles {
     }
 
     /// Fails if a released disk received a new chunk, or if a file is only on released disks.
+    ///
+    /// A disk is *released* once a command has declared it safe to wipe.
     pub fn check(&self, hosts: &[Host]) -> Verdict {
         let mut kept_blobs = BTreeSet::new();
         let mut released_blobs = BTreeMap::new();

@@ -97,7 +97,7 @@ impl SimSystem {
         output.ok_or_else(|| ErrorKind::NotFound.into())
     }
 
-    /// Applies a change to the files, with a crash point before it and one after it.
+    /// Applies a change to the files. The scheduled power cut may strike just before or after it.
     fn step(
         &self,
         path: &Path,
@@ -125,6 +125,7 @@ impl SimSystem {
 }
 
 impl System for SimSystem {
+    /// Reads a file. `/proc/self/mounts` is generated from the simulated disks.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         if path != Path::new("/proc/self/mounts") {
             return self.with_files(path, |files| files.get(path).cloned());
@@ -218,10 +219,13 @@ impl System for SimSystem {
         Ok(())
     }
 
+    /// Stands in for changing a directory's owner. Owners are not simulated, but the power may
+    /// fail.
     fn give(&self, directory: &Path, _: Owner) -> io::Result<()> {
         self.step(directory, |_| Some(()))
     }
 
+    /// Reports a disk's condition at once. The disk counts as working if its label is readable.
     fn probe(
         &self,
         directory: PathBuf,

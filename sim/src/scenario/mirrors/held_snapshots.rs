@@ -9,6 +9,7 @@ use dfs_client::{RoundLimits, TargetOptions};
 use dfs_core::limit::MIRROR_SNAPSHOTS_MAX;
 use dfs_core::wire::metadata::{MirrorRefusal, SnapshotAction};
 
+/// Checks that a resync fails while held snapshots fill the source's limit, and succeeds later.
 pub async fn play(world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
     let (source, mut source_cluster) = Site::start(world, "a.", 1, 1).await?;

@@ -16,6 +16,7 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::time::sleep;
 
+/// Checks that a stalled mirror process does no harm when another one overtakes it.
 pub async fn play(world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
     let (source, mut source_cluster) = Site::start(world, "a.", 1, 1).await?;
@@ -44,7 +45,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         outcome
     };
 
-    // Ignore the late runner's result: it is refused, because the target has a checkpoint by then.
+    // Ignore machine 2's result. It is refused, because machine 1 has copied a snapshot by then.
     let (_, first_round) = tokio::join!(biased; round(2), first_round);
     first_round?;
 
@@ -53,6 +54,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         .map_err(|error| Failure::liveness(CATCHES_UP, format!("after a late run: {error}")))?;
     world.tally().checked(CATCHES_UP, 1);
 
+    // Stall a promotion of the target at each of its steps in turn.
     let mut steps = 1;
     while overtake_promotion(&direction, steps).await? {
         world.tally().checked(CATCHES_UP, 1);
@@ -62,7 +64,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     site::end(source, target, source_cluster, target_cluster, tasks_before).await
 }
 
-/// Stalls a promotion after `steps` polls, and runs a round meanwhile.
+/// Stalls the target's promotion after `steps` polls, and runs a mirror round meanwhile.
 ///
 /// The promotion must still report that the source is not demoted. Returns false if it finished
 /// before the stall.

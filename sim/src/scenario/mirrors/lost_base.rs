@@ -10,6 +10,7 @@ use crate::world::SimWorld;
 use dfs_client::{MirrorError, RoundLimits, TargetOptions};
 use dfs_core::wire::metadata::SnapshotAction;
 
+/// Checks that a mirror stops if the source loses the last common snapshot, until a resync.
 pub async fn play(world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
     let (source, mut source_cluster) = Site::start(world, "a.", 1, 1).await?;

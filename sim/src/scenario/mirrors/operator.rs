@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 
 /// Name of the guarantee that a site refuses writes after a demotion or a recovery.
 const ONE_SITE_WRITES: &str = "one-site-writes";
-/// The operations that can run between two periods. Each entry is equally likely.
+/// The operator actions that can follow a period of faults. Duplicates make an action more likely.
 const OPERATIONS: [&str; 10] = [
     "switch",
     "switch",
@@ -75,7 +75,7 @@ impl MirrorRun<'_> {
         }
     }
 
-    /// Changes the source, and starts a round that usually times out unfinished.
+    /// Changes the source, and starts a mirror round with a timeout that usually interrupts it.
     async fn begin_round(&mut self) {
         self.write_some(self.direction.source).await;
 
@@ -103,7 +103,7 @@ impl MirrorRun<'_> {
             .require(&Contents::of(source, None).await?, KEEPS_WRITES)?)
     }
 
-    /// Forces a promotion during a round, writes at both sites, and fails back.
+    /// Promotes the target by force in mid-sync, writes at both sites, and reverses the mirror.
     async fn survive_disaster(&mut self) -> Verdict {
         let Direction { source, target, .. } = self.direction;
         if target.role().await?.base().is_none() {
@@ -189,7 +189,9 @@ impl MirrorRun<'_> {
             .require(&old_contents, KEEPS_WRITES)?)
     }
 
-    /// Deletes the source snapshot that an open round is copying.
+    /// Deletes the source snapshot that is being copied, and checks that the mirror catches up.
+    ///
+    /// Nothing is deleted if no round is unfinished, or if the target is only rolling back.
     async fn lose_goal(&mut self) -> Verdict {
         self.begin_round().await;
 
@@ -206,7 +208,7 @@ impl MirrorRun<'_> {
         self.catch_up().await
     }
 
-    /// Deletes the source snapshot that the target's checkpoint was copied from.
+    /// Deletes the source's copy of the last common snapshot, and checks that a resync recovers.
     async fn lose_base(&mut self) -> Verdict {
         self.begin_round().await;
 
@@ -280,7 +282,9 @@ impl MirrorRun<'_> {
         self.catch_up().await
     }
 
-    /// Replaces a site's metadata with a backup. The site must then be read-only.
+    /// Replaces a site's metadata with a backup.
+    ///
+    /// The site must then be read-only, and report that an operator has to confirm its mirror role.
     async fn recover(&mut self, side: Side, backup: &[u8]) -> Verdict {
         let (site, cluster) = match side {
             Side::Source => (self.direction.source, &mut self.clusters.source),
@@ -305,7 +309,7 @@ impl MirrorRun<'_> {
         }
     }
 
-    /// Recovers one site from a backup that lacks some rounds.
+    /// Recovers one site from a backup that predates the latest syncs, and resumes the mirror.
     async fn recover_site(&mut self) -> Verdict {
         let side = [Side::Source, Side::Target][self.random.index(2)];
         let site = if side == Side::Source { self.direction.source } else { self.direction.target };
@@ -388,16 +392,17 @@ impl MirrorRun<'_> {
             .await
             .map_err(|failure| failure.error)?;
         let digests = inode_trace.and_then(|inode_trace| inode_trace.digests);
-        let facts = SetMirroredFacts { inode, attributes, extended, digests, is_kept: true };
+        let restore_metadata =
+            SetMirroredFacts { inode, attributes, extended, digests, is_kept: true };
 
-        // Send both inside a round, because the target is otherwise read-only.
+        // Open a mirror round around both requests, because the target is otherwise read-only.
         user.ask(&Once { key: new_key().await?, request: step(RoundStep::Restore) })
             .await
             .map_err(|failure| failure.error)?;
         user.ask(&Once { key: new_key().await?, request: zeros })
             .await
             .map_err(|failure| failure.error)?;
-        user.ask(&Once { key: new_key().await?, request: facts })
+        user.ask(&Once { key: new_key().await?, request: restore_metadata })
             .await
             .map_err(|failure| failure.error)?;
         Ok(user

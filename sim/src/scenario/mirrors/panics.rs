@@ -14,8 +14,8 @@ pub const MIRROR_TASKS: &[TaskName] = &[TaskName::MirrorRunner];
 
 /// Maximum time until `status` shows a panic.
 ///
-/// This is shorter than the leader's timeout for a silent runner, which the restarted runner must
-/// not wait for.
+/// This is half of the leader's timeout for a silent mirror process, so the restarted process must
+/// report the panic without waiting for that timeout.
 const SHOWN_WITHIN: Duration = Duration::from_millis(MIRROR_SILENCE_MS / 2);
 /// The pause between two checks. It is shorter than the pause before a restart.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -25,7 +25,7 @@ const CHANGES: usize = 10;
 const STEPS_MAX: u64 = 60;
 
 impl MirrorRun<'_> {
-    /// Checks that `status` shows a panic, and that the same process then catches up.
+    /// Makes the mirror's task panic, and checks that `status` shows it and the mirror recovers.
     pub(super) async fn survive_panics(&mut self) -> Verdict {
         let MirrorRun { direction, clusters, random, journal, limits, link, .. } = self;
         let cluster = &clusters.source;

@@ -78,7 +78,7 @@ impl Site {
         let seeds = cluster.metadata.iter().map(|member| member.destination().address).collect();
         let nodes = cluster.members().map(|member| member.machine().address()).collect();
         let cluster = TestCluster::new(world, cluster, &users);
-        cluster.until_whole(&users[0]).await?;
+        cluster.until_healthy(&users[0]).await?;
 
         let root =
             users[0].client().tree().make_directory(FileName::new(ROOT)?, FileTime(1)).await?.inode;
@@ -190,7 +190,7 @@ impl<'s> Direction<'s> {
         Ok(Direction { source, target, source_key, target_key })
     }
 
-    /// Returns the world of the machine that runs the service.
+    /// Returns the simulated environment of the machine that runs the mirror service.
     pub fn service_world(&self) -> &World {
         self.target.users[1].world()
     }

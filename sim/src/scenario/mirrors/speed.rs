@@ -24,6 +24,7 @@ const FILES_PER_SECOND_MIN: f64 = 500.0;
 const SMALL_FILES: u64 = 4000;
 const LAG_MAX: Duration = Duration::from_secs(120);
 
+/// Checks a mirror's throughput, small-file rate and lag over a round trip of 80 ms.
 pub async fn play(world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
     let limits = RoundLimits::default();
@@ -55,7 +56,8 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let request = UploadRequest::new(FileName::new(format!("{ROOT}/large"))?, FileTime(1));
     source.admin().upload(Content::new(1, 2 * limits.piece_bytes).source(), request).await?;
 
-    // Measure the time between two commits. Each further piece of a larger file would take as long.
+    // The mirror commits a large file in pieces. The time between two commits gives its steady
+    // throughput.
     let commit_time = async |pieces| {
         while progress.bytes.load(Ordering::Relaxed) < pieces * limits.piece_bytes {
             sleep(Duration::from_millis(1)).await;

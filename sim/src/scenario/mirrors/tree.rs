@@ -86,13 +86,13 @@ impl Contents {
                 .filter(|(_, other)| other.inode == file.inode)
                 .map(|(name, _)| name)
                 .collect();
-            let facts = format!(
+            let file_details = format!(
                 ", {} links {names:?}, {} bytes {:?}",
                 file.links,
                 bytes.len(),
                 Digest::of(&bytes)
             );
-            descriptions.entry(path.clone()).or_default().push_str(&facts);
+            descriptions.entry(path.clone()).or_default().push_str(&file_details);
         }
 
         Ok(Contents(descriptions))

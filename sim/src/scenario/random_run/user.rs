@@ -63,9 +63,10 @@ pub(super) async fn run_user(
             user.compose(random.pick(&own_names), &mut random).await?;
         }
 
+        // Send forged tokens, placements and replica proofs, all of which must be refused.
         if random.chance(ATTACK_PPM) {
             user.attack(shared_name).await?;
-            user.stretch_placement(&mut random).await?;
+            user.forge_placements(&mut random).await?;
             user.invent_small_files(&mut random).await?;
         }
 

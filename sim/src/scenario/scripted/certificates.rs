@@ -40,6 +40,7 @@ async fn set_up(stage: &Stage<'_>) {
     stage.upload("first", kib(300)).await;
 }
 
+/// Certificates renew themselves for three years, even on nodes that are off for six months.
 async fn three_years(stage: &Stage<'_>) {
     set_up(stage).await;
 
@@ -51,7 +52,7 @@ async fn three_years(stage: &Stage<'_>) {
     for node in offline_nodes {
         stage.recover(node).await;
     }
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     for year in 2..=3 {
         // Start further outages at different ages of the certificates.
@@ -62,11 +63,14 @@ async fn three_years(stage: &Stage<'_>) {
         // Restart all nodes, because open connections would hide an invalid certificate.
         stage.blackout().await;
         stage.recover_all().await;
-        stage.until_whole().await;
+        stage.until_healthy().await;
         stage.upload(&format!("later-{year}"), kib(100)).await;
     }
 }
 
+/// Nodes whose certificates expired while they were off can rejoin.
+///
+/// A metadata node renews its own certificate, but a storage node needs the root key.
 async fn off_for_a_year(stage: &Stage<'_>) {
     set_up(stage).await;
 
@@ -79,19 +83,21 @@ async fn off_for_a_year(stage: &Stage<'_>) {
     stage.expect_health_for(seconds(20), Storage(1), &[Health::Dead]).await;
     stage.renew_with_root(Storage(1)).await;
 
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.until_renewed().await;
 }
 
+/// A certificate that was renewed while the clock was 200 days ahead still works afterwards.
 async fn renewed_ahead(stage: &Stage<'_>) {
     set_up(stage).await;
     stage.renew_with_clock_ahead(Follower, 200).await;
 
     stage.blackout().await;
     stage.recover_all().await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 }
 
+/// The certificate issuer is replaced twice during uploads, and offline nodes can still rejoin.
 async fn rotation(stage: &Stage<'_>) {
     set_up(stage).await;
     stage.inject(PowerCut, Storage(1)).await;
@@ -106,10 +112,11 @@ async fn rotation(stage: &Stage<'_>) {
     }
 
     stage.recover_all().await;
-    stage.within(seconds(20)).until_whole().await;
+    stage.within(seconds(20)).until_healthy().await;
     stage.until_renewed().await;
 }
 
+/// A follower that was offline while the issuer was replaced can still form a majority.
 async fn rotation_missed(stage: &Stage<'_>) {
     set_up(stage).await;
 
@@ -124,9 +131,10 @@ async fn rotation_missed(stage: &Stage<'_>) {
     stage.read_back("first").await;
 }
 
+/// The issuer can be replaced again after restoring a backup that predates the last rotation.
 async fn rotation_lost(stage: &Stage<'_>) {
     set_up(stage).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     let backup = stage.read_backup().await;
 
     stage.rotate_issuer().await;

@@ -19,16 +19,19 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// One user floods the cluster with requests. All succeed, and a second user is still served.
 async fn many_at_once(stage: &Stage<'_>) {
     stage.upload("warm", kib(60)).await;
 
+    // During 400 concurrent uploads, each of user 2's eight uploads must finish within 4 s.
     let uploads = stage.upload_flood("flood", 400, kib(60)).spawn();
     stage.wait(milliseconds(100)).await;
     stage.by_user(2).upload_one_by_one("calm", 8, kib(60), seconds(4), seconds(4)).await;
     uploads.within(seconds(60)).await;
 
-    // Check that few uploads switched nodes: clients must not mistake a busy node for a hung one.
-    stage.expect_settled("flood", 3).await;
+    // At most 3% of the uploads may have switched nodes: clients must not mistake a busy node for a
+    // hung one.
+    stage.expect_failover_percent_at_most("flood", 3).await;
     stage.upload_one_by_one("after", 4, kib(60), seconds(1), seconds(1)).await;
 
     let reads = stage.read_flood("warm", 500).spawn();
@@ -37,18 +40,18 @@ async fn many_at_once(stage: &Stage<'_>) {
     reads.within(seconds(60)).await;
 }
 
+/// A writer waits for storage nodes that are at their request limit, instead of abandoning them.
 async fn writer_waits_its_turn(stage: &Stage<'_>) {
     stage.upload("warm", kib(60)).await;
 
-    // Hang the disks, so that the writes of two users hold all permits.
+    // Hang the disks, so that 80 uploads from each of two users occupy all request slots.
     stage.inject(HungSync, AllStorage).await;
     let floods = [1, 2]
         .map(|user| stage.by_user(user).upload_flood(&format!("flood-{user}"), 80, kib(1)).spawn());
     stage.wait(milliseconds(500)).await;
 
-    // The third user must wait instead of switching nodes. It has no other transfer, so only
-    // keep-alives show that a primary is alive. Its two chunks start together, so neither can
-    // reveal a faster node.
+    // The third user must wait instead of switching nodes. Only keep-alives tell it that the nodes
+    // are alive: it has no other transfer, and both of its chunks stall at the same time.
     let upload = stage.by_user(3).upload("calm/a", kib(128)).spawn();
     stage.wait(seconds(2)).await;
     stage.recover(AllStorage).await;
@@ -57,5 +60,5 @@ async fn writer_waits_its_turn(stage: &Stage<'_>) {
     for flood in floods {
         flood.await;
     }
-    stage.expect_settled("calm", 0).await;
+    stage.expect_failover_percent_at_most("calm", 0).await;
 }

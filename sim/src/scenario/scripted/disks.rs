@@ -47,6 +47,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// Nodes rebuild damaged key-value stores from the Raft log or from their chunk files.
 async fn damaged_stores(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.inject(DamagedStores, AllMetadata).await;
@@ -61,12 +62,13 @@ async fn damaged_stores(stage: &Stage<'_>) {
 
     stage.inject(DamagedStores, AllStorage).await;
     stage.recover(AllStorage).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.read_back("a").await;
     stage.read_back("b").await;
 }
 
+/// No file is lost when a storage node returns with an older image of its disk.
 async fn older_disk(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
@@ -78,7 +80,7 @@ async fn older_disk(stage: &Stage<'_>) {
     // Roll the disk back to before `b` was written.
     stage.inject(OlderDisk, Storage(1)).await;
     stage.recover(Storage(1)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("b").await;
 
     stage.inject(PowerCut, Storage(2)).await;
@@ -92,6 +94,7 @@ async fn older_disk(stage: &Stage<'_>) {
 const FAULT_DELAYS: [(&str, u64); 8] =
     [("a", 2), ("b", 5), ("c", 8), ("d", 11), ("e", 15), ("f", 20), ("g", 30), ("h", 50)];
 
+/// Uploads survive a storage node's power cut at various moments.
 async fn power_lost(stage: &Stage<'_>) {
     for (name, delay_ms) in FAULT_DELAYS {
         upload_despite_power_cut(stage, name, kib(130), delay_ms).await;
@@ -111,10 +114,11 @@ async fn upload_despite_power_cut(
     upload.await;
 
     stage.recover(Storage(1)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back(name).await;
 }
 
+/// An existing file survives cluster-wide power cuts during uploads and deletes of other files.
 async fn power_lost_everywhere(stage: &Stage<'_>) {
     stage.upload("kept", kib(300)).await;
 
@@ -124,22 +128,24 @@ async fn power_lost_everywhere(stage: &Stage<'_>) {
         stage.blackout().await;
         stage.recover_all().await;
         upload.ended().await;
-        stage.until_whole().await;
+        stage.until_healthy().await;
 
         let delete = stage.delete(name).spawn();
         stage.wait(milliseconds(delay_ms / 4)).await;
         stage.blackout().await;
         stage.recover_all().await;
         delete.ended().await;
-        stage.until_whole().await;
+        stage.until_healthy().await;
 
         stage.read_back("kept").await;
     }
 }
 
+/// Uploads still get three replicas while one of four storage nodes has a full disk.
 async fn full_disk(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
 
+    // Fill the disk of the first node that holds chunk 0.
     let node = stage.inject(FullDisk, Holder("before", 0, 0)).await;
     stage.wait(seconds(5)).await;
 
@@ -152,6 +158,7 @@ async fn full_disk(stage: &Stage<'_>) {
     stage.upload("b", kib(300)).await;
 }
 
+/// With all disks full, uploads of data are refused, but reads, deletes and empty files work.
 async fn full_disks(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
 
@@ -170,6 +177,7 @@ async fn full_disks(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// A wiped storage node whose disk is full rejoins the cluster once it has free space.
 async fn full_before_it_joins(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
 
@@ -180,45 +188,51 @@ async fn full_before_it_joins(stage: &Stage<'_>) {
     stage.read_back("before").await;
 
     stage.recover(Storage(4)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.upload("a", kib(300)).await;
     stage.read_back("a").await;
 }
 
+/// A storage node whose fsync fails exits with the reason, and no file is lost.
 async fn failed_sync(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
 
+    // Break the disk of the first node that holds chunk 0.
     let node = stage.inject(FailingSync, Holder("before", 0, 0)).await;
     stage.upload("a", kib(300)).await;
 
     // Upload enough files that one reaches the failing node: each uses only three of the four.
     stage.upload_many("many", 12, 100).await;
-    stage.expect_end(node, "the disk failed; the store takes no more work").await;
+    stage.expect_exit(node, "the disk failed; the store takes no more work").await;
     stage.read_back("a").await;
 
     stage.recover(node).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("before").await;
 }
 
+/// After a restart, a node does not treat data whose fsync failed as durable.
 async fn failed_sync_forgotten(stage: &Stage<'_>) {
     stage.upload("before", kib(100)).await;
 
     stage.inject(FailingSync, Storage(2)).await;
     stage.upload("a", kib(500)).await;
-    stage.expect_end(Storage(2), "the disk failed; the store takes no more work").await;
+    stage.expect_exit(Storage(2), "the disk failed; the store takes no more work").await;
 
     // A crash keeps the page cache, so the data whose fsync failed may still look intact.
     stage.inject(Crash, Storage(2)).await;
     stage.recover(Storage(2)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.inject(PowerCut, Storage(2)).await;
     stage.recover(Storage(2)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("a").await;
 }
 
+/// A follower keeps its Raft log if it applied an entry that a failed fsync then lost.
+///
+/// `churn` adds log entries. The log number would change if the node had to start a new log.
 async fn log_behind_the_state(stage: &Stage<'_>) {
     stage.churn("churn", 16).await;
 
@@ -229,30 +243,31 @@ async fn log_behind_the_state(stage: &Stage<'_>) {
         let log_number = stage.log_number(follower).await;
         stage.inject(FailingSync, follower).await;
         stage.churn("churn", 4).await;
-        stage.expect_end(follower, "the Raft engine stopped").await;
+        stage.expect_exit(follower, "the Raft engine stopped").await;
 
         stage.recover(follower).await;
         stage.churn("churn", 4).await;
 
         stage.inject(PowerCut, follower).await;
         stage.recover(follower).await;
-        stage.until_whole().await;
+        stage.until_healthy().await;
         stage.expect_log_number(follower, log_number).await;
     }
 }
 
+/// A metadata node whose log cannot be synced exits, and the others keep serving.
 async fn failed_log(stage: &Stage<'_>) {
     stage.upload("before", kib(100)).await;
 
     let follower = stage.inject(FailingSync, Follower).await;
     stage.upload("a", kib(100)).await;
-    stage.expect_end(follower, "the Raft engine stopped").await;
+    stage.expect_exit(follower, "the Raft engine stopped").await;
     stage.recover(follower).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     let old_leader = stage.inject(FailingSync, Leader).await;
     stage.upload("b", kib(100)).await;
-    stage.expect_end(old_leader, "the Raft engine stopped").await;
+    stage.expect_exit(old_leader, "the Raft engine stopped").await;
 
     stage.read_back("before").await;
     stage.read_back("a").await;

@@ -34,6 +34,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// A file stays readable while the first, and then the second, holder of its chunk 0 crashes.
 async fn replica_down(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
@@ -45,6 +46,7 @@ async fn replica_down(stage: &Stage<'_>) {
     stage.within(seconds(10)).read_back("a").await;
 }
 
+/// Slow disks and bad links delay a read only for a bounded time.
 async fn replica_slow(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
@@ -58,6 +60,7 @@ async fn replica_slow(stage: &Stage<'_>) {
     stage.within(seconds(30)).read_back("a").await;
 }
 
+/// Reads return the right bytes although replicas of chunks 0 and 1 have flipped bits.
 async fn replica_corrupt(stage: &Stage<'_>) {
     stage.upload("a", kib(200)).await;
     stage.expect_copies("a", 3).await;
@@ -73,6 +76,9 @@ async fn replica_corrupt(stage: &Stage<'_>) {
     stage.within(seconds(5)).read_back("a").await;
 }
 
+/// Range reads return exactly the right bytes despite corrupt replicas and crashed nodes.
+///
+/// `read_range` takes the first and last byte, and `flip_bit` takes a chunk index.
 async fn range_of_rotten_copies(stage: &Stage<'_>) {
     let end = mib(2) + kib(3);
     stage.upload("a", end).await;
@@ -96,6 +102,7 @@ async fn range_of_rotten_copies(stage: &Stage<'_>) {
     stage.read_range("a", end - 1, end - 1).await;
 }
 
+/// An interrupted download resumes despite faults, and never mixes the bytes of two files.
 async fn cut_off_download(stage: &Stage<'_>) {
     stage.upload("a", mib(2) + 5).await;
     stage.expect_copies("a", 3).await;
@@ -117,6 +124,7 @@ async fn cut_off_download(stage: &Stage<'_>) {
     stage.resume_read("a", beginning).await;
 }
 
+/// A download finishes although two of its three replicas lose power meanwhile.
 async fn replica_dies(stage: &Stage<'_>) {
     stage.upload("a", mib(3)).await;
     stage.expect_copies("a", 3).await;
@@ -129,6 +137,7 @@ async fn replica_dies(stage: &Stage<'_>) {
     read.within(seconds(15)).await;
 }
 
+/// A download finishes although a storage node hangs meanwhile.
 async fn replica_hangs(stage: &Stage<'_>) {
     stage.upload("a", mib(3)).await;
     stage.expect_copies("a", 3).await;
@@ -140,6 +149,7 @@ async fn replica_hangs(stage: &Stage<'_>) {
     stage.within(seconds(15)).read_back("a").await;
 }
 
+/// One faulty storage node barely delays a read, whatever its fault is.
 async fn one_bad_node(stage: &Stage<'_>) {
     stage.upload("a", kib(700)).await;
     stage.expect_copies("a", 3).await;
@@ -173,6 +183,7 @@ async fn one_bad_node(stage: &Stage<'_>) {
     }
 }
 
+/// With all storage nodes down, the read error names the unreadable chunk (blob 1, index 0).
 async fn no_replica(stage: &Stage<'_>) {
     stage.upload("a", kib(200)).await;
     stage.expect_copies("a", 3).await;
@@ -184,6 +195,7 @@ async fn no_replica(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Any one of three replicas is enough to read a file.
 async fn one_replica_left(stage: &Stage<'_>) {
     stage.upload("a", kib(500)).await;
     stage.expect_copies("a", 3).await;

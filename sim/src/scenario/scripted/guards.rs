@@ -53,6 +53,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// A download that pauses for 30 minutes finishes, although its tokens expire after 15.
 async fn expired_tokens(stage: &Stage<'_>) {
     stage.change_settings(&[(TokenLifetimeMs, 15 * 60 * 1000)]).await;
     stage.upload("a", mib(3)).await;
@@ -62,6 +63,7 @@ async fn expired_tokens(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Storage nodes that cannot reach the metadata keep serving beyond the lifetime of a token.
 async fn cut_off_for_long(stage: &Stage<'_>) {
     stage.change_settings(&[(TokenLifetimeMs, 15 * 60 * 1000)]).await;
     stage.upload("a", mib(3)).await;
@@ -74,10 +76,11 @@ async fn cut_off_for_long(stage: &Stage<'_>) {
     read.await;
 
     stage.recover_all().await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("a").await;
 }
 
+/// Storage nodes that restart while the metadata is down still serve a paused download.
 async fn restart_without_metadata(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.expect_copies("a", 3).await;
@@ -90,18 +93,22 @@ async fn restart_without_metadata(stage: &Stage<'_>) {
     read.await;
 }
 
+/// The metadata stops counting the replicas of a node that returns with an empty disk.
+///
+/// The invariants detect a stale replica. The script only requires the other two.
 async fn empty_store(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
 
     stage.inject(EmptyDisk, Storage(1)).await;
     stage.recover(Storage(1)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.expect_copies("a", 2).await;
     stage.read_back("a").await;
 }
 
+/// Replicas that are wiped during an upload do not count towards its write quorum.
 async fn store_lost_meanwhile(stage: &Stage<'_>) {
     stage.inject(Crash, Storage(3)).await;
     stage.expect_health(Storage(3), Health::Suspect).await;
@@ -117,6 +124,7 @@ async fn store_lost_meanwhile(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// A new leader accepts uploads before it has received a heartbeat from any storage node.
 async fn unheard_nodes(stage: &Stage<'_>) {
     stage.wait(seconds(40)).await;
 
@@ -128,25 +136,29 @@ async fn unheard_nodes(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// If all replicas of a chunk are corrupt, a read fails instead of returning wrong bytes.
 async fn damaged_everywhere(stage: &Stage<'_>) {
     stage.upload("a", kib(64)).await;
     stage.expect_copies("a", 3).await;
 
     stage.flip_bit("a", 0, AllStorage).await;
     stage.read("a").refused("the node's copy of this chunk is damaged").await;
+    // Delete the file, because the final checks read every remaining file.
     stage.delete("a").await;
 }
 
+/// A slow node receives its replicas soon after the upload is acknowledged.
 async fn late_copies(stage: &Stage<'_>) {
     stage.inject(SlowLink, Storage(2)).await;
     stage.upload("a", mib(2)).await;
     stage.recover(Storage(2)).await;
 
-    // Use a time limit that is too short for repair, so that pending replication must make the
+    // Allow too little time for the leader's repair, so that the upload's primary must deliver the
     // replicas.
     stage.within(seconds(10)).expect_copies("a", 3).await;
 }
 
+/// The uncommitted log entries of a partitioned leader are replaced after a new election.
 async fn overruled(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
 
@@ -161,13 +173,14 @@ async fn overruled(stage: &Stage<'_>) {
 
     stage.expect_other_leader(old_leader).await;
     stage.recover(old_leader).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     // Grow the log beyond the entries that were replaced.
     stage.upload_many("later", 12, 10).await;
     stage.read_back("warm").await;
 }
 
+/// A chunk that is torn by a power cut during its fsync is not counted as a replica.
 async fn torn_records(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
 
@@ -180,11 +193,12 @@ async fn torn_records(stage: &Stage<'_>) {
         upload.await;
 
         stage.recover(Storage(1)).await;
-        stage.until_whole().await;
+        stage.until_healthy().await;
         stage.read_back(name).await;
     }
 }
 
+/// After a restart, a node finds the chunks that follow an unfinished one in a segment file.
 async fn hole_in_a_segment(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
 
@@ -202,10 +216,11 @@ async fn hole_in_a_segment(stage: &Stage<'_>) {
 
     stage.inject(PowerCut, AllStorage).await;
     stage.recover(AllStorage).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("behind").await;
 }
 
+/// A power cut just after a checkpoint of the chunk index loses no replica.
 async fn checkpoint(stage: &Stage<'_>) {
     for name in ["a", "b", "c"] {
         // Restart the nodes, so that their checkpoints ten seconds later fall within the upload.
@@ -229,6 +244,7 @@ async fn checkpoint(stage: &Stage<'_>) {
     }
 }
 
+/// A retried delete does not remove a newer file with the same name.
 async fn repeated_deletion(stage: &Stage<'_>) {
     stage.upload("warm", 1).await;
     let leader = stage.leader().await;
@@ -270,8 +286,9 @@ async fn receipt_for_another_leader(stage: &Stage<'_>) {
 
     stage.inject(PowerCut, Leader).await;
     stage.recover_all().await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
+    // The returned node keeps its replica, so the late one makes four.
     stage.expect_copies("a", 4).await;
     stage.read_back("a").await;
 }

@@ -19,7 +19,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         ),
         scripted("leader-without-peers", 3, 4, leader_without_peers)
             .shows("A leader that only storage nodes and clients can reach steps down (37)."),
-        scripted("leader-stands-still", 1, 4, leader_stands_still).shows(
+        scripted("leader-stands-still", 1, 4, leader_paused).shows(
             "A leader that was paused for a minute does not report all nodes dead (36, 37).",
         ),
         scripted("metadata-away", 3, 3, metadata_away).shows(
@@ -47,6 +47,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// A silent storage node becomes Suspect after 10 s and Dead after 30 s, and can come back.
 async fn silent_node(stage: &Stage<'_>) {
     let node = Storage(2);
     stage.upload("a", kib(300)).await;
@@ -64,6 +65,7 @@ async fn silent_node(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// A storage node is reported as slow only while its disk is slower than those of its peers.
 async fn slow_node(stage: &Stage<'_>) {
     stage.upload_many("before", 60, kib(64)).await;
     stage.wait(seconds(6)).await;
@@ -84,6 +86,7 @@ async fn slow_node(stage: &Stage<'_>) {
 /// A new leader reports a node as Unknown until the node has sent a heartbeat.
 pub(super) const NOT_SUSPECTED: &[Health] = &[Health::Alive, Health::Unknown];
 
+/// A change of leader does not make healthy storage nodes look suspect or dead.
 async fn new_leader(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
@@ -100,6 +103,7 @@ async fn new_leader(stage: &Stage<'_>) {
     stage.expect_copies("a", 3).await;
 }
 
+/// The cluster keeps working when the leader is cut off from only the other metadata nodes.
 async fn leader_without_peers(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
@@ -111,12 +115,13 @@ async fn leader_without_peers(stage: &Stage<'_>) {
     stage.expect_copies("b", 3).await;
 
     stage.recover_all().await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("a").await;
     stage.read_back("b").await;
 }
 
-async fn leader_stands_still(stage: &Stage<'_>) {
+/// A leader that was paused for a minute does not blame the silence on the storage nodes.
+async fn leader_paused(stage: &Stage<'_>) {
     // Keep the file off node 4, so that a needless repair would show up as a replica there.
     stage.inject(Crash, Storage(4)).await;
     stage.expect_health(Storage(4), Health::Suspect).await;
@@ -124,7 +129,7 @@ async fn leader_stands_still(stage: &Stage<'_>) {
     stage.expect_copies("a", 3).await;
 
     stage.recover(Storage(4)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.wait(seconds(31)).await;
 
     // Unplug one node, so that none of its heartbeats are queued when the leader resumes.
@@ -139,6 +144,7 @@ async fn leader_stands_still(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// After a minute without metadata nodes, no storage node is suspected and no replica is lost.
 async fn metadata_away(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
@@ -153,6 +159,7 @@ async fn metadata_away(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Files that are written while nodes are still joining keep at least two replicas.
 async fn first_seconds(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.upload("b", 1).await;
@@ -164,6 +171,7 @@ async fn first_seconds(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// A rolling restart loses no replica.
 async fn restarted_in_turn(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
@@ -177,6 +185,7 @@ async fn restarted_in_turn(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// No replica is lost when the whole cluster is stopped, or loses power.
 async fn cluster_restarted(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
@@ -186,18 +195,19 @@ async fn cluster_restarted(stage: &Stage<'_>) {
     stage.wait(seconds(60)).await;
     stage.recover(AllMetadata).await;
     stage.recover(AllStorage).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.expect_copies("a", 3).await;
     stage.read_back("a").await;
 
     stage.blackout().await;
     stage.wait(seconds(60)).await;
     stage.recover_all().await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.expect_copies("a", 3).await;
     stage.read_back("a").await;
 }
 
+/// The replicas of a node that was declared dead are used again after it returns.
 async fn back_from_the_dead(stage: &Stage<'_>) {
     stage.upload("a", kib(500)).await;
     stage.expect_copies("a", 3).await;
@@ -215,6 +225,10 @@ async fn back_from_the_dead(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// The status stays available and accurate while nodes fail.
+///
+/// The cluster has three metadata and five storage nodes, and the file has 96 chunks.
+/// `chunks_below` counts the under-replicated chunks.
 async fn status_in_trouble(stage: &Stage<'_>) {
     stage.upload("a", mib(6)).await;
     stage.expect_copies("a", 3).await;
@@ -225,7 +239,7 @@ async fn status_in_trouble(stage: &Stage<'_>) {
     let one_is_down = |status: &ClusterSummary| status.metadata_responding == 2;
     stage.within(seconds(5)).expect_status("a metadata node does not respond", one_is_down).await;
     stage.recover(follower).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.inject(PowerCut, Storage(1)).await;
     let one_is_suspect = |status: &ClusterSummary| {
@@ -250,6 +264,8 @@ async fn status_in_trouble(stage: &Stage<'_>) {
 
     stage.inject(PowerCut, Storage(2)).await;
     stage.inject(PowerCut, Leader).await;
+    // `listened` is false until the new leader has received heartbeats for long enough to know the
+    // dead nodes.
     let is_still_counting = |status: &ClusterSummary| !status.repair.listened;
     stage
         .expect_status_for(
@@ -262,7 +278,7 @@ async fn status_in_trouble(stage: &Stage<'_>) {
     stage.expect_repaired("a", 3, Storage(2)).await;
 
     stage.recover_all().await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.expect_status("no chunk lacks copies", is_fully_replicated).await;
 
     stage.inject(Crash, AllStorage).await;
@@ -274,13 +290,15 @@ async fn status_in_trouble(stage: &Stage<'_>) {
     stage.expect_status("no node has a copy", all_are_unavailable).await;
 
     stage.recover(AllStorage).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.expect_status("no chunk lacks copies", is_fully_replicated).await;
     stage.read_back("a").await;
 }
 
 /// True if the leader has checked all groups of chunks, and every chunk has enough replicas.
 fn is_fully_replicated(status: &ClusterSummary) -> bool {
+    // The leader must know which nodes are dead (`listened`), and have finished a full scan
+    // (`swept`).
     let repair = &status.repair;
     repair.listened && repair.swept.is_some() && !repair.more && repair.chunks_below == 0
 }

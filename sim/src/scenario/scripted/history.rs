@@ -34,6 +34,9 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// A metadata node that is rolled back to an old disk image deletes no chunk of a newer file.
+///
+/// It runs for 40 minutes with settings that free unused chunks as soon as possible.
 async fn old_copy(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.upload("a", kib(300)).await;
@@ -41,6 +44,7 @@ async fn old_copy(stage: &Stage<'_>) {
     stage.expect_events(&["the metadata was recovered"]).await;
 }
 
+/// Three metadata nodes that are rolled back together stop serving. Node 2 then recovers a backup.
 async fn old_copy_of_all(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.restore_old_metadata(Metadata(2), Duration::ZERO).await;
@@ -49,23 +53,26 @@ async fn old_copy_of_all(stage: &Stage<'_>) {
 /// Saves the metadata disk, and then recovers the metadata with a clock that is a day ahead.
 async fn recover_ahead(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.inject(Crash, Metadata(1)).await;
     stage.snapshot(Metadata(1)).await;
     stage.recover_metadata_ahead(Metadata(1), DAY).await;
     stage.recover(Metadata(1)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 }
 
+/// Storage nodes accept a second metadata recovery, although the first had a clock that was ahead.
 async fn clock_ahead(stage: &Stage<'_>) {
     recover_ahead(stage).await;
+    // Roll the metadata disk back, and recover from it with the correct clock.
     stage.lose_history(OlderDisk, Metadata(1)).await;
     stage.recover(Metadata(1)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("a").await;
 }
 
+/// A metadata recovery that the storage nodes refuse is reported, and another one fixes it.
 async fn without_storage(stage: &Stage<'_>) {
     recover_ahead(stage).await;
 
@@ -85,15 +92,17 @@ async fn without_storage(stage: &Stage<'_>) {
     // Another recovery, with the storage nodes online, fixes the problem.
     stage.lose_history(Crash, Metadata(1)).await;
     stage.recover(Metadata(1)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("a").await;
 }
 
+/// The status shows the chunks of a file that a recovery lost, and an operator can discard them.
 async fn discarded(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.recover_older_backup(Metadata(2)).await;
     stage.wait(minutes(22)).await;
 
+    // The lost file has three replicas of 10,000 bytes.
     let is_shown = |status: &ClusterSummary| {
         status
             .problems
@@ -103,6 +112,7 @@ async fn discarded(stage: &Stage<'_>) {
     stage.expect_status("the lost file is shown", is_shown).await;
 
     stage.discard_unknown_chunks().await;
-    stage.expect_stored(AllStorage, 1).await;
+    // Each node keeps only the chunk of the one file that the backup has.
+    stage.expect_chunk_count(AllStorage, 1).await;
     stage.expect_status("nothing is unknown", |status| status.unknown_chunks == 0).await;
 }

@@ -51,6 +51,7 @@ fn has_problem(status: &ClusterSummary, kind: &str) -> bool {
     status.problems.iter().any(|problem| problem.kind().name() == kind)
 }
 
+/// Files that are written while one host is down and one is slow survive the loss of the third.
 async fn host_lost(stage: &Stage<'_>) {
     stage.inject(PowerCut, Host(3)).await;
     stage.inject(SlowLink, Host(2)).await;
@@ -67,9 +68,12 @@ async fn host_lost(stage: &Stage<'_>) {
     }
 }
 
+/// Repair waits for a host that is offline for four minutes, but not for six.
+///
+/// Host 4 has the storage nodes 7 and 8.
 async fn host_reboots(stage: &Stage<'_>) {
     stage.upload_many("file", 20, 100).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.inject(PowerCut, Host(4)).await;
     stage.wait(minutes(4)).await;
@@ -103,9 +107,10 @@ async fn host_reboots(stage: &Stage<'_>) {
     stage.expect_status("the host is repaired", is_repaired).await;
 }
 
+/// With two of four hosts offline, repair does not wait to copy chunks that have one replica left.
 async fn two_hosts_away(stage: &Stage<'_>) {
     stage.upload_many("file", 20, 100).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.inject(PowerCut, Host(3)).await;
     stage.inject(PowerCut, Host(4)).await;
@@ -117,6 +122,7 @@ async fn two_hosts_away(stage: &Stage<'_>) {
     stage.expect_status("the last copies are copied", is_safe).await;
 }
 
+/// With one of three hosts left, uploads are refused unless a setting allows a single host.
 async fn one_host_left(stage: &Stage<'_>) {
     stage.inject(Unplug, Host(3)).await;
     stage.inject(StallingDisk, Host(2)).await;
@@ -138,6 +144,7 @@ async fn one_host_left(stage: &Stage<'_>) {
     stage.expect_status("the setting is a warning", warns).await;
 }
 
+/// Uploads are refused once only one of three zones is left. Each zone has two nodes.
 async fn one_zone_left(stage: &Stage<'_>) {
     for node in 1..=6 {
         stage.move_to_zone(Storage(node), node.div_ceil(2)).await;
@@ -153,6 +160,7 @@ async fn one_zone_left(stage: &Stage<'_>) {
     stage.upload("d", kib(300)).refused("needs 2 zones").await;
 }
 
+/// A cluster on a single host works, and reports its lack of redundancy only as a notice.
 async fn single_host(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     let is_only_notice = |status: &ClusterSummary| {
@@ -162,6 +170,7 @@ async fn single_host(stage: &Stage<'_>) {
     stage.expect_status("the host is only a notice", is_only_notice).await;
 }
 
+/// Shortly after one of three hosts dies, repair puts no extra replicas on the other two.
 async fn host_dead(stage: &Stage<'_>) {
     stage.change_settings(&[(HostRepairDelayMs, 0)]).await;
     stage.upload("a", kib(300)).await;
@@ -173,6 +182,7 @@ async fn host_dead(stage: &Stage<'_>) {
     stage.wait(minutes(2)).await;
 
     stage.expect_copies_at_most("b", 2).await;
+    // The two files have five chunks each.
     let repair_waits = |status: &ClusterSummary| {
         status.repair.held_back.get(&WaitReason::HostAwaited) == Some(&10)
     };
@@ -182,6 +192,7 @@ async fn host_dead(stage: &Stage<'_>) {
     stage.expect_copies("b", 3).await;
 }
 
+/// Metadata backups are on different hosts, so the loss of one host leaves two of them.
 async fn backups_spread(stage: &Stage<'_>) {
     stage.change_settings(&[(BackupIntervalMs, 20_000)]).await;
     stage.wait(minutes(3)).await;
@@ -191,6 +202,7 @@ async fn backups_spread(stage: &Stage<'_>) {
     stage.expect_status("two backups are left", |status| status.backups == 2).await;
 }
 
+/// With three replicas on three disks, the two small disks limit the usable space.
 async fn unequal_disks(stage: &Stage<'_>) {
     for (node, bytes) in [(1, mib(700)), (2, mib(700)), (3, mib(4096))] {
         stage.leave_space(Storage(node), bytes).await;
@@ -205,8 +217,9 @@ async fn unequal_disks(stage: &Stage<'_>) {
     stage.expect_status("two disks limit the space", is_limited).await;
 }
 
+/// A cluster grows from one disk to three hosts without failing an upload.
 async fn growth(stage: &Stage<'_>) {
     stage.rotate_issuer().await;
-    stage.found_with_one_disk().await;
+    stage.init_with_one_disk().await;
     stage.grow_during_uploads().await;
 }

@@ -24,6 +24,7 @@ const BYTES: u64 = mib(6);
 /// At least an eighth of the file was durable when the first upload was interrupted.
 const RESENT_BYTES_MAX: u64 = BYTES / 8 * 7;
 
+/// An upload that is abandoned after 400 ms resumes without sending everything again.
 async fn interrupted_upload(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
 
@@ -38,6 +39,7 @@ async fn interrupted_upload(stage: &Stage<'_>) {
     stage.read_back("b").await;
 }
 
+/// An abandoned upload resumes even if a storage node lost power during or after it.
 async fn interrupted_by_a_power_cut(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
 
@@ -49,16 +51,17 @@ async fn interrupted_by_a_power_cut(stage: &Stage<'_>) {
     stage.read_back("a").await;
 
     stage.recover(Storage(1)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.abandon_upload("b", BYTES, milliseconds(400)).ended().await;
     stage.inject(PowerCut, Storage(2)).await;
     stage.recover(Storage(2)).await;
     stage.upload_again("b", RESENT_BYTES_MAX).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("b").await;
 }
 
+/// An abandoned upload resumes under a new metadata leader.
 async fn interrupted_by_a_new_leader(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
 
@@ -69,7 +72,7 @@ async fn interrupted_by_a_new_leader(stage: &Stage<'_>) {
     stage.read_back("a").await;
 
     stage.recover(old_leader).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     let upload = stage.abandon_upload("b", BYTES, milliseconds(400)).spawn();
     stage.wait(milliseconds(200)).await;
@@ -78,6 +81,6 @@ async fn interrupted_by_a_new_leader(stage: &Stage<'_>) {
     stage.upload_again("b", RESENT_BYTES_MAX).await;
 
     stage.recover(old_leader).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("b").await;
 }

@@ -86,10 +86,14 @@ async fn open_twice<'s>(stage: &Stage<'s>) -> [Program<'s>; 2] {
     programs
 }
 
+/// Programs in two mounts increment counters under locks, and no increment is lost.
 async fn locked_counters(stage: &Stage<'_>) {
     stage.increment_counters(minutes(3)).await;
 }
 
+/// A program that has lost its lock can change nothing until it closes the file.
+///
+/// The `1` in each call is a file descriptor. The holder's mount runs on `User(1)`.
 async fn holder_paused(stage: &Stage<'_>) {
     let [mut holder, mut rival] = open_twice(stage).await;
     let mut bystander = holder.spawn();
@@ -143,6 +147,9 @@ async fn holder_paused(stage: &Stage<'_>) {
     stage.execute(&mut holder, [Unlink(journal())]).await;
 }
 
+/// A mount regains its locks after its session expired, if no one else locked or changed the file.
+///
+/// Both programs have `file` open as descriptor 1. The holder's mount runs on `User(1)`.
 async fn locks_return(stage: &Stage<'_>) {
     let [mut holder, mut rival] = open_twice(stage).await;
     stage.lock(&holder, 1, RECORD).await;
@@ -195,6 +202,9 @@ enum LossCause {
     SyncFails,
 }
 
+/// After each [`LossCause`], an expired lock stays lost and its former holder's writes fail.
+///
+/// Both programs have `file` open as descriptor 1. The holder's mount runs on `User(1)`.
 async fn locks_stay_lost(stage: &Stage<'_>) {
     let [mut holder, mut rival] = open_twice(stage).await;
     let causes = [
@@ -252,6 +262,9 @@ async fn locks_stay_lost(stage: &Stage<'_>) {
     }
 }
 
+/// A lost lock stays lost, even if the program locks or unlocks before its mount notices.
+///
+/// Both programs have `file`, which contains `old`, open as descriptor 1.
 async fn lost_unnoticed(stage: &Stage<'_>) {
     let [mut holder, mut observer] = open_twice(stage).await;
 
@@ -287,6 +300,9 @@ async fn lost_unnoticed(stage: &Stage<'_>) {
     stage.expect_text(&mut observer, ReadFile("file".into()), "old").await;
 }
 
+/// A write that fails because its lock was lost is invisible to other programs in the same mount.
+///
+/// `file` contains `old`. The numbers 1 to 3 in the calls are file descriptors.
 async fn lost_during_write(stage: &Stage<'_>) {
     let [mut old_holder, _] = open_twice(stage).await;
     let mut new_holder = old_holder.spawn();
@@ -298,7 +314,7 @@ async fn lost_during_write(stage: &Stage<'_>) {
         .await;
 
     // Vary the delay, so that the mount notices the end of its session before, during or after the
-    // write, which first asks for space.
+    // write. The write takes a while, because it first asks the cluster for space.
     for delay_us in (0..40).map(|step| step * 250) {
         stage.execute(&mut old_holder, [Open(2, "file".into(), Access::UPDATE)]).await;
         stage.lock(&old_holder, 2, RECORD).await;
@@ -319,6 +335,9 @@ async fn lost_during_write(stage: &Stage<'_>) {
     }
 }
 
+/// The next holder of a lock reads the previous holder's writes, although it had cached the file.
+///
+/// The programs run in different mounts, and have the file open as descriptor 1.
 async fn hands_over(stage: &Stage<'_>) {
     let [mut writer, mut reader] = open_twice(stage).await;
 
@@ -339,6 +358,7 @@ async fn hands_over(stage: &Stage<'_>) {
     }
 }
 
+/// Two mounts that both create the name `lock` (as descriptor 1) lock the same file.
 async fn new_file_locked(stage: &Stage<'_>) {
     let [mut first, mut second] = stage.start_programs().await;
     for program in [&mut first, &mut second] {
@@ -358,6 +378,7 @@ async fn new_file_locked(stage: &Stage<'_>) {
     stage.fail_to_lock(&newcomer, 1, FLOCK, Errno::AGAIN).await;
 }
 
+/// Only one mount at a time can create a name with `O_EXCL`, even if it writes nothing.
 async fn created_exclusively(stage: &Stage<'_>) {
     let [mut first, mut second] = stage.start_programs().await;
     let create = || Open(1, "lock".into(), Access(Access::CREATE.0 | libc::O_EXCL));
@@ -370,6 +391,7 @@ async fn created_exclusively(stage: &Stage<'_>) {
     }
 }
 
+/// Two mounts that create the same log append to one file, if the second user may write it.
 async fn log_created_twice(stage: &Stage<'_>) {
     let [mut first, mut second] = stage.start_programs().await;
     let append = |text: &'static str| [Write(1, 0, text.into()), Close(1)];
@@ -396,6 +418,9 @@ async fn log_created_twice(stage: &Stage<'_>) {
     }
 }
 
+/// A lock request that is interrupted or arrives late leaves no lock behind.
+///
+/// The programs run in different mounts, and have the file open as descriptor 1.
 async fn late_lock(stage: &Stage<'_>) {
     let [waiter, rival] = open_twice(stage).await;
     stage.repeat_lock_after_unlock("shared/file").await;
@@ -412,6 +437,9 @@ async fn late_lock(stage: &Stage<'_>) {
     stage.lock(&rival, 1, &FLOCK.waiting(seconds(5))).await;
 }
 
+/// Recovering the metadata from a backup ends all locks, and invalidates the mounts' caches.
+///
+/// Both holders start with `file`, which contains `old`, open as descriptor 1.
 async fn recovery_ends_locks(stage: &Stage<'_>) {
     let [mut old_holder, mut new_holder] = open_twice(stage).await;
     let mut reader = old_holder.spawn();
@@ -447,6 +475,9 @@ async fn recovery_ends_locks(stage: &Stage<'_>) {
     stage.expect_text(&mut reader, Read(2, 0..3), "old").await;
 }
 
+/// An open file survives its unlink, a purge from the trash, and the expiry of its session.
+///
+/// Its chunks are freed once it is closed.
 async fn unlinked_while_open(stage: &Stage<'_>) {
     let [mut holder, mut remote_program] = stage.start_programs().await;
     let files = [(1, "here"), (2, "there")];
@@ -461,8 +492,8 @@ async fn unlinked_while_open(stage: &Stage<'_>) {
     stage.purge("shared/here").await;
     stage.purge("shared/there").await;
 
-    // Let the session expire just before the purge takes effect. The mount must hold the files
-    // again in its new session.
+    // Let the session expire just before the purge takes effect. The mount must register the open
+    // files again in its new session.
     stage.wait(seconds(25)).await;
     stage.inject(Pause, User(1)).await;
     stage.wait(seconds(45)).await;
@@ -479,9 +510,12 @@ async fn unlinked_while_open(stage: &Stage<'_>) {
 
     stage.execute(&mut holder, [Close(1), Close(2)]).await;
     stage.wait(minutes(4)).await;
-    stage.expect_stored(AllStorage, 0).await;
+    stage.expect_chunk_count(AllStorage, 0).await;
 }
 
+/// A file that another mount changes keeps its inode and locks, and open readers see the change.
+///
+/// The reader and the editor have the file open as descriptor 1.
 async fn edited_while_open(stage: &Stage<'_>) {
     let [mut reader, mut editor] = open_twice(stage).await;
     let mut newcomer = reader.spawn();
@@ -505,6 +539,9 @@ async fn edited_while_open(stage: &Stage<'_>) {
     }
 }
 
+/// A lock survives the leader's crash, and a minute without any metadata node.
+///
+/// Both programs have the file open as descriptor 1. `INTR` means that the rival's wait timed out.
 async fn outlive_leaders(stage: &Stage<'_>) {
     let [mut holder, rival] = open_twice(stage).await;
     stage.lock(&holder, 1, FLOCK).await;
@@ -518,6 +555,9 @@ async fn outlive_leaders(stage: &Stage<'_>) {
     }
 }
 
+/// The locks of a killed mount are released after 20 to 30 s.
+///
+/// Both programs have the file open as descriptor 1. `INTR` means that the rival's wait timed out.
 async fn dead_mount_unlocks(stage: &Stage<'_>) {
     let [holder, rival] = open_twice(stage).await;
     stage.lock(&holder, 1, FLOCK).await;
@@ -530,6 +570,7 @@ async fn dead_mount_unlocks(stage: &Stage<'_>) {
     stage.lock(&rival, 1, RECORD).await;
 }
 
+/// Each uncontended lock or unlock of an open file (descriptor 1) costs one request.
 async fn uncontended_lock(stage: &Stage<'_>) {
     let [program, _] = open_twice(stage).await;
 

@@ -53,23 +53,25 @@ async fn expect_second_process(stage: &Stage<'_>) {
     stage.expect_status("a metadata node runs twice", is_reported).await;
 }
 
+/// A follower whose disk was rolled back discards its Raft log, and rejoins with a new one.
 async fn old_follower(stage: &Stage<'_>) {
     let [_, victim, other_follower] = roles(stage).await;
     stage.snapshot(victim).await;
     stage.upload_many("acknowledged", 5, 10).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     let log_number = stage.log_number(victim).await;
     stage.inject(OlderDisk, victim).await;
     stage.recover(victim).await;
     stage.within(seconds(3)).expect_new_log(victim, log_number).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     // Crash the other follower, so that the quorum needs the node that rejoined.
     stage.inject(Crash, other_follower).await;
     stage.upload("later", kib(100)).within(seconds(5)).await;
 }
 
+/// A leader whose disk was rolled back rejoins the quorum, and no file is lost.
 async fn old_leader(stage: &Stage<'_>) {
     let [leader, follower, _] = roles(stage).await;
     stage.snapshot(leader).await;
@@ -77,12 +79,13 @@ async fn old_leader(stage: &Stage<'_>) {
 
     stage.inject(OlderDisk, leader).await;
     stage.recover(leader).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.inject(Crash, follower).await;
     stage.upload("later", kib(100)).await;
 }
 
+/// After all nodes restart, a rolled-back node does not help to elect one that lacks entries.
 async fn old_copy_after_blackout(stage: &Stage<'_>) {
     let [leader, victim, stale_follower] = roles(stage).await;
     stage.snapshot(victim).await;
@@ -98,10 +101,11 @@ async fn old_copy_after_blackout(stage: &Stage<'_>) {
     stage.wait(milliseconds(700)).await;
 
     stage.recover(leader).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("acknowledged/4").await;
 }
 
+/// A clone of a running follower is reported, and the original keeps its vote and its Raft log.
 async fn clone_of_follower(stage: &Stage<'_>) {
     let [_, original, other_follower] = roles(stage).await;
     let log_number = stage.log_number(original).await;
@@ -116,6 +120,7 @@ async fn clone_of_follower(stage: &Stage<'_>) {
     stage.expect_log_number(original, log_number).await;
 }
 
+/// A clone of the leader is reported, and the original keeps its Raft log.
 async fn clone_of_leader(stage: &Stage<'_>) {
     let leader = stage.leader().await;
     let log_number = stage.log_number(leader).await;
@@ -129,6 +134,7 @@ async fn clone_of_leader(stage: &Stage<'_>) {
     stage.expect_log_number(leader, log_number).await;
 }
 
+/// A metadata node that returns after a clone has replaced it must discard its Raft log.
 async fn clone_comes_first(stage: &Stage<'_>) {
     let [_, original, _] = roles(stage).await;
     let log_number = stage.log_number(original).await;

@@ -44,6 +44,7 @@ async fn expect_hung_disk(stage: &Stage<'_>) {
     stage.upload("b", kib(100)).within(seconds(2)).await;
 }
 
+/// A leader whose fsync hangs is replaced, and the status reports its disk.
 async fn hung_leader(stage: &Stage<'_>) {
     let [leader, ..] = roles(stage).await;
     stage.inject(HungSync, leader).await;
@@ -53,9 +54,10 @@ async fn hung_leader(stage: &Stage<'_>) {
     expect_hung_disk(stage).await;
 
     stage.recover(leader).await;
-    stage.within(seconds(10)).until_whole().await;
+    stage.within(seconds(10)).until_healthy().await;
 }
 
+/// The status reports a follower whose fsync hangs.
 async fn hung_follower(stage: &Stage<'_>) {
     stage.inject(HungSync, Follower).await;
     stage.upload("a", kib(100)).await;
@@ -64,7 +66,8 @@ async fn hung_follower(stage: &Stage<'_>) {
 
 /// Leaves a follower's log stuck for two minutes.
 ///
-/// The script needs no assertion, because `status-is-honest` is checked after each step.
+/// The script needs no assertion: after each step, the simulator checks that `status` reports the
+/// stuck log.
 async fn stuck_log(stage: &Stage<'_>) {
     stage.inject(HungSync, Follower).await;
     stage.upload("a", kib(100)).await;
@@ -73,6 +76,7 @@ async fn stuck_log(stage: &Stage<'_>) {
     }
 }
 
+/// A leader whose fsync is slow, but does not hang, stays the leader.
 async fn slow_disks(stage: &Stage<'_>) {
     let leader = stage.leader().await;
     stage.inject(SlowSync, leader).await;
@@ -86,7 +90,9 @@ async fn slow_disks(stage: &Stage<'_>) {
     uploads.await;
 }
 
+/// Metadata backups continue after every node's Raft snapshot file is corrupted.
 async fn rotten_backups(stage: &Stage<'_>) {
+    // Write enough log entries to trigger a Raft snapshot.
     stage.churn("churn", 72).await;
     stage.inject(RottenSnapshot, AllMetadata).await;
 
@@ -99,11 +105,13 @@ async fn rotten_backups(stage: &Stage<'_>) {
         .await;
 }
 
+/// A wiped metadata node can rejoin after every node's Raft snapshot file is corrupted.
 async fn rotten_joins(stage: &Stage<'_>) {
+    // Write enough log entries to trigger a Raft snapshot.
     stage.churn("churn", 72).await;
     stage.inject(RottenSnapshot, AllMetadata).await;
 
     let follower = stage.inject(EmptyDisk, Follower).await;
     stage.recover(follower).await;
-    stage.within(seconds(15)).until_whole().await;
+    stage.within(seconds(15)).until_healthy().await;
 }

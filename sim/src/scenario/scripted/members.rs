@@ -40,6 +40,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// All metadata disks are wiped in turn while files are created and deleted. Nothing is lost.
 async fn disks_replaced(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
 
@@ -47,13 +48,14 @@ async fn disks_replaced(stage: &Stage<'_>) {
     for node in [2, 3, 1] {
         stage.inject(EmptyDisk, Metadata(node)).await;
         stage.recover(Metadata(node)).await;
-        stage.until_whole().await;
+        stage.until_healthy().await;
     }
     churn.within(seconds(120)).await;
 
     stage.read_back("a").await;
 }
 
+/// A metadata node with a wiped disk does not help to elect a node that lacks entries.
 async fn empty_disk_votes_not(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
 
@@ -68,10 +70,11 @@ async fn empty_disk_votes_not(stage: &Stage<'_>) {
     stage.wait(seconds(10)).await;
 
     stage.recover(Metadata(1)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("many/4").await;
 }
 
+/// Files that only metadata node 1 still has survive when the other two nodes restart first.
 async fn members_agree(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
 
@@ -85,7 +88,7 @@ async fn members_agree(stage: &Stage<'_>) {
     stage.wait(seconds(5)).await;
 
     stage.recover(Metadata(1)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.upload_many("after", 5, 10).await;
 
     // Each new leader must have all files.
@@ -95,30 +98,32 @@ async fn members_agree(stage: &Stage<'_>) {
         stage.read_back("window/4").await;
         stage.read_back("after/4").await;
         stage.recover(old_leader).await;
-        stage.until_whole().await;
+        stage.until_healthy().await;
     }
 }
 
+/// A metadata node's old disk returns after it was replaced, and no file is lost.
 async fn old_disk_returns(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.snapshot(Metadata(2)).await;
 
     stage.inject(EmptyDisk, Metadata(2)).await;
     stage.recover(Metadata(2)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.upload("b", kib(100)).await;
 
     stage.inject(OlderDisk, Metadata(2)).await;
     stage.recover(Metadata(2)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.inject(PowerCut, Metadata(1)).await;
     stage.read_back("b").await;
 }
 
+/// The cluster is recovered from one metadata disk, and the returning old majority does no harm.
 async fn recovered(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     for node in [2, 3] {
         stage.snapshot(Metadata(node)).await;
@@ -131,14 +136,15 @@ async fn recovered(stage: &Stage<'_>) {
     stage.read_back("a").await;
     stage.upload("b", kib(300)).await;
 
-    // The old majority returns with its old disks, and must exit.
+    // The other two nodes return with their old disks, and must exit. `excuse` tells the checks to
+    // allow that.
     for node in [2, 3] {
         stage.inject(OlderDisk, Metadata(node)).await;
         stage.recover(Metadata(node)).await;
         stage.excuse(Metadata(node)).await;
     }
     for node in [2, 3] {
-        stage.expect_end(Metadata(node), "recovered without this node").await;
+        stage.expect_exit(Metadata(node), "recovered without this node").await;
     }
     stage.read_back("b").await;
 
@@ -147,27 +153,28 @@ async fn recovered(stage: &Stage<'_>) {
         stage.inject(EmptyDisk, Metadata(node)).await;
         stage.recover(Metadata(node)).await;
     }
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.inject(Crash, Metadata(1)).await;
     stage.read_back("a").await;
     stage.read_back("b").await;
 }
 
+/// Peers and clients find metadata nodes that restart at new addresses.
 async fn metadata_moves(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
 
     for node in [1, 2, 3] {
         stage.inject(NewAddress, Metadata(node)).await;
         stage.recover(Metadata(node)).await;
-        stage.until_whole().await;
+        stage.until_healthy().await;
 
         // Force an election, because clients learn new member addresses when they search for a
         // leader.
         let old_leader = stage.inject(Crash, Leader).await;
         stage.upload(&format!("moved/{node}"), kib(100)).await;
         stage.recover(old_leader).await;
-        stage.until_whole().await;
+        stage.until_healthy().await;
         stage.read_back("a").await;
     }
 
@@ -176,6 +183,7 @@ async fn metadata_moves(stage: &Stage<'_>) {
     stage.recover(old_leader).await;
 }
 
+/// While the metadata disks are nearly full, uploads are refused, but reads and deletes work.
 async fn disks_full(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.upload("b", kib(100)).await;
@@ -197,6 +205,7 @@ async fn disks_full(stage: &Stage<'_>) {
     stage.upload("d", kib(100)).await;
 }
 
+/// Metadata nodes elect a leader even if each fsync takes up to a second.
 async fn slow_elections(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.inject(SlowSync, AllMetadata).await;

@@ -60,6 +60,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// Files can be read within two seconds after the leader loses power.
 async fn files(stage: &Stage<'_>) {
     stage.upload("early", mib(3)).await;
     stage.read_back("early").await;
@@ -72,11 +73,12 @@ async fn files(stage: &Stage<'_>) {
     stage.wait(seconds(3)).await;
 
     stage.recover(old_leader).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("early").await;
     stage.read_back("late").await;
 }
 
+/// A follower that has just received a Raft snapshot keeps it through a power cut.
 async fn state_directory(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
 
@@ -86,14 +88,17 @@ async fn state_directory(stage: &Stage<'_>) {
     stage.cut_log(follower).await;
 
     stage.recover(follower).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.inject(PowerCut, follower).await;
     stage.recover(follower).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("a").await;
 }
 
+/// Clients that know only some metadata nodes find the leader, even if one of those is down.
+///
+/// Users 3 to 5 each know one node's address, and users 6 to 8 each know two.
 async fn leader_found(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.by_user(3).upload("b", kib(100)).await;
@@ -107,6 +112,7 @@ async fn leader_found(stage: &Stage<'_>) {
     stage.by_user(8).upload("c", kib(100)).await;
 }
 
+/// Reads and writes continue within two seconds after the leader is killed.
 async fn leader_killed(stage: &Stage<'_>) {
     stage.upload("a", kib(500)).await;
 
@@ -116,13 +122,14 @@ async fn leader_killed(stage: &Stage<'_>) {
     stage.expect_other_leader(old_leader).await;
 
     stage.recover(old_leader).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.inject(Crash, Leader).await;
     stage.within(seconds(2)).upload("c", kib(100)).await;
     stage.read_back("b").await;
 }
 
+/// A paused leader is replaced, and serves no stale data when it resumes.
 async fn leader_hangs(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
 
@@ -133,10 +140,11 @@ async fn leader_hangs(stage: &Stage<'_>) {
 
     stage.recover(old_leader).await;
     stage.read_back("a").await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("a").await;
 }
 
+/// A partitioned leader that clients can still reach serves no stale reads.
 async fn leader_cut_off(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.read_back("a").await;
@@ -148,10 +156,11 @@ async fn leader_cut_off(stage: &Stage<'_>) {
     stage.by_user(2).read_back("a").await;
 
     stage.recover(old_leader).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("a").await;
 }
 
+/// A client that cannot reach the leader works through a follower until it can again.
 async fn leader_unreachable(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     let leader = stage.lose_replies(Leader).await;
@@ -165,8 +174,8 @@ async fn leader_unreachable(stage: &Stage<'_>) {
 
     stage.deliver_replies(leader).await;
 
-    // Read several times: a request starts a connection in the background, but only if no earlier
-    // attempt is still running.
+    // Read several times to make the client reconnect to the leader. A request triggers that only
+    // if no earlier connection attempt is still running.
     for _ in 0..4 {
         stage.wait(seconds(2)).await;
         stage.read("c").await;
@@ -180,6 +189,7 @@ async fn leader_unreachable(stage: &Stage<'_>) {
     stage.within(seconds(1)).delete("b").await;
 }
 
+/// With slow fsyncs on all metadata nodes, requests succeed, and none enters the log twice.
 async fn slow_syncs(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.inject(SlowSync, AllMetadata).await;
@@ -193,6 +203,7 @@ async fn slow_syncs(stage: &Stage<'_>) {
     stage.read_back("c").await;
 }
 
+/// No acknowledged change is lost when all metadata nodes are killed at once.
 async fn metadata_killed(stage: &Stage<'_>) {
     stage.upload("a", kib(500)).await;
     stage.delete("a").await;
@@ -210,6 +221,7 @@ async fn metadata_killed(stage: &Stage<'_>) {
     stage.read_back("c").await;
 }
 
+/// A follower that was down catches up from the leader's log, and can then form a majority.
 async fn follower_behind(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
 
@@ -218,13 +230,14 @@ async fn follower_behind(stage: &Stage<'_>) {
     stage.upload_many("many", 30, 100).await;
 
     stage.recover(follower).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     let old_leader = stage.inject(PowerCut, Leader).await;
     stage.expect_other_leader(old_leader).await;
     stage.read_back("many/7").await;
 }
 
+/// A follower catches up from a Raft snapshot if the leader has purged the entries that it lacks.
 async fn follower_far_behind(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
 
@@ -234,7 +247,7 @@ async fn follower_far_behind(stage: &Stage<'_>) {
     stage.cut_log(follower).await;
 
     stage.recover(follower).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     let old_leader = stage.inject(PowerCut, Leader).await;
     stage.expect_other_leader(old_leader).await;
@@ -250,6 +263,7 @@ const FREQUENT_SNAPSHOT_ENTRIES: u64 = 150;
 /// make each snapshot almost three times as large as the one before.
 const LOG_ENTRIES_MAX: usize = 3_000;
 
+/// Raft logs stay short under load, even if the leader dies while it sends a snapshot.
 async fn snapshots_under_load(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.upload_many("many", 100, 0).await;
@@ -274,7 +288,7 @@ async fn snapshots_under_load(stage: &Stage<'_>) {
         stage.expect_other_leader(old_leader).await;
 
         stage.recover_all().await;
-        stage.until_whole().await;
+        stage.until_healthy().await;
         stage.expect_logs_within(LOG_ENTRIES_MAX).await;
     }
 
@@ -282,6 +296,7 @@ async fn snapshots_under_load(stage: &Stage<'_>) {
     stage.read_back("many/7").await;
 }
 
+/// A single metadata node keeps all changes through a restart and a power cut.
 async fn one_metadata_node(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.read_back("a").await;

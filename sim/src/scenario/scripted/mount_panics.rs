@@ -52,7 +52,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         ),
         scripted("mount-renewal-keeps-panicking", 1, 3, renewal_keeps_panicking)
             .shows("A mount that cannot renew its session stores its bytes and fails."),
-        scripted("mount-store-panics", 1, 3, store_panics)
+        scripted("mount-store-panics", 1, 3, write_back_panics)
             .shows("A mount fails if a store panics during its commit, and does not append twice."),
         scripted("mount-upload-panics", 1, 3, upload_panics)
             .shows("A mount fails if a running upload panics, and stores its other files."),
@@ -75,7 +75,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 ///
 /// The writer holds a lock on `locked`, has written `new` to it without syncing, and has `victim`
 /// open.
-async fn start_with_unstored_bytes<'s>(stage: &Stage<'s>) -> [Program<'s>; 2] {
+async fn start_with_dirty_data<'s>(stage: &Stage<'s>) -> [Program<'s>; 2] {
     let [mut writer, mut observer] = stage.start_programs().await;
     stage
         .execute(&mut writer, ["locked", "victim"].map(|name| WriteFile(name.into(), "old".into())))
@@ -96,7 +96,7 @@ async fn start_with_unstored_bytes<'s>(stage: &Stage<'s>) -> [Program<'s>; 2] {
 
 /// Checks that the writer's mount stops because `task` panicked.
 ///
-/// The mount must store and unlock the locked file, and refuse further changes.
+/// The mount must write back and unlock the file `locked`, and refuse further changes.
 async fn expect_failure<'s>(
     stage: &Stage<'s>,
     writer: &mut Program<'s>,
@@ -113,8 +113,9 @@ async fn expect_failure<'s>(
     stage.fail_to_lock(&newcomer, VICTIM, FLOCK, Errno::IO).await;
 }
 
+/// A mount restarts each background loop that panics, keeps its lock, and writes its data back.
 async fn loops_panic(stage: &Stage<'_>) {
-    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+    let [mut writer, mut observer] = start_with_dirty_data(stage).await;
     let loops = MOUNT_TASKS.iter().filter(|task| !FATAL_TASKS.contains(task));
 
     for (task, text) in loops.zip(["one", "two"].into_iter().cycle()) {
@@ -129,10 +130,11 @@ async fn loops_panic(stage: &Stage<'_>) {
     stage.execute(&mut writer, [Close(LOCKED)]).await;
 }
 
+/// A write-back and an unlock that a panic interrupted finish after their tasks restart.
 async fn jobs_panic(stage: &Stage<'_>) {
-    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+    let [mut writer, mut observer] = start_with_dirty_data(stage).await;
 
-    // Crash the storage nodes, so that the jobs that store and unlock the file cannot finish.
+    // Crash the storage nodes, so that the mount can neither write the file back nor unlock it.
     stage.inject(Crash, AllStorage).await;
     stage.fail_to_lock(&writer, LOCKED, &FLOCK.unlock(), Errno::IO).await;
     stage.wait(seconds(5)).await;
@@ -147,8 +149,9 @@ async fn jobs_panic(stage: &Stage<'_>) {
     stage.expect_text(&mut observer, ReadFile("locked".into()), "end").await;
 }
 
+/// A mount writes back its data and fails once session renewal exceeds its restart limit.
 async fn renewal_keeps_panicking(stage: &Stage<'_>) {
-    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+    let [mut writer, mut observer] = start_with_dirty_data(stage).await;
     for _ in 0..Intensity::DEFAULT.restarts {
         stage.restart_in_mount(&writer, TaskName::SessionRenewal).await;
     }
@@ -158,8 +161,11 @@ async fn renewal_keeps_panicking(stage: &Stage<'_>) {
     expect_failure(stage, &mut writer, &mut observer, TaskName::SessionRenewal).await;
 }
 
-async fn store_panics(stage: &Stage<'_>) {
-    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+/// A mount fails if a write-back panics during its commit, and does not append the data twice.
+///
+/// The file `victim` contains `old`, and is open for appending.
+async fn write_back_panics(stage: &Stage<'_>) {
+    let [mut writer, mut observer] = start_with_dirty_data(stage).await;
     let bystander = writer.spawn();
     stage.execute(&mut writer, [Write(VICTIM, 0, "er".into())]).await;
 
@@ -182,8 +188,9 @@ async fn store_panics(stage: &Stage<'_>) {
     stage.expect_error(&mut writer, [Close(VICTIM)], Errno::IO).await;
 }
 
+/// A mount fails if a streaming upload panics. That file keeps its old content.
 async fn upload_panics(stage: &Stage<'_>) {
-    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+    let [mut writer, mut observer] = start_with_dirty_data(stage).await;
     stage.execute(&mut writer, [Write(VICTIM, 0, vec![1; mib(5) as usize].into())]).await;
 
     stage.panic_in_mount(&writer, TaskName::StreamUpload).await;
@@ -194,8 +201,9 @@ async fn upload_panics(stage: &Stage<'_>) {
     stage.expect_error(&mut writer, [Close(VICTIM)], Errno::IO).await;
 }
 
+/// A mount fails if the task that spills dirty data to temporary files panics.
 async fn spill_panics(stage: &Stage<'_>) {
-    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+    let [mut writer, mut observer] = start_with_dirty_data(stage).await;
     stage
         .execute(&mut writer, [Close(VICTIM), Open(VICTIM, "victim".into(), Access::UPDATE)])
         .await;
@@ -210,23 +218,27 @@ async fn spill_panics(stage: &Stage<'_>) {
     stage.execute(&mut writer, [Close(VICTIM)]).await;
 }
 
+/// A mount fails if the cleanup of a closed file panics, so that the file does not stay locked.
 async fn release_panics(stage: &Stage<'_>) {
-    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+    let [mut writer, mut observer] = start_with_dirty_data(stage).await;
 
-    // Unlike Linux, the simulated kernel passes on the error of a release.
+    // `close` fails here because, unlike Linux, the simulated kernel reports errors from FUSE
+    // release.
     stage.panic_in_mount(&writer, TaskName::FileRelease).await;
     stage.expect_error(&mut writer, [Close(LOCKED)], Errno::IO).await;
 
     expect_failure(stage, &mut writer, &mut observer, TaskName::FileRelease).await;
 }
 
+/// A mount that panics in its final write-back reports the panic, and still saves its data.
 async fn stop_panics(stage: &Stage<'_>) {
-    let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
+    let [mut writer, mut observer] = start_with_dirty_data(stage).await;
 
     stage.panic_in_mount(&writer, TaskName::FinalStore).await;
     expect_failure(stage, &mut writer, &mut observer, TaskName::FinalStore).await;
 }
 
+/// In a versioned bucket, a failed mount does not publish a half-written file as a version.
 async fn fails_with_draft(stage: &Stage<'_>) {
     let [mut writer, _] = stage.start_programs().await;
     let bucket = stage.keep_versions_of_programs().await;

@@ -46,22 +46,31 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// Checks 1,500 random calls by two mounts and the plain client against a file system model.
 async fn two_mounts(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     stage.call_at_random(&mut tree, 1_500).await;
     stage.unmount(tree).await;
 }
 
+/// Checks 600 random calls, mixed with snapshot operations, against a file system model.
 async fn with_snapshots(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     stage.use_snapshots_at_random(&mut tree, 600).await;
     stage.unmount(tree).await;
 }
 
+/// Two mounts that take turns to change an open file get the same results as on a local disk.
 async fn one_file(stage: &Stage<'_>) {
-    stage.change_files_in_turns(12, 50).await;
+    let file_count = 12;
+    let turns_per_file = 50;
+    stage.change_files_in_turns(file_count, turns_per_file).await;
 }
 
+/// In a versioned bucket, a file written through a mount becomes a complete version or none.
+///
+/// Until it is synced or closed, the new content is a *draft* that other mounts cannot see. The `1`
+/// in each call is a file descriptor.
 async fn in_versioned_bucket(stage: &Stage<'_>) {
     let [mut writer, mut observer] = stage.start_programs().await;
     let bucket = stage.keep_versions_of_programs().await;
@@ -71,8 +80,8 @@ async fn in_versioned_bucket(stage: &Stage<'_>) {
     stage.execute(&mut writer, [WriteFile("file".into(), "old".into())]).await;
     stage.expect_error(&mut writer, [Open(1, "file".into(), Access::UPDATE)], Errno::PERM).await;
 
-    // Write at offset 0 again. That ends the streaming upload, and forces the mount to stage the
-    // draft.
+    // Write at offset 0 again. That ends the streaming upload, but must not publish the unfinished
+    // file.
     let large_write = Write(1, 0, vec![1; mib(5) as usize].into());
     stage
         .execute(&mut writer, [rewrite(), large_write, Write(1, 0, "new".into()), Truncate(1, 3)])
@@ -100,7 +109,7 @@ async fn in_versioned_bucket(stage: &Stage<'_>) {
     ];
     stage.execute(&mut writer, write_and_unlink).await;
 
-    stage.limit_programs(Quota { bytes: Some(20), files: None }).await;
+    stage.set_mount_quota(Quota { bytes: Some(20), files: None }).await;
     stage.execute(&mut writer, [rewrite(), Write(1, 0, "fits".into())]).await;
     for call in [Write(1, 4, "but this does not".into()), Close(1)] {
         stage.expect_error(&mut writer, [call], Errno::DQUOT).await;
@@ -109,9 +118,11 @@ async fn in_versioned_bucket(stage: &Stage<'_>) {
     for program in [&mut writer, &mut observer] {
         stage.expect_text(program, read(), "newer").await;
     }
+    // The versions are `old`, `new` and `newer`.
     stage.expect_versions(bucket, 3).await;
 }
 
+/// Random calls in mounts keep working while the leader and a storage node crash.
 async fn outlive_nodes(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     for node in [Leader, Storage(1)] {
@@ -123,7 +134,10 @@ async fn outlive_nodes(stage: &Stage<'_>) {
     stage.unmount(tree).await;
 }
 
-/// Swaps a release directory from another machine, and then runs `rm -rf ./*` in the old one.
+/// A program stays in its working directory when another mount swaps that directory.
+///
+/// Its `rm -rf ./*` must not touch the new directory. Each call is checked against a file system
+/// model.
 async fn directory_swapped(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     let setup = [
@@ -151,6 +165,9 @@ async fn directory_swapped(stage: &Stage<'_>) {
     stage.unmount(tree).await;
 }
 
+/// An append goes to the file that was opened, even after another mount replaces its name.
+///
+/// Each call is checked against a file system model. 1 and 2 are file descriptors.
 async fn log_replaced(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     let setup = [
@@ -168,6 +185,9 @@ async fn log_replaced(stage: &Stage<'_>) {
     stage.unmount(tree).await;
 }
 
+/// A mount does not act on a stale listing after another mount has renamed a file.
+///
+/// Each call is checked against a file system model.
 async fn listed_file_replaced(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     stage
@@ -184,6 +204,9 @@ async fn listed_file_replaced(stage: &Stage<'_>) {
     stage.unmount(tree).await;
 }
 
+/// All hard links show the same inode and bytes, until an upload replaces one of the names.
+///
+/// Each call is checked against a file system model.
 async fn hard_links(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     let link = |to: &str| Link("/first".into(), to.into());

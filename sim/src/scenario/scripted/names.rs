@@ -38,6 +38,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// A listing is sorted, and has exactly the committed files whose names start with the prefix.
 async fn listing(stage: &Stage<'_>) {
     stage.expect_listed("", &[]).await;
 
@@ -58,6 +59,7 @@ async fn listing(stage: &Stage<'_>) {
     stage.expect_listed("b/", &["b/10", "b/2", "b/4"]).await;
 }
 
+/// An upload to an existing name is refused, and changes nothing.
 async fn name_taken(stage: &Stage<'_>) {
     stage.upload("a", kib(200)).await;
     stage.upload("a", kib(300)).refused("exists").await;
@@ -74,6 +76,7 @@ async fn name_taken(stage: &Stage<'_>) {
     stage.read_back("b").await;
 }
 
+/// A file disappears at once when it is deleted by name, by id, or in a bulk request.
 async fn deletion(stage: &Stage<'_>) {
     stage.upload("a", kib(200)).await;
     stage.upload("b", kib(200)).await;
@@ -97,6 +100,7 @@ async fn deletion(stage: &Stage<'_>) {
     stage.by_user(2).read_back("a").await;
 }
 
+/// After a long idle time, a new request is not mistaken for a late retry.
 async fn after_an_idle_while(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.upload("b", kib(100)).await;
@@ -108,6 +112,7 @@ async fn after_an_idle_while(stage: &Stage<'_>) {
     stage.read_back("c").await;
 }
 
+/// A reader that pauses halfway gets all of the old content, although the file is overwritten.
 async fn overwritten(stage: &Stage<'_>) {
     stage.upload("a", kib(1_500)).await;
     let read = stage.read_in_halves("a", seconds(20)).spawn();
@@ -122,6 +127,7 @@ async fn overwritten(stage: &Stage<'_>) {
     read.await;
 }
 
+/// A slow overwrite is refused if another user replaces the file first.
 async fn overtaken(stage: &Stage<'_>) {
     stage.upload("a", kib(200)).await;
 
@@ -136,6 +142,7 @@ async fn overtaken(stage: &Stage<'_>) {
     stage.expect_listed("", &["a"]).await;
 }
 
+/// A paused read of a deleted file finishes, even if all its original holders fail in turn.
 async fn deleted_while_read(stage: &Stage<'_>) {
     stage.upload("a", kib(1_500)).await;
     stage.expect_copies("a", 3).await;
@@ -143,7 +150,8 @@ async fn deleted_while_read(stage: &Stage<'_>) {
     let read = stage.read_in_halves("a", seconds(300)).spawn();
     stage.wait(seconds(2)).await;
 
-    // Find the holders while the file still has a name: `inject` returns the node that it chose.
+    // Find the holders of chunk 0 before deleting the file. The brief fault serves only to make
+    // `inject` return each node.
     let mut holders = Vec::new();
     for number in 0..3 {
         let holder = stage.inject(SlowLink, Holder("a", 0, number)).await;
@@ -161,6 +169,7 @@ async fn deleted_while_read(stage: &Stage<'_>) {
     stage.expect_missing("a").await;
 }
 
+/// Overwrites take effect exactly once despite node crashes and lost replies.
 async fn overwritten_in_trouble(stage: &Stage<'_>) {
     stage.upload("a", kib(1_100)).await;
     let read = stage.read_in_halves("a", seconds(40)).spawn();
@@ -171,7 +180,7 @@ async fn overwritten_in_trouble(stage: &Stage<'_>) {
     overwrite.await;
     stage.overwrite("a", kib(300)).await;
     stage.recover_all().await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     let leader = stage.lose_replies(Leader).await;
     let overwrite = stage.overwrite("c", kib(60)).spawn();
@@ -188,6 +197,7 @@ async fn overwritten_in_trouble(stage: &Stage<'_>) {
     stage.expect_listed("", &["a", "b", "c"]).await;
 }
 
+/// Random appends, edits and copies (`compose`) stay correct, even if the leader loses power.
 async fn edited(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.compose("a", 150).await;
@@ -202,6 +212,7 @@ async fn edited(stage: &Stage<'_>) {
     stage.recover_all().await;
 }
 
+/// Renames move files and whole directories without disturbing a reader. Invalid ones are refused.
 async fn moved(stage: &Stage<'_>) {
     stage.upload("d/1", kib(100)).await;
     stage.upload("d/e/2", 0).await;
@@ -226,6 +237,7 @@ async fn moved(stage: &Stage<'_>) {
     stage.expect_listed("", &["d", "e/2", "e/f/3", "p/q/1", "y/z"]).await;
 }
 
+/// A rename whose reply is lost takes effect exactly once.
 async fn move_replies_lost(stage: &Stage<'_>) {
     stage.upload("d/0", kib(20)).await;
     stage.upload("x0", kib(30)).await;

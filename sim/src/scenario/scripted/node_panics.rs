@@ -83,7 +83,7 @@ async fn panic_in_each_task(stage: &Stage<'_>, role: Role, nodes: Nodes) {
         stage.expect_panic(task, node).await;
 
         stage.recover(node).await;
-        stage.until_whole().await;
+        stage.until_healthy().await;
     }
 
     // Upload enough files that each node becomes a primary, and opens connections to the others.
@@ -101,6 +101,7 @@ async fn panic_in_each_task(stage: &Stage<'_>, role: Role, nodes: Nodes) {
     stage.expect_repaired("first", 3, lost_node).await;
 }
 
+/// Lost replicas are replaced although the tasks that plan and copy them panic.
 async fn panics_in_repair(stage: &Stage<'_>) {
     stage.upload("file", kib(300)).await;
 
@@ -111,11 +112,12 @@ async fn panics_in_repair(stage: &Stage<'_>) {
 
         stage.expect_repaired("file", 3, lost_node).await;
         stage.recover(lost_node).await;
-        stage.until_whole().await;
+        stage.until_healthy().await;
         stage.overwrite("file", kib(300)).await;
     }
 }
 
+/// A partitioned node gets its replicas later, although the tasks that wait for it panic.
 async fn panics_in_a_partition(stage: &Stage<'_>) {
     for task in [ReplicationTimer, PeerProbe] {
         stage.inject_panic(task, AllStorage).await;
@@ -128,6 +130,7 @@ async fn panics_in_a_partition(stage: &Stage<'_>) {
     }
 }
 
+/// Metadata backups continue after a storage node's backup tasks panic.
 async fn panics_in_backups(stage: &Stage<'_>) {
     stage.change_settings(&[(SettingKey::BackupIntervalMs, 30_000)]).await;
 
@@ -140,6 +143,7 @@ async fn panics_in_backups(stage: &Stage<'_>) {
     }
 }
 
+/// Erasure coding of a file continues after the leader's coding task panics.
 async fn panic_in_coding(stage: &Stage<'_>) {
     stage.upload("file", mib(2)).await;
 
@@ -147,15 +151,18 @@ async fn panic_in_coding(stage: &Stage<'_>) {
     stage.change_settings(&[(SettingKey::Erasure, 1), (SettingKey::ErasureAfterMs, 0)]).await;
     stage.expect_panic(CodingProgress, leader).await;
 
-    // The file has three replicas, so the other nodes get chunks only from coding.
+    // The replicas occupy only three of the six nodes, so a chunk on every node proves that the
+    // file was coded.
     stage.expect_chunks("every node has a shard", |chunks| !chunks.contains(&0)).await;
 }
 
+/// A disk with errors is drained automatically, although the first attempt panics.
 async fn panic_in_a_drain(stage: &Stage<'_>) {
     stage.change_settings(&[(SettingKey::DrainAfterErrors, 1)]).await;
     stage.upload("file", kib(20)).await;
-    let file = stage.present_version("file").await;
+    let file = stage.current_version("file").await;
 
+    // Corrupt a replica of chunk 0, and verify the file so that its node notices the error.
     let cause_error = async || {
         stage.wait(seconds(15)).await;
         stage.flip_bit("file", 0, Holder("file", 0, 0)).await;
@@ -172,7 +179,11 @@ async fn panic_in_a_drain(stage: &Stage<'_>) {
     stage.expect_events(&["is draining: its disk had"]).await;
 }
 
+/// A wiped metadata node survives a panic in the task that waits for the cluster's id.
+///
+/// The checks after every scenario then require that the node joins.
 async fn panic_while_joining(stage: &Stage<'_>) {
+    // Restart the node in isolation, so that it cannot learn the id yet.
     let node = stage.inject(EmptyDisk, Follower).await;
     stage.inject(Isolate, node).await;
     stage.undo(EmptyDisk, node).await;
@@ -181,6 +192,7 @@ async fn panic_while_joining(stage: &Stage<'_>) {
     stage.expect_panic(ClusterId, node).await;
 }
 
+/// An upload completes although the thread that writes one of its replicas panics.
 async fn panic_while_writing(stage: &Stage<'_>) {
     let node = stage.inject_panic(ChunkWrites, Storage(1)).await;
     stage.upload("file", mib(3)).await;
@@ -190,6 +202,7 @@ async fn panic_while_writing(stage: &Stage<'_>) {
     stage.expect_copies("file", 3).await;
 }
 
+/// A client restarts its own background tasks. A task's second panic proves its restart.
 async fn panics_in_a_client(stage: &Stage<'_>) {
     for task in [ClientUpkeep, ClientUpkeep, CertificateExpiry] {
         stage.panic_in_client(task).await;
@@ -197,8 +210,10 @@ async fn panics_in_a_client(stage: &Stage<'_>) {
     }
 }
 
+/// A node whose task panics more often than its restart limit allows exits with the reason.
 async fn endless_panics(stage: &Stage<'_>) {
     let leader = stage.leader().await;
+    // Tell the checks that this node is allowed to exit.
     stage.excuse(leader).await;
 
     for _ in 0..=Intensity::DEFAULT.restarts {
@@ -206,5 +221,5 @@ async fn endless_panics(stage: &Stage<'_>) {
         stage.wait(seconds(1)).await;
     }
 
-    stage.expect_end(leader, "SessionWatcher failed 6 times").await;
+    stage.expect_exit(leader, "SessionWatcher failed 6 times").await;
 }

@@ -44,9 +44,11 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// S3 gateways, a mount and a client agree on each key, even if the leader crashes.
 async fn every_interface(stage: &Stage<'_>) {
     let users = stage.add_object_users().await;
 
+    // Let two gateways race with the same conditional write. Exactly one must win.
     stage.race_conditions(&users).await;
     stage.race_conditions(&users).await;
     stage.object_step("revoke a key", users.revoke_key()).await;
@@ -58,18 +60,21 @@ async fn every_interface(stage: &Stage<'_>) {
     stage.check_object_users(users).await;
 }
 
+/// A delayed S3 delete that its client abandoned does not undo that client's later write.
 async fn late_change(stage: &Stage<'_>) {
     let users = stage.add_object_users().await;
     stage.overtake_delete(&users).await;
     stage.check_object_users(users).await;
 }
 
+/// Multipart upload parts are freed when they are replaced, or their upload completes or aborts.
 async fn parts_are_freed(stage: &Stage<'_>) {
     let users = stage.add_object_users().await;
     stage.end_uploads_in_every_way(&users).await;
     stage.check_object_users(users).await;
 }
 
+/// Object versions under an S3 lock survive attacks, a metadata recovery and wrong clocks.
 async fn locked_versions(stage: &Stage<'_>) {
     let users = stage.add_object_users().await;
     stage.object_step("attack locked versions", users.attack_in_every_way()).await;
@@ -86,6 +91,7 @@ async fn locked_versions(stage: &Stage<'_>) {
     stage.check_object_users(users).await;
 }
 
+/// A bucket's lifecycle rule deletes an expired object version, but no locked one.
 async fn versions_expire(stage: &Stage<'_>) {
     let users = stage.add_object_users().await;
     stage.let_version_expire(&users).await;

@@ -34,6 +34,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// Drains a node across an election, and checks that wiping it afterwards loses no replica.
 async fn drained(stage: &Stage<'_>) {
     stage.upload("a", kib(3000)).await;
     stage.expect_copies("a", 3).await;
@@ -53,9 +54,11 @@ async fn drained(stage: &Stage<'_>) {
     stage.expect_at_risk(&[]).await;
     stage.read_back("a").await;
 
+    // Undo the removal, because the final checks need all nodes.
     stage.set_mode(node, Active).await;
 }
 
+/// Checks that freeing a deleted file waits for a dead node only until the node is removed.
 async fn dead_node_removed(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.upload("a", kib(300)).await;
@@ -79,21 +82,23 @@ async fn dead_node_removed(stage: &Stage<'_>) {
     // The removed node must exit when it starts, both with its old data and with an empty disk.
     stage.recover(node).await;
     stage.excuse(node).await;
-    stage.expect_end(node, "was removed").await;
+    stage.expect_exit(node, "was removed").await;
 
     stage.inject(EmptyDisk, node).await;
     stage.recover(node).await;
     stage.excuse(node).await;
-    stage.expect_end(node, "was removed").await;
+    stage.expect_exit(node, "was removed").await;
 
     stage.inject(EmptyDisk, node).await;
     stage.set_mode(node, Active).await;
 }
 
+/// Removes all three holders of a file, and checks that undoing this makes it readable again.
 async fn removal_undone(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
 
+    // Each removal drops a holder from the list, so the first holder is a new node each time.
     let mut holders = Vec::new();
     for _ in 0..3 {
         let node = stage.inject(Crash, Holder("a", 0, 0)).await;
@@ -113,6 +118,7 @@ async fn removal_undone(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that repair leaves a dead node's replicas alone until its maintenance expires.
 async fn maintenance(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
@@ -121,6 +127,7 @@ async fn maintenance(stage: &Stage<'_>) {
     stage.inject(PowerCut, node).await;
     stage.expect_health(node, Health::Dead).await;
 
+    // All five chunks of the file lack a replica, but the maintenance still lasts.
     stage.wait(minutes(3)).await;
     stage
         .expect_status("nothing was copied", |status| {
@@ -132,6 +139,7 @@ async fn maintenance(stage: &Stage<'_>) {
     stage.expect_repaired("a", 3, node).await;
 }
 
+/// Checks that chunks with one of three replicas left are repaired even during a maintenance.
 async fn maintenance_and_failure(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
@@ -142,11 +150,13 @@ async fn maintenance_and_failure(stage: &Stage<'_>) {
         stage.inject(PowerCut, node).await;
     }
 
+    // The file has five chunks, and each needs one new replica.
     stage
         .expect_status("each chunk has a majority again", |status| status.repair.copies_made >= 5)
         .await;
 }
 
+/// Drains one holder of a file while another holder is offline for maintenance.
 async fn drain_and_maintenance(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
@@ -164,6 +174,7 @@ async fn drain_and_maintenance(stage: &Stage<'_>) {
     stage.within(seconds(1)).expect_at_risk(&[]).await;
 }
 
+/// Checks that a storage node that others cannot reach is reported, and that uploads avoid it.
 async fn unreachable(stage: &Stage<'_>) {
     stage.inject(CutOff, Storage(2)).await;
     stage.expect_status("only this node is unreachable", |status| {

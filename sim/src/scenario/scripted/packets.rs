@@ -57,6 +57,7 @@ async fn clean_links(stage: &Stage<'_>) {
     }
 }
 
+/// Checks that transfers use large packets over fast links without loss.
 async fn large_packets(stage: &Stage<'_>) {
     clean_links(stage).await;
 
@@ -65,10 +66,13 @@ async fn large_packets(stage: &Stage<'_>) {
         [("no fault", Link::default()), ("an MTU of 1280", tunnel()), ("repetitions", duplicating)]
     {
         stage.set_link(AllStorage, link).await;
-        stage.compare_packets(name, mib(64), 1, true).await;
+        let rounds = 1;
+        let expects_large = true;
+        stage.compare_packets(name, mib(64), rounds, expects_large).await;
     }
 }
 
+/// Checks that transfers over bad links avoid large packets, and lose no speed by trying them.
 async fn large_packets_on_bad_links(stage: &Stage<'_>) {
     clean_links(stage).await;
 
@@ -86,11 +90,12 @@ async fn large_packets_on_bad_links(stage: &Stage<'_>) {
     }
 }
 
+/// Checks that transfers fall back to ordinary packets in time when their link degrades.
 async fn large_packets_end(stage: &Stage<'_>) {
     clean_links(stage).await;
 
-    // The firewall gets the longest time limit: it drops all large packets, so the node looks dead
-    // at first.
+    // Each case is a link and a time limit in seconds. The firewall gets the longest limit: it
+    // drops all large packets, so the node looks dead at first.
     let cases =
         [(lossy(10_000), 2), (lossy(50_000), 2), (slow(), 4), (tunnel(), 2), (firewall(), 7)];
     for (bad_link, limit_s) in cases {
@@ -106,6 +111,7 @@ async fn large_packets_end(stage: &Stage<'_>) {
     }
 }
 
+/// Checks the fallback to ordinary packets when three storage nodes forward chunks to each other.
 async fn large_packets_end_between_nodes(stage: &Stage<'_>) {
     clean_links(stage).await;
 
@@ -125,6 +131,7 @@ async fn large_packets_end_between_nodes(stage: &Stage<'_>) {
     }
 }
 
+/// Checks that uploads with large and with ordinary packets share a link of 160 Mbit/s fairly.
 async fn large_packets_share(stage: &Stage<'_>) {
     clean_links(stage).await;
 
@@ -136,15 +143,18 @@ async fn large_packets_share(stage: &Stage<'_>) {
     }
 }
 
+/// Checks that transfers reach 100 MiB/s over a link of 2.5 Gbit/s with a round trip of 80 ms.
 async fn long_distance(stage: &Stage<'_>) {
     let link = Link { bandwidth: 312_500_000, queue_bytes: 8 << 20, ..distant() };
     for nodes in [User(1), AllStorage] {
         stage.set_link(nodes, link).await;
     }
 
-    stage.expect_speed(mib(384), 100.0, 0).await;
+    let thread_bytes_min = 0;
+    stage.expect_speed(mib(384), 100.0, thread_bytes_min).await;
 }
 
+/// Checks that a transfer reaches 90 MiB/s, and that each of two threads moves at least a third.
 async fn two_threads(stage: &Stage<'_>) {
     // Use 10 Gbit/s, because a second thread only helps if the link is not the bottleneck.
     for nodes in [User(1), AllStorage] {

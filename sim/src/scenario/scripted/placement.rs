@@ -29,24 +29,27 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// Puts six nodes into three zones, and checks that each zone keeps one replica of every chunk.
 async fn zones(stage: &Stage<'_>) {
     stage.change_settings(&[(RebalanceMibPerS, 0)]).await;
     for node in 1..=6 {
         stage.move_to_zone(Storage(node), node.div_ceil(2)).await;
     }
 
+    // Each of the 40 files is one chunk. Consecutive pairs of nodes form a zone.
     stage.upload_many("a", 40, 100).await;
     stage
-        .expect_chunks("each zone has all", |chunks| {
-            chunks.chunks(2).all(|zone| zone[0] + zone[1] == 40)
+        .expect_chunks("each zone has all", |chunk_counts| {
+            chunk_counts.chunks(2).all(|zone| zone[0] + zone[1] == 40)
         })
         .await;
 
     // Node 2 is the only other node in this zone, so it must take over all replicas of node 1.
     stage.inject(Crash, Storage(1)).await;
-    stage.expect_stored(Storage(2), 40).await;
+    stage.expect_chunk_count(Storage(2), 40).await;
 }
 
+/// Moves node 5 to a zone of its own, and checks that it gets one replica of each of 40 chunks.
 async fn zone_changed(stage: &Stage<'_>) {
     stage.upload_many("a", 40, 100).await;
     // Wait until late replicas are reported. The move restarts the node, which would lose its
@@ -54,8 +57,9 @@ async fn zone_changed(stage: &Stage<'_>) {
     stage.wait(seconds(10)).await;
 
     stage.move_to_zone(Storage(5), 1).await;
-    stage.expect_stored(Storage(5), 40).await;
+    stage.expect_chunk_count(Storage(5), 40).await;
 
+    // After an election, node 5 (index 4) must keep its replicas, and each chunk must have three.
     stage.inject(PowerCut, Leader).await;
     stage
         .expect_chunks("the old copies are gone", |chunks| {
@@ -69,6 +73,7 @@ async fn zone_changed(stage: &Stage<'_>) {
         .await;
 }
 
+/// Checks that rebalancing fills an empty fourth node at a limited rate, and then stops.
 async fn rebalanced(stage: &Stage<'_>) {
     stage.change_settings(&[(RebalanceMinMib, 0), (RebalanceMibPerS, 1)]).await;
 
@@ -85,6 +90,7 @@ async fn rebalanced(stage: &Stage<'_>) {
         .await;
     stage.until_balanced().await;
 
+    // The file has 256 chunks with three replicas each, so an even share is 768 / 4 = 192.
     stage
         .expect_chunks("all have about a quarter", |chunks| {
             chunks.iter().sum::<u64>() == 768
@@ -99,6 +105,7 @@ async fn rebalanced(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Raises and lowers the replication of a five-chunk file, and counts the stored replicas.
 async fn replication_changed(stage: &Stage<'_>) {
     let expect_replication = async |replicas: u64| {
         stage
@@ -123,6 +130,7 @@ async fn replication_changed(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that a node is drained after three disk errors, and that an operator can cancel this.
 async fn failing_disk(stage: &Stage<'_>) {
     stage.change_settings(&[(DrainAfterErrors, 3)]).await;
     stage.upload("a", kib(300)).await;
@@ -147,6 +155,7 @@ async fn failing_disk(stage: &Stage<'_>) {
         .await;
 }
 
+/// Checks that the events of a node's death and of the repair of five chunks survive an election.
 async fn events(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;

@@ -45,6 +45,9 @@ async fn observe(stage: &Stage<'_>, steps: u32) {
     }
 }
 
+/// Checks that repair spreads replicas that share a host, even with rebalancing turned off.
+///
+/// Nodes 1 to 3 are on the first host, and node 4 is on the second.
 async fn copies_on_one_host(stage: &Stage<'_>) {
     // Take the second host offline, and allow the uploads to put both replicas on the first host.
     stage.change_settings(&[(RebalanceMibPerS, 0), (Replication, 2), (WriteDomainsMax, 1)]).await;
@@ -58,6 +61,7 @@ async fn copies_on_one_host(stage: &Stage<'_>) {
     let old_leader = stage.inject(Crash, Leader).await;
     stage.recover(old_leader).await;
 
+    // The files have six chunks in total, and node 4 (index 3) must get a replica of each.
     stage.recover(Host(2)).await;
     observe(stage, 6).await;
     stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
@@ -72,6 +76,7 @@ async fn copies_on_one_host(stage: &Stage<'_>) {
     stage.read_back("b").await;
 }
 
+/// Checks that one full metadata disk is only a warning, while uploads stop when all are full.
 async fn full_metadata(stage: &Stage<'_>) {
     let uploads_refused = Problem::UploadsRefused(Refusal::MetadataFull);
 
@@ -95,6 +100,7 @@ async fn full_metadata(stage: &Stage<'_>) {
     stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
 }
 
+/// Checks that the status names full storage disks as the reason why uploads are refused.
 async fn full_storage(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.inject(FullDisk, AllStorage).await;
@@ -110,6 +116,7 @@ async fn full_storage(stage: &Stage<'_>) {
     stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
 }
 
+/// Checks that the status reports an overdue metadata backup, even after all nodes restart.
 async fn old_backups(stage: &Stage<'_>) {
     stage.change_settings(&[(BackupIntervalMs, 10_000)]).await;
     stage.wait(seconds(15)).await;
@@ -127,6 +134,7 @@ async fn old_backups(stage: &Stage<'_>) {
     stage.expect_status("restarts do not hide it", is_reported).await;
 }
 
+/// Checks that the status reports a missing backup after the backup files are deleted.
 async fn deleted_backups(stage: &Stage<'_>) {
     stage
         .expect_status("a backup exists", |status| status.backups > 0 && status.is_healthy())
@@ -139,6 +147,7 @@ async fn deleted_backups(stage: &Stage<'_>) {
     stage.expect_status("no backup exists", |status| status.has(ProblemKind::NoRecentBackup)).await;
 }
 
+/// Checks that the status names the root's full quota as the reason why uploads are refused.
 async fn full_root_quota(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.limit_root(Some(kib(100))).await;
@@ -153,6 +162,9 @@ async fn full_root_quota(stage: &Stage<'_>) {
     stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
 }
 
+/// Checks that a metadata node's maintenance is refused unless the other two can do the work.
+///
+/// Each request names the text of the expected refusal, or `None` if it must be granted.
 async fn maintenance_keeps_the_majority(stage: &Stage<'_>) {
     let [leader, second, third] = roles(stage).await;
 
@@ -167,7 +179,7 @@ async fn maintenance_keeps_the_majority(stage: &Stage<'_>) {
     stage.ask_for_reboot(third, None).await;
 
     stage.recover(third).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.cancel_reboot(third).await;
 
     stage.inject(FullDisk, third).await;

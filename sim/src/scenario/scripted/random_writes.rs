@@ -19,6 +19,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// Overwrites parts of a 4 MiB file many times, and checks that the space it uses stays bounded.
 async fn overwritten_space_returns(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     let prepare = [
@@ -27,6 +28,7 @@ async fn overwritten_space_returns(stage: &Stage<'_>) {
     ];
     stage.call(&mut tree, MountA, prepare).await;
 
+    // Each of these small writes must store only its own 4 KiB.
     for block in 0..16 {
         let write = Write(1, block * kib(200), tree.new_content(kib(4)));
         stage.call(&mut tree, MountA, [write, Sync(1)]).await;
@@ -42,12 +44,14 @@ async fn overwritten_space_returns(stage: &Stage<'_>) {
     }
     stage.call(&mut tree, MountA, [Close(1)]).await;
 
+    // Merges must reclaim the overwritten space, even under a new leader.
     stage.inject(Crash, Leader).await;
     stage.wait(minutes(25)).await;
     stage.within(minutes(1)).expect_chunk_bytes(AllStorage, mib(4)..mib(10)).await;
     stage.unmount(tree).await;
 }
 
+/// Checks that punching holes into most of a 4 MiB file frees at least half of its space.
 async fn punched_space_returns(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     let prepare = [

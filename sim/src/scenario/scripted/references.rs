@@ -37,11 +37,16 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
-/// A long session lease, because no scenario renews the session of its held file.
+/// A session lease of ten minutes, because the scenarios never renew the session that keeps a
+/// deleted file open.
 const LONG_LEASE: &[(SettingKey, u64)] = &[(SettingKey::SessionLeaseMs, 600_000)];
 
+/// Destroys one chunk for each kind of blob reference (file, older version, part and so on).
+///
+/// `verify` and `fsck` must name each reference, and the operator must be able to abandon it.
 async fn every_reference_damaged(stage: &Stage<'_>) {
     stage.change_settings(LONG_LEASE).await;
+    // Both buckets have three replicas, and only `vault` has versioning.
     let vault = stage.add_bucket("vault", true, 3).await;
     let plain = stage.add_bucket("plain", false, 3).await;
 
@@ -56,7 +61,7 @@ async fn every_reference_damaged(stage: &Stage<'_>) {
     }
 
     for reference in &references {
-        stage.expect_kept(reference, 3, None).await;
+        stage.expect_blob_replicas(reference, 3, None).await;
     }
     stage.expect_verify_to_name(&[]).await;
 
@@ -83,6 +88,7 @@ async fn every_reference_damaged(stage: &Stage<'_>) {
         stage.give_up(reference, fate).await;
     }
 
+    // Only the bytes that an in-place edit displaced are still reported.
     references.retain(|reference| reference.role.kind() == ReferenceKind::Displaced);
     stage.expect_verify_to_name(&references).await;
     stage.expect_status("the alarm ends", |status| status.repair.chunks_unavailable == 0).await;
@@ -90,8 +96,10 @@ async fn every_reference_damaged(stage: &Stage<'_>) {
     stage.restore_bits(AllStorage).await;
 }
 
+/// Checks that a bucket's new replication also applies to its older versions, parts and trash.
 async fn references_follow_replication(stage: &Stage<'_>) {
     stage.change_settings(LONG_LEASE).await;
+    // `thin` has versioning and starts with one replica. `thick` has none, and starts with four.
     let thin = stage.add_bucket("thin", true, 1).await;
     let thick = stage.add_bucket("thick", false, 4).await;
 
@@ -101,7 +109,7 @@ async fn references_follow_replication(stage: &Stage<'_>) {
     }
     stage.replicate_bucket("thin", 4).await;
     for reference in &references {
-        stage.expect_kept(reference, 4, None).await;
+        stage.expect_blob_replicas(reference, 4, None).await;
     }
 
     for kind in
@@ -116,10 +124,11 @@ async fn references_follow_replication(stage: &Stage<'_>) {
     stage.wait(seconds(5)).await;
     stage.expect_drain_to_wait(node, &references[0]).await;
 
+    // With three replicas, all data fits on the nodes other than node 4.
     stage.replicate_bucket("thin", 3).await;
     stage.within(seconds(60)).until_drained(node).await;
     for reference in &references {
-        stage.expect_kept(reference, 3, Some(4)).await;
+        stage.expect_blob_replicas(reference, 3, Some(4)).await;
     }
 
     stage.inject(EmptyDisk, node).await;
@@ -128,6 +137,8 @@ async fn references_follow_replication(stage: &Stage<'_>) {
     stage.set_mode(node, Active).await;
 }
 
+/// Checks that a file that exists only in a snapshot keeps three replicas through disk losses and a
+/// drain.
 async fn snapshot_outlives_disks(stage: &Stage<'_>) {
     let bucket = stage.add_bucket("past", false, 3).await;
     let file = stage.make_reference(ReferenceKind::Snapshot, bucket, "gone").await;
@@ -137,18 +148,19 @@ async fn snapshot_outlives_disks(stage: &Stage<'_>) {
         let node = stage.inject(EmptyDisk, Storage(id)).await;
         stage.recover(node).await;
         stage.wait(minutes(1)).await;
-        stage.expect_kept(&file, 3, None).await;
+        stage.expect_blob_replicas(&file, 3, None).await;
     }
 
     let node = stage.set_mode(stage.holder_of(&file).await, Draining).await;
     stage.within(seconds(60)).until_drained(node).await;
     let Storage(id) = node else { unreachable!("a holder is a storage node") };
-    stage.expect_kept(&file, 3, Some(id)).await;
+    stage.expect_blob_replicas(&file, 3, Some(id)).await;
     stage.read_in_snapshot(&file).await;
 
     stage.set_mode(node, Active).await;
 }
 
+/// Checks that full disks leave snapshots intact, and that refusals mention the space they use.
 async fn disks_full_of_snapshots(stage: &Stage<'_>) {
     let bucket = stage.add_bucket("past", false, 3).await;
     let file = stage.make_reference(ReferenceKind::Snapshot, bucket, "gone").await;
@@ -170,7 +182,10 @@ async fn disks_full_of_snapshots(stage: &Stage<'_>) {
     stage.recover_all().await;
 }
 
+/// Checks that a locked object version whose only replica is lost blocks a drain until it is
+/// abandoned.
 async fn lost_version_given_up(stage: &Stage<'_>) {
+    // The bucket has versioning and one replica. The version has three chunks.
     let vault = stage.add_bucket("vault", true, 1).await;
     let version = stage.make_reference(ReferenceKind::OlderVersion, vault, "db").await;
     stage.lock_version(&version).await;
@@ -201,17 +216,19 @@ async fn lost_version_given_up(stage: &Stage<'_>) {
     // When the node returns, its replicas make the abandoned version readable again.
     stage.recover(node).await;
     let Storage(id) = node else { unreachable!("a holder is a storage node") };
-    stage.expect_kept(&version, 1, Some(id)).await;
+    stage.expect_blob_replicas(&version, 1, Some(id)).await;
     stage.read_version(&version).await;
     stage.set_mode(node, Active).await;
 }
 
+/// Checks that shared chunks drop back to three replicas once no file asks for four.
 async fn copies_fall_with_reference(stage: &Stage<'_>) {
     stage.upload("shared", kib(100)).await;
     stage.copy("shared", "wide").await;
     stage.set_replication("wide", 4).await;
     stage.expect_copies("shared", 4).await;
 
+    // Replace the copy with one that asks for three replicas.
     stage.copy("shared", "wide").await;
     stage.set_replication("wide", 3).await;
     // The replaced file is in the trash, and still asks for four replicas.

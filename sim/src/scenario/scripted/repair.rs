@@ -98,10 +98,12 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// Checks that repair replaces a dead node's replicas, and makes no extra ones.
 async fn dead_node(stage: &Stage<'_>) {
     stage.upload("a", mib(3)).await;
     stage.expect_copies("a", 3).await;
 
+    // The node is declared dead after 30 s.
     let dead_node = stage.inject(PowerCut, Holder("a", 0, 0)).await;
     stage.wait(seconds(28)).await;
     stage.expect_copies_at_most("a", 3).await;
@@ -112,6 +114,7 @@ async fn dead_node(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Kills two of a file's three holders, and checks that repair restores both replicas.
 async fn two_dead_nodes(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
@@ -124,24 +127,28 @@ async fn two_dead_nodes(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Kills two of five nodes, and checks that chunks with only one replica left are repaired first.
 async fn fewest_first(stage: &Stage<'_>) {
     stage.upload_many("many", 240, 1000).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.inject(PowerCut, Storage(1)).await;
     stage.inject(PowerCut, Storage(2)).await;
     // Replace the leader too, so that the new one declares both nodes dead at the same time.
     stage.inject(PowerCut, Leader).await;
 
+    // Slow down repair, so that its order can be observed.
     for id in 3..=5 {
         stage.inject(SlowDisk, Storage(id)).await;
     }
     stage.wait(seconds(20)).await;
 
-    stage.expect_fewest_first("many/", 40).await;
+    let early_percent_max = 40;
+    stage.expect_fewest_first("many/", early_percent_max).await;
     stage.read_back("many/7").await;
 }
 
+/// Checks that a file uploaded while one of three nodes is down gets its third replica later.
 async fn degraded_heals(stage: &Stage<'_>) {
     stage.inject(Crash, Storage(2)).await;
     stage.expect_health(Storage(2), Health::Suspect).await;
@@ -150,12 +157,13 @@ async fn degraded_heals(stage: &Stage<'_>) {
     stage.expect_copies("a", 2).await;
 
     stage.recover(Storage(2)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.expect_copies("a", 3).await;
     stage.expect_copies_at_most("a", 3).await;
     stage.read_back("a").await;
 }
 
+/// Checks that a missing third replica is made even if the nodes that should send it restart.
 async fn forgotten_copies(stage: &Stage<'_>) {
     stage.inject(Pause, Storage(2)).await;
     stage.upload("a", mib(1)).await;
@@ -168,12 +176,13 @@ async fn forgotten_copies(stage: &Stage<'_>) {
     stage.recover(Storage(3)).await;
     stage.recover(Storage(2)).await;
 
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.expect_copies("a", 3).await;
     stage.expect_copies_at_most("a", 3).await;
     stage.read_back("a").await;
 }
 
+/// Checks that a repair without a spare node waits, and completes when a node returns.
 async fn no_target(stage: &Stage<'_>) {
     stage.inject(Crash, Storage(4)).await;
     stage.expect_health(Storage(4), Health::Suspect).await;
@@ -191,6 +200,7 @@ async fn no_target(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that a node that returns with an empty disk gets its replicas back.
 async fn lost_store(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
@@ -201,7 +211,7 @@ async fn lost_store(stage: &Stage<'_>) {
 
     // The metadata cluster counts the lost replicas until the node registers again.
     stage.wait(seconds(1)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.within(seconds(10)).expect_copies("a", 3).await;
 
     // Read the file from the restored node alone.
@@ -210,10 +220,12 @@ async fn lost_store(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that repair copies from the intact replica when the other surviving one is damaged.
 async fn rotten_source(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.expect_copies("a", 3).await;
 
+    // Damage chunk 0 on its first holder and chunk 1 on its second. Then kill the third holder.
     stage.flip_bit("a", 0, Holder("a", 0, 0)).await;
     stage.flip_bit("a", 1, Holder("a", 1, 1)).await;
 
@@ -223,21 +235,24 @@ async fn rotten_source(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that repair detects a damaged source even if the target has the chunk already.
 async fn rotten_beside_held(stage: &Stage<'_>) {
     stage.upload("a", kib(512)).await;
     stage.expect_copies("a", 3).await;
 
+    // Let repair replace a holder, which then returns with a surplus replica.
     let dead_node = stage.inject(PowerCut, Holder("a", 0, 2)).await;
     stage.wait(seconds(28)).await;
     stage.expect_repaired("a", 3, dead_node).await;
     stage.recover(dead_node).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     // Restart all storage nodes, so that no replica counts as verified.
     stage.inject(PowerCut, AllStorage).await;
     stage.recover(AllStorage).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
+    // Kill one holder and damage another. Only the last one and the surplus replica may count.
     let dead_node = stage.inject(PowerCut, Holder("a", 0, 2)).await;
     stage.flip_bit("a", 0, Holder("a", 0, 0)).await;
     stage.wait(seconds(28)).await;
@@ -250,6 +265,7 @@ async fn rotten_beside_held(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that a damaged replica is replaced on its own node if all three nodes are holders.
 async fn rotten_in_place(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.expect_copies("a", 3).await;
@@ -257,9 +273,10 @@ async fn rotten_in_place(stage: &Stage<'_>) {
     stage.flip_bit("a", 0, Storage(1)).await;
     stage.flip_bit("a", 1, Storage(2)).await;
 
+    // Wipe node 3, so that repair reads the other replicas and finds the damage.
     stage.inject(EmptyDisk, Storage(3)).await;
     stage.recover(Storage(3)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.wait(seconds(60)).await;
     stage.expect_repaired("a", 3, None).await;
 
@@ -273,6 +290,7 @@ async fn rotten_in_place(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that damage found by readers is repaired, so that the file outlives its intact replica.
 async fn rotten_and_read(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
@@ -288,6 +306,7 @@ async fn rotten_and_read(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that `verify` counts two damaged replicas, and none once repair has replaced them.
 async fn rotten_and_verified(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.expect_copies("a", 3).await;
@@ -304,6 +323,7 @@ async fn rotten_and_verified(stage: &Stage<'_>) {
     stage.expect_damaged("a", 0).await;
 }
 
+/// Checks that a replica is repaired if its node finds it damaged during startup.
 async fn rotten_at_the_start(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
@@ -320,7 +340,7 @@ async fn rotten_at_the_start(stage: &Stage<'_>) {
 async fn restart_and_repair(stage: &Stage<'_>) {
     stage.inject(PowerCut, Storage(1)).await;
     stage.recover(Storage(1)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.wait(seconds(100)).await;
     stage.expect_repaired("a", 3, None).await;
@@ -330,6 +350,7 @@ async fn restart_and_repair(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that a node starts despite an unreadable sector in `a`, and later serves both files.
 async fn unreadable_at_the_start(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.upload("b", mib(1)).await;
@@ -343,6 +364,7 @@ async fn unreadable_at_the_start(stage: &Stage<'_>) {
     stage.read_back("b").await;
 }
 
+/// Checks that repair replaces a replica that turns out to be unreadable when it is verified.
 async fn unreadable_when_verified(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
@@ -350,11 +372,12 @@ async fn unreadable_when_verified(stage: &Stage<'_>) {
     // Wait until the index is saved, so that a restarting node does not read its records.
     stage.wait(seconds(15)).await;
 
+    // Cause a first repair, which copies all 16 chunks. The unreadable one will be the 17th.
     let dead_node = stage.inject(Crash, Holder("a", 0, 0)).await;
     stage.wait(seconds(28)).await;
     stage.expect_repaired("a", 3, dead_node).await;
     stage.recover(dead_node).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.break_sector("a", 3, Holder("a", 0, 1)).await;
     // Repair verifies the replicas of a node that has restarted.
@@ -363,10 +386,11 @@ async fn unreadable_when_verified(stage: &Stage<'_>) {
         .expect_status("the unreadable copy was replaced", |status| status.repair.copies_made == 17)
         .await;
 
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("a").await;
 }
 
+/// Checks that an unreadable replica is replaced on its own node, even if the node restarts first.
 async fn unreadable_in_place(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
@@ -383,6 +407,7 @@ async fn unreadable_in_place(stage: &Stage<'_>) {
     restart_and_repair(stage).await;
 }
 
+/// Checks that repair does not reuse an old, damaged replica that its target still has.
 async fn rotten_at_the_target(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
@@ -395,7 +420,7 @@ async fn rotten_at_the_target(stage: &Stage<'_>) {
     stage.wait(seconds(28)).await;
     stage.expect_repaired("a", 3, dead_node).await;
     stage.recover(dead_node).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     // The node with the old, damaged replica is now the only possible target for repair.
     let dead_node = stage.inject(PowerCut, Holder("a", 0, 0)).await;
@@ -404,6 +429,7 @@ async fn rotten_at_the_target(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that temporary read errors during a repair do not get a replica recorded as damaged.
 async fn unreadable_source(stage: &Stage<'_>) {
     stage.upload("a", mib(12)).await;
     stage.expect_copies("a", 3).await;
@@ -415,25 +441,28 @@ async fn unreadable_source(stage: &Stage<'_>) {
     stage.expect_copies("a", 3).await;
 
     stage.recover_all().await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("a").await;
 }
 
+/// Checks that a file regains three replicas although a source hangs during its repair.
 async fn source_dies(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.expect_copies("a", 3).await;
 
+    // Repair begins after 30 s, when the first holder is declared dead. Then pause the second.
     stage.inject(PowerCut, Holder("a", 0, 0)).await;
     stage.wait(seconds(31)).await;
     stage.inject(Pause, Holder("a", 0, 1)).await;
     stage.wait(seconds(50)).await;
 
     stage.recover_all().await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.expect_copies("a", 3).await;
     stage.read_back("a").await;
 }
 
+/// Cuts the power of repair targets, to check that only durable replicas are counted.
 async fn target_dies(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.expect_copies("a", 3).await;
@@ -457,11 +486,12 @@ async fn target_dies(stage: &Stage<'_>) {
 
     stage.wait(seconds(20)).await;
     stage.recover_all().await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.expect_copies("a", 3).await;
     stage.read_back("a").await;
 }
 
+/// Kills the leader just as repair begins, 30 s after a holder has lost power.
 async fn leader_dies_in_repair(stage: &Stage<'_>) {
     stage.upload("a", mib(3)).await;
     stage.expect_copies("a", 3).await;
@@ -475,6 +505,7 @@ async fn leader_dies_in_repair(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that no replica is lost if a node returns just after it was declared dead (30 s).
 async fn back_in_time(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.expect_copies("a", 3).await;
@@ -482,7 +513,7 @@ async fn back_in_time(stage: &Stage<'_>) {
     let node = stage.inject(PowerCut, Holder("a", 0, 0)).await;
     stage.wait(seconds(31)).await;
     stage.recover(node).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.expect_copies("a", 3).await;
     stage.wait(seconds(30)).await;
@@ -490,6 +521,7 @@ async fn back_in_time(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that a re-elected leader does not judge nodes by the heartbeats of its earlier term.
 async fn old_heartbeats(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
@@ -501,7 +533,7 @@ async fn old_heartbeats(stage: &Stage<'_>) {
         // nodes look dead.
         stage.wait(seconds(34)).await;
         stage.recover(old_leader).await;
-        stage.until_whole().await;
+        stage.until_healthy().await;
 
         for id in 1..=3 {
             stage.expect_health_for(milliseconds(100), Storage(id), NOT_SUSPECTED).await;
@@ -516,6 +548,7 @@ async fn old_heartbeats(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that a replica that repair has replaced counts again if it is the only one left.
 async fn replaced_copy_returns(stage: &Stage<'_>) {
     stage.change_settings(&[(HostRepairDelayMs, 0)]).await;
     stage.upload("a", kib(10)).await;

@@ -38,6 +38,8 @@ async fn set_modes(stage: &Stage<'_>, nodes: &[Nodes], mode: NodeMode) {
     }
 }
 
+/// Checks that no request runs twice if a suspended client retries after the cluster has forgotten
+/// its results.
 async fn client_outsleeps_records(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     let sleeper = stage.fall_asleep().await;
@@ -52,6 +54,7 @@ async fn client_outsleeps_records(stage: &Stage<'_>) {
     stage.wake(sleeper).await;
 }
 
+/// Retires all nodes that hold an idle upload's chunks, and checks that the upload still succeeds.
 async fn idle_upload_drained(stage: &Stage<'_>) {
     // Drain the last three nodes, so that the upload is placed on the first three.
     set_modes(stage, &LAST_THREE, Draining).await;
@@ -71,7 +74,9 @@ async fn idle_upload_drained(stage: &Stage<'_>) {
     set_modes(stage, &FIRST_THREE, Active).await;
 }
 
+/// Checks that open uploads can still commit after two of their three nodes lose their disks.
 async fn commit_gets_copies(stage: &Stage<'_>) {
+    // Drain the last three nodes, so that the uploads are placed on the first three.
     set_modes(stage, &LAST_THREE, Draining).await;
 
     // The primaries lose their disks before they have reported all chunks of the second upload.
@@ -91,6 +96,7 @@ async fn commit_gets_copies(stage: &Stage<'_>) {
     stage.set_mode(Storage(1), Active).await;
 }
 
+/// Drains one of four nodes while files in various states ask for four replicas.
 async fn drain_with_many_copies(stage: &Stage<'_>) {
     // A replaced copy in the trash asks for four replicas of chunks that a live file shares.
     stage.upload("shared", kib(100)).await;
@@ -112,7 +118,7 @@ async fn drain_with_many_copies(stage: &Stage<'_>) {
     // Only the live file may block the drain.
     let node = stage.set_mode(Storage(4), Draining).await;
     stage.wait(seconds(5)).await;
-    stage.expect_oversized(node, &["wide/live"]).await;
+    stage.expect_drain_blocked_by(node, &["wide/live"]).await;
 
     stage.set_replication("wide/live", 3).await;
     stage.within(seconds(30)).until_drained(node).await;
@@ -126,6 +132,9 @@ async fn drain_with_many_copies(stage: &Stage<'_>) {
     stage.set_mode(node, Active).await;
 }
 
+/// Checks that a maintenance is refused if it would block writes or make a chunk unreadable.
+///
+/// Each request gives the number of nodes that may be granted it, and the expected refusal.
 async fn maintenance_refused(stage: &Stage<'_>) {
     let blocks_writes = Some("a write needs");
     let blocks_reads = Some("no copy on a node");

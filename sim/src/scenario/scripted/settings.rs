@@ -25,6 +25,7 @@ const SHORT: &[(SettingKey, u64)] =
 /// Timeouts that are invalid on top of [`SHORT`]: one lost heartbeat would make a node suspect.
 const CONTRADICTORY: &[(SettingKey, u64)] = &[(DeadAfterMs, 20_000), (SuspectAfterMs, 1_500)];
 
+/// Checks that new failure detection timeouts apply at once, and survive elections and restarts.
 async fn settings_changed(stage: &Stage<'_>) {
     let node = Storage(2);
     stage.upload("a", kib(300)).await;
@@ -39,7 +40,7 @@ async fn settings_changed(stage: &Stage<'_>) {
     stage.expect_health_for(seconds(25), node, &[Health::Suspect]).await;
     stage.within(seconds(15)).expect_health(node, Health::Dead).await;
     stage.recover(node).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     // Switch to short timeouts. An invalid change must leave all of them in place.
     stage.change_settings(SHORT).await;
@@ -51,7 +52,7 @@ async fn settings_changed(stage: &Stage<'_>) {
     stage.within(seconds(5)).expect_health(Storage(3), Health::Suspect).await;
     stage.within(seconds(7)).expect_health(Storage(3), Health::Dead).await;
     stage.recover(Storage(3)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     // The settings survive an election.
     let old_leader = stage.inject(PowerCut, Leader).await;
@@ -63,19 +64,19 @@ async fn settings_changed(stage: &Stage<'_>) {
     stage.inject(Unplug, Storage(1)).await;
     stage.within(seconds(12)).expect_health(Storage(1), Health::Dead).await;
     stage.recover(Storage(1)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     // The settings survive a restart of all metadata nodes.
     stage.inject(PowerCut, AllMetadata).await;
     stage.recover(AllMetadata).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.expect_settings(SHORT).await;
     stage.expect_health_for(seconds(20), AllStorage, &[Health::Alive]).await;
 
     stage.inject(Unplug, Storage(4)).await;
     stage.within(seconds(12)).expect_health(Storage(4), Health::Dead).await;
     stage.recover(Storage(4)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.read_back("a").await;
 }

@@ -43,6 +43,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// Checks that uploads over 1 Mbit/s finish in time, and do not hold up other requests.
 async fn narrow_uploads(stage: &Stage<'_>) {
     stage.narrow_link(User(1), 1_000).await;
 
@@ -58,9 +59,10 @@ async fn narrow_uploads(stage: &Stage<'_>) {
 
     small.within(seconds(60)).await;
     large.within(seconds(40)).await;
-    stage.expect_settled("up", 0).await;
+    stage.expect_failover_percent_at_most("up", 0).await;
 }
 
+/// Checks that one download, and then two concurrent ones, make full use of a 1 Mbit/s link.
 async fn narrow_downloads(stage: &Stage<'_>) {
     stage.upload("a", mib(5)).await;
     stage.expect_copies("a", 3).await;
@@ -71,6 +73,7 @@ async fn narrow_downloads(stage: &Stage<'_>) {
     stage.read_flood("a", 2).within(seconds(110)).await;
 }
 
+/// Checks that a large listing and 32 concurrent small transfers finish in time over 1 Mbit/s.
 async fn narrow_small_files(stage: &Stage<'_>) {
     // Use long names, so that the listing is large.
     let long_suffix = format!("/{:x<240}", "").repeat(3);
@@ -87,19 +90,21 @@ async fn narrow_small_files(stage: &Stage<'_>) {
         .await;
 
     stage.upload_flood("small", 32, kib(60)).within(seconds(25)).await;
-    stage.expect_settled("small", 0).await;
+    stage.expect_failover_percent_at_most("small", 0).await;
 
     // The downloads need 16 s. Reads that queue on the link look stuck, but the client must not
     // repeat them on other replicas.
     stage.read_flood("small/0", 32).within(seconds(30)).await;
 }
 
+/// Checks that an upload waits for storage nodes with 1 Mbit/s links, instead of replacing them.
 async fn narrow_replication(stage: &Stage<'_>) {
     stage.narrow_link(AllStorage, 1_000).await;
     stage.upload("up/a", mib(4)).within(seconds(60)).await;
-    stage.expect_settled("up", 0).await;
+    stage.expect_failover_percent_at_most("up", 0).await;
 }
 
+/// Checks that repair completes although its only possible target has a very slow link.
 async fn narrow_repair(stage: &Stage<'_>) {
     // At 250 kbit/s, a chunk of 1 MiB takes as long as a chunk of the default size takes at 1
     // Mbit/s.
@@ -114,11 +119,13 @@ async fn narrow_repair(stage: &Stage<'_>) {
     stage.within(seconds(30)).expect_repaired("a", 3, dead_node).await;
 }
 
+/// Checks that a client's first upload already uses datagrams that fill an Ethernet frame.
 async fn full_datagrams(stage: &Stage<'_>) {
     stage.upload("a", kib(500)).await;
     stage.expect_datagrams(1440).await;
 }
 
+/// Checks that uploads keep using a storage node that runs only a tenth of the time.
 async fn starved_node(stage: &Stage<'_>) {
     // Turn off packet loss. The starved node sends only one keep-alive per period, so losing one
     // would rightly get the node replaced.
@@ -126,9 +133,11 @@ async fn starved_node(stage: &Stage<'_>) {
     stage.starve(Storage(1), milliseconds(500)).await;
 
     stage.upload_many("up", 4, mib(4)).await;
-    stage.expect_settled("up", 0).await;
+    stage.expect_failover_percent_at_most("up", 0).await;
 }
 
+/// Checks that no chunk needs a new placement if the client and all storage nodes run only a tenth
+/// of the time.
 async fn starved_machine(stage: &Stage<'_>) {
     for (node, period_ms) in
         [(Storage(1), 310), (Storage(2), 370), (Storage(3), 430), (Storage(4), 490), (User(1), 410)]
@@ -137,10 +146,11 @@ async fn starved_machine(stage: &Stage<'_>) {
     }
 
     stage.upload_many("up", 3, mib(3)).await;
-    stage.expect_settled("up", 0).await;
+    stage.expect_failover_percent_at_most("up", 0).await;
     stage.read("up/0").await;
 }
 
+/// Checks that a suspended client finishes its transfers afterwards, on the same storage nodes.
 async fn client_stands_still(stage: &Stage<'_>) {
     stage.upload("old", mib(2)).await;
     stage.inject(SlowSync, AllMetadata).await;
@@ -166,5 +176,5 @@ async fn client_stands_still(stage: &Stage<'_>) {
     for operation in operations {
         operation.within(seconds(10)).await;
     }
-    stage.expect_settled("up", 0).await;
+    stage.expect_failover_percent_at_most("up", 0).await;
 }

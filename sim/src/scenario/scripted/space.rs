@@ -75,6 +75,7 @@ pub(super) const fn minutes(count: u64) -> Duration {
     Duration::from_secs(60 * count)
 }
 
+/// Checks that deleted, replaced and unfinished files are freed, but only after 15 minutes.
 async fn space_returns(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.upload("kept", kib(300)).await;
@@ -101,7 +102,7 @@ async fn space_returns(stage: &Stage<'_>) {
     stage.expect_status("the upload has expired", |status| status.open_uploads == 0).await;
 
     // `kept` has five chunks, and the new version of `replaced` has one.
-    stage.expect_stored(AllStorage, 6).await;
+    stage.expect_chunk_count(AllStorage, 6).await;
     stage
         .expect_status("nothing is left to free", |status| {
             (status.restorable_bytes, status.pending_deletion_bytes) == (0, 0)
@@ -112,6 +113,9 @@ async fn space_returns(stage: &Stage<'_>) {
     stage.read_back("replaced").await;
 }
 
+/// Checks that a node that was down during a deletion frees the chunks when it returns.
+///
+/// Each file has five chunks, and each node stores all of them.
 async fn space_returns_everywhere(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.upload("kept", kib(300)).await;
@@ -121,18 +125,21 @@ async fn space_returns_everywhere(stage: &Stage<'_>) {
     stage.inject(Crash, Storage(1)).await;
     stage.delete("deleted").await;
     stage.wait(minutes(20)).await;
-    stage.expect_stored(Storage(2), 5).await;
+    stage.expect_chunk_count(Storage(2), 5).await;
 
     stage.recover(Storage(1)).await;
-    stage.expect_stored(Storage(1), 5).await;
+    stage.expect_chunk_count(Storage(1), 5).await;
     stage
         .expect_status("nothing is left to free", |status| status.pending_deletion_bytes == 0)
         .await;
 
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("kept").await;
 }
 
+/// Checks that a node restored from an old disk image deletes the chunks freed since then.
+///
+/// Each file has five chunks, and each node stores all of them.
 async fn left_over_chunks(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.upload("kept", kib(300)).await;
@@ -142,7 +149,7 @@ async fn left_over_chunks(stage: &Stage<'_>) {
 
     stage.delete("deleted").await;
     stage.wait(minutes(22)).await;
-    stage.expect_stored(AllStorage, 5).await;
+    stage.expect_chunk_count(AllStorage, 5).await;
     stage
         .expect_status("the list of freed content is empty", |status| {
             status.pending_deletion_bytes == 0
@@ -152,14 +159,15 @@ async fn left_over_chunks(stage: &Stage<'_>) {
     // The old disk image brings the freed chunks back, and the node must delete them again.
     stage.inject(OlderDisk, Storage(1)).await;
     stage.recover(Storage(1)).await;
-    stage.expect_stored(Storage(1), 10).await;
+    stage.expect_chunk_count(Storage(1), 10).await;
     stage.wait(minutes(16)).await;
-    stage.expect_stored(Storage(1), 5).await;
+    stage.expect_chunk_count(Storage(1), 5).await;
 
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("kept").await;
 }
 
+/// Checks that repeated uploads and deletions on small disks never leave the cluster full.
 async fn space_is_reused(stage: &Stage<'_>) {
     // A file takes 10 MiB, so a second one does not fit.
     stage.leave_space(AllStorage, mib(13)).await;
@@ -174,19 +182,21 @@ async fn space_is_reused(stage: &Stage<'_>) {
 
     stage.change_settings(SOON).await;
     stage.wait(minutes(25)).await;
-    stage.expect_stored(AllStorage, 0).await;
+    stage.expect_chunk_count(AllStorage, 0).await;
     stage.expect_no_segments(AllStorage).await;
 }
 
+/// Checks that nearly full disks make the cluster free a deleted file before its grace period ends.
 async fn freed_early(stage: &Stage<'_>) {
     stage.leave_space(AllStorage, mib(12)).await;
     stage.upload("a", mib(1)).await;
     stage.delete("a").await;
 
     stage.wait(minutes(22)).await;
-    stage.expect_stored(AllStorage, 0).await;
+    stage.expect_chunk_count(AllStorage, 0).await;
 }
 
+/// Checks that space is reused without hole punching, by uploading 170 MiB to disks of 60 MiB.
 async fn space_returns_without_holes(stage: &Stage<'_>) {
     stage.keep_holes(AllStorage).await;
     stage.leave_space(AllStorage, mib(60)).await;
@@ -202,6 +212,7 @@ async fn space_returns_without_holes(stage: &Stage<'_>) {
     stage.read_back("kept").await;
 }
 
+/// Checks that a node deletes its five chunks if repair replaced them while it was down.
 async fn surplus_copies(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
@@ -210,9 +221,9 @@ async fn surplus_copies(stage: &Stage<'_>) {
     stage.expect_repaired("a", 3, returning_node).await;
 
     stage.recover(returning_node).await;
-    stage.expect_stored(returning_node, 5).await;
+    stage.expect_chunk_count(returning_node, 5).await;
     stage.wait(minutes(14)).await;
-    stage.expect_stored(returning_node, 0).await;
+    stage.expect_chunk_count(returning_node, 0).await;
     stage.expect_copies("a", 3).await;
 
     stage.inject(Crash, Holder("a", 0, 0)).await;
@@ -220,6 +231,7 @@ async fn surplus_copies(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that a fourth replica is kept while another holder is offline, and dropped afterwards.
 async fn counted_surplus(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
@@ -232,7 +244,7 @@ async fn counted_surplus(stage: &Stage<'_>) {
     stage.inject(Crash, offline_node).await;
     stage.recover(returning_node).await;
     stage.wait(minutes(16)).await;
-    stage.expect_stored(returning_node, 5).await;
+    stage.expect_chunk_count(returning_node, 5).await;
     stage.expect_copies("a", 4).await;
 
     stage.set_mode(offline_node, NodeMode::Active).await;
@@ -242,6 +254,7 @@ async fn counted_surplus(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that a copy keeps the five chunks that it shares with a deleted and freed file.
 async fn copy_outlives_original(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.upload("a", kib(300)).await;
@@ -249,24 +262,28 @@ async fn copy_outlives_original(stage: &Stage<'_>) {
 
     stage.delete("a").await;
     stage.wait(minutes(22)).await;
-    stage.expect_stored(AllStorage, 5).await;
+    stage.expect_chunk_count(AllStorage, 5).await;
 
+    // Missing replicas must now be reported under the copy's name.
     stage.inject(Crash, Storage(1)).await;
     stage.expect_at_risk(&["b"]).await;
 }
 
+/// Checks that nodes keep and report the chunk of a file that a metadata recovery has lost.
 async fn quarantine(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.recover_older_backup(Metadata(2)).await;
 
+    // Each node has two chunks, and the recovered metadata knows only one of them.
     stage.wait(minutes(22)).await;
-    stage.expect_stored(AllStorage, 2).await;
+    stage.expect_chunk_count(AllStorage, 2).await;
     stage.expect_quarantined(AllStorage, 1).await;
 }
 
 /// A number of files whose missing replicas do not fit on one inventory page.
 const MANY: u64 = INVENTORY_PAGE_MAX as u64 + 200;
 
+/// Checks that a node that is rolled back to an image without chunks gets all of them again.
 async fn missing_copies(stage: &Stage<'_>) {
     stage.snapshot(Storage(1)).await;
     stage.upload("a", kib(300)).await;
@@ -274,15 +291,16 @@ async fn missing_copies(stage: &Stage<'_>) {
 
     // Add so many files that the node needs several requests to list its missing replicas.
     stage.upload_many("many", MANY, 100).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.inject(OlderDisk, Storage(1)).await;
     stage.recover(Storage(1)).await;
-    stage.expect_stored(Storage(1), 0).await;
+    stage.expect_chunk_count(Storage(1), 0).await;
 
+    // The five chunks of `a`, and one chunk for each small file, must return.
     stage.wait(minutes(14)).await;
-    stage.expect_stored(Storage(1), 5 + MANY).await;
-    stage.until_whole().await;
+    stage.expect_chunk_count(Storage(1), 5 + MANY).await;
+    stage.until_healthy().await;
 
     // Read the file from the repaired node alone.
     stage.inject(Crash, Storage(2)).await;
@@ -290,6 +308,7 @@ async fn missing_copies(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that scrubbing finds a damaged replica that no client reads, and that it is replaced.
 async fn scrubbed(stage: &Stage<'_>) {
     stage.change_settings(&[(ScrubPeriodMs, 15 * MINUTE_MS)]).await;
     stage.upload("a", kib(300)).await;
@@ -298,7 +317,7 @@ async fn scrubbed(stage: &Stage<'_>) {
     stage.flip_bit("a", 3, Storage(2)).await;
     stage.wait(minutes(22)).await;
     stage.expect_status("the copy was replaced", |status| status.repair.copies_made == 1).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     // Read the file from the repaired node alone.
     stage.inject(Crash, Storage(1)).await;
@@ -306,12 +325,14 @@ async fn scrubbed(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that verifying a file that was freed meanwhile skips it, instead of reporting a loss.
 async fn deleted_while_verified(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.upload("deleted", kib(300)).await;
     stage.expect_copies("deleted", 3).await;
-    let file = stage.present_version("deleted").await;
+    let file = stage.current_version("deleted").await;
 
+    // In the trash, the file still has its 15 replicas: three for each of five chunks.
     stage.delete("deleted").await;
     stage
         .expect_verified(&file, "it can be restored", |report| {
@@ -320,11 +341,12 @@ async fn deleted_while_verified(stage: &Stage<'_>) {
         .await;
 
     stage.wait(minutes(22)).await;
-    stage.expect_stored(AllStorage, 0).await;
+    stage.expect_chunk_count(AllStorage, 0).await;
     let skipped = VerificationReport { gone: 1, ..VerificationReport::default() };
     stage.expect_verified(&file, "it is skipped", |report| *report == skipped).await;
 }
 
+/// Checks that a file's five chunks are deleted only after a metadata backup lists them as freed.
 async fn space_after_backup(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.upload("deleted", kib(300)).await;
@@ -341,13 +363,16 @@ async fn space_after_backup(stage: &Stage<'_>) {
             status.pending_deletion_bytes == kib(300)
         })
         .await;
-    stage.expect_stored(AllStorage, 5).await;
+    stage.expect_chunk_count(AllStorage, 5).await;
 
     stage.change_settings(&[(BackupIntervalMs, MINUTE_MS)]).await;
     stage.wait(minutes(4)).await;
-    stage.expect_stored(AllStorage, 0).await;
+    stage.expect_chunk_count(AllStorage, 0).await;
 }
 
+/// Checks that purging a deleted file frees its space within minutes.
+///
+/// Each node starts with 20 chunks, five for each file.
 async fn purged(stage: &Stage<'_>) {
     stage.change_settings(&[(BackupIntervalMs, 24 * 60 * MINUTE_MS)]).await;
     for name in ["kept", "old", "new", "restorable"] {
@@ -362,17 +387,18 @@ async fn purged(stage: &Stage<'_>) {
     // writes the cluster time.
     stage.wait(minutes(18)).await;
     stage.purge("old").await;
-    stage.within(minutes(1)).expect_stored(AllStorage, 15).await;
+    stage.within(minutes(1)).expect_chunk_count(AllStorage, 15).await;
 
+    // A file that was only just deleted keeps its chunks for a short time, even if it is purged.
     stage.delete("new").await;
     stage.purge("new").await;
     stage.wait(Duration::from_secs(50)).await;
-    stage.expect_stored(AllStorage, 15).await;
+    stage.expect_chunk_count(AllStorage, 15).await;
 
     // Kill the leader. The next one must finish the purge.
     let old_leader = stage.inject(PowerCut, Leader).await;
     stage.wait(minutes(3)).await;
-    stage.within(minutes(1)).expect_stored(AllStorage, 10).await;
+    stage.within(minutes(1)).expect_chunk_count(AllStorage, 10).await;
     stage.recover(old_leader).await;
     stage
         .expect_status("the other file can be restored", |status| {

@@ -18,6 +18,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// Checks that an upload succeeds although a storage node is stopped gracefully in the middle.
 async fn stop_while_writing(stage: &Stage<'_>) {
     stage.upload("first", kib(100)).await;
 
@@ -28,10 +29,11 @@ async fn stop_while_writing(stage: &Stage<'_>) {
     stage.read_back("a").await;
 
     stage.recover(node).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.expect_copies("a", 2).await;
 }
 
+/// Checks that a download succeeds although two of its three nodes are stopped gracefully.
 async fn stop_while_reading(stage: &Stage<'_>) {
     stage.upload("a", mib(4)).await;
     stage.expect_copies("a", 3).await;
@@ -43,9 +45,10 @@ async fn stop_while_reading(stage: &Stage<'_>) {
     read.within(seconds(15)).await;
 
     stage.recover(AllStorage).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 }
 
+/// Checks that an upload succeeds although the leader is stopped gracefully in the middle.
 async fn stop_leader(stage: &Stage<'_>) {
     let upload = stage.upload("a", mib(4)).spawn();
     stage.wait(milliseconds(100)).await;

@@ -47,6 +47,7 @@ async fn wait_for_the_leader(stage: &Stage<'_>) {
     }
 }
 
+/// Checks that a chunk with three damaged replicas is unavailable, until the damage is undone.
 async fn all_copies_damaged(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.upload("b", kib(100)).await;
@@ -58,15 +59,16 @@ async fn all_copies_damaged(stage: &Stage<'_>) {
     stage.expect_unavailable(1, &["a"]).await;
     stage.expect_bad_copy("a", 1).await;
 
-    let file = stage.present_version("a").await;
+    let file = stage.current_version("a").await;
     stage
         .expect_verified(&file, "the last copy is damaged", |report| report.copies().damaged == 1)
         .await;
 
-    // Wait for an inventory, which must not delete the damaged replicas.
+    // Wait for an inventory, which must not delete the damaged replicas: each node keeps all seven
+    // chunks of the two files.
     stage.wait(minutes(16)).await;
     stage.expect_unavailable(1, &["a"]).await;
-    stage.expect_stored(AllStorage, 7).await;
+    stage.expect_chunk_count(AllStorage, 7).await;
 
     stage.restore_bits(AllStorage).await;
     stage.read_back("a").await;
@@ -78,11 +80,13 @@ async fn all_copies_damaged(stage: &Stage<'_>) {
     stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
 }
 
+/// Checks that a file is unavailable while the only storage node lacks its segment file.
 async fn last_copy_missing(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.rolling_restart(AllStorage).await;
     stage.upload("b", kib(100)).await;
 
+    // Save the disk, and then remove segment 0, which has the two chunks of `a`.
     stage.inject(Stop, AllStorage).await;
     stage.snapshot(AllStorage).await;
     stage.cut_segment(AllStorage, 0, None).await;
@@ -100,8 +104,9 @@ async fn last_copy_missing(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that chunks in a missing or truncated segment file are repaired soon after startup.
 async fn lost_segments(stage: &Stage<'_>) {
-    stage.expect_unchecked(&[]).await;
+    stage.expect_inventory_pending(&[]).await;
 
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
@@ -116,17 +121,19 @@ async fn lost_segments(stage: &Stage<'_>) {
         stage.recover(Storage(node)).await;
     }
 
+    // Nodes 1 and 2 run an inventory at once. Only node 3 waits for its regular one.
     stage.wait(minutes(2)).await;
     stage.expect_damaged("a", 0).await;
-    stage.expect_unchecked(&[3]).await;
+    stage.expect_inventory_pending(&[3]).await;
 
     stage.inject(Stop, Storage(3)).await;
     stage.read_back("a").await;
     stage.recover(Storage(3)).await;
     stage.wait(minutes(16)).await;
-    stage.expect_unchecked(&[]).await;
+    stage.expect_inventory_pending(&[]).await;
 }
 
+/// Checks that disks without a single free block can still free the chunks of deleted files.
 async fn full_to_the_last_block(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.upload("a", kib(300)).await;
@@ -143,10 +150,11 @@ async fn full_to_the_last_block(stage: &Stage<'_>) {
 
         stage.delete(name).await;
         stage.wait(minutes(22)).await;
-        stage.expect_stored(AllStorage, chunks_left).await;
+        stage.expect_chunk_count(AllStorage, chunks_left).await;
     }
 }
 
+/// Checks that the status explains why no space is freed when a metadata backup does not fit.
 async fn no_space_for_backups(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     stage.upload("a", kib(300)).await;
@@ -164,10 +172,11 @@ async fn no_space_for_backups(stage: &Stage<'_>) {
 
     stage.recover(AllStorage).await;
     stage.wait(minutes(3)).await;
-    stage.expect_stored(AllStorage, 0).await;
+    stage.expect_chunk_count(AllStorage, 0).await;
     stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
 }
 
+/// Checks that a node whose fsync hangs is reported, and that later uploads avoid it.
 async fn hung_storage_disk(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
     stage.inject(HungSync, Storage(1)).await;
@@ -180,14 +189,15 @@ async fn hung_storage_disk(stage: &Stage<'_>) {
     stage.expect_status("the disk hangs", is_reported).await;
 
     stage.within(seconds(2)).upload_many("later", 12, kib(100)).await;
-    stage.expect_settled("later", 0).await;
+    stage.expect_failover_percent_at_most("later", 0).await;
     stage.read_back("before").await;
 
     stage.recover(Storage(1)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
 }
 
+/// Checks that uploads fail with a clear reason, and reads still work, while all fsyncs hang.
 async fn hung_storage_disks(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
 

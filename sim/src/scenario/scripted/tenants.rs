@@ -3,7 +3,7 @@
 use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, SlowSync};
 use crate::scenario::stage::Nodes::{AllMetadata, Leader, Metadata};
-use crate::workload::tenants::{Crowd, LockOut};
+use crate::workload::tenants::{LockOut, UploadBurst};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
@@ -52,29 +52,33 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// Lets unprivileged users try random operations, and checks that grants and quotas hold.
 async fn hostile_users(stage: &Stage<'_>) {
     let tenants = stage.add_tenants().await;
-    stage.let_work(&tenants, seconds(6)).await;
+    stage.run_tenants(&tenants, seconds(6)).await;
     stage.check_tenants(tenants).await;
 }
 
+/// Starts each kind of burst of concurrent uploads, and checks that it fills the quota exactly.
 async fn hundred_uploads(stage: &Stage<'_>) {
     let tenants = stage.add_tenants().await;
-    for crowd in Crowd::ALL {
+    for crowd in UploadBurst::ALL {
         stage.crowd(&tenants, crowd).await;
     }
 }
 
+/// Checks that a removed user stays locked out, under the current leader and under the next.
 async fn user_removed(stage: &Stage<'_>) {
     let tenants = stage.add_tenants().await;
     stage.lock_out(&tenants, LockOut::RemoveUser).await;
-    stage.let_work(&tenants, milliseconds(300)).await;
+    stage.run_tenants(&tenants, milliseconds(300)).await;
 
     stage.inject(Crash, Leader).await;
-    stage.let_work(&tenants, seconds(2)).await;
+    stage.run_tenants(&tenants, seconds(2)).await;
     stage.check_tenants(tenants).await;
 }
 
+/// Checks that a new leader refuses a revoked key, even before it has applied its log.
 async fn key_revoked(stage: &Stage<'_>) {
     let tenants = stage.add_tenants().await;
     stage.lock_out(&tenants, LockOut::RevokeKey).await;
@@ -84,25 +88,27 @@ async fn key_revoked(stage: &Stage<'_>) {
 
     // Slow down fsync, so that the next leader takes a long time to commit and apply its log.
     stage.inject(SlowSync, AllMetadata).await;
-    stage.let_work(&tenants, seconds(4)).await;
+    stage.run_tenants(&tenants, seconds(4)).await;
 
     stage.recover_all().await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.check_tenants(tenants).await;
 }
 
+/// Checks that grants, quotas and usage survive a recovery from a metadata backup.
 async fn rights_recovered(stage: &Stage<'_>) {
     let tenants = stage.add_tenants().await;
-    stage.let_work(&tenants, seconds(1)).await;
+    stage.run_tenants(&tenants, seconds(1)).await;
 
     let backup = stage.read_backup().await;
     stage.recover_backup(Metadata(1), &backup).await;
 
-    stage.let_work(&tenants, seconds(1)).await;
+    stage.run_tenants(&tenants, seconds(1)).await;
     stage.check_tenants(tenants).await;
 }
 
+/// Checks that recovering an older backup does not readmit a user who was removed after it.
 async fn removal_recovered(stage: &Stage<'_>) {
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.recover_past_a_removal(Metadata(1)).await;
 }

@@ -15,6 +15,8 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// Upgrades after four rounds of mixed builds, and checks that the old build is refused even after
+/// a recovery from a backup.
 async fn upgrade(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
     stage.upgrade(4).await;
@@ -25,14 +27,16 @@ async fn upgrade(stage: &Stage<'_>) {
     stage.expect_old_build_ends(PowerCut, Metadata(1)).await;
 }
 
+/// Checks that the old build exits after a finalized upgrade, with or without its data.
 async fn old_build_returns(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
-    stage.upgrade(0).await;
+    let mixed_rounds = 0;
+    stage.upgrade(mixed_rounds).await;
 
     for kind in [PowerCut, EmptyDisk] {
         for node in [Follower, Storage(2)] {
             stage.expect_old_build_ends(kind, node).await;
-            stage.until_whole().await;
+            stage.until_healthy().await;
         }
     }
 }

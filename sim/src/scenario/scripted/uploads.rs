@@ -50,6 +50,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// Uploads and reads files whose sizes are around the boundaries of chunks and chunk groups.
 async fn sizes(stage: &Stage<'_>) {
     let files = [
         ("empty", 0),
@@ -71,6 +72,7 @@ async fn sizes(stage: &Stage<'_>) {
     }
 }
 
+/// Checks that an upload succeeds with two replicas while one of three nodes is down.
 async fn degraded_upload(stage: &Stage<'_>) {
     stage.inject(Crash, Storage(2)).await;
     stage.upload("a", mib(1)).await;
@@ -78,10 +80,11 @@ async fn degraded_upload(stage: &Stage<'_>) {
     stage.read_back("a").await;
 
     stage.recover(Storage(2)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.read_back("a").await;
 }
 
+/// Checks that uploads are refused, and reads still work, while two of three nodes are down.
 async fn too_few_nodes(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
     stage.inject(Crash, Storage(1)).await;
@@ -94,6 +97,7 @@ async fn too_few_nodes(stage: &Stage<'_>) {
     stage.read_back("before").await;
 }
 
+/// Checks that an upload fails while the storage nodes cannot forward chunks to each other.
 async fn too_few_copies(stage: &Stage<'_>) {
     stage.mute(AllStorage, AllStorage).await;
     stage.within(seconds(60)).upload("a", kib(300)).refused("did not become durable").await;
@@ -103,6 +107,7 @@ async fn too_few_copies(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
 }
 
+/// Checks that an upload finishes quickly although a storage node loses power in the middle.
 async fn dying_node(stage: &Stage<'_>) {
     stage.upload("first", kib(100)).await;
 
@@ -114,6 +119,7 @@ async fn dying_node(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that an upload finishes quickly although a storage node hangs in the middle.
 async fn hanging_node(stage: &Stage<'_>) {
     stage.upload("first", kib(100)).await;
 
@@ -136,6 +142,9 @@ const REPLICA_HANGS: Duration = milliseconds(700);
 /// 750 ms.
 const PRIMARY_HANGS: Duration = seconds(1);
 
+/// Checks that a hung or slow node delays each small upload only briefly.
+///
+/// Each series of uploads has two time limits: the second applies if a file needs other nodes.
 async fn hanging_replica(stage: &Stage<'_>) {
     stage.upload_one_by_one("before", 4, kib(60), REPLICA_HANGS, REPLICA_HANGS).await;
 
@@ -146,17 +155,18 @@ async fn hanging_replica(stage: &Stage<'_>) {
     stage.upload_one_by_one("hanging", 12, kib(60), REPLICA_HANGS, PRIMARY_HANGS).await;
 
     stage.recover(Storage(2)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     stage.inject(SlowDisk, Storage(1)).await;
     stage.upload_one_by_one("slow", 12, kib(60), seconds(1), seconds(2)).await;
 
     stage.recover(Storage(1)).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.expect_copies("a", 3).await;
     stage.read_back("a").await;
 }
 
+/// Pauses a node during an upload, so that it later resumes writing chunks that others took over.
 async fn two_writers(stage: &Stage<'_>) {
     stage.upload("first", kib(100)).await;
 
@@ -167,12 +177,14 @@ async fn two_writers(stage: &Stage<'_>) {
     stage.recover(node).await;
     upload.within(seconds(15)).await;
 
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.expect_copies("a", 2).await;
     stage.read_back("a").await;
 }
 
+/// Checks that an upload creates exactly one file if the reply to its first request is lost.
 async fn create_reply_lost(stage: &Stage<'_>) {
+    // Connect to the cluster first, so that the fault hits a request and not the handshake.
     stage.upload("warm", 1).await;
 
     let leader = stage.lose_replies(Leader).await;
@@ -185,6 +197,7 @@ async fn create_reply_lost(stage: &Stage<'_>) {
     stage.expect_listed("", &["a", "warm"]).await;
 }
 
+/// Checks that an upload succeeds if the storage nodes' acknowledgements are lost for a while.
 async fn chunk_reply_lost(stage: &Stage<'_>) {
     stage.upload("warm", kib(640)).await;
 
@@ -194,7 +207,7 @@ async fn chunk_reply_lost(stage: &Stage<'_>) {
     stage.deliver_replies(AllStorage).await;
     upload.within(seconds(20)).await;
 
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.expect_copies("a", 2).await;
     stage.read_back("a").await;
 }
@@ -215,6 +228,7 @@ const MOMENTS: [(&str, u64); 10] = [
     ("j", 30),
 ];
 
+/// Checks that uploads and deletes take effect once, whichever of the leader's replies is lost.
 async fn replies_lost(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
     let leader = stage.leader().await;
@@ -238,6 +252,9 @@ async fn replies_lost(stage: &Stage<'_>) {
     }
 }
 
+/// Lets a client retry its commit after the file was deleted, which must not bring the file back.
+///
+/// Both operations may fail. The checks at the end of the scenario judge their outcomes.
 async fn late_commit(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
     let leader = stage.leader().await;
@@ -256,6 +273,8 @@ async fn late_commit(stage: &Stage<'_>) {
     }
 }
 
+/// Checks that an upload does not reuse an abandoned upload of other data with the same name and
+/// size.
 async fn another_source(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
     stage.abandon_upload("a", mib(3), milliseconds(150)).ended().await;
@@ -265,6 +284,7 @@ async fn another_source(stage: &Stage<'_>) {
     stage.read_back("a").await;
 }
 
+/// Checks that a node that hung during an upload gets its replicas soon after it resumes.
 async fn replica_stands_still(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
 
@@ -275,11 +295,16 @@ async fn replica_stands_still(stage: &Stage<'_>) {
 
     stage.wait(seconds(40)).await;
     stage.recover(paused_node).await;
-    stage.within(seconds(50)).until_whole().await;
+    stage.within(seconds(50)).until_healthy().await;
 }
 
+/// Checks uploads of small files into blobs that the client has allocated in advance.
 async fn blobs_ahead(stage: &Stage<'_>) {
-    stage.add_bucket("few", false, 2).await;
+    let has_versions = false;
+    let replicas = 2;
+    stage.add_bucket("few", has_versions, replicas).await;
+
+    // At most half of the files may need an allocation request of their own.
     stage.upload_many("run", 200, kib(1)).await;
     stage.expect_requests("prepare_blob", true, 1..=100).await;
 

@@ -47,6 +47,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     ]
 }
 
+/// Checks that an idle mount writes back an open file, so that killing the mount loses nothing.
 async fn killed_with_open_log(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     stage
@@ -59,8 +60,11 @@ async fn killed_with_open_log(stage: &Stage<'_>) {
     stage.call(&mut tree, MountB, [Open(1, "/log".into(), Access::READ), Read(1, 0..100)]).await;
 
     stage.call(&mut tree, MountA, [Write(1, 5, "second".into()), Idle]).await;
-    stage.call_aside(&mut tree, MountB, Read(1, 5..100), Ok(Reply::Bytes("second".into()))).await;
+    stage
+        .call_expecting(&mut tree, MountB, Read(1, 5..100), Ok(Reply::Bytes("second".into())))
+        .await;
 
+    // Add two large writes after the 11 bytes of text.
     for offset in [11, 11 + STREAM_BYTES] {
         let bytes = tree.new_content(STREAM_BYTES);
         stage.call(&mut tree, MountA, [Write(1, offset, bytes), Idle]).await;
@@ -70,6 +74,7 @@ async fn killed_with_open_log(stage: &Stage<'_>) {
     stage.unmount(tree).await;
 }
 
+/// Checks that a mount keeps dirty data after a failed fsync or close, and writes it back later.
 async fn outlasts_outage(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
 
@@ -80,8 +85,8 @@ async fn outlasts_outage(stage: &Stage<'_>) {
         stage.call(&mut tree, MountA, calls).await;
     }
 
-    stage.call_aside(&mut tree, MountA, Sync(1), Err(Errno::IO)).await;
-    stage.call_aside(&mut tree, MountA, Close(2), Err(Errno::IO)).await;
+    stage.call_expecting(&mut tree, MountA, Sync(1), Err(Errno::IO)).await;
+    stage.call_expecting(&mut tree, MountA, Close(2), Err(Errno::IO)).await;
     stage.call(&mut tree, MountA, [Write(1, 0, "second".into()), DropCaches]).await;
 
     stage.wait(OUTAGE).await;
@@ -89,12 +94,18 @@ async fn outlasts_outage(stage: &Stage<'_>) {
     stage.wait(OUTAGE).await;
 
     stage
-        .call_aside(&mut tree, Client, ReadFile("/closed".into()), Ok(Reply::Bytes("first".into())))
+        .call_expecting(
+            &mut tree,
+            Client,
+            ReadFile("/closed".into()),
+            Ok(Reply::Bytes("first".into())),
+        )
         .await;
     stage.call(&mut tree, MountA, [Write(1, 0, "third".into()), Close(1)]).await;
     stage.call(&mut tree, MountB, [ReadFile("/open".into())]).await;
 }
 
+/// Checks that full metadata disks make a mount refuse new writes, but keep the buffered ones.
 async fn meets_full_metadata(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     stage.call(&mut tree, MountA, [WriteFile("/conf".into(), "old".into())]).await;
@@ -110,7 +121,7 @@ async fn meets_full_metadata(stage: &Stage<'_>) {
         .await;
 
     for call in [Sync(1), Write(1, 0, "refused".into()), AppendFile("/conf".into(), "new".into())] {
-        stage.call_aside(&mut tree, MountA, call, Err(Errno::NOSPC)).await;
+        stage.call_expecting(&mut tree, MountA, call, Err(Errno::NOSPC)).await;
     }
     stage.call(&mut tree, MountA, [ReadFile("/conf".into())]).await;
 
@@ -120,6 +131,7 @@ async fn meets_full_metadata(stage: &Stage<'_>) {
     stage.unmount(tree).await;
 }
 
+/// Checks that a mount does not append twice if the reply to its commit is lost.
 async fn misses_reply(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     let prepare = [
@@ -138,11 +150,11 @@ async fn misses_reply(stage: &Stage<'_>) {
         stage.lose_replies(AllMetadata).await;
         stage.deliver_replies(AllStorage).await;
     };
-    tokio::join!(biased; stage.call_aside(&mut tree, MountA, Sync(1), Err(Errno::IO)), lose_the_reply);
+    tokio::join!(biased; stage.call_expecting(&mut tree, MountA, Sync(1), Err(Errno::IO)), lose_the_reply);
 
     // The append took effect although the fsync failed. The retry must not repeat it.
     stage
-        .call_aside(&mut tree, Client, ReadFile("/log".into()), Ok(Reply::Bytes("ab".into())))
+        .call_expecting(&mut tree, Client, ReadFile("/log".into()), Ok(Reply::Bytes("ab".into())))
         .await;
     stage.deliver_replies(AllMetadata).await;
     stage.call(&mut tree, MountA, [Write(1, 0, "c".into()), Close(1)]).await;
@@ -161,7 +173,7 @@ async fn loses_bytes(stage: &Stage<'_>) {
     let io_error = Err(Errno::IO);
     for descriptor in [1, 2] {
         stage
-            .call_aside(
+            .call_expecting(
                 &mut tree,
                 MountA,
                 Open(descriptor, "/table".into(), Access::UPDATE),
@@ -170,21 +182,22 @@ async fn loses_bytes(stage: &Stage<'_>) {
             .await;
     }
 
+    // Lose a write: it is too large to stay buffered, and its upload fails.
     stage.inject(Crash, AllStorage).await;
     let streaming_write = Write(2, 3, tree.new_content(STREAM_BYTES));
-    stage.call_aside(&mut tree, MountA, streaming_write, success).await;
+    stage.call_expecting(&mut tree, MountA, streaming_write, success).await;
     stage.wait(OUTAGE).await;
     stage.recover(AllStorage).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
 
     for call in [Close(2), Write(1, 0, "n".into()), Write(1, 0, "n".into()), Close(1)] {
-        stage.call_aside(&mut tree, MountA, call, io_error.clone()).await;
+        stage.call_expecting(&mut tree, MountA, call, io_error.clone()).await;
     }
 
     // On a new handle, only the first fsync reports the loss.
     let reopen = [DropCaches, Open(3, "/table".into(), Access::UPDATE), Write(3, 0, "n".into())];
     stage.call(&mut tree, MountA, reopen).await;
-    stage.call_aside(&mut tree, MountA, Sync(3), io_error).await;
+    stage.call_expecting(&mut tree, MountA, Sync(3), io_error).await;
     stage.call(&mut tree, MountA, [Sync(3)]).await;
     stage.unmount(tree).await;
 }
@@ -211,53 +224,63 @@ async fn splits_write(stage: &Stage<'_>) {
         .await;
 
     stage.recover(AllStorage).await;
-    stage.until_whole().await;
+    stage.until_healthy().await;
     stage.expect_error(&mut program, [Close(1)], Errno::IO).await;
 }
 
+/// Checks that a write that exceeds a quota fails at once, and that earlier writes are stored.
 async fn in_full_quota(stage: &Stage<'_>) {
-    let [mut a, mut b] = stage.start_programs().await;
+    let [mut first_mount, mut second_mount] = stage.start_programs().await;
     let append = |descriptor, name: &str| Open(descriptor, name.into(), Access::APPEND);
-    stage.execute(&mut a, ["log", "other"].map(|name| WriteFile(name.into(), "12".into()))).await;
-    stage.limit_programs(Quota { bytes: Some(10), files: Some(2) }).await;
+    stage
+        .execute(&mut first_mount, ["log", "other"].map(|name| WriteFile(name.into(), "12".into())))
+        .await;
+    stage.set_mount_quota(Quota { bytes: Some(10), files: Some(2) }).await;
 
-    stage.execute(&mut a, [append(1, "log"), append(2, "other"), Write(1, 0, "3456".into())]).await;
-    // This write exceeds the quota only because the buffered bytes of the first file count too.
-    stage.expect_error(&mut a, [Write(2, 0, "345".into())], Errno::DQUOT).await;
-    stage.execute(&mut a, [Write(2, 0, "34".into()), Close(1), Close(2)]).await;
-
-    // The second mount has never seen the quota.
-    stage.execute(&mut b, [append(1, "log")]).await;
-    stage.expect_error(&mut b, [Write(1, 0, "7".into())], Errno::DQUOT).await;
-    stage.expect_error(&mut b, [append(2, "new")], Errno::DQUOT).await;
     stage
         .execute(
-            &mut b,
+            &mut first_mount,
+            [append(1, "log"), append(2, "other"), Write(1, 0, "3456".into())],
+        )
+        .await;
+    // This write exceeds the quota only because the buffered bytes of the first file count too.
+    stage.expect_error(&mut first_mount, [Write(2, 0, "345".into())], Errno::DQUOT).await;
+    stage.execute(&mut first_mount, [Write(2, 0, "34".into()), Close(1), Close(2)]).await;
+
+    // The second mount has never seen the quota.
+    stage.execute(&mut second_mount, [append(1, "log")]).await;
+    stage.expect_error(&mut second_mount, [Write(1, 0, "7".into())], Errno::DQUOT).await;
+    stage.expect_error(&mut second_mount, [append(2, "new")], Errno::DQUOT).await;
+    // Shrinking the other file frees the one byte that the append needs.
+    stage
+        .execute(
+            &mut second_mount,
             [WriteFile("other".into(), "abc".into()), Write(1, 0, "7".into()), Close(1)],
         )
         .await;
 
     for (name, text) in [("log", "1234567"), ("other", "abc")] {
-        stage.expect_text(&mut a, ReadFile(name.into()), text).await;
+        stage.expect_text(&mut first_mount, ReadFile(name.into()), text).await;
     }
 }
 
+/// Checks that a truncation that failed in one mount does not take effect later.
 async fn truncation_fails(stage: &Stage<'_>) {
-    let [mut a, mut b] = stage.start_programs().await;
+    let [mut first_mount, mut second_mount] = stage.start_programs().await;
     stage
         .execute(
-            &mut a,
+            &mut first_mount,
             [WriteFile("file".into(), "old".into()), Open(1, "file".into(), Access::UPDATE)],
         )
         .await;
 
     stage.inject(Crash, AllMetadata).await;
-    stage.expect_error(&mut a, [Truncate(1, 0)], Errno::IO).await;
+    stage.expect_error(&mut first_mount, [Truncate(1, 0)], Errno::IO).await;
     stage.recover(AllMetadata).await;
     stage.wait(OUTAGE).await;
 
-    stage.expect_text(&mut b, ReadFile("file".into()), "old").await;
-    stage.execute(&mut b, [WriteFile("file".into(), "new".into())]).await;
-    stage.execute(&mut a, [Close(1)]).await;
-    stage.expect_text(&mut b, ReadFile("file".into()), "new").await;
+    stage.expect_text(&mut second_mount, ReadFile("file".into()), "old").await;
+    stage.execute(&mut second_mount, [WriteFile("file".into(), "new".into())]).await;
+    stage.execute(&mut first_mount, [Close(1)]).await;
+    stage.expect_text(&mut second_mount, ReadFile("file".into()), "new").await;
 }

@@ -13,7 +13,8 @@ const STEP_DAYS: u64 = 7;
 const STEP_TIME: Duration = Duration::from_secs(11);
 
 impl Stage<'_> {
-    /// Gives the cluster a new issuer, and revokes the earlier ones.
+    /// Gives the cluster a new certificate issuer (an intermediate CA), and revokes the earlier
+    /// ones.
     pub async fn rotate_issuer(&self) {
         let rotate = async {
             let authority = self.cluster().cluster.authority.clone();

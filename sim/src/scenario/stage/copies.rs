@@ -112,7 +112,7 @@ impl Stage<'_> {
     }
 
     /// Returns the current version of a file.
-    pub async fn present_version(&self, name: &str) -> FileInfo {
+    pub async fn current_version(&self, name: &str) -> FileInfo {
         let stat = async { Ok(self.observer().tree().stat(FileName::new(name)?).await?) };
         self.step(format_args!("{name} exists"), stat).await
     }
@@ -141,7 +141,7 @@ impl Stage<'_> {
     ///
     /// The file must have three replicas of each chunk.
     pub async fn expect_damaged(&self, name: &str, damaged: u64) {
-        let file = self.present_version(name).await;
+        let file = self.current_version(name).await;
         let is_expected = |report: &VerificationReport| {
             let CopyCounts { intact, damaged: damaged_count, missing, unchecked, .. } =
                 report.copies();
@@ -171,6 +171,8 @@ impl Stage<'_> {
             };
 
             let is_repaired = |chunk: &ChunkCopies| {
+                // Only repair verifies replicas, so a chunk that it never copied has no verified
+                // ones.
                 let is_verified = chunk.verified.is_empty() || chunk.verified == chunk.held;
                 let uses_excluded_node =
                     excluded_nodes.iter().any(|node| chunk.held.contains(&node.id));
@@ -194,8 +196,10 @@ impl Stage<'_> {
         self.step(format_args!("{name} has at most {copies} copies of each chunk"), check).await;
     }
 
-    /// Requires that at most `percent_max` percent of the files in `prefix` needed a new placement.
-    pub async fn expect_settled(&self, prefix: &str, percent_max: usize) {
+    /// Requires that few files in `prefix` had to switch storage nodes during their upload.
+    ///
+    /// At most `percent_max` percent of the files may have done so.
+    pub async fn expect_failover_percent_at_most(&self, prefix: &str, percent_max: usize) {
         let check = async {
             let mut files = 0;
             let mut moved_files = 0;

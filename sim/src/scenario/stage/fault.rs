@@ -18,7 +18,7 @@ const COUNT_INTERVAL: Duration = Duration::from_millis(2);
 /// Free space that storage nodes reserve by default, in bytes.
 const RESERVE_BYTES: u64 = 1024 * 1024 * 1024;
 
-/// The time that a new storage node needs to allocate its spare file.
+/// The time that a new storage node needs to allocate its spare file, which reserves disk space.
 const SPARE_FILE_DELAY: Duration = Duration::from_secs(10);
 
 impl Stage<'_> {
@@ -48,6 +48,7 @@ impl Stage<'_> {
 
     /// Cuts the power of all machines at the same moment.
     pub async fn blackout(&self) {
+        // A blackout affects every machine, so it does not matter which node is named.
         self.inject(FaultKind::Blackout, Nodes::Metadata(1)).await;
     }
 
@@ -76,7 +77,7 @@ impl Stage<'_> {
         self.change("lose replies of", nodes, cut).await
     }
 
-    /// Undoes [`Stage::lose_replies`] for these nodes.
+    /// Lets packets from these nodes reach the user again, after [`Stage::lose_replies`].
     pub async fn deliver_replies(&self, nodes: Nodes) {
         let user = self.user.user.address();
         let fix = async |cluster: &mut TestCluster, node| {
@@ -124,7 +125,7 @@ impl Stage<'_> {
         let restart = async |cluster: &mut TestCluster, node| {
             cluster.inject(Fault::new(FaultKind::Stop, node)).await?;
             cluster.recover(node).await?;
-            cluster.until_whole(observer).await.map(drop)
+            cluster.until_healthy(observer).await.map(drop)
         };
 
         self.change("restart", nodes, restart).await;
@@ -191,7 +192,8 @@ impl Stage<'_> {
 
     /// Resizes the disks of these storage nodes, so that each has `bytes` of free space for chunks.
     pub async fn leave_space(&self, nodes: Nodes, bytes: u64) {
-        // Wait for the spare files first, or they would use up the free space.
+        // Wait until the nodes have allocated their spare files, which would otherwise use up the
+        // free space.
         sleep(SPARE_FILE_DELAY).await;
 
         let shrink = async |cluster: &mut TestCluster, node| {
@@ -263,7 +265,7 @@ impl Stage<'_> {
     }
 
     /// Waits until these nodes exit with an error message that contains `reason`.
-    pub async fn expect_end(&self, nodes: Nodes, reason: &str) {
+    pub async fn expect_exit(&self, nodes: Nodes, reason: &str) {
         let wait_for_exit = async |cluster: &mut TestCluster, node| {
             cluster.excuse(node);
             let member = cluster.cluster.member(node)?;
@@ -276,7 +278,7 @@ impl Stage<'_> {
 
     /// Applies `change` to each selected node in a single step, and returns the nodes.
     ///
-    /// A single node is returned by its id.
+    /// A single node is returned by its id, so that a selection such as `Leader` stays fixed.
     pub(super) async fn change(
         &self,
         verb: &str,

@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 impl Stage<'_> {
     /// Lets the first host join with one disk, as `init` does, and starts the first storage node.
-    pub async fn found_with_one_disk(&self) {
+    pub async fn init_with_one_disk(&self) {
         let join_and_start = async {
             let world = self.user.user.world();
             let invitation = self

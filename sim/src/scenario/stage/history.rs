@@ -36,7 +36,9 @@ impl Stage<'_> {
         self.change("recover the metadata with a wrong clock on", node, recover).await;
     }
 
-    /// Stops a metadata node with a fault, and starts a new history from the data left on its disk.
+    /// Stops a metadata node with a fault, and recovers the metadata from what is left on its disk.
+    ///
+    /// The recovery may lose changes, so the checks forget the earlier metadata history.
     pub async fn lose_history(&self, kind: FaultKind, node: Nodes) {
         let recover = async |cluster: &mut TestCluster, node| {
             let stored_chunks = cluster.stored_chunks()?;
@@ -111,7 +113,7 @@ impl Stage<'_> {
                 }
 
                 cluster.recover_all().await?;
-                cluster.until_whole(admin).await?;
+                cluster.until_healthy(admin).await?;
             }
 
             // The unknown key works again once the operator admits it.

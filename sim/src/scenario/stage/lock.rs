@@ -123,7 +123,8 @@ impl<'s> Stage<'s> {
         self.step(format_args!("{call:?} costs one request"), check).await;
     }
 
-    /// Counts the client requests that a metadata node has served, except a mount's periodic ones.
+    /// Counts the client requests that a metadata node has served, except those that mounts send
+    /// periodically.
     async fn client_requests(&self, node: NodeName) -> Result<u64, AnyError> {
         self.count_requests(node, |line| {
             !line.contains("renew_session") && !line.contains("find_unchanged")

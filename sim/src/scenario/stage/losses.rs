@@ -13,7 +13,7 @@ impl Stage<'_> {
         self.change("cut a segment of", nodes, cut).await;
     }
 
-    /// Undoes all [`Stage::flip_bit`] on these nodes.
+    /// Repairs all bits that [`Stage::flip_bit`] has flipped on these nodes.
     pub async fn restore_bits(&self, nodes: Nodes) {
         self.change("restore the bits of", nodes, async |cluster, node| cluster.restore_bits(node))
             .await;
@@ -24,6 +24,7 @@ impl Stage<'_> {
     /// Then requires that `fsck` reports the same count, in exactly the files `names`.
     pub async fn expect_unavailable(&self, chunks: u64, names: &[&str]) {
         let check = async {
+            // The count is valid only after the leader has swept all chunks once.
             eventually(async || {
                 let repair = self.summary().await.ok()?.repair;
                 (repair.swept.is_some() && repair.chunks_unavailable == chunks).then_some(())
@@ -59,6 +60,7 @@ impl Stage<'_> {
                 .explain(vec![ExplainChunks { blob, first: index, last: index }])
                 .await?;
 
+            // Expect no live replica, a repair that waits for this reason, and a bad first node.
             let is_bad = explanation.as_ref().is_some_and(|explanation| {
                 (explanation.live, explanation.waits, explanation.nodes[0].0)
                     == (0, Some(WaitReason::LastCopyBad), NodeVerdict::Bad)
@@ -70,7 +72,9 @@ impl Stage<'_> {
     }
 
     /// Waits until exactly these storage nodes have not yet run an inventory since they started.
-    pub async fn expect_unchecked(&self, ids: &[u64]) {
+    ///
+    /// An inventory compares a node's disk with the metadata.
+    pub async fn expect_inventory_pending(&self, ids: &[u64]) {
         let are_listed = async || {
             let nodes = self.observer().admin().nodes().await.ok()?.storage;
             let unchecked =

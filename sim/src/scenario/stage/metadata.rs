@@ -81,7 +81,7 @@ impl Stage<'_> {
     }
 
     /// Waits until each of these storage nodes has this many chunks.
-    pub async fn expect_stored(&self, nodes: Nodes, chunks: u64) {
+    pub async fn expect_chunk_count(&self, nodes: Nodes, chunks: u64) {
         let is_expected =
             |node: &StorageNodeInfo| node.load.is_some_and(|load| load.chunk_count == chunks);
         self.expect_reported(format_args!("{nodes:?} has {chunks} chunks"), nodes, is_expected)
@@ -101,7 +101,8 @@ impl Stage<'_> {
         .await;
     }
 
-    /// Waits until each of these storage nodes reports this many chunks from another history.
+    /// Waits until each of these storage nodes reports this many chunks that a metadata recovery
+    /// has orphaned.
     pub async fn expect_quarantined(&self, nodes: Nodes, chunks: u64) {
         let is_expected =
             |node: &StorageNodeInfo| node.load.is_some_and(|load| load.unknown_chunks == chunks);
@@ -251,6 +252,7 @@ impl Stage<'_> {
             let follower = self.find(follower).await?[0];
             let leader = self.find(Nodes::Leader).await?[0];
 
+            // Read the follower's whole log, but only the purge position of the leader's.
             let is_cut = async || {
                 let log = self.log(follower, 0)?;
                 let follower_end = log.entries.last().map(|entry| entry.place).or(log.purged)?;
@@ -309,6 +311,7 @@ impl Stage<'_> {
     /// Returns the random number that identifies the log of a metadata node.
     pub async fn log_number(&self, node: Nodes) -> u64 {
         let number = async {
+            // Starting at `u64::MAX` skips all entries.
             let log = self.find(node).await?.first().and_then(|node| self.log(*node, u64::MAX));
             log.map(|log| log.log).ok_or_else(|| format!("{node:?} has no log").into())
         };
@@ -316,7 +319,7 @@ impl Stage<'_> {
         self.step(format_args!("read the log of {node:?}"), number).await
     }
 
-    /// Requires that a metadata node has kept the log with this number, and thus its vote.
+    /// Requires that a metadata node still has the Raft log with this random id, and thus its vote.
     pub async fn expect_log_number(&self, node: Nodes, number: u64) {
         let current_number = self.log_number(node).await;
         let check =
@@ -324,7 +327,8 @@ impl Stage<'_> {
         self.step(format_args!("{node:?} has kept its log"), check).await;
     }
 
-    /// Waits until a metadata node has replaced the log with this number, and thus lost its vote.
+    /// Waits until a metadata node has discarded the Raft log with this random id, and thus its
+    /// vote.
     pub async fn expect_new_log(&self, node: Nodes, number: u64) {
         let wait = async {
             let name = self.find(node).await?[0];

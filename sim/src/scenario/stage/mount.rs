@@ -9,7 +9,8 @@ use dfs_core::wire::metadata::{BucketChange, CreateBucket, KeySelection, Quota, 
 use dfs_mount::{AttributeRequest, Errno};
 
 impl<'s> Stage<'s> {
-    /// Mounts a directory for users 1 and 2. Faults do not excuse failed calls in this tree.
+    /// Mounts a directory for users 1 and 2. Any unexpected error in it fails the scenario, even
+    /// during a fault.
     pub async fn mount(&self) -> SharedTree<'s> {
         self.step("mount a directory twice", SharedTree::start(self.users, false)).await
     }
@@ -27,14 +28,14 @@ impl<'s> Stage<'s> {
     }
 
     /// Makes a call that bypasses the model, and requires the `expected` result.
-    pub async fn call_aside(
+    pub async fn call_expecting(
         &self,
         tree: &mut SharedTree<'s>,
         interface: Interface,
         call: Call,
         expected: Result<Reply, Errno>,
     ) {
-        self.step(format!("{interface:?}: {call}"), tree.call_aside(interface, call, expected))
+        self.step(format!("{interface:?}: {call}"), tree.call_expecting(interface, call, expected))
             .await;
     }
 
@@ -67,7 +68,7 @@ impl<'s> Stage<'s> {
         self.step(format_args!("{count} random calls beside snapshots"), steps).await;
     }
 
-    /// Lets programs in two mounts take random turns at changing a file, for `files` files.
+    /// Changes `files` files, each in `turns` random turns by programs in two mounts.
     pub async fn change_files_in_turns(&self, files: u64, turns: u64) {
         let mut programs = self.start_programs().await;
         let mut random = self.cluster().fork_random();
@@ -79,7 +80,7 @@ impl<'s> Stage<'s> {
     }
 
     /// Sets the quota of the directory that programs have mounted.
-    pub async fn limit_programs(&self, quota: Quota) {
+    pub async fn set_mount_quota(&self, quota: Quota) {
         let set =
             async { Ok(self.observer().tree().set_quota(FileName::new("shared")?, quota).await?) };
         self.step(format_args!("set {quota:?}"), set).await;

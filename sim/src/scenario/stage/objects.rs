@@ -93,8 +93,7 @@ impl<'s> Stage<'s> {
         .await;
     }
 
-    /// Stores an unlocked version in the vault bucket, and checks that the lifecycle rule expires
-    /// it.
+    /// Stores an unlocked object version, and checks that its bucket's lifecycle rule expires it.
     ///
     /// The first lifecycle pass must turn it into an older version, and the second must delete it.
     pub async fn let_version_expire(&self, users: &ObjectUsers<'s>) {
@@ -104,7 +103,7 @@ impl<'s> Stage<'s> {
             // Restart the leader, because a new leader begins a lifecycle pass at once.
             let leader = self.inject(FaultKind::Crash, Nodes::Leader).await;
             self.recover(leader).await;
-            self.until_whole().await;
+            self.until_healthy().await;
             self.wait(PASS_TIME).await;
 
             let check = async {

@@ -161,7 +161,7 @@ impl<'s> Stage<'s> {
         self.operation("delete", name, async |user, name| user.delete(&name).await)
     }
 
-    /// Ends the grace period of a deleted file.
+    /// Purges a deleted file from the trash, so that it is freed before its grace period ends.
     pub async fn purge(&self, name: &str) {
         let purge = async {
             let report = self.observer().tree().purge(name, true).await?;
@@ -235,6 +235,7 @@ impl<'s> Stage<'s> {
     /// Uploads and deletes an empty file `count` times, which adds two log entries each time.
     pub fn churn(&self, prefix: &str, count: u64) -> UserOperation<'s> {
         self.operation("churn", prefix, async move |user, prefix| {
+            // Each worker uses its own file name, and does its share of the rounds.
             let churn = async |number: usize| {
                 let name = FileName::new(format!("{prefix}/{number}"))?;
                 for _ in (number as u64..count).step_by(CONCURRENCY) {

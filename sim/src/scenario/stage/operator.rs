@@ -34,7 +34,7 @@ impl Stage<'_> {
         self.step(format_args!("{node:?} is drained"), wait).await;
     }
 
-    /// Copies a file, without recording the copy in the oracle.
+    /// Copies a file. The oracle, which tracks the expected files, does not learn of the copy.
     pub async fn copy(&self, from: &str, to: &str) {
         let copy = async {
             let from = FileName::new(from)?;

@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep};
 
 const MIB: f64 = 1024.0 * 1024.0;
 
-/// A link degrades after this many bytes in large packets.
+/// The number of bytes that a transfer moves in large packets before its link is degraded.
 ///
-/// By then, the first chunks have left the ordinary connection.
+/// By then, the first chunks, which use ordinary packets, have been transferred.
 const LARGE_BYTES_BEFORE_FAULT: u64 = 12 << 20;
 
 /// A transfer has fallen back once it has moved this many more bytes in ordinary packets.
@@ -59,6 +59,7 @@ struct TimedFile {
     content: Bytes,
 }
 
+/// Creates a file of `bytes` bytes that consists of consecutive 64-bit numbers.
 impl TimedFile {
     fn new(name: &str, bytes: u64) -> Result<TimedFile, AnyError> {
         let content: Vec<u8> = (0..bytes / 8).flat_map(u64::to_le_bytes).collect();
@@ -304,6 +305,7 @@ impl Stage<'_> {
             );
             self.user.shared.trace.record("measured", format_args!("{figures}"));
 
+            // The two clients have four threads in total.
             let is_spread = thread_bytes.len() == 4
                 && thread_bytes.iter().all(|bytes| *bytes >= thread_bytes_min);
             require(up_speed.min(down_speed) >= mib_per_second && is_spread, || figures)

@@ -101,10 +101,11 @@ impl Stage<'_> {
         self.step(format_args!("add the bucket {name}"), add).await
     }
 
-    /// Creates a reference of this kind under `key` in a bucket.
+    /// Creates a blob that only one reference of this kind keeps alive, under `key` in a bucket.
     ///
-    /// An older version needs a bucket with versioning. The trash, held files and displaced bytes
-    /// need a bucket without versioning. A snapshot needs a bucket of its own.
+    /// An older version needs a bucket with versioning. The trash, held files (deleted but still
+    /// open) and displaced bytes (overwritten in place) need a bucket without versioning. A
+    /// snapshot needs a bucket of its own.
     pub async fn make_reference(
         &self,
         kind: ReferenceKind,
@@ -221,6 +222,7 @@ impl Stage<'_> {
         Ok(cluster.newest_state().and_then(query).ok_or("the metadata lacks it")?)
     }
 
+    /// Returns the highest blob number in the metadata.
     fn newest_blob(&self) -> Result<BlobNumber, AnyError> {
         self.in_state(|state| state.tables.blobs.keys().next_back().copied())
     }
@@ -257,7 +259,7 @@ impl Stage<'_> {
 
             let file =
                 self.observer().objects().open(&request).await?.file.ok_or("it has no file")?;
-            self.require_first_body(&file).await
+            self.require_original_content(&file).await
         };
 
         self.step(format_args!("read {}", reference.text), read).await;
@@ -266,7 +268,7 @@ impl Stage<'_> {
     /// Requires that a file in a snapshot can be read and has its original content.
     pub async fn read_in_snapshot(&self, reference: &MadeReference) {
         let read = async {
-            self.require_first_body(
+            self.require_original_content(
                 &self.observer().tree().stat(FileName::new(reference.text.as_str())?).await?,
             )
             .await
@@ -289,7 +291,7 @@ impl Stage<'_> {
     }
 
     /// Downloads a file, and requires that it has the content that [`Stage::store`] uploads.
-    async fn require_first_body(&self, file: &FileInfo) -> Result<(), AnyError> {
+    async fn require_original_content(&self, file: &FileInfo) -> Result<(), AnyError> {
         let mut reader = self.observer().download(file, &Default::default())?;
         let mut bytes = Vec::new();
         while let Some(piece) = reader.next().await? {
@@ -299,10 +301,11 @@ impl Stage<'_> {
         require(bytes == body(1), || "its content differs".to_owned())
     }
 
-    /// Waits until the metadata lists exactly `copies` replicas of each chunk of a reference.
+    /// Waits until the metadata lists exactly `copies` replicas of all three chunks of a
+    /// reference's blob.
     ///
     /// Replicas on the storage node `without` do not count.
-    pub async fn expect_kept(
+    pub async fn expect_blob_replicas(
         &self,
         reference: &MadeReference,
         copies: usize,
@@ -342,7 +345,7 @@ impl Stage<'_> {
         self.step(format_args!("take the snapshot {name} of {directory}"), take).await;
     }
 
-    /// Returns the first node that has a reference's first chunk.
+    /// Returns the first node that stores the first chunk of a reference's blob.
     pub async fn holder_of(&self, reference: &MadeReference) -> Nodes {
         let find = async {
             self.in_state(|state| holders(state, reference.blob).first()?.first().copied())
@@ -350,7 +353,7 @@ impl Stage<'_> {
         Nodes::Storage(self.step(format_args!("find a copy of {}", reference.text), find).await.0)
     }
 
-    /// Damages every replica of a reference's second chunk.
+    /// Damages every replica of the second chunk of a reference's blob.
     pub async fn damage_reference(&self, reference: &MadeReference) {
         let damage = async {
             for node in self.in_state(|state| holders(state, reference.blob).get(1).cloned())? {
@@ -409,7 +412,8 @@ impl Stage<'_> {
         self.step(format_args!("the drain waits for {}", reference.text), check).await;
     }
 
-    /// Abandons a lost reference as an operator would, and requires the outcome `fate`.
+    /// Tells the cluster to abandon a reference whose data is lost, and requires the outcome
+    /// `fate`.
     pub async fn give_up(&self, reference: &MadeReference, fate: ReferenceFate) {
         let abandon = async {
             let admin = self.observer().admin();
@@ -424,7 +428,8 @@ impl Stage<'_> {
         self.step(format_args!("give up {}", reference.text), abandon).await;
     }
 
-    /// Changes a bucket's replication, and checks its older versions and parts against the disks.
+    /// Changes a bucket's replication, and checks that its older versions and parts follow, and
+    /// pass `verify`.
     pub async fn replicate_bucket(&self, name: &str, copies: u8) {
         let check = async {
             references::check_replication(&mut self.cluster(), self.users[1], name, copies).await?;

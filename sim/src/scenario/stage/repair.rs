@@ -42,6 +42,7 @@ impl Stage<'_> {
                 let actual_count = count_before.min(self.chunks_below(name, &dead_nodes).await?);
                 any_missing |= actual_count > 0;
 
+                // Judge the leader only after it has waited for heartbeats and swept all chunks.
                 let has_counted =
                     repair.listened && repair.swept.is_some() && last_change.elapsed() > COUNT_WAIT;
                 let reported_count = repair.chunks_below;

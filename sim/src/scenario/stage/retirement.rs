@@ -21,7 +21,7 @@ impl<'s> Stage<'s> {
         self.step(format_args!("hold the upload of {name}"), begin).await
     }
 
-    /// Requires that a held upload succeeds.
+    /// Resumes a suspended upload, and requires that it succeeds.
     pub async fn finish_upload(&self, upload: HeldUpload<'s>) {
         self.step("finish the upload", upload.finish()).await;
     }
@@ -48,7 +48,7 @@ impl<'s> Stage<'s> {
     }
 
     /// Requires that exactly these files block a drain because their replication is too high.
-    pub async fn expect_oversized(&self, node: Nodes, names: &[&str]) {
+    pub async fn expect_drain_blocked_by(&self, node: Nodes, names: &[&str]) {
         let check = async {
             let progress = self
                 .observer()
@@ -94,6 +94,7 @@ impl<'s> Stage<'s> {
     pub async fn cancel_reboot(&self, member: Nodes) {
         let cancel = async {
             let node = self.find(member).await?[0];
+            // A deadline in the past ends the maintenance.
             Ok(self.observer().admin().excuse_members([node.id], ClusterTime(0)).await.map(drop)?)
         };
 

@@ -1,7 +1,7 @@
 //! Steps of tenants: users without administrator rights.
 
 use super::{Stage, require};
-use crate::workload::tenants::{Crowd, LockOut, Pace, Tenants};
+use crate::workload::tenants::{LockOut, Pace, Tenants, UploadBurst};
 use crate::workload::work_gate::WorkGate;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -18,7 +18,7 @@ impl<'s> Stage<'s> {
     }
 
     /// Runs random operations of the tenants and their administrator for `time`.
-    pub async fn let_work(&self, tenants: &Tenants<'s>, time: Duration) {
+    pub async fn run_tenants(&self, tenants: &Tenants<'s>, time: Duration) {
         let random = self.cluster().fork_random();
         let gate = WorkGate::default();
         let timer = async {
@@ -31,10 +31,12 @@ impl<'s> Stage<'s> {
     }
 
     /// Runs a hundred concurrent uploads. Exactly as many must succeed as fit into the quota.
-    pub async fn crowd(&self, tenants: &Tenants<'s>, crowd: Crowd) {
+    pub async fn crowd(&self, tenants: &Tenants<'s>, crowd: UploadBurst) {
         let uploads = async {
             let stored_files = tenants.crowd(crowd).await?;
-            require(stored_files == Crowd::FITTING, || format!("{stored_files} files are stored"))
+            require(stored_files == UploadBurst::FITTING, || {
+                format!("{stored_files} files are stored")
+            })
         };
 
         self.step(format_args!("a crowd of {crowd:?} files"), uploads).await;

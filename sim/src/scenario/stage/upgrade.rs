@@ -32,6 +32,7 @@ impl Stage<'_> {
         let check = async |cluster: &mut TestCluster, node| {
             cluster.inject(Fault::new(kind, node)).await?;
 
+            // The old build lacks the trial format level, which stands for the next release.
             let member = cluster.cluster.member_mut(node)?;
             member.build.levels = LevelRange::default();
             let reason = member.run_until_it_ends().await?;

@@ -54,6 +54,7 @@ impl CheckedUser<'_> {
             let destination =
                 Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
 
+            // The read token is valid neither for the next blob nor for this invented placement.
             let mut other_blob = group.blob;
             other_blob.number.0 += 1;
             let placement = GroupPlacement {
@@ -88,8 +89,8 @@ impl CheckedUser<'_> {
 
     /// Opens an upload, and sends writes with forged versions of its placement.
     ///
-    /// Every storage node must refuse these writes.
-    pub async fn stretch_placement(&self, random: &mut Random) -> Verdict {
+    /// Every storage node must refuse these writes. Does nothing if the upload cannot be opened.
+    pub async fn forge_placements(&self, random: &mut Random) -> Verdict {
         let Ok(Leadership { leader: Some(leader), .. }) =
             self.user.client().admin().who_leads().await
         else {
@@ -159,7 +160,7 @@ impl CheckedUser<'_> {
     /// Commits two small files without sending their data. The leader must refuse both.
     ///
     /// The first has forged proofs of its replicas. The second also claims the number of another
-    /// blob.
+    /// blob. Does nothing if the leader is unavailable.
     pub async fn invent_small_files(&self, random: &mut Random) -> Verdict {
         let Ok(Leadership { leader: Some(leader), .. }) =
             self.user.client().admin().who_leads().await
@@ -222,7 +223,8 @@ impl CheckedUser<'_> {
         Ok(())
     }
 
-    /// Sends a forbidden request, and fails if the storage node acts on it. No response is fine.
+    /// Sends a forbidden request, and fails if the storage node acts on it. A missing reply is
+    /// allowed.
     async fn expect_refusal<R: Request, A: DeserializeOwned + std::fmt::Debug>(
         &self,
         destination: &Destination,

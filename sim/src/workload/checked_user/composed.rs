@@ -198,7 +198,7 @@ impl CheckedUser<'_> {
         }
     }
 
-    /// Reads a log, and checks it against the recorded appends.
+    /// Reads an append-only file, and checks it against the recorded appends.
     async fn read_log(&self, log: &FileName, must_succeed: bool) -> Verdict {
         let blocks = || self.shared.composed.logs.borrow().get(log).cloned().unwrap_or_default();
         let before_read = blocks();
@@ -215,6 +215,7 @@ impl CheckedUser<'_> {
     /// Copies a file to a new name, and records the content that the copy must have.
     async fn copy(&self, source: &FileName) -> Verdict {
         let composed = &self.shared.composed;
+        // Draw an empty content only to get a unique number.
         let number = composed.draw_content(0).seed - FIRST_SEED;
         let new_name = FileName::new(format!("copies/{number}"))?;
 
@@ -223,6 +224,7 @@ impl CheckedUser<'_> {
             self.user.client().tree().copy(source.clone(), new_name.clone(), Replace::Never);
         let (outcome, message) = match self.run_with_timeout("copy", source, request).await? {
             Ok(info) => {
+                // The oracle knows the content under the source's name.
                 let (_, content) = self.content(&FileInfo { name: source.clone(), ..info })?;
                 composed.copies.borrow_mut().insert(new_name.clone(), content);
                 (Outcome::Done, format!("to {new_name}"))
@@ -301,6 +303,7 @@ impl CheckedUser<'_> {
         let composed = &self.shared.composed;
         let tree = self.user.client().tree();
         let start = Instant::now();
+        // Draw an empty content only to get a unique number.
         let new_name =
             FileName::new(format!("links/{}", composed.draw_content(0).seed - FIRST_SEED))?;
 
@@ -363,6 +366,7 @@ mod tests {
 
     #[test]
     fn a_log_consists_of_whole_appends_at_their_places() {
+        // The log is `a` (21 bytes), an unacknowledged append (23) and `b` (22), which ends at 66.
         let block = |seed, end| AppendedBlock { content: Content::new(seed, 20 + seed), end };
         let a = block(1, Some(21));
         let b = block(2, Some(66));

@@ -47,6 +47,7 @@ impl Progress for ResumeProgress {
         self.reused.fetch_add(already_stored.bytes, Ordering::Relaxed);
     }
 
+    /// Stops counting a stored chunk as reused, because it differs from the source.
     fn differed(&self, _: ChunkIndex, length: u32) {
         self.reused.fetch_sub(u64::from(length), Ordering::Relaxed);
     }

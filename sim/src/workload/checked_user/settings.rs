@@ -73,7 +73,8 @@ impl CheckedUser<'_> {
 
     /// Changes the failure detection timeouts.
     ///
-    /// The history records this as an overwrite of a reserved file name.
+    /// The history records this as an overwrite of a reserved file name, so that the
+    /// linearizability check covers it.
     pub async fn set_windows(&self, windows: DetectionWindows) -> Result<Outcome, AnyError> {
         let operation = Operation::Overwrite { content: windows.0 };
         let call = self.shared.history.invoke(self.number, &recorded_name()?, operation);
@@ -90,7 +91,7 @@ impl CheckedUser<'_> {
         Ok(outcome)
     }
 
-    /// Reads the cluster's [`DetectionWindows`], and records the result in the history.
+    /// Reads the failure detection timeouts, and records the result in the history.
     ///
     /// Fails if the settings are a mixture that no user has set.
     pub async fn read_windows(&self) -> Result<Outcome, AnyError> {
@@ -109,7 +110,8 @@ impl CheckedUser<'_> {
         Ok(outcome)
     }
 
-    /// Returns the combination that `settings` contain. Fails if they mix several combinations.
+    /// Returns which of the fixed timeout combinations `settings` contain. Fails if they mix
+    /// several.
     fn windows_of(&self, settings: &ClusterSettings) -> Result<DetectionWindows, Failure> {
         self.shared.tally.checked(SETTINGS_ARE_ATOMIC, 1);
         DetectionWindows::of(settings).ok_or_else(|| {

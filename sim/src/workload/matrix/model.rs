@@ -14,7 +14,8 @@ pub const ACL: [u8; 44] = [
     2, 0, 0, 0, 1, 0, 6, 0, 255, 255, 255, 255, 2, 0, 6, 0, 7, 0, 0, 0, 4, 0, 4, 0, 255, 255, 255,
     255, 16, 0, 6, 0, 255, 255, 255, 255, 32, 0, 0, 0, 255, 255, 255, 255,
 ];
-/// The user metadata keys that each PUT sets. A write removes `mtime`, which describes the content.
+/// The user metadata keys that each PUT sets. Writing to the file removes `mtime`, because it
+/// describes the old content.
 pub const METADATA: [&str; 2] = ["mtime", "colour"];
 
 const NAMES: [&str; 2] = ["a", "b"];
@@ -61,7 +62,7 @@ impl Place {
         Place::Locked,
     ];
 
-    /// Returns the name of the test directory for this place.
+    /// Returns the name of the test directory of this kind.
     pub fn directory(self) -> String {
         format!("doors-{self:?}").to_lowercase()
     }
@@ -108,7 +109,9 @@ pub const CELLS: [(Interface, Kind, &str); 15] = [
     (Interface::S3, Kind::Delete, "DELETE"),
 ];
 
-/// Returns the reason if an interface refuses this kind of operation in this place by design.
+/// Returns the reason if an interface refuses an operation by design in this kind of directory.
+///
+/// S3 needs a bucket, and a bucket with versioning allows neither appends nor renames.
 pub fn refusal(place: Place, interface: Interface, kind: Kind) -> Option<&'static str> {
     match (interface, kind) {
         (Interface::S3, _) if place < Place::Bucket => Some("no bucket"),
@@ -135,7 +138,7 @@ pub struct Operation {
 ///
 /// The client shows only the bytes and the mode. S3 shows only the bytes and the metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Facts {
+pub struct FileState {
     pub bytes: Vec<u8>,
     pub mode: u32,
     pub owner: (u32, u32),
@@ -156,7 +159,8 @@ pub trait Interfaces {
     /// Performs an operation through the interface that it names.
     async fn perform(&mut self, operation: &Operation) -> Result<(), String>;
     /// Reads a file through an interface. Returns `None` if it does not exist.
-    async fn look(&mut self, interface: Interface, name: &str) -> Result<Option<Facts>, String>;
+    async fn look(&mut self, interface: Interface, name: &str)
+    -> Result<Option<FileState>, String>;
     /// Returns the directory's usage, as the cluster reports it.
     async fn usage(&mut self) -> Result<Usage, String>;
     async fn take_snapshot(&mut self, name: &str) -> Result<(), String>;
@@ -168,7 +172,7 @@ pub trait Interfaces {
 /// A deleted or replaced file.
 #[derive(Clone)]
 struct TrashEntry {
-    facts: Facts,
+    state: FileState,
     /// True if the file was rewritten in the same inode. Restoring such an entry leaves it in the
     /// trash.
     is_same_inode: bool,
@@ -177,7 +181,7 @@ struct TrashEntry {
 /// The expected state of a test directory.
 #[derive(Default)]
 struct Model {
-    files: BTreeMap<&'static str, Facts>,
+    files: BTreeMap<&'static str, FileState>,
     /// The earlier files of each name, newest last.
     trash: BTreeMap<&'static str, Vec<TrashEntry>>,
     /// The total size of all versions that were ever stored.
@@ -195,57 +199,65 @@ impl Model {
             _ if refusal(place, interface, kind).is_some() => return false,
             (Kind::Undelete, old) => {
                 let trash = self.trash.entry(name).or_default();
-                let Some(TrashEntry { facts, is_same_inode }) = trash.last().cloned() else {
+                let Some(TrashEntry { state, is_same_inode }) = trash.last().cloned() else {
                     return false;
                 };
 
                 // A version that is not the newest is restored by copying it.
                 if is_same_inode || (has_versions && old.is_some()) {
-                    self.stored_bytes += facts.bytes.len() as u64;
+                    self.stored_bytes += state.bytes.len() as u64;
                 } else {
                     trash.pop();
                 }
 
-                self.replace(name, Some(facts), false);
+                self.replace(name, Some(state), false);
             }
             (Kind::Store, old) => {
                 let is_same_inode = interface == Interface::Mount && !has_versions;
-                let mut facts = old.unwrap_or(match interface {
-                    Interface::Mount => Facts { mode: 0o644, ..Facts::default() },
-                    Interface::Client | Interface::S3 => Facts {
+                let mut state = old.unwrap_or(match interface {
+                    Interface::Mount => FileState { mode: 0o644, ..FileState::default() },
+                    Interface::Client | Interface::S3 => FileState {
                         mode: DIRECTORY_MODE & 0o666,
                         owner: DIRECTORY_OWNER,
-                        ..Facts::default()
+                        ..FileState::default()
                     },
                 });
 
                 // A new inode loses all user metadata. A rewritten inode loses only `mtime`.
-                facts.metadata.retain(|name| is_same_inode && *name != METADATA[0]);
+                state.metadata.retain(|name| is_same_inode && *name != METADATA[0]);
                 if interface == Interface::S3 {
-                    facts.metadata.extend(METADATA);
+                    state.metadata.extend(METADATA);
                 }
 
                 self.stored_bytes += bytes.len() as u64;
-                self.replace(name, Some(Facts { bytes: bytes.clone(), ..facts }), is_same_inode);
+                self.replace(
+                    name,
+                    Some(FileState { bytes: bytes.clone(), ..state }),
+                    is_same_inode,
+                );
             }
             (_, None) => return false,
             (Kind::Delete, Some(_)) => self.replace(name, None, false),
-            (Kind::Rename | Kind::Copy, Some(facts)) => {
+            (Kind::Rename | Kind::Copy, Some(state)) => {
                 if kind == Kind::Rename {
                     self.files.remove(name);
                 }
-                self.stored_bytes += facts.bytes.len() as u64;
-                self.replace(other, Some(facts), false);
+                self.stored_bytes += state.bytes.len() as u64;
+                self.replace(other, Some(state), false);
             }
-            (Kind::Append, Some(mut facts)) => {
-                facts.bytes.extend(bytes);
-                facts.metadata.retain(|name| *name != METADATA[0]);
-                self.files.insert(name, facts);
+            (Kind::Append, Some(mut state)) => {
+                state.bytes.extend(bytes);
+                state.metadata.retain(|name| *name != METADATA[0]);
+                self.files.insert(name, state);
             }
-            (Kind::Chmod, Some(facts)) => drop(self.files.insert(name, Facts { mode, ..facts })),
-            (Kind::Chown, Some(facts)) => drop(self.files.insert(name, Facts { owner, ..facts })),
-            (Kind::SetAcl, Some(facts)) => {
-                drop(self.files.insert(name, Facts { mode: 0o660, has_acl: true, ..facts }))
+            (Kind::Chmod, Some(state)) => {
+                drop(self.files.insert(name, FileState { mode, ..state }))
+            }
+            (Kind::Chown, Some(state)) => {
+                drop(self.files.insert(name, FileState { owner, ..state }))
+            }
+            (Kind::SetAcl, Some(state)) => {
+                drop(self.files.insert(name, FileState { mode: 0o660, has_acl: true, ..state }))
             }
         }
 
@@ -253,13 +265,13 @@ impl Model {
     }
 
     /// Moves the current file with this name to the trash, and puts `new_file` in its place.
-    fn replace(&mut self, name: &'static str, new_file: Option<Facts>, is_same_inode: bool) {
-        if let Some(facts) = self.files.remove(name) {
-            self.trash.entry(name).or_default().push(TrashEntry { facts, is_same_inode });
+    fn replace(&mut self, name: &'static str, new_file: Option<FileState>, is_same_inode: bool) {
+        if let Some(state) = self.files.remove(name) {
+            self.trash.entry(name).or_default().push(TrashEntry { state, is_same_inode });
         }
 
-        if let Some(facts) = new_file {
-            self.files.insert(name, facts);
+        if let Some(state) = new_file {
+            self.files.insert(name, state);
         }
     }
 
@@ -281,7 +293,7 @@ impl Model {
             }
         }
 
-        let file_bytes: u64 = self.files.values().map(|facts| facts.bytes.len() as u64).sum();
+        let file_bytes: u64 = self.files.values().map(|state| state.bytes.len() as u64).sum();
         let older_version_bytes =
             if place >= Place::Versioned { self.stored_bytes - file_bytes } else { 0 };
         let expected = Usage { file_bytes, older_version_bytes };
@@ -295,17 +307,23 @@ impl Model {
     }
 }
 
-/// Checks that an interface shows its part of `facts` for a file, or no file if that is `None`.
+/// Checks a file against `state`, comparing only the attributes that this interface shows.
+///
+/// If `state` is `None`, the file must not exist.
 async fn expect_file(
     interfaces: &mut impl Interfaces,
     interface: Interface,
     name: &str,
-    facts: Option<&Facts>,
+    state: Option<&FileState>,
 ) -> Result<(), String> {
-    let expected = facts.cloned().map(|facts| match interface {
-        Interface::Client => Facts { bytes: facts.bytes, mode: facts.mode, ..Facts::default() },
-        Interface::Mount => facts,
-        Interface::S3 => Facts { bytes: facts.bytes, metadata: facts.metadata, ..Facts::default() },
+    let expected = state.cloned().map(|state| match interface {
+        Interface::Client => {
+            FileState { bytes: state.bytes, mode: state.mode, ..FileState::default() }
+        }
+        Interface::Mount => state,
+        Interface::S3 => {
+            FileState { bytes: state.bytes, metadata: state.metadata, ..FileState::default() }
+        }
     });
 
     let actual = interfaces.look(interface, name).await?;
@@ -319,15 +337,15 @@ async fn expect_file(
 /// Checks the files in each snapshot, then restores one snapshot and checks the directory.
 async fn check_snapshots(
     interfaces: &mut impl Interfaces,
-    snapshots: &[BTreeMap<&'static str, Facts>],
+    snapshots: &[BTreeMap<&'static str, FileState>],
     restore_index: usize,
 ) -> Result<(), String> {
     for (number, files) in snapshots.iter().enumerate() {
         for name in NAMES {
             for interface in INTERFACES {
                 // Snapshots are not visible through S3.
-                let facts = if interface == Interface::S3 { None } else { files.get(name) };
-                expect_file(interfaces, interface, &format!(".snapshots/{number}/{name}"), facts)
+                let state = if interface == Interface::S3 { None } else { files.get(name) };
+                expect_file(interfaces, interface, &format!(".snapshots/{number}/{name}"), state)
                     .await?;
             }
         }
@@ -394,8 +412,8 @@ pub async fn run(
                 .map_err(|error| format!("in the target {error}, after {}", history.join(", ")))?;
         }
 
-        // Draw a cell. If it needs a file that does not exist, create the file and keep the cell
-        // for later.
+        // Draw one of the remaining operations. If it needs a file that does not exist, create the
+        // file instead, and keep the operation for later.
         let [name, other] = [["a", "b"], ["a", "b"], ["b", "a"]][random_below(3)];
         let index = random_below(cells.len());
         let (interface, kind) = match cells[index] {

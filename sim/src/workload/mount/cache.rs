@@ -73,7 +73,10 @@ impl Caches {
         self.enter_found(directory, name, entry, self.version)
     }
 
-    /// Caches an entry that was requested when [`Caches::version`] was `request_version`.
+    /// Caches the reply to a lookup, increments the inode's lookup count, and returns the inode.
+    ///
+    /// `request_version` is [`Caches::version`] at the time of the request. The attributes are
+    /// ignored if they were invalidated since.
     pub fn enter_found(
         &mut self,
         directory: InodeNumber,

@@ -115,6 +115,7 @@ impl Call {
     pub fn moves_directory(&self) -> bool {
         match self {
             Call::RemoveDirectory(_) => true,
+            // By convention, only directory names begin with `d`.
             Call::Rename(from, _) | Call::Exchange(from, _) => split(from).1.starts_with('d'),
             _ => false,
         }

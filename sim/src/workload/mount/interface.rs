@@ -42,6 +42,7 @@ impl<'w> Interfaces<'w> {
     pub async fn execute(&self, interface: Interface, call: &Call) -> Result<Reply, Errno> {
         let user = self.users[interface as usize];
         let execute = async {
+            // Only the plain client has no kernel.
             let Some(kernel) = self.kernels.get(interface as usize) else {
                 return self.execute_with_client(user, call).await.map_err(errno);
             };

@@ -29,7 +29,7 @@ use tokio::time::sleep;
 pub const REQUEST_BYTES: u64 = 256 * 1024;
 /// Number of directory entries per reply. It is small, so that a listing takes several replies.
 const ENTRIES_PER_REPLY: usize = 3;
-/// Enough time for an idle mount to store its dirty data, even if a node dies meanwhile.
+/// Enough time for an idle mount to write back its dirty data, even if a node dies meanwhile.
 const IDLE_TIME: Duration = Duration::from_secs(10);
 /// The programs run as root, so that permissions never matter.
 const OWNER: FileOwner = FileOwner { user: 0, group: 0 };
@@ -84,6 +84,7 @@ impl Kernel {
 
     /// Executes one system call.
     pub async fn execute(&mut self, call: &Call) -> Result<Reply, Errno> {
+        // Send the deferred releases of the files that earlier calls closed.
         for handle in std::mem::take(&mut self.closed) {
             self.files.release(handle).await?;
         }
@@ -258,7 +259,9 @@ impl Kernel {
         Ok(())
     }
 
+    /// Executes rename(2), and moves the cached name.
     async fn rename(&self, from: &str, to: &str, lookup: Lookup) -> Result<(), Errno> {
+        // Each of these is a pair of a parent directory and a name.
         let old = self.walk_to_parent(from, lookup).await?;
         let new = self.walk_to_parent(to, lookup).await?;
 
@@ -279,7 +282,9 @@ impl Kernel {
         Ok(())
     }
 
+    /// Swaps two names, like renameat2(2) with `RENAME_EXCHANGE`.
     async fn exchange(&self, first: &str, second: &str, lookup: Lookup) -> Result<(), Errno> {
+        // Each of these is a pair of a parent directory and a name.
         let first = self.walk_to_parent(first, lookup).await?;
         let second = self.walk_to_parent(second, lookup).await?;
 
@@ -408,6 +413,7 @@ impl Kernel {
         Ok(OpenFile { inode, opened, access })
     }
 
+    /// Flushes a file, and queues its handle to be released later.
     async fn close(&mut self, file: OpenFile) -> Result<(), Errno> {
         self.closed.push(file.opened.handle);
         self.files.flush(file.opened.handle, self.process.into()).await
@@ -472,6 +478,7 @@ impl Kernel {
         mut offset: u64,
         bytes: &[u8],
     ) -> Result<usize, Errno> {
+        // Append at the cached size. Without direct I/O, refresh that size first.
         if file.access.has(libc::O_APPEND) {
             if !file.opened.is_direct {
                 self.size(file.inode).await?;

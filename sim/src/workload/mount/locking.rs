@@ -31,12 +31,12 @@ pub use unlinked::OPEN_FILES_STAY;
 
 /// The mounted directory.
 const ROOT: &str = "locked";
-/// Maximum pause of a program between two turns, in milliseconds.
+/// Maximum pause of a program between two increments, in milliseconds.
 const THINKING_MS: u64 = 16_000;
 /// Maximum pause of a program while it holds a lock, in milliseconds.
 const HOLDING_MS: u64 = 3_000;
-/// Maximum tries per turn after the faults have ended. The first tries may still report a lock or
-/// data that was lost earlier.
+/// Maximum tries per increment after the faults have ended. The first tries may still report a lock
+/// or data that was lost earlier.
 const LAST_TRIES: u32 = 3;
 /// Probability that a program releases its lock by closing the file, in parts per million.
 const CLOSE_PPM: u32 = 200_000;
@@ -163,6 +163,7 @@ impl<'w> LockedCounters<'w> {
     /// # Errors
     /// An increment is lost, or a lock cannot be taken.
     pub async fn finish(self, mut random: Random) -> Verdict {
+        // With a gate that is already over, the workers do not pause.
         let gate = WorkGate { is_over: true.into(), ..WorkGate::default() };
         for (number, counter) in
             (0..2).flat_map(|number| Counter::ALL.map(|counter| (number, counter)))
@@ -191,6 +192,7 @@ impl<'w> LockedCounters<'w> {
         Ok(())
     }
 
+    /// Starts a worker. Even numbers use the first mount, and odd numbers the second.
     fn worker<'c>(&'c self, number: usize, random: Random, gate: &'c WorkGate) -> Worker<'c, 'w> {
         let program = self.mounts[number % 2].spawn();
         Worker { counters: self, program, temporary: format!("/next-{number}"), random, gate }
@@ -231,6 +233,7 @@ impl<'w> LockedCounters<'w> {
 }
 
 impl<'c> Worker<'c, '_> {
+    /// Increments random counters until the run ends, waiting a random time for each lock.
     async fn run(mut self) -> Verdict {
         while !self.gate.is_over.get() {
             self.gate.rest(Duration::from_millis(self.random.within(0..=THINKING_MS))).await;
@@ -238,7 +241,7 @@ impl<'c> Worker<'c, '_> {
             let counter = Counter::ALL[self.random.index(Counter::ALL.len())];
             let lock = match self.random.within(0..=9) {
                 0 => counter.lock(),
-                // This wait is short enough for the signal to arrive while the lock request is in
+                // Time out so soon that the call is interrupted while its request is still in
                 // flight.
                 1 => counter.lock().waiting(Duration::from_micros(self.random.within(0..=5_000))),
                 _ => counter.lock().waiting(Duration::from_millis(self.random.within(0..=8_000))),
@@ -250,7 +253,7 @@ impl<'c> Worker<'c, '_> {
         Ok(())
     }
 
-    /// Takes one turn and judges the result. Returns true if the counter was incremented.
+    /// Tries to increment a counter under its lock, and checks the result. Returns true on success.
     async fn try_turn(&mut self, counter: Counter, lock: LockCall) -> Result<bool, Failure> {
         let result = self.take_turn(counter, lock).await;
         let may_have_lost_lock =
@@ -322,8 +325,8 @@ impl<'c> Worker<'c, '_> {
 
     /// Executes calls that together make one change in the cluster, and reports it to the oracle.
     ///
-    /// The worker rests at the gate only before the first call. A metadata recovery between the
-    /// calls could lose data that the mount stored in the background.
+    /// The operator can pause the worker only before the first call, because a metadata recovery
+    /// between the calls could lose data that the mount has written back.
     async fn change<const N: usize>(
         &mut self,
         counter: Counter,

@@ -41,7 +41,7 @@ struct Node {
     /// The successive contents of a file that a reader may still see, oldest first. Empty for a
     /// directory.
     contents: Vec<Bytes>,
-    /// The interface that is writing the file, and may have changes that are not stored yet.
+    /// The interface that is writing the file, and may have changes that are not written back yet.
     writer: Option<Interface>,
     /// Index of the oldest content that other interfaces may see when they open the file.
     ///
@@ -94,7 +94,7 @@ impl Model {
         call: &Call,
         result: &Result<Reply, Errno>,
     ) -> Result<(), String> {
-        // A new file may be invisible to other interfaces until its writer stores it.
+        // A new file may be invisible to other interfaces until its writer commits it.
         if let (
             Call::ReadFile(path) | Call::Identify(path) | Call::Open(_, path, _),
             Err(Errno::NOENT),
@@ -311,6 +311,7 @@ impl Model {
         Ok(())
     }
 
+    /// Opens or creates a file, and determines the oldest content that the new handle may see.
     fn open(&mut self, interface: Interface, path: &str, access: Access) -> Result<Handle, Errno> {
         let number = match self.find(interface, path) {
             Ok(_) if access.has(libc::O_EXCL) => return Err(Errno::EXIST),
@@ -335,6 +336,7 @@ impl Model {
         Ok(Handle { node: number, access, oldest })
     }
 
+    /// Closes a handle. Closing a writable one makes the latest content visible to all interfaces.
     fn close(&mut self, handle: Handle) {
         let node = &mut self.nodes[handle.node];
         if handle.access.writes() {
@@ -381,8 +383,8 @@ impl Model {
             content[start..][..bytes.len()].copy_from_slice(bytes);
         });
 
-        // A mount can store the file after each request of a large write, so readers may see these
-        // partial results too.
+        // The kernel splits a large write into requests, and a mount can write back after each. So
+        // readers may see these partial results too.
         if interface != Interface::Client {
             let contents = &mut self.nodes[number].contents;
             let last = contents.len() - 1;
@@ -411,7 +413,7 @@ impl Model {
         contents[handle.oldest.unwrap_or(contents.len() - 1)..].to_vec()
     }
 
-    /// Returns true if the node is a new file that another interface may not have stored yet.
+    /// Returns true if the node is a new file that another interface may not have committed yet.
     fn may_be_missing(&self, interface: Interface, number: NodeNumber) -> bool {
         let node = &self.nodes[number];
         node.stored.is_none() && node.writer.is_some_and(|writer| writer != interface)
@@ -432,7 +434,7 @@ impl Model {
         nodes.map(|(path, node)| (path, self.nodes[node].contents.last().cloned())).collect()
     }
 
-    /// Returns true if the cluster must have the latest content of each file.
+    /// Returns true if no file is being written, so the cluster must have all the latest contents.
     pub fn is_stored(&self) -> bool {
         self.subtree(ROOT, String::new()).iter().all(|(_, node)| self.nodes[*node].writer.is_none())
     }
@@ -515,12 +517,15 @@ impl Model {
         self.find(interface, path).is_ok_and(|node| self.nodes[node].writer.is_some())
     }
 
-    /// Returns true if `path` is a new file that another interface may not have stored yet.
+    /// Returns true if `path` is a new file that another interface may not have committed yet.
     pub fn is_unstored(&self, interface: Interface, path: &str) -> bool {
         self.find(interface, path).is_ok_and(|node| self.may_be_missing(interface, node))
     }
 
-    /// Returns true if this directory may look empty to the interface, and a program still uses it.
+    /// Returns true if this directory may look empty to the interface, but is in use.
+    ///
+    /// It is in use if it is a working directory, or has files that another mount has not
+    /// committed.
     pub fn is_empty_and_used(&self, interface: Interface, path: &str) -> bool {
         self.find(interface, path).is_ok_and(|node| {
             let entries = &self.nodes[node].entries;

@@ -1,7 +1,7 @@
 //! Programs in two mounts that take turns changing one file, which both keep open.
 //!
 //! Both mounts can have dirty data at the same time. The results must match a single local disk on
-//! which each write takes effect when its mount stores it. [`LocalDisk`] computes the allowed
+//! which each write takes effect when its mount writes it back. [`LocalDisk`] computes the allowed
 //! results. No fault may be active.
 
 mod model;
@@ -56,7 +56,7 @@ pub async fn change_one_file(
         Turn { program: &mut programs[mount], mount, name, disk: &mut disk }.take(random).await?;
     }
 
-    // Store all remaining writes, and check the final state.
+    // Reopen the file to flush all remaining writes, and check the final state.
     for (mount, program) in programs.iter_mut().enumerate() {
         let mut turn = Turn { program, mount, name, disk: &mut disk };
         turn.reopen(Access::UPDATE).await?;
@@ -121,7 +121,7 @@ impl Turn<'_, '_> {
             self.write(random).await?;
         }
 
-        // The unlock must store any write that was made under the lock.
+        // The unlock must flush any write that was made under the lock.
         self.program.lock(LOCK, &LockCall::FLOCK.unlock()).await?;
         if writes {
             self.disk.apply(self.mount, &Change::Store);
@@ -151,12 +151,14 @@ impl Turn<'_, '_> {
         Ok(())
     }
 
+    /// Closes the file, which flushes its writes, and opens it again. `REWRITE` also truncates it.
     async fn reopen(&mut self, access: Access) -> Result<(), Errno> {
         self.call(Call::Close(DATA), Change::Store).await?;
         let change = if access == REWRITE { Change::Truncate(0) } else { Change::Store };
         self.call(Call::Open(DATA, self.name.to_owned(), access), change).await
     }
 
+    /// Checks the file's mode and owner against the model, and then its content.
     async fn stat_and_read(&mut self) -> Verdict {
         let attributes = self.program.stat(self.name).await?;
         let permissions = Permissions {

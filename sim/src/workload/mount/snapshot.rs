@@ -40,7 +40,7 @@ impl TakenSnapshot {
     }
 
     /// Returns the snapshot's full name in the cluster.
-    fn whole_name(&self) -> Result<FileName, AnyError> {
+    fn full_name(&self) -> Result<FileName, AnyError> {
         Ok(FileName::new(format!("{}{}", root(self.tree)?, self.path()))?)
     }
 }
@@ -54,7 +54,7 @@ impl<'w> SharedTree<'w> {
         let Some(snapshot) = random.pick(&self.snapshots).cloned() else {
             return self.take_snapshot().await;
         };
-        let is_current = snapshot.tree == self.abandoned;
+        let is_current = snapshot.tree == self.current_tree;
 
         match random.within(0..=19) {
             0..=4 if self.snapshots.len() < SNAPSHOTS_MAX => self.take_snapshot().await,
@@ -68,7 +68,7 @@ impl<'w> SharedTree<'w> {
                     format!("{}/f{}", snapshot.path(), random.within(0..=2)),
                     "x".into(),
                 );
-                self.call_aside(Interface::MountA, call, Err(Errno::ROFS)).await
+                self.call_expecting(Interface::MountA, call, Err(Errno::ROFS)).await
             }
             12 => self.check_entries(&snapshot).await,
             _ => {
@@ -91,7 +91,7 @@ impl<'w> SharedTree<'w> {
                 self.check_snapshot_path(&snapshot, Interface::MountB, &path, content.as_ref())
                     .await?;
                 if content.is_some() {
-                    let name = FileName::new(format!("{}{path}", snapshot.whole_name()?))?;
+                    let name = FileName::new(format!("{}{path}", snapshot.full_name()?))?;
                     until_replicated(self.users[2], &name).await?;
                 }
             }
@@ -99,15 +99,17 @@ impl<'w> SharedTree<'w> {
         Ok(())
     }
 
+    /// Takes a snapshot of the current tree, and saves a copy of the model to check it against
+    /// later.
     async fn take_snapshot(&mut self) -> Verdict {
-        // Store all dirty data first, so that the snapshot must equal the model.
+        // Flush all dirty data first, so that the snapshot must equal the model.
         if !self.model.is_stored() {
             self.close_all().await?;
         }
 
         self.contents += 1;
         let name = format!("s{}", self.contents);
-        let tree = self.abandoned;
+        let tree = self.current_tree;
 
         let listing = self.run(list_recursively(self.client(), &root(tree)?)).await;
         let Some(entries) = self.tolerate_fault("list", listing)? else { return Ok(()) };
@@ -138,10 +140,10 @@ impl<'w> SharedTree<'w> {
         let is_deleted = self.tolerate_fault("delete", result)?.is_some();
 
         // Check that the snapshot's files are gone.
-        let is_current_tree = snapshot.tree == self.abandoned;
+        let is_current_tree = snapshot.tree == self.current_tree;
         if is_deleted && is_current_tree {
             let read = Call::ReadFile(format!("{}/f0", snapshot.path()));
-            self.call_aside(Interface::Client, read, Err(Errno::NOENT)).await?;
+            self.call_expecting(Interface::Client, read, Err(Errno::NOENT)).await?;
         }
         Ok(())
     }
@@ -149,7 +151,7 @@ impl<'w> SharedTree<'w> {
     /// Empties the trash, so that only snapshots keep the bytes of deleted and replaced files.
     async fn purge(&mut self) -> Verdict {
         self.close_all().await?;
-        match self.run(self.client().tree().purge(root(self.abandoned)?.prefix(), false)).await {
+        match self.run(self.client().tree().purge(root(self.current_tree)?.prefix(), false)).await {
             // Treat the outcome as unknown: the purge could take effect later, and remove a file
             // that a program has open by then.
             Err(_) if self.expects_faults => {
@@ -167,7 +169,7 @@ impl<'w> SharedTree<'w> {
         }
 
         // A fault during these calls may have made the workload abandon the tree.
-        if snapshot.tree != self.abandoned {
+        if snapshot.tree != self.current_tree {
             return Ok(());
         }
 
@@ -197,6 +199,7 @@ impl<'w> SharedTree<'w> {
     async fn compare(&mut self, earlier: &TakenSnapshot, random: &mut Random) -> Verdict {
         let mut later_snapshots =
             self.snapshots.iter().skip_while(|other| other.name != earlier.name).skip(1);
+        // Use the live tree if there is no such snapshot, but only if it has no dirty data.
         let later = later_snapshots.nth(random.index(2)).cloned();
         if later.is_none() && !self.model.is_stored() {
             return Ok(());
@@ -247,13 +250,14 @@ impl<'w> SharedTree<'w> {
         content: Option<&bytes::Bytes>,
     ) -> Verdict {
         self.users[0].shared.tally.checked(SNAPSHOTS_STAY, 1);
-        let is_abandoned = snapshot.tree != self.abandoned;
+        let is_abandoned = snapshot.tree != self.current_tree;
         let mount_path = format!("{}{path}", snapshot.path());
 
         match content {
-            // Only the plain client can reach an abandoned tree.
+            // The tree was abandoned after a fault and is no longer mounted, so use the plain
+            // client.
             Some(content) if is_abandoned => {
-                let name = format!("{}{path}", snapshot.whole_name()?);
+                let name = format!("{}{path}", snapshot.full_name()?);
                 let result = self.run(self.client().get(&name)).await;
                 let differs =
                     self.tolerate_fault("read", result)?.is_some_and(|bytes| bytes != *content);
@@ -265,7 +269,7 @@ impl<'w> SharedTree<'w> {
             }
             None if is_abandoned => Ok(()),
             Some(content) => {
-                self.call_aside(
+                self.call_expecting(
                     interface,
                     Call::ReadFile(mount_path),
                     Ok(Reply::Bytes(content.clone())),
@@ -279,13 +283,16 @@ impl<'w> SharedTree<'w> {
                     .filter_map(|(other, _)| other.strip_prefix(path)?.strip_prefix('/'));
                 let names: BTreeSet<_> =
                     descendants.filter(|name| !name.contains('/')).map(str::to_owned).collect();
-                self.call_aside(interface, Call::List(mount_path), Ok(Reply::Names(names))).await
+                self.call_expecting(interface, Call::List(mount_path), Ok(Reply::Names(names)))
+                    .await
             }
         }
     }
 
+    /// Checks that a snapshot still has the names and attributes that the tree had when it was
+    /// taken.
     async fn check_entries(&self, snapshot: &TakenSnapshot) -> Verdict {
-        self.expect_entries(&snapshot.whole_name()?, snapshot, false).await
+        self.expect_entries(&snapshot.full_name()?, snapshot, false).await
     }
 
     /// Checks that a directory has the same names and attributes as a snapshot.
@@ -311,6 +318,7 @@ impl<'w> SharedTree<'w> {
         require_equal(directory, &entries, &snapshot.entries)
     }
 
+    /// Returns the plain client, which belongs to the third user. The first two run the mounts.
     fn client(&self) -> &'w Client {
         self.users[2].user.client()
     }
@@ -344,6 +352,7 @@ impl<'w> SharedTree<'w> {
         }
     }
 
+    /// Traces and counts a snapshot operation.
     fn record(&self, operation: &'static str, outcome: &'static str) {
         self.users[0].shared.trace.record("snapshot", format_args!("{operation}: {outcome}"));
         self.users[0].shared.tally.operation("snapshot", outcome);

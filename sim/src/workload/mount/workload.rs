@@ -1,7 +1,7 @@
 //! Random calls on the shared tree. They use few names, so that the interfaces often collide.
 //!
 //! The calls avoid cases with more than one correct result: two writers of one file, changing a
-//! name that another mount has not stored yet, and removing a directory that a program uses.
+//! name that another mount has not committed yet, and removing a directory that a program uses.
 
 use super::SharedTree;
 use super::call::{Access, Call, Descriptor, Interface, split};
@@ -29,7 +29,7 @@ const ACCESSES: [Access; 9] = [
 ];
 
 impl SharedTree<'_> {
-    /// Makes one random call or race.
+    /// Makes one random call, or sometimes the same call through all interfaces at once.
     ///
     /// # Errors
     /// The result does not match the model.
@@ -91,8 +91,8 @@ impl SharedTree<'_> {
             return match random.within(0..=99) {
                 0..=1 => Call::Kill,
                 2..=7 => Call::DropCaches,
-                // Never idle under faults: they can delay the mount's background store
-                // indefinitely.
+                // Never idle under faults. The model expects a write-back meanwhile, but a fault
+                // can delay it indefinitely.
                 8..=10 if !self.expects_faults => Call::Idle,
                 _ => Call::Open(
                     descriptor,
@@ -142,13 +142,15 @@ impl SharedTree<'_> {
         let model = &self.model;
         let changed_paths = call.changed_paths();
 
-        // The model does not cover missing directories for the plain client, which creates missing
-        // parents.
+        // The plain client creates missing parents, which the model does not simulate. So its calls
+        // need existing directories.
         let directories_exist = match call {
             Call::List(path) => model.exists(interface, path),
             _ => changed_paths.iter().all(|path| model.exists(interface, split(path).0)),
         };
 
+        // The result is ambiguous if a file would get a second writer, or if a directory in use
+        // might be removed.
         let is_ambiguous = match call {
             Call::WriteFile(..) if interface == Interface::Client => false,
             Call::Open(..) | Call::WriteFile(..) | Call::AppendFile(..) => {

@@ -246,6 +246,7 @@ impl ObjectUsers<'_> {
         Ok((keys_with_one_winner, keys.len()))
     }
 
+    /// Reads the object at `from` and copies it to `to`. Does nothing if there is none to read.
     pub(super) async fn copy(&self, client: &Client, from: &Key, to: &Key) -> Verdict {
         let Some(LatestVersion { content, object: Some(source) }) = self.get(client, from).await?
         else {
@@ -280,6 +281,7 @@ impl ObjectUsers<'_> {
             }
             result => match self.record_result("s3-open", &key.name, result)? {
                 Some(object) => match self.read(client, key, &object).await? {
+                    // The latest version is a delete marker.
                     Some(NO_OBJECT) => Some(LatestVersion { content: NO_OBJECT, object: None }),
                     Some(content) => Some(LatestVersion { content, object: Some(object) }),
                     None => None,
@@ -307,6 +309,7 @@ impl ObjectUsers<'_> {
             (0..object.summary.size).into(),
             &DownloadRequest::default(),
         );
+        // A delete marker has no reader.
         let Some(reader) = reader else { return Ok(Some(NO_OBJECT)) };
 
         let bytes = self.record_result("s3-get", &key.name, Box::pin(reader.read_all()).await)?;
@@ -387,7 +390,7 @@ impl ObjectUsers<'_> {
         let mut mount_slot = self.mount.lock().await;
 
         // Take the mount out, and put it back only on success. After a failure it would keep
-        // showing its dirty data, and could store that data at any time.
+        // showing its dirty data, and could write that data back at any time.
         let kernel = match mount_slot.take() {
             Some(kernel) => Some(kernel),
             None => self.record_result(

@@ -63,12 +63,15 @@ impl ObjectUsers<'_> {
             self.upload_parts(&client, key, ending, random).await?;
         }
 
+        // Use the part numbers 3 and 7, on the plain bucket's third key. Only the last part may be
+        // small.
         let parts = [(3, PART_BYTES_MIN), (7, 100)]
             .map(|(number, size)| (number, self.contents.borrow_mut().generate(size)));
         let upload = store_parts(&client, &keys[2], &parts).await?;
         self.complete(&client, &keys[2], upload, &parts).await
     }
 
+    /// Completes a multipart upload, and records it as a write of the concatenated `parts`.
     async fn complete(
         &self,
         client: &Client,

@@ -85,7 +85,9 @@ impl Attack {
 }
 
 impl ObjectUsers<'_> {
-    /// Configures the vault's lifecycle and locking, and stores the first locked version.
+    /// Sets up the vault (the bucket with object lock), and stores its first locked version.
+    ///
+    /// Its lifecycle rule expires everything at once, so only the locks preserve versions.
     pub(super) async fn set_up_vault(&self) -> Verdict {
         let rule = LifecycleRule {
             is_enabled: true,
@@ -191,7 +193,7 @@ impl ObjectUsers<'_> {
         Ok(())
     }
 
-    /// Stores an unlocked version in the vault.
+    /// Stores an unlocked version in the vault, the bucket whose lifecycle rule expires everything.
     ///
     /// Returns a function that reports whether the lifecycle rule has deleted the version.
     pub async fn store_expiring(&self) -> Result<impl AsyncFn() -> bool, AnyError> {
@@ -236,6 +238,7 @@ impl ObjectUsers<'_> {
         self.check_locked(client, locked).await
     }
 
+    /// Sends the requests that try to destroy a locked version or to weaken its protection.
     async fn send_attack(
         &self,
         client: &Client,
@@ -308,6 +311,7 @@ impl ObjectUsers<'_> {
         }
     }
 
+    /// Checks that every locked version is intact.
     pub(super) async fn check_vault(&self) -> Verdict {
         let versions = self.locked.borrow().clone();
         for locked in &versions {

@@ -89,6 +89,7 @@ impl ObjectUsers<'_> {
         Ok(())
     }
 
+    /// Deletes a random version unless it is its key's newest, and checks that it is gone.
     pub(super) async fn delete_old_version(&self, client: &Client, random: &mut Random) -> Verdict {
         let Some(version) = self.versions.borrow().pick(random) else { return Ok(()) };
         let Some(key) = self.versions.borrow_mut().take_older(version) else { return Ok(()) };

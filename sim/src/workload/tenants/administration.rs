@@ -6,7 +6,8 @@
 use super::model::{AREAS, Directory, Policy, ROOMS};
 use super::secret::SecretName;
 use super::{
-    Crowd, GUEST, INTRUDER, LockOut, OWNER, QUOTAS_HOLD, TENANTS, Tenants, USAGE_MATCHES_LISTINGS,
+    GUEST, INTRUDER, LockOut, OWNER, QUOTAS_HOLD, TENANTS, Tenants, USAGE_MATCHES_LISTINGS,
+    UploadBurst,
 };
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::scenario::random_run::WORKS_AFTER_FAULTS;
@@ -27,10 +28,10 @@ use tokio::time::{Instant, sleep};
 const GROUPS: [&str; 2] = ["team", OBSERVERS];
 
 /// Number of grants in addition to the owner's. With this many, a user has any given right in about
-/// half of the rooms.
+/// half of the subdirectories.
 const GRANTS: usize = 7;
 
-/// The range of a room's byte quota. Both quotas are low enough that tenants often reach them.
+/// The range of a subdirectory's byte quota. It is low enough that tenants often reach it.
 const ROOM_BYTES: RangeInclusive<u64> = 4_000..=16_000;
 const ROOM_FILES: RangeInclusive<u64> = 2..=10;
 
@@ -40,7 +41,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(240);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 impl Tenants<'_> {
-    /// Creates the users, directories, quotas and initial grants.
+    /// Creates the users, the top-level directories (areas), their subdirectories (rooms), and the
+    /// initial quotas and grants.
     pub(super) async fn set_up(&mut self, random: &mut Random) -> Verdict {
         for name in TENANTS {
             self.execute(AddUser { name: name.to_owned(), home: None }).await?;
@@ -63,10 +65,13 @@ impl Tenants<'_> {
         Ok(())
     }
 
-    /// Runs one random step of the administrator.
+    /// Changes a random grant, group, directory location or quota, or checks a quota.
+    ///
+    /// Before that, it may start a burst of uploads or lock a user out, each with a probability of
+    /// `rare_ppm` parts per million.
     pub(super) async fn administer(&self, random: &mut Random, rare_ppm: u32) -> Verdict {
         if random.chance(rare_ppm) {
-            self.crowd(Crowd::ALL[random.index(Crowd::ALL.len())]).await?;
+            self.crowd(UploadBurst::ALL[random.index(UploadBurst::ALL.len())]).await?;
         }
         if random.chance(rare_ppm) {
             let method =
@@ -84,7 +89,7 @@ impl Tenants<'_> {
         }
     }
 
-    /// Checks that a directory has not grown beyond its quota since the quota was set.
+    /// Checks that the subdirectory `room` has not grown beyond its quota since the quota was set.
     pub(super) async fn check_ceiling(&self, room: usize) -> Verdict {
         let usage = self.quota_usage(self.rooms[room]).await?;
         let ceiling = self.ceilings.borrow()[room];
@@ -100,7 +105,8 @@ impl Tenants<'_> {
         Ok(())
     }
 
-    /// Compares the usage of each area with its listing. The tenants must be idle.
+    /// Compares the usage of each top-level directory (area) with its listing. The tenants must be
+    /// idle.
     pub(super) async fn check_usage(&self) -> Verdict {
         for area in 0..AREAS {
             let mut listing =
@@ -144,7 +150,7 @@ impl Tenants<'_> {
         .await
     }
 
-    /// Adds or changes a grant, or revokes one if there are enough.
+    /// Sets a random grant on a test directory, or revokes one if there are [`GRANTS`] already.
     async fn change_grant(&self, random: &mut Random) -> Verdict {
         let policy = self.policy();
         let revocable_grants: Vec<_> =
@@ -211,7 +217,7 @@ impl Tenants<'_> {
         .await
     }
 
-    /// Exchanges the paths of two different rooms.
+    /// Exchanges the paths (slots) of two random test subdirectories (rooms).
     async fn swap_rooms(&self, random: &mut Random) -> Verdict {
         let mut policy = self.policy();
         let first = random.index(ROOMS);
@@ -222,7 +228,7 @@ impl Tenants<'_> {
         self.change_policy(policy, ExchangeNames { paths, expected: None }).await
     }
 
-    /// Gives a room a random quota, which may be below its current usage.
+    /// Gives the subdirectory `room` a random quota, which may be below its current usage.
     async fn change_quota(&self, room: usize, random: &mut Random) -> Verdict {
         self.check_ceiling(room).await?;
 

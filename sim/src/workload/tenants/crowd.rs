@@ -1,4 +1,4 @@
-//! A crowd: many concurrent uploads into a new directory whose quota admits only a few.
+//! A burst of concurrent uploads into a new directory whose quota admits only a few.
 
 use super::{OWNER, QUOTAS_HOLD, Tenants};
 use crate::check::verdict::{AnyError, Failure, Verdict};
@@ -27,9 +27,9 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause before the first check of the directory. It doubles after each check.
 const FIRST_PAUSE: Duration = Duration::from_millis(4);
 
-/// The size of a crowd's files, and the kind of quota that limits them.
+/// The size of the files in a burst of uploads, and the kind of quota that limits them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Crowd {
+pub enum UploadBurst {
     /// One-chunk files, which reserve no space, under a byte quota.
     Small,
     /// Two-chunk files, which reserve their space in advance, under a byte quota.
@@ -38,8 +38,8 @@ pub enum Crowd {
     Mixed,
 }
 
-impl Crowd {
-    pub const ALL: [Crowd; 3] = [Crowd::Small, Crowd::Large, Crowd::Mixed];
+impl UploadBurst {
+    pub const ALL: [UploadBurst; 3] = [UploadBurst::Small, UploadBurst::Large, UploadBurst::Mixed];
 
     /// The number of files that fit within the quota.
     pub const FITTING: usize = 4;
@@ -47,27 +47,30 @@ impl Crowd {
     /// Returns the size in bytes of the upload with this number.
     fn size(self, upload: u32) -> u64 {
         match self {
-            Crowd::Small => SMALL_BYTES,
-            Crowd::Mixed if upload.is_multiple_of(2) => SMALL_BYTES,
-            Crowd::Large | Crowd::Mixed => LARGE_BYTES,
+            UploadBurst::Small => SMALL_BYTES,
+            UploadBurst::Mixed if upload.is_multiple_of(2) => SMALL_BYTES,
+            UploadBurst::Large | UploadBurst::Mixed => LARGE_BYTES,
         }
     }
 
+    /// Returns a quota that admits exactly [`Self::FITTING`] of the files.
     fn quota(self) -> Quota {
-        let file_count = Crowd::FITTING as u64;
+        let file_count = UploadBurst::FITTING as u64;
         match self {
             // Make the quota one byte too small for one more file.
-            Crowd::Small | Crowd::Large => {
+            UploadBurst::Small | UploadBurst::Large => {
                 Quota { bytes: Some((file_count + 1) * self.size(0) - 1), files: None }
             }
-            Crowd::Mixed => Quota { bytes: None, files: Some(file_count) },
+            UploadBurst::Mixed => Quota { bytes: None, files: Some(file_count) },
         }
     }
 }
 
 impl Tenants<'_> {
-    /// Runs a crowd of uploads and checks the quota. Returns the number of acknowledged uploads.
-    pub async fn crowd(&self, crowd: Crowd) -> Result<usize, AnyError> {
+    /// Starts many uploads at once in a new directory, and checks that its quota holds.
+    ///
+    /// Returns the number of acknowledged uploads.
+    pub async fn crowd(&self, crowd: UploadBurst) -> Result<usize, AnyError> {
         let name = FileName::new(format!("crowd/{}", self.crowds.replace(self.crowds.get() + 1)))?;
         let directory = FileTarget::Inode(self.make_directory(name.clone()).await?);
         self.execute(SetQuota { target: directory.clone(), change: crowd.quota().into() }).await?;
@@ -137,12 +140,13 @@ impl Tenants<'_> {
         self.check_fitting(directory, files + open_uploads, "files and open uploads")
     }
 
+    /// Fails if `count` is more than the directory's quota admits. `items` says what was counted.
     fn check_fitting(&self, directory: &FileName, count: usize, items: &str) -> Verdict {
         self.shared.tally.checked(QUOTAS_HOLD, 1);
-        if count > Crowd::FITTING {
+        if count > UploadBurst::FITTING {
             let detail = format!(
                 "{directory} has {count} {items}, but its quota admits only {}",
-                Crowd::FITTING
+                UploadBurst::FITTING
             );
             return Err(Failure::correctness(QUOTAS_HOLD, detail).into());
         }

@@ -58,7 +58,10 @@ pub fn number_of(info: &FileInfo) -> Option<usize> {
 }
 
 impl Tenant<'_> {
-    /// Uploads a file. Sometimes it stages the bytes for one room and commits them to another.
+    /// Uploads a file to a random test subdirectory (room), and checks that the tenant was allowed
+    /// to.
+    ///
+    /// Sometimes it stages the bytes for one room and commits them to another.
     pub async fn upload(self, random: &mut Random) -> Verdict {
         let room = random.index(ROOMS);
         let content = Content::new(random.number(), random.within(FILE_BYTES));
@@ -75,8 +78,8 @@ impl Tenant<'_> {
 
         let commit = Commit::<()>::whole(target, Expect::Absent, content.length)
             .with_upload(staged.into_bytes());
-        // Skip the check for a blob that was prepared ahead: it was granted under the rights for an
-        // earlier file.
+        // Skip the check for a preallocated blob, because the cluster authorized it for an earlier
+        // file.
         if !commit.upload.as_ref().is_some_and(UploadedBytes::is_ahead) {
             self.require(start, &[Subject::Room(staging_room).with(Write)])?;
         }
@@ -87,7 +90,8 @@ impl Tenant<'_> {
         Ok(())
     }
 
-    /// Copies a file by committing a new one that uses it as its base.
+    /// Copies a file to a random test subdirectory (room), by committing a new file on top of its
+    /// revision.
     ///
     /// Sometimes the copy omits the last byte, although its read tokens would still cover that
     /// byte.
@@ -105,8 +109,8 @@ impl Tenant<'_> {
         let needs = [Subject::Room(room).with(Write), source.subject().with(Read)];
         let Ok(reply) = self.change(commit, &needs).await? else { return Ok(()) };
 
-        // A truncated copy may succeed only within the source's room. Anywhere else it would expose
-        // the omitted byte.
+        // A truncated copy may succeed only in the source's directory. Anywhere else, its read
+        // tokens would expose the omitted byte.
         let may_be_same_room = self.all.model.borrow().places[source.number]
             .since(start)
             .any(|place| place.room == room);
@@ -142,7 +146,7 @@ impl Tenant<'_> {
         Ok(())
     }
 
-    /// Moves a random file to a different room.
+    /// Moves a random live file to a different test subdirectory (room).
     pub async fn move_file(self, random: &mut Random) -> Verdict {
         let Some((file, from)) = self.settled_file(random, true) else { return Ok(()) };
         let to = (from + 1 + random.index(ROOMS - 1)) % ROOMS;
@@ -158,6 +162,7 @@ impl Tenant<'_> {
         self.relocate(&file, Place::linked(to), request, &needs).await
     }
 
+    /// Deletes a random live file, which needs the write right on its directory (room).
     pub async fn delete(self, random: &mut Random) -> Verdict {
         let Some((file, room)) = self.settled_file(random, true) else { return Ok(()) };
         let request = DeleteFile { path: self.path(room, file.number), expected: None };
@@ -165,7 +170,7 @@ impl Tenant<'_> {
             .await
     }
 
-    /// Restores a file from the trash into a random room.
+    /// Restores a file from the trash into a random test subdirectory (room).
     pub async fn restore(self, random: &mut Random) -> Verdict {
         let Some((file, _)) = self.settled_file(random, false) else { return Ok(()) };
         let room = random.index(ROOMS);
@@ -183,7 +188,7 @@ impl Tenant<'_> {
         self.relocate(&file, Place::linked(room), request, &needs).await
     }
 
-    /// Returns the name of a file, relative to a room.
+    /// Returns the path of file number `file` in the test subdirectory number `room`.
     pub fn path(self, room: usize, file: usize) -> FilePath {
         FilePath::in_directory(self.all.rooms[room], SecretName::File(file).component())
     }
@@ -198,7 +203,7 @@ impl Tenant<'_> {
         random.pick(&self.all.files.borrow()).cloned()
     }
 
-    /// Picks a random file whose location is certain, and returns it with its room.
+    /// Picks a random file whose location is certain, and returns it with its directory's index.
     ///
     /// `is_linked` selects between live and deleted files.
     pub fn settled_file(self, random: &mut Random, is_linked: bool) -> Option<(StoredFile, usize)> {
@@ -217,7 +222,8 @@ impl Tenant<'_> {
         random.pick(&candidates).map(|(file, room)| ((*file).clone(), *room))
     }
 
-    /// Adds a file to the model. Returns its number and the commit target that creates it.
+    /// Adds a file in the subdirectory `room` to the model. Returns its number and the commit
+    /// target that creates it.
     pub fn new_file(self, room: usize) -> (usize, CommitTarget) {
         let number = self.all.model.borrow_mut().add_file(Place::linked(room));
         let attributes = FileAttributes::from(FileTime(FIRST_MODIFIED + number as i64));
@@ -243,8 +249,8 @@ impl Tenant<'_> {
         let answer = self.change(request, needs).await?;
 
         let mut model = self.all.model.borrow_mut();
-        // For a deletion, record every area that the file's room may have been in during the
-        // request.
+        // For a deletion, record every parent (area) that the file's directory may have had during
+        // the request.
         if let Some(areas) = &mut to.former_areas {
             *areas = model.policy.since(start).map(|policy| policy.area_of(to.room)).collect();
         }

@@ -36,7 +36,7 @@ pub struct Leftovers {
 }
 
 impl Tenants<'_> {
-    /// Locks the guest out, unless that has already happened.
+    /// Removes the guest user or revokes its key, unless that has already happened.
     pub async fn lock_out(&self, method: LockOut, random: &mut Random) -> Verdict {
         if self.policy().locked_out.is_some() {
             return Ok(());
@@ -67,8 +67,8 @@ impl Tenants<'_> {
         }
     }
 
-    /// Checks that the guest's request had no effect, and that storage nodes reject its tokens
-    /// soon.
+    /// Checks that the locked-out guest could not set a directory's access time, and that storage
+    /// nodes soon reject its old tokens.
     pub(super) async fn check_lock_out(&self) -> Verdict {
         let Some(Leftovers { tokens, change }) = self.leftovers.get() else { return Ok(()) };
 

@@ -11,9 +11,11 @@ use tokio::time::Instant;
 
 /// The number of top-level directories.
 pub const AREAS: usize = 2;
-/// The number of rooms, and of slots.
+/// The number of test subdirectories (rooms), and of the paths (slots) among which they are
+/// swapped.
 pub const ROOMS: usize = 4;
 
+/// Returns the index of the top-level directory (area) that contains this subdirectory path (slot).
 pub fn area_of_slot(slot: usize) -> usize {
     slot % AREAS
 }
@@ -82,7 +84,7 @@ pub struct Policy {
     pub grants: BTreeMap<(Directory, Principal), Rights>,
     /// Group memberships, as pairs of group and user.
     pub members: BTreeSet<(&'static str, &'static str)>,
-    /// The room in each slot.
+    /// The subdirectory (room) that is currently at each path (slot).
     pub slots: [usize; ROOMS],
     /// The user who was removed, or whose key was revoked.
     pub locked_out: Option<&'static str>,
@@ -96,6 +98,7 @@ impl Default for Policy {
 }
 
 impl Policy {
+    /// Returns the top-level directory (area) that currently contains a subdirectory (room).
     pub fn area_of(&self, room: usize) -> usize {
         area_of_slot(
             self.slots.iter().position(|occupant| *occupant == room).expect("each room has a slot"),
@@ -119,7 +122,10 @@ impl Policy {
         grants.fold(Rights::NONE, |union, (_, rights)| union | *rights)
     }
 
-    /// Returns a user's rights on a file at `place`.
+    /// Returns a user's rights on a file, from the grants on its directory (room) and that one's
+    /// parent (area).
+    ///
+    /// For a deleted file or an open upload, the former parents count instead of the current one.
     fn at(&self, user: &str, place: &Place) -> Rights {
         let areas = place.former_areas.clone().unwrap_or_else(|| [self.area_of(place.room)].into());
         self.granted(
@@ -133,18 +139,21 @@ impl Policy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
     pub room: usize,
-    /// The areas that may have contained the room when the file was deleted or the upload opened.
+    /// The parents (areas) that the directory may have had when the file was deleted or the upload
+    /// opened.
     ///
-    /// Deleted files and open uploads keep that area when the room moves. `None` for a live file.
+    /// Their grants still apply after the directory moves. `None` for a live file.
     pub former_areas: Option<BTreeSet<usize>>,
 }
 
 impl Place {
+    /// Returns the location of a live file in the subdirectory `room`.
     pub fn linked(room: usize) -> Place {
         Place { room, former_areas: None }
     }
 
-    /// Returns the location of a deleted file or an open upload whose area is not known.
+    /// Returns the location of a deleted file or an open upload in the subdirectory `room`, under
+    /// any top-level directory.
     pub fn unlinked(room: usize) -> Place {
         Place { room, former_areas: Some((0..AREAS).collect()) }
     }
@@ -160,9 +169,9 @@ pub enum Subject {
     /// Anything that only administrators may access.
     Cluster,
     Area(usize),
-    /// An area, or one of its rooms.
+    /// A top-level directory, or any of its subdirectories.
     Within(usize),
-    /// Whichever room is currently at this slot's path.
+    /// Whichever subdirectory is currently at the path with this index.
     Slot(usize),
     Room(usize),
     File(usize),
@@ -173,10 +182,12 @@ pub enum Subject {
 pub struct Need(pub Subject, pub Option<Right>);
 
 impl Subject {
+    /// Returns the requirement to have `right` on this subject.
     pub fn with(self, right: Right) -> Need {
         Need(self, Some(right))
     }
 
+    /// Returns the requirement to have at least one right on this subject.
     pub fn with_any(self) -> Need {
         Need(self, None)
     }
@@ -211,9 +222,9 @@ impl RightsModel {
         self.policy.since(start).all(|policy| policy.locked_out == Some(user))
     }
 
-    /// Returns a need that the user did not meet.
+    /// Returns one of the required rights in `needs` that the user lacked.
     ///
-    /// Returns `None` if the user may have met all needs at some moment since `start`.
+    /// Returns `None` if the user may have had all of them at some moment since `start`.
     pub fn unmet(&self, user: &str, start: Instant, needs: &[Need]) -> Option<Need> {
         let may_meet = |policy, need: Need| {
             self.rights(policy, user, start, need.0).iter().any(|rights| need.is_met(*rights))
@@ -229,10 +240,10 @@ impl RightsModel {
         unmet_need
     }
 
-    /// Returns true if the user has met all needs for the whole time since `start`.
+    /// Returns true if the user has had all the rights in `needs` for the whole time since `start`.
     pub fn are_surely_met(&self, user: &str, start: Instant, needs: &[Need]) -> bool {
-        // Rights on a deleted file are never certain: its former area counts only if that area had
-        // grants at the deletion.
+        // Rights on a deleted file are never certain: its former top-level directory counts only if
+        // it had grants at the time of the deletion.
         let is_certain = |need: &Need| !matches!(need.0, Subject::File(file) if self.may_be_unlinked(file, start));
         let meets = |policy, need: &Need| {
             self.rights(policy, user, start, need.0).iter().all(|rights| need.is_met(*rights))
@@ -262,6 +273,8 @@ impl RightsModel {
         let has_old_names =
             reply_names.iter().any(|name| matches!(name, SecretName::File(file) if is_old(*file)));
 
+        // Names from the request are not secret. A file's name needs the list right, and a
+        // directory's name needs any right.
         reply_names.difference(request_names).copied().find(|name| {
             let need = match *name {
                 SecretName::File(file) if is_in_snapshot(file) => return false,
@@ -309,6 +322,8 @@ impl RightsModel {
     }
 
     /// Returns a user's rights under `policy`, one entry per possible location of the subject.
+    ///
+    /// An area is a top-level directory, a room is a subdirectory, and a slot is a room's path.
     fn rights(&self, policy: &Policy, user: &str, start: Instant, subject: Subject) -> Vec<Rights> {
         match subject {
             Subject::Cluster => vec![Rights::NONE],
@@ -338,16 +353,18 @@ mod tests {
         Instant::now()
     }
 
-    /// Returns a policy in which `bob` may list the first area through a group.
+    /// Returns a policy in which `bob` may list the first top-level directory through a group.
     fn listing() -> Policy {
         let grant = ((Directory::Area(0), Principal::Group("team".to_owned())), Right::List.into());
         Policy { grants: [grant].into(), members: [("team", "bob")].into(), ..Policy::default() }
     }
 
+    /// A request that overlaps a change of the grants may either succeed or be refused.
     #[tokio::test(start_paused = true)]
     async fn a_request_beside_a_change_can_have_both_results() {
         let mut model = RightsModel::default();
         let needs = [Subject::Room(0).with(Right::List)];
+        // Returns whether a request that started at `began` may succeed, and whether it must.
         let judge = |model: &RightsModel, began| {
             (
                 model.unmet("bob", began, &needs).is_none(),
@@ -370,11 +387,14 @@ mod tests {
         assert_eq!([judge(&model, between), judge(&model, after)], [(true, false), (false, false)]);
     }
 
+    /// A deleted file does not inherit new grants when its directory (room) moves to another
+    /// parent.
     #[tokio::test(start_paused = true)]
     async fn a_deleted_file_does_not_follow_its_room() {
         let mut model = RightsModel::default();
         let linked = model.add_file(Place::linked(1));
         let deleted = model.add_file(Place { room: 1, former_areas: Some([1].into()) });
+        // Move room 1 from top-level directory (area) 1 to area 0, which `bob` may list.
         model.policy.confirm(Policy { slots: [1, 0, 2, 3], ..listing() });
 
         let began = later().await;
@@ -385,6 +405,8 @@ mod tests {
         assert!(leaks("mallory", SecretName::File(linked)));
     }
 
+    /// A file in a snapshot gets the current grants of the directory (room) that it was in back
+    /// then.
     #[tokio::test(start_paused = true)]
     async fn a_file_in_a_snapshot_stays_in_its_room() {
         let mut model = RightsModel::default();
@@ -399,6 +421,8 @@ mod tests {
         };
         assert!(leaks(&model, later().await, &[taken]));
 
+        // Let `bob` list room 0. He may now see the file, but only in the snapshot from before its
+        // move.
         model.policy.confirm(listing());
         let began = later().await;
         assert_eq!(

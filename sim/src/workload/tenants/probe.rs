@@ -30,12 +30,13 @@ pub const PAGE: u32 = 20;
 const GUESS_DISTANCE: u64 = 8;
 
 impl Tenant<'_> {
-    /// Queries a random room, or a file that may be in it, by path.
+    /// Sends a random query by path for a test subdirectory or a file in it, and checks the answer.
     pub async fn look_by_name(self, random: &mut Random) -> Verdict {
         let slot = random.index(ROOMS);
         let directory = SecretName::of_slot(slot);
         let subject = Subject::Slot(slot);
 
+        // Use a file that is in this directory, or else file 0, which probably is not.
         let room = self.all.model.borrow().policy.current().slots[slot];
         let file = match self.settled_file(random, true) {
             Some((file, file_room)) if file_room == room => file.number,
@@ -71,7 +72,8 @@ impl Tenant<'_> {
         Ok(())
     }
 
-    /// Queries a random file or room by its inode id.
+    /// Sends a random query by inode id for a file or a test subdirectory (room), and checks the
+    /// answer.
     pub async fn look_by_id(self, random: &mut Random) -> Verdict {
         let Some(file) = self.any_file(random) else { return Ok(()) };
         let subject = file.subject();
@@ -187,7 +189,10 @@ impl Tenant<'_> {
         Ok(())
     }
 
-    /// Sends a harmless change or takes a lock. Most of these need the right `write` or `manage`.
+    /// Sends a request that changes nothing important, or takes a lock, to test its access check.
+    ///
+    /// Most of these need the right `write` or `manage`: on a file, a subdirectory (room, or slot
+    /// by path) or a top-level directory (area).
     pub async fn probe_change(self, random: &mut Random) -> Verdict {
         let Some(file) = self.any_file(random) else { return Ok(()) };
         let slot = random.index(ROOMS);

@@ -23,7 +23,7 @@ impl SecretName {
         FileName::new(self.to_string()).expect("the name is valid")
     }
 
-    /// Returns a slot's full path.
+    /// Returns the subdirectory path with this index, such as `area~1~/slot~3~`.
     pub fn of_slot(slot: usize) -> FileName {
         let name = format!("{}/{}", SecretName::Area(area_of_slot(slot)), SecretName::Slot(slot));
         FileName::new(name).expect("the name is valid")
@@ -65,6 +65,7 @@ mod tests {
 
     #[test]
     fn names_are_found_in_any_field() {
+        // The path is `area~1~/slot~3~`. Of the three file names, only the first is well-formed.
         let message = (7_u64, SecretName::of_slot(3), Some(b"~file~17~ file~x~ file~5".to_vec()));
         assert_eq!(SecretName::all_in(&message), [Area(1), Slot(3), File(17)].into());
     }

@@ -55,7 +55,8 @@ impl Tenant<'_> {
         }
     }
 
-    /// Sends a request that requires exactly `needs`, and checks the answer.
+    /// Sends a request that requires exactly the rights in `needs`, and checks the answer against
+    /// the model.
     ///
     /// If `needs` is empty, the answer is still checked for leaked names.
     pub async fn ask<R: Request<Reply: Debug> + Debug>(
@@ -90,7 +91,9 @@ impl Tenant<'_> {
         Ok(answer)
     }
 
-    /// Like [`Tenant::ask`], but adds a request key so that the change takes effect at most once.
+    /// Sends a change that requires the rights in `needs`, and checks the answer against the model.
+    ///
+    /// A new request key ensures that the change takes effect at most once.
     pub async fn change<R: Debug, T: Debug>(self, request: R, needs: &[Need]) -> Judged<T>
     where
         Once<R>: Request<Reply = T>,
@@ -115,7 +118,7 @@ impl Tenant<'_> {
         )
     }
 
-    /// Fails unless the tenant may have met all needs at some moment since `start`.
+    /// Fails unless the tenant may have had all the rights in `needs` at some moment since `start`.
     pub fn require(self, start: Instant, needs: &[Need]) -> Result<(), Failure> {
         let guarantee = |need: Need| match need.1 {
             None | Some(Right::List) => NAMES_STAY_SECRET,
@@ -181,8 +184,8 @@ impl Tenant<'_> {
                         self.require(start, needs)?
                     }
                     Refusal::NotFound if is_by_name => self.require(start, needs)?,
-                    // Rooms are never removed, so `DirectoryGone` also means that access was
-                    // denied.
+                    // The test directories are never removed, so `DirectoryGone` also means that
+                    // access was denied.
                     Refusal::AccessDenied { .. } | Refusal::DirectoryGone if !needs.is_empty() => {
                         let is_allowed = model.are_surely_met(self.name, start, needs);
                         self.expect(
@@ -198,6 +201,7 @@ impl Tenant<'_> {
             Err(_) => return Ok(()),
         };
 
+        // A reply that mentions the snapshot directory may show files at their old locations.
         let shows_snapshots = answer.as_ref().is_ok_and(|reply| {
             encode(reply)
                 .windows(SNAPSHOTS_DIRECTORY.len())

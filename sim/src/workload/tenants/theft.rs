@@ -27,6 +27,7 @@ use tokio::time::Instant;
 const SESSION_LIFETIME_MIN: Duration = Duration::from_secs(2);
 
 impl Tenant<'_> {
+    /// Tries to use one of the owner's uploads, sessions, request keys, tokens or listing cursors.
     pub async fn steal(self, random: &mut Random) -> Verdict {
         let owner = self.all.tenant(OWNER);
         match random.within(0..=4) {
@@ -38,7 +39,7 @@ impl Tenant<'_> {
         }
     }
 
-    /// Requests a page's first chunk from its storage nodes. Returns true if any node accepts.
+    /// Requests the first chunk in `page` with the page's tokens. Returns true if any node accepts.
     pub async fn reads_chunk(self, page: &GroupPage) -> bool {
         let Some(group) = page.groups.first() else { return false };
         let chunk = ChunkId { blob: group.blob, index: group.group.chunk(0) };
@@ -81,6 +82,7 @@ impl Tenant<'_> {
         let blob = reply.blob;
         let target = create.target;
 
+        // The listing must not leak the upload's name, and the stolen nonce must be refused.
         drop(
             self.ask(&ListUploads { prefix: NameBytes::default(), after: None, limit: PAGE }, &[])
                 .await?,
@@ -117,6 +119,7 @@ impl Tenant<'_> {
                 .await?;
         }
 
+        // Aborting another user's upload needs the right `manage`. The owner then cleans up.
         let abort = AbortUpload { blob, nonce: Some(nonce) };
         drop(self.ask(&abort, &[Subject::File(number).with(Manage)]).await?);
         drop(owner.ask(&abort, &[]).await?);
@@ -188,7 +191,7 @@ impl Tenant<'_> {
         )?)
     }
 
-    /// Continues the owner's listings from their second page.
+    /// Continues the owner's listings with the owner's cursors, which must not leak any name.
     async fn steal_pages(self, owner: Tenant<'_>, random: &mut Random) -> Verdict {
         let prefix = SecretName::of_slot(random.index(ROOMS)).prefix();
         let limit = 2;

@@ -39,7 +39,8 @@ mod tests {
 
     /// Returns a disk with both synced and unsynced data.
     ///
-    /// `file` has changed since its sync. The names `nameless` and `new` are not synced.
+    /// `file` was synced with 8192 ones, and then got 8192 unsynced twos at offset 4096. The names
+    /// `nameless` and `new` are not synced.
     fn prepared_disk() -> (SimDisk, Arc<dyn Disk>) {
         let (disk, mount) = disk();
         let file = mount.open("file", true).unwrap();
@@ -58,6 +59,8 @@ mod tests {
 
     #[test]
     fn a_durable_copy_has_what_survives_any_power_cut() {
+        // Only `file` is durable, with 8192 ones. A later write of twos at offset 4096 is not
+        // synced.
         let (disk, mount) = prepared_disk();
         let copy = disk.durable_copy();
         assert_eq!(files(&copy), [("file".to_owned(), 8192)]);
@@ -102,6 +105,7 @@ mod tests {
 
     #[test]
     fn a_disk_is_restored_from_a_copy() {
+        // The only durable data is `file`, with 8192 ones.
         let (disk, mount) = prepared_disk();
         let snapshot = disk.durable_copy();
 
@@ -110,6 +114,7 @@ mod tests {
         mount.sync_directory("").unwrap();
         disk.crash(Crash::Power, &mut Seed::new(1).random());
 
+        // Restore twice, to show that writes after a restore do not change the snapshot.
         let mut guards = Vec::new();
         for _ in 0..2 {
             disk.restore(&snapshot);
@@ -123,6 +128,7 @@ mod tests {
             guards.push(mount.lock().expect("a restored disk is not locked"));
         }
 
+        // Restoring from an empty disk removes all files, but keeps the capacity.
         let mount = disk.mount();
         let capacity = mount.space().unwrap().capacity_bytes;
         disk.restore(&SimDisk::new(Seed::new(0)));

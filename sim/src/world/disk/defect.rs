@@ -9,7 +9,7 @@ use super::page::PAGE_BYTES;
 use crate::world::random::Random;
 use std::io;
 
-/// [`SimDisk::break_random_page`] chooses among the last this many candidate pages.
+/// How many pages at the end of the data [`SimDisk::break_random_page`] chooses from.
 const LAST_PAGES: usize = 64;
 
 impl SimDisk {
@@ -80,6 +80,7 @@ mod tests {
 
     #[test]
     fn reads_of_an_unreadable_page_fail_until_it_is_written() {
+        // Break the second of the file's four pages: bytes 4096 to 8191.
         let disk = prepared_disk();
         disk.break_page("file", 5000).unwrap();
 
@@ -102,6 +103,7 @@ mod tests {
     #[test]
     fn one_random_page_with_data_becomes_unreadable() {
         for seed in 0..20 {
+            // The disk has one synced file, whose page at offset 8192 contains only zeroes.
             let disk = prepared_disk();
             let random = &mut Seed::new(seed).random();
             let (path, offset) = disk.break_random_page("fi", random).unwrap();

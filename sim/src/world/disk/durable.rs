@@ -190,6 +190,7 @@ mod tests {
         }
     }
 
+    /// `changes_since` reports each range that a sync or a power cut made durable, and only once.
     #[test]
     fn every_change_is_reported_once() {
         for crash in [None, Some(Crash::Power)] {
@@ -245,6 +246,7 @@ mod tests {
         file.sync_data().unwrap();
         mount.sync_directory("").unwrap();
 
+        // The written byte is in the second page, which ends at 8192.
         assert_eq!(disk.durable().file("file").unwrap().written_end(), 8192);
     }
 }

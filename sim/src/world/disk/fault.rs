@@ -69,7 +69,7 @@ impl FaultInjector {
         self.stop_signal.take().is_some_and(|sender| sender.send(()).is_ok())
     }
 
-    /// Decides whether the next fsync succeeds. Returns an error if it must fail.
+    /// Accounts for an fsync's injected delay or hang, and returns an error if it must fail.
     pub fn sync(&mut self) -> io::Result<()> {
         self.uncharged_sync_time += self.sync_time;
         self.has_hung |= self.hangs;
@@ -89,7 +89,7 @@ impl SimDisk {
     }
 
     /// Returns the total duration of the fsyncs since the last call. The caller must sleep for it.
-    pub fn take_syncing(&self) -> Duration {
+    pub fn take_sync_time(&self) -> Duration {
         std::mem::take(&mut self.state().faults.uncharged_sync_time)
     }
 
@@ -211,6 +211,7 @@ mod tests {
                 bytes.chunks(4096).filter(|page| page.contains(&1) && page.contains(&2)).count();
         }
 
+        // Of the 3200 pages, about 1400 should be lost and 400 torn.
         assert!(
             lost_pages > 1000 && torn_pages > 200 && lost_pages + torn_pages < 2200,
             "{lost_pages} pages are lost and {torn_pages} torn"
@@ -222,6 +223,7 @@ mod tests {
         let (disk, mount) = disk();
         let file = mount.open("file", true).unwrap();
         mount.sync_directory("").unwrap();
+        // Request a stop and drop the future, which cancels the request.
         assert!(disk.stop_in_next_sync().now_or_never().is_none());
         write(&file, 0, b"old");
         file.sync_data().expect("nobody waits for the stop any more");
@@ -235,6 +237,7 @@ mod tests {
         assert_eq!(content(&disk.durable_copy().mount(), "file").unwrap(), b"old");
     }
 
+    /// Reads without an active fault use no random numbers, so they do not shift later faults.
     #[test]
     fn a_fault_that_is_off_draws_nothing() {
         let outcomes = |quiet_reads: usize| {

@@ -93,6 +93,7 @@ impl DiskFile for SimFile {
         Ok(())
     }
 
+    /// Punches a hole. Returns false if the simulated file system does not support that.
     fn deallocate(&self, offset: u64, length: u64) -> io::Result<bool> {
         let keeps_holes = self.disk.alive(self.incarnation)?.keeps_holes;
         if !keeps_holes {

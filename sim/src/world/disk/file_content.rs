@@ -54,7 +54,8 @@ impl FileContent {
         read_pages(&self.written, self.length, offset, buffer, |page| Cow::Borrowed(page.bytes()))
     }
 
-    /// Like [`FileContent::read`], but reads the synced content, without flipped bits.
+    /// Reads the synced content into `buffer`, without flipped bits. Returns the number of bytes
+    /// read.
     pub fn read_durable(&self, offset: u64, buffer: &mut [u8]) -> usize {
         read_pages(&self.synced, self.synced_length, offset, buffer, FilePage::as_written)
     }
@@ -343,6 +344,7 @@ mod tests {
         file.write(0, &[7]);
         file.sync();
 
+        // Free the page, and simulate a failed fsync.
         file.deallocate(0, PAGE_BYTES);
         file.forget_dirty();
 

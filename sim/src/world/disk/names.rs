@@ -152,6 +152,7 @@ impl Names {
         entries.map(|(path, entry)| (path.clone(), entry.clone())).collect()
     }
 
+    /// Returns the names of `tree`, with no pending changes.
     fn synced(tree: Tree) -> Names {
         Names { present: tree.clone(), synced: tree, pending: Vec::new() }
     }

@@ -88,8 +88,8 @@ impl FileContent {
         let was_settled = self.is_settled(number);
         self.written.get_or_insert(number).flip(page_offset, bit);
 
-        // A settled page must remain shared between both versions, because `is_settled` compares
-        // pointers.
+        // An unchanged page must remain shared between the written and the synced content, because
+        // `is_settled` compares pointers.
         match self.written.get(number) {
             Some(page) if was_settled => self.synced.insert(number, page.clone()),
             _ => self.synced.get_or_insert(number).flip(page_offset, bit),
@@ -185,6 +185,7 @@ mod tests {
 
     #[test]
     fn random_flips_hit_synced_data_under_the_prefix() {
+        // Under `segments/`, only file 1 is synced and unchanged. Its bytes 4096 to 8191 are zero.
         let (disk, mount) = prepared_disk();
         let before = content(&mount, "segments/1").unwrap();
         let mut flips = disk.flip_random_bits("segments/", &mut Seed::new(1).random(), 50);
@@ -252,6 +253,7 @@ mod tests {
     fn a_flipped_bit_that_was_overwritten_may_return_with_a_power_cut() {
         let outcomes: BTreeSet<_> = (0..100)
             .map(|seed| {
+                // The file starts with synced 0xff bytes. Overwrite the flipped one without a sync.
                 let (disk, mount) = prepared_disk();
                 disk.flip_bit("segments/1", 5, 3).unwrap();
                 write(&mount.open("segments/1", false).unwrap(), 0, &[0xff; 10]);
@@ -269,6 +271,7 @@ mod tests {
     #[test]
     fn a_flipped_bit_of_an_unsynced_page_survives_a_torn_write() {
         for seed in 0..100 {
+            // This file has synced 0xff bytes, overwritten by unsynced 0xaa bytes.
             let (disk, _mount) = prepared_disk();
             disk.flip_bit("segments/3", 5, 3).unwrap();
             disk.crash(Crash::Power, &mut Seed::new(seed).random());

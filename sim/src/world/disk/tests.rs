@@ -224,6 +224,7 @@ fn writes_and_reservations_allocate_space_once() {
 
     file.allocate(0, 512 * 1024).unwrap();
     assert_eq!((available(), file.length().unwrap()), (512 * 1024, 512 * 1024));
+    // A write within the reservation takes no more of the 1 MiB disk.
     write(&file, 100, &[1; 100_000]);
     assert_eq!(available(), 512 * 1024);
 

@@ -94,6 +94,7 @@ impl VersionedTable {
         self.version
     }
 
+    /// Unpins a version. Once no snapshot is left, drops the old row versions.
     pub fn release_snapshot(&mut self, version: u64) {
         if let Some(count) = self.snapshots.get_mut(&version) {
             *count -= 1;
@@ -155,6 +156,7 @@ impl VersionedTable {
         self.visible_rows(version, start, end).next_back()
     }
 
+    /// Returns the rows in a key range as of `version`, or the latest rows if that is `None`.
     fn visible_rows(
         &self,
         version: Option<u64>,

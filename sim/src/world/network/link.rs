@@ -168,6 +168,8 @@ mod tests {
     use super::*;
     use crate::world::random::Seed;
 
+    /// Sends `packets` packets of `bytes` bytes each at time zero, and returns what happens to
+    /// them.
     fn arrivals(link: &Link, packets: usize, bytes: usize) -> Vec<Fate> {
         let mut wire = Wire::default();
         let mut random = Seed::new(1).random();
@@ -193,7 +195,10 @@ mod tests {
 
     #[test]
     fn packets_that_do_not_fit_are_dropped() {
+        // The default link carries at most 1452 bytes per packet.
         assert_eq!(arrivals(&Link::default(), 1, 1453), [Fate::TooLarge]);
+
+        // With headers, each of these 100 packets takes 1250 bytes, so eight fill the queue.
         let fates = arrivals(&Link { queue_bytes: 10_000, ..Link::default() }, 100, 1222);
         assert!(matches!(fates[8], Fate::Arrives { .. }));
         assert_eq!(fates[20], Fate::QueueFull);
@@ -201,6 +206,7 @@ mod tests {
 
     #[test]
     fn faults_occur_at_their_rates() {
+        // This link loses 1 % of the packets, duplicates 0.2 % and reorders 0.1 %.
         let link = Link { queue_bytes: usize::MAX / 2, ..Link::lossy() };
         let fates = arrivals(&link, 100_000, 100);
 

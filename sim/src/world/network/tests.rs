@@ -202,6 +202,7 @@ async fn the_trace_shows_the_fate_of_every_packet() {
     assert!(count("overflow") > 1_000);
 }
 
+/// Fencing a host silences its sockets, and lets a successor bind the same address.
 #[tokio::test(start_paused = true)]
 async fn a_fenced_host_sends_nothing_and_frees_its_address() {
     let network = network(Link::default());

@@ -50,6 +50,8 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
+    /// A line matches if it contains any of the patterns, but a pattern never matches part of a
+    /// number.
     #[test]
     fn texts_are_alternatives_and_numbers_are_whole() {
         let line = TraceLine {

@@ -26,6 +26,7 @@ const QUERIES: [&str; 8] = [
 /// The files that the archive contains besides the machines, the disks and the recovery key.
 const STORED: &str = "metadata.backup s3.secret access-key.json alice.toml";
 
+/// Fills a cluster and its mirror partner with data, and archives both for compatibility tests.
 #[tokio::test]
 #[ignore = "scripts/record-formats runs it"]
 async fn record_the_cluster_of_a_release() {
@@ -40,6 +41,7 @@ async fn record_the_cluster_of_a_release() {
     site.admin("s3 bucket create bucket --owner alice --object-lock").succeeds();
     site.s3("PUT", "/bucket/object").body("one").send().succeeds();
 
+    // Take a Raft snapshot, so that the earlier changes are in it and the later ones in the log.
     let client = Client::connect(site.path("home/.config/dfs")).await.unwrap();
     client.admin().take_raft_snapshot().await.unwrap();
     client.close().await;
@@ -110,7 +112,7 @@ fn start_main_site() -> Site {
     site.join(3, &site.invite("gateway"), &format!("--s3-listen {}", site.gateway_address()))
         .succeeds();
     site.start_gateway();
-    site.until_whole(SERVERS.len(), DISKS.len());
+    site.until_nodes_healthy(SERVERS.len(), DISKS.len());
 
     site.admin("settings set erasure_after_ms=0s backup_interval_ms=3s").succeeds();
     site.admin("erasure on --yes").succeeds();

@@ -1,4 +1,4 @@
-//! Sends every type of request as a gateway: without a signer, and for each kind of signer.
+//! Sends every type of request as a gateway: on its own behalf, and for each kind of S3 user.
 
 use super::*;
 use dfs_core::wire;
@@ -6,6 +6,8 @@ use serde_json::Value;
 use std::fs;
 
 /// Returns true if `answer` is correct for a request that the gateway sent for `sender`.
+///
+/// The sender `none` is the gateway itself, and `outdated` is an access key with the wrong salt.
 fn is_expected(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
     let refusal = if let Err(CallError::Refused(refusal)) = answer { Some(refusal) } else { None };
     let is_denied = matches!(refusal, Some(Refusal::AccessDenied { .. })) || is_one_denied(answer);

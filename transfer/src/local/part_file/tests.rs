@@ -96,6 +96,8 @@ async fn what_is_not_a_file_is_never_replaced() {
     assert!(refusal_of(Path::new("/dev/null")).hint.unwrap().contains("--out -"));
     assert_eq!(refusal_of(&directory.path().join("none/out")).kind, FailureKind::LocalFile);
 
+    // A symbolic link is refused if it points to a device, but not if it dangles or points to a
+    // file.
     let link = |name: &str, destination: &str| {
         let link = directory.path().join(name);
         std::os::unix::fs::symlink(destination, &link).unwrap();
@@ -136,6 +138,7 @@ fn interrupt(part: PartFile) {
     drop(part);
 }
 
+/// An interrupted download's hidden file is reused for the same target and revision (commit 7).
 #[tokio::test]
 async fn what_was_cut_off_stays_for_the_same_revision_and_target_only() {
     let directory = tempfile::tempdir().unwrap();
@@ -168,6 +171,7 @@ async fn what_was_cut_off_stays_for_the_same_revision_and_target_only() {
     assert!(resume(&target, 7, &kept).1.is_empty(), "it has become the target");
 }
 
+/// A partial download is deleted if it belongs to another revision, or is shorter than a chunk.
 #[tokio::test]
 async fn what_is_left_of_another_revision_is_removed_and_a_bit_of_a_chunk_does_not_stay() {
     let directory = tempfile::tempdir().unwrap();
@@ -188,6 +192,7 @@ async fn what_is_left_of_another_revision_is_removed_and_a_bit_of_a_chunk_does_n
     assert!(names(directory.path()).is_empty());
 }
 
+/// Finishing a download fails if its temporary file was replaced by another file.
 #[tokio::test]
 async fn another_file_under_the_hidden_name_never_becomes_the_target() {
     let directory = tempfile::tempdir().unwrap();
@@ -203,6 +208,7 @@ async fn another_file_under_the_hidden_name_never_becomes_the_target() {
     assert!(!target.exists());
     assert_eq!(std::fs::read(&hidden_path).unwrap(), b"other");
 
+    // Only the exact name pattern counts as a partial download.
     assert!(is_unfinished(hidden_path.file_name().unwrap().to_str().unwrap()));
     for name in [
         "a.part",
@@ -217,6 +223,7 @@ async fn another_file_under_the_hidden_name_never_becomes_the_target() {
     }
 }
 
+/// If the final sync fails, the partial download is deleted instead of being kept for resuming.
 #[tokio::test]
 async fn what_did_not_reach_the_disk_is_not_kept_although_it_can_be_read() {
     let directory = tempfile::tempdir().unwrap();
@@ -236,6 +243,7 @@ async fn what_did_not_reach_the_disk_is_not_kept_although_it_can_be_read() {
     assert_eq!(kept.explain(Failure::interrupted()).hint, None);
 }
 
+/// The cache of partial downloads per directory is bounded, and rescans evicted directories.
 #[tokio::test]
 async fn what_is_remembered_of_directories_is_bounded_and_looked_up_again() {
     let root = tempfile::tempdir().unwrap();
@@ -255,17 +263,19 @@ async fn what_is_remembered_of_directories_is_bounded_and_looked_up_again() {
     }
     assert_eq!(leftovers.0.lock().len(), DIRECTORIES_MAX);
 
-    // The first directory was dropped from the list. It is read again, so the hidden file in it is
-    // found.
+    // The first directory was evicted. Downloading a newer revision rescans it, and so removes the
+    // old partial file.
     drop(begin(0, 8).unwrap());
     assert!(names(&root.path().join("0")).is_empty());
     assert_eq!(leftovers.0.lock().len(), DIRECTORIES_MAX);
 
+    // A scan stops at its limit, here after two of three files.
     std::fs::write(root.path().join("1/a.part"), "").unwrap();
     std::fs::write(root.path().join("1/b.part"), "").unwrap();
     assert_eq!(parts_in(&root.path().join("1"), 2).len(), 2);
 }
 
+/// A download does not reuse a temporary file that another download has locked, or that is a link.
 #[tokio::test]
 async fn a_file_that_somebody_else_is_at_or_has_put_there_is_left_alone() {
     let directory = tempfile::tempdir().unwrap();

@@ -10,7 +10,7 @@ fn packet(number: u32, bytes: usize) -> Vec<u8> {
         .collect()
 }
 
-/// Cuts `packet` into datagrams that each hold one piece and its header.
+/// Fragments a large packet into datagrams, each with one piece of the packet behind a header.
 fn datagrams(size: DatagramSize, packet: &[u8]) -> Vec<Vec<u8>> {
     size.cut(packet).map(|(header, content)| [&header[..], content].concat()).collect()
 }
@@ -39,7 +39,10 @@ fn flood(joiner: &mut Joiner, port: u16, count: usize) {
 
 #[test]
 fn the_format_of_a_piece_is_fixed() {
+    // A datagram carries 1,462 bytes of a packet, so the second piece holds the last four bytes.
     let packet = [vec![0x41; 1462], vec![1, 2, 3, 4]].concat();
+    // The ten-byte header holds a marker, the piece's index, the datagram size (1,472), the
+    // packet's length (1,466) and the packet's id.
     assert_eq!(
         datagrams(ETHERNET, &packet)[1],
         [0x1D, 1, 0x05, 0xC0, 0x05, 0xBA, 1, 2, 3, 4, 1, 2, 3, 4]
@@ -54,6 +57,8 @@ fn the_largest_packet_fills_all_its_datagrams() {
             cut.len() >= 3 && cut.iter().all(|datagram| datagram.len() == usize::from(size.0)),
             "{size:?}"
         );
+
+        // A packet has few enough pieces for a 16-bit mask to track them.
         assert!(size.pieces(PACKET_BYTES_MAX) < u16::BITS as usize);
     }
 }
@@ -67,6 +72,7 @@ fn ordinary_packets_that_arrive_between_pieces_are_kept() {
     let mut batch =
         [&ordinary[0], &pieces[0], &ordinary[1], &pieces[1], &ordinary[2]].map(Vec::clone).concat();
 
+    // The joiner removes the pieces from the batch, and moves the ordinary packets to its front.
     let kept_bytes = joiner.take_pieces(&mut batch, &arrival(1, 1472));
     assert!(batch[..kept_bytes] == ordinary.concat() && complete(&mut joiner) == [large]);
 }
@@ -120,6 +126,7 @@ fn a_flood_from_many_addresses_has_bounded_memory_and_blocks_nobody() {
     assert!(complete(&mut joiner) == [genuine]);
 }
 
+/// Mutated packet fragments use bounded memory, and do not affect another sender's packets.
 #[test]
 fn pieces_survive_fuzzing() {
     dfs_fuzz::run!(|input| {
@@ -172,6 +179,9 @@ fn pieces_survive_fuzzing() {
 }
 
 proptest! {
+    /// A packet is reassembled if and only if none of its pieces is lost.
+    ///
+    /// For each piece, `fates` decides whether it is lost or duplicated, and when it arrives.
     #[test]
     fn exactly_the_packets_whose_pieces_all_arrive_are_joined_in_any_order(
         size in DATAGRAM_BYTES,

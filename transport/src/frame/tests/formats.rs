@@ -7,6 +7,7 @@ use dfs_core::format::FormatLevel;
 use dfs_core::id::Role;
 use dfs_formats::Catalog;
 
+/// Compares the transport's encodings with the golden files recorded for each release.
 #[test]
 fn encodings_are_those_of_the_releases() {
     let mut catalog = Catalog::default();

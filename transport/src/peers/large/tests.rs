@@ -66,7 +66,9 @@ impl Pair {
         let start = Instant::now();
         loop {
             let exchange = self.open().await.unwrap();
-            if crate::endpoint::pieces_of(exchange.connection().quic().remote_address()).is_some() {
+            if crate::endpoint::piece_datagram_size(exchange.connection().quic().remote_address())
+                .is_some()
+            {
                 return exchange;
             }
 
@@ -108,10 +110,12 @@ async fn busy_transfers_get_large_packets_with_ipv4_and_ipv6() {
     ] {
         let Some(pair) = Pair::new(client, server) else { return println!("skipped: no IPv6") };
         read(pair.open_large().await).await.unwrap();
-        assert!(pair.client.large_packet_traffic().bytes().1 > PAYLOAD_BYTES as u64);
+        let (_, received_bytes) = pair.client.large_packet_traffic().bytes();
+        assert!(received_bytes > PAYLOAD_BYTES as u64);
     }
 }
 
+/// If the large-packet connection is lost, its transfer fails with `Rerouted` and a retry works.
 #[tokio::test]
 async fn a_transfer_whose_large_packets_end_is_told_to_repeat_itself() {
     let pair = Pair::new(loopback(), loopback()).unwrap();
@@ -139,10 +143,14 @@ async fn a_peer_that_has_not_announced_large_packets_gets_none() {
     );
 }
 
+/// A server refuses an extra connection for large packets once half of its limit is in use.
 #[tokio::test]
 async fn large_packets_leave_half_of_the_connections_to_others() {
     let pair = Pair::new(loopback(), EndpointSettings { client_connections_max: 4, ..loopback() })
         .unwrap();
     read(pair.open().await.unwrap()).await.unwrap();
+
+    // This first opens a control connection. With the transfer's connection, that makes two of
+    // four.
     assert_eq!(pair.force_large().await.err(), Some(UnreachableReason::Busy));
 }

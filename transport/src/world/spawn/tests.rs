@@ -111,7 +111,7 @@ async fn a_restartable_task_fails_its_owner_only_if_restarts_do_not_help() {
     });
     starts.recv().await.unwrap();
 
-    // Old failures no longer count, so the whole budget can be used twice.
+    // The sleep lets earlier failures expire, so each round can use all the allowed restarts.
     for _ in 0..2 {
         sleep(2 * Intensity::DEFAULT.within).await;
         for _ in 0..Intensity::DEFAULT.restarts {

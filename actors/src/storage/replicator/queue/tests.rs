@@ -45,7 +45,7 @@ fn queue(copies: impl IntoIterator<Item = QueuedCopy>) -> CopyQueue {
 }
 
 /// Returns the target node (0 for a verification) and the chunk number of a copy.
-fn name(copy: &QueuedCopy) -> (u64, u32) {
+fn target_and_chunk(copy: &QueuedCopy) -> (u64, u32) {
     (copy.target.map_or(0, |target| target.node.0), copy.chunk.index.0)
 }
 
@@ -54,6 +54,7 @@ fn start_all(queue: &mut CopyQueue, now: Instant) -> Vec<QueuedCopy> {
     std::iter::from_fn(|| queue.start_next(now)).collect()
 }
 
+/// The queue alternates between target nodes, and starts each node's copies first in, first out.
 #[tokio::test(start_paused = true)]
 async fn targets_take_turns_and_each_gets_its_copies_in_their_order() {
     let now = Instant::now();
@@ -62,7 +63,11 @@ async fn targets_take_turns_and_each_gets_its_copies_in_their_order() {
     );
 
     let running = start_all(&mut queue, now);
-    assert_eq!(running.iter().map(name).collect::<Vec<_>>(), [(1, 0), (2, 0), (1, 1), (2, 1)]);
+    // At most four copies run at once.
+    assert_eq!(
+        running.iter().map(target_and_chunk).collect::<Vec<_>>(),
+        [(1, 0), (2, 0), (1, 1), (2, 1)]
+    );
     assert_eq!((queue.pending(), queue.next_due(now)), (6, None), "all that may run are running");
 }
 
@@ -74,11 +79,11 @@ async fn a_slow_target_leaves_half_of_the_running_copies_to_another() {
     let running = start_all(&mut queue, now);
 
     // Only the copies to node 2 finish.
-    let mut fast_copy = running.into_iter().rfind(|copy| name(copy).0 == 2).unwrap();
+    let mut fast_copy = running.into_iter().rfind(|copy| target_and_chunk(copy).0 == 2).unwrap();
     for index in 2..9 {
         queue.finish(&fast_copy, true);
         fast_copy = queue.start_next(now).unwrap();
-        assert_eq!(name(&fast_copy), (2, index));
+        assert_eq!(target_and_chunk(&fast_copy), (2, index));
     }
 }
 
@@ -88,9 +93,14 @@ async fn verifications_take_turns_with_copies() {
     let copies = (0..4).flat_map(|index| [verification(index, now), ordered(index, 1, now)]);
     let mut queue = queue(copies);
     let running = start_all(&mut queue, now);
-    assert_eq!(running.iter().map(name).collect::<Vec<_>>(), [(0, 0), (1, 0), (0, 1), (1, 1)]);
+    // Target 0 stands for a local verification.
+    assert_eq!(
+        running.iter().map(target_and_chunk).collect::<Vec<_>>(),
+        [(0, 0), (1, 0), (0, 1), (1, 1)]
+    );
 }
 
+/// Copies that the leader requested start first in, first out, across all target nodes.
 #[tokio::test(start_paused = true)]
 async fn ordered_copies_start_in_the_order_of_the_leader_whatever_their_targets() {
     let now = Instant::now();
@@ -98,17 +108,19 @@ async fn ordered_copies_start_in_the_order_of_the_leader_whatever_their_targets(
     let mut queue = queue((0..).zip(targets).map(|(index, node)| ordered(index, node, now)));
 
     let mut running = VecDeque::from(start_all(&mut queue, now));
-    let mut start_order: Vec<_> = running.iter().map(name).collect();
+    let mut start_order: Vec<_> = running.iter().map(target_and_chunk).collect();
     while let Some(copy) = running.pop_front() {
         queue.finish(&copy, true);
         running.extend(queue.start_next(now));
-        start_order
-            .extend(running.back().map(name).filter(|last| start_order.last() != Some(last)));
+        start_order.extend(
+            running.back().map(target_and_chunk).filter(|last| start_order.last() != Some(last)),
+        );
     }
 
     assert_eq!(start_order, targets.into_iter().zip(0..).collect::<Vec<_>>());
 }
 
+/// Copies that the leader requested (`ordered`) start before those left by uploads (`pending`).
 #[tokio::test(start_paused = true)]
 async fn ordered_copies_go_before_those_of_uploads() {
     let now = Instant::now();
@@ -116,10 +128,14 @@ async fn ordered_copies_go_before_those_of_uploads() {
         queue([pending(0, 1, now), ordered(1, 1, now), pending(2, 1, now), ordered(0, 1, now)]);
 
     let running = start_all(&mut queue, now);
-    assert_eq!(running.iter().map(name).collect::<Vec<_>>(), [(1, 1), (1, 0), (1, 0), (1, 2)]);
+    assert_eq!(
+        running.iter().map(target_and_chunk).collect::<Vec<_>>(),
+        [(1, 1), (1, 0), (1, 0), (1, 2)]
+    );
     assert_eq!(queue.pending(), 2);
 }
 
+/// A failing target is probed with one copy after a growing pause. Other targets continue.
 #[tokio::test(start_paused = true)]
 async fn a_target_that_fails_delays_no_other_and_is_tried_with_one_copy() {
     let now = Instant::now();
@@ -135,7 +151,7 @@ async fn a_target_that_fails_delays_no_other_and_is_tried_with_one_copy() {
     queue.finish(&first_to_2, true);
     queue.finish(&second_to_2, true);
     for copy in start_all(&mut queue, now) {
-        assert_eq!(name(&copy).0, 2);
+        assert_eq!(target_and_chunk(&copy).0, 2);
         queue.finish(&copy, true);
     }
     assert_eq!((queue.start_next(now), queue.next_due(now)), (None, Some(now + PAUSE)));
@@ -143,7 +159,7 @@ async fn a_target_that_fails_delays_no_other_and_is_tried_with_one_copy() {
     let retry_time = now + PAUSE;
     let probe = queue.start_next(retry_time).unwrap();
     // The probe uses another chunk, in case the chunk caused the failure rather than the target.
-    assert_eq!((name(&probe), queue.start_next(retry_time)), ((1, 2), None));
+    assert_eq!((target_and_chunk(&probe), queue.start_next(retry_time)), ((1, 2), None));
     queue.retry(probe, retry_time, |failures| failures * PAUSE);
     assert_eq!(queue.next_due(retry_time), Some(retry_time + 2 * PAUSE));
 
@@ -152,12 +168,13 @@ async fn a_target_that_fails_delays_no_other_and_is_tried_with_one_copy() {
     queue.finish(&probe, true);
     let running = start_all(&mut queue, retry_time);
     assert_eq!(
-        running.iter().map(name).collect::<Vec<_>>(),
+        running.iter().map(target_and_chunk).collect::<Vec<_>>(),
         [(1, 0), (1, 1), (1, 2)],
         "the others follow at once"
     );
 }
 
+/// After repeated failures of a target, all copies that the leader requested for it are abandoned.
 #[tokio::test(start_paused = true)]
 async fn ordered_copies_are_given_up_together_when_their_target_fails_again_and_again() {
     let mut now = Instant::now();
@@ -175,7 +192,7 @@ async fn ordered_copies_are_given_up_together_when_their_target_fails_again_and_
     assert_eq!(abandoned_copies.len(), 6);
 
     let copy = queue.start_next(now).unwrap();
-    assert_eq!(name(&copy), (1, 9), "an upload's copy is tried until its deadline");
+    assert_eq!(target_and_chunk(&copy), (1, 9), "an upload's copy is tried until its deadline");
     queue.retry(copy, now, |_| PAUSE);
 
     assert!(queue.add(ordered(0, 1, now)));
@@ -190,6 +207,9 @@ async fn ordered_copies_are_given_up_together_when_their_target_fails_again_and_
 async fn a_copy_is_dropped_at_its_deadline() {
     let now = Instant::now();
     let deadline = now + DEADLINE;
+
+    // The arguments are the chunk, the target node and the time of queueing. Only chunk 9 is queued
+    // late enough to outlive `deadline`.
     let mut queue = queue([
         pending(0, 1, now),
         pending(1, 1, now),
@@ -200,7 +220,7 @@ async fn a_copy_is_dropped_at_its_deadline() {
     queue.retry(copy, deadline - PAUSE, |_| PAUSE);
 
     let [copy] = start_all(&mut queue, deadline).try_into().unwrap();
-    assert_eq!(name(&copy), (1, 9));
+    assert_eq!(target_and_chunk(&copy), (1, 9));
     queue.finish(&copy, true);
     assert_eq!((queue.start_next(deadline), queue.pending()), (None, 0));
 }
@@ -226,6 +246,7 @@ async fn each_copy_is_queued_once_up_to_a_bound_and_an_idle_target_is_forgotten(
     assert_eq!(orders.position(|added| !added), Some(ORDERS_PER_HEARTBEAT_MAX));
 }
 
+/// Throttling delays the leader's non-urgent copies, but not urgent ones or those of uploads.
 #[tokio::test(start_paused = true)]
 async fn only_ordered_copies_that_are_not_urgent_rest() {
     let now = Instant::now();
@@ -237,13 +258,20 @@ async fn only_ordered_copies_that_are_not_urgent_rest() {
     };
     let mut queue = queue([pending(0, 1, now), ordered(1, 1, now), urgent(2)]);
 
-    let rest = Duration::from_secs(5);
-    queue.throttle(now, rest);
-    assert_eq!(start_all(&mut queue, now).iter().map(name).collect::<Vec<_>>(), [(1, 2), (1, 0)]);
-    assert_eq!(queue.next_due(now), Some(now + rest));
-    assert_eq!(start_all(&mut queue, now + rest).iter().map(name).collect::<Vec<_>>(), [(1, 1)]);
+    let delay = Duration::from_secs(5);
+    queue.throttle(now, delay);
+    assert_eq!(
+        start_all(&mut queue, now).iter().map(target_and_chunk).collect::<Vec<_>>(),
+        [(1, 2), (1, 0)]
+    );
+    assert_eq!(queue.next_due(now), Some(now + delay));
+    assert_eq!(
+        start_all(&mut queue, now + delay).iter().map(target_and_chunk).collect::<Vec<_>>(),
+        [(1, 1)]
+    );
 }
 
+/// Throttling spreads out the leader's copies, but never delays one beyond its deadline.
 #[tokio::test(start_paused = true)]
 async fn all_ordered_copies_start_before_their_deadline_however_long_they_should_rest() {
     let mut now = Instant::now();

@@ -88,6 +88,7 @@ impl SettingArgs {
             lock_days: self.object_lock,
             ..ChangeUser::default()
         };
+        // The home directory counts towards the user's quota, so a quota change must name it.
         if home.is_some() || change.quota != QuotaChange::default() {
             change.home = client.find_home(name, home).await?;
         }

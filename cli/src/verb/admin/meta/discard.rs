@@ -29,6 +29,7 @@ pub struct DiscardArgs {
 }
 
 impl DiscardArgs {
+    /// Asks for confirmation, then deletes the chunks that the recovered metadata does not know.
     pub fn run(self) -> Result<(), Failure> {
         check_can_confirm(self.yes)?;
 
@@ -48,6 +49,8 @@ impl DiscardArgs {
                     return Err(Failure::new(FailureKind::Other, "nothing was deleted"));
                 }
 
+                // `history` makes the request fail if another recovery has happened since the
+                // question.
                 client.admin().discard_unknown_chunks(status.history).await?;
                 note(format_args!(
                     "gave up the unknown chunks; the storage nodes delete them, {amount} so far"

@@ -91,8 +91,9 @@ pub struct RecoverArgs {
 }
 
 impl RecoverArgs {
+    /// Recovers the metadata from this node's disk or from a backup, and prints the next steps.
     pub fn run(self) -> Result<(), Failure> {
-        let root = self.recovery_key.as_deref().map(RecoveryKey::read).transpose()?;
+        let root_key = self.recovery_key.as_deref().map(RecoveryKey::read).transpose()?;
         let source = match &self.from {
             Some(path) => {
                 find_backup(path).map_err(|cause| Failure::local_file("read", path, &cause))?
@@ -119,9 +120,12 @@ impl RecoverArgs {
         };
         // With a backup and the recovery key, even a machine outside the cluster can run the
         // recovery.
-        let works_on_any_machine = !self.lost.is_empty() && self.from.is_some() && root.is_some();
-        let recovery = Recovery { source, lost, root, admin, host };
+        let works_on_any_machine =
+            !self.lost.is_empty() && self.from.is_some() && root_key.is_some();
+        let recovery = Recovery { source, lost, root: root_key, admin, host };
 
+        // With `--config`, the node is a standalone process. Otherwise this machine's service runs
+        // it.
         let outcome = if let Some(config) = &self.config {
             let settings = load_settings(Some(config), Vec::new(), |sources| {
                 NodeSettings::load(Role::Metadata, sources)
@@ -150,6 +154,8 @@ impl RecoverArgs {
             );
         }
 
+        // The metadata is recovered, but a later step, such as writing the client file, may have
+        // failed.
         match outcome.unfinished {
             Some(failure) => Err(failure),
             None => Ok(()),
@@ -157,7 +163,10 @@ impl RecoverArgs {
     }
 }
 
-/// Prints which administrator can use the recovered cluster at once, or else a warning.
+/// Prints which administrator can use the recovered cluster at once.
+///
+/// Warns instead if none was named, or if the metadata's format is too old to keep revoked keys
+/// out.
 fn report_administrator(outcome: &Recovered) {
     match &outcome.admin {
         _ if !outcome.state.guards_keys => note(

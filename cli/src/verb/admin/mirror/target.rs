@@ -157,7 +157,7 @@ fn show_progress(work: MirrorWork) {
     note(mirror_progress(work));
 }
 
-/// Runs one mirror round, and returns its totals of files and bytes.
+/// Copies the source's latest changes once, and returns the totals of files and bytes.
 async fn run_round(
     mirrors: &Mirrors,
     source: &Client,
@@ -168,9 +168,10 @@ async fn run_round(
 }
 
 impl PlaceArgs {
-    /// Runs `command` as the service's Unix user, but with the caller's client file.
+    /// Runs `command` on the directory's mirror, with access to this machine's key for the source.
     ///
-    /// For a local cluster, the machine defaults to the cluster's first one.
+    /// The process switches to the Unix user of the machine's service, but connects with the
+    /// caller's client file. In a local test cluster, the machine defaults to the first one.
     fn run<T>(
         &self,
         command: impl AsyncFnOnce(&MachineMirror<'_>, &Mirrors) -> Result<T, Failure>,
@@ -195,13 +196,13 @@ impl PlaceArgs {
 }
 
 impl PaceArgs {
-    /// Returns `pace` with the values of the options that were given.
+    /// Returns `pace` with its interval and rate limit overridden by `--every` and `--limit`.
     fn merged_into(&self, pace: MirrorPace) -> MirrorPace {
         let bytes_per_second_max = self.limit.map_or(pace.bytes_per_second_max, |limit| limit.0);
         MirrorPace { interval: self.every.unwrap_or(pace.interval), bytes_per_second_max }
     }
 
-    /// Applies `--every` and `--limit` to a target, if they change its pace.
+    /// Sets the mirror's interval (`--every`) and rate limit (`--limit`), if either has changed.
     pub async fn apply(&self, mirrors: &Mirrors) -> Result<(), Failure> {
         let old_pace =
             mirrors.show().await?.target().ok_or(MirrorError::from(MirrorRefusal::NotTarget))?.pace;
@@ -215,6 +216,7 @@ impl PaceArgs {
 }
 
 impl AddArgs {
+    /// Makes the directory a read-only copy of the source that issued the invitation.
     pub fn run(&self) -> Result<(), Failure> {
         let invitation = read_invitation(&self.from, "mirror allow")?;
         let directory = &self.target.place.directory;
@@ -257,11 +259,15 @@ impl AddArgs {
 }
 
 impl VerifyArgs {
+    /// Compares the mirror's last snapshot with its source, and fails if they differ.
     pub fn run(&self) -> Result<(), Failure> {
         let bytes = if self.all { ComparedBytes::All } else { ComparedBytes::Sample };
         let verify = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
             Ok((mirrors.verify(source, bytes, progress).await?, progress.work(true)))
         };
+
+        // Take the mirror over from the background service. `true` marks the work as a
+        // verification.
         let (comparison, work) = self.target.run(async |machine_mirror, _| {
             machine_mirror.take_over(true, &show_progress, verify).await
         })?;
@@ -294,6 +300,7 @@ impl VerifyArgs {
 }
 
 impl ResyncArgs {
+    /// Makes the mirror equal to its source again. With `--from`, switches to a new source first.
     pub fn run(&self) -> Result<(), Failure> {
         let invitation =
             self.from.as_deref().map(|text| read_invitation(text, "mirror allow")).transpose()?;
@@ -308,6 +315,7 @@ impl ResyncArgs {
             machine_mirror.resync(source, self.current_only).await?;
             note("the last snapshot is held; if this command is interrupted, the service goes on");
 
+            // Copy in this process instead of the background service, and show the progress.
             let work = machine_mirror.take_over(false, &show_progress, run_round).await?;
             note(format_args!("the copy follows its source again: {}", mirror_progress(work)));
             Ok(())
@@ -316,6 +324,7 @@ impl ResyncArgs {
 }
 
 impl PromoteArgs {
+    /// Makes the mirrored directory writable, after a last copy from the source unless `--force`.
     pub fn run(&self) -> Result<(), Failure> {
         let place = &self.target.place;
         let promote = async |mirrors: &Mirrors| {
@@ -343,6 +352,7 @@ impl PromoteArgs {
         }
 
         self.target.run(async |machine_mirror, mirrors| {
+            // If the directory is itself the source, there is nothing to copy.
             if mirrors.show().await?.target().is_none() {
                 return promote(mirrors).await;
             }

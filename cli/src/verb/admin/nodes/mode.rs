@@ -1,5 +1,4 @@
-//! `drain`, `maintenance`, `nodes remove` and `nodes activate`: take storage nodes out of service,
-//! and back.
+//! `drain`, `maintenance`, `nodes remove` and `nodes activate`: change the mode of storage nodes.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::descent;
@@ -161,6 +160,7 @@ fn ids_of(nodes: &[StorageNodeInfo]) -> Vec<NodeId> {
 }
 
 impl DrainArgs {
+    /// Starts moving all data off the selected nodes and waits for it, or cancels the drain.
     pub fn run(self) -> Result<(), Failure> {
         self.target.run(async |client| {
             let nodes = names_of(&self.target.nodes(client).await?);
@@ -194,6 +194,10 @@ struct MaintenanceTargets {
 }
 
 impl MaintenanceArgs {
+    /// Starts or cancels maintenance, during which the selected nodes may be offline.
+    ///
+    /// `members` are metadata nodes. To excuse a metadata node or a gateway is to put it into
+    /// maintenance.
     pub fn run(self) -> Result<(), Failure> {
         self.target.run(async |client| {
             let MaintenanceTargets { nodes, members } = self.targets(client).await?;
@@ -292,6 +296,8 @@ impl MaintenanceArgs {
 }
 
 impl RemoveArgs {
+    /// Removes the selected storage nodes. With `--host`, also removes the host and revokes its
+    /// keys.
     pub fn run(self) -> Result<(), Failure> {
         self.target.run(async |client| {
             // Remove the host itself only in a cluster that signs certificates, where machines join
@@ -308,8 +314,9 @@ impl RemoveArgs {
                 nodes => names_of(&nodes?),
             };
 
+            // Find the credentials that originate from the host, before anything is changed.
             let descendants = match host {
-                Some(host) => Some(self.prepare_descent(client, host).await?),
+                Some(host) => Some(self.find_host_credentials(client, host).await?),
                 None if self.descent.is_given() => {
                     return Err(Failure::new(
                         FailureKind::Usage,
@@ -333,10 +340,13 @@ impl RemoveArgs {
 
     /// Removes storage nodes, after checking that all of them may be removed.
     async fn remove_nodes(&self, client: &Client, nodes: &[NodeName]) -> Result<(), Failure> {
+        // Check each node alone. With `--force`, this returns the chunks that would be lost.
         let mut losses = Vec::new();
         for node in nodes {
             losses.push(client.admin().check_removal(*node, self.force).await?);
         }
+
+        // Check that enough nodes remain when all of these are removed.
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
         client.admin().check_retirement(&ids, NodeMode::Removed).await?;
 
@@ -362,7 +372,7 @@ impl RemoveArgs {
     ///
     /// Fails if the caller's own key was made on that host. The cluster would refuse to remove the
     /// host, but only after its nodes were removed.
-    async fn prepare_descent(
+    async fn find_host_credentials(
         &self,
         client: &Client,
         host: &str,
@@ -402,9 +412,9 @@ async fn activate(client: &Client, nodes: &[NodeName]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Warns if a host holds two shards of a stripe.
+/// Warns if the cluster has erasure-coded data that can survive only one host failure.
 ///
-/// While that host is offline, erasure-coded files survive no further loss.
+/// While a host is in maintenance, such data survives no further failure.
 async fn warn_about_stripe_margin(client: &Client) -> Result<(), Failure> {
     let has_coded_data =
         client.admin().status().await?.coding.is_some_and(|totals| totals.coded_bytes > 0);

@@ -9,10 +9,10 @@ use crate::view::table::count;
 use dfs_client::diagnosis::{Diagnosis, Verdict};
 use dfs_client::failure::{Failure, FailureKind};
 
-/// A state of a monitored service.
+/// A result of a check as Nagios defines it: OK, WARNING, CRITICAL or UNKNOWN.
 struct ServiceState {
     name: &'static str,
-    /// The kind of failure whose exit code is the state's number. Its usual meaning does not apply.
+    /// A failure kind that is chosen only because it has the exit code that Nagios expects.
     kind: FailureKind,
 }
 

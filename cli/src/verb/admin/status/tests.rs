@@ -31,6 +31,8 @@ fn under_replicated() -> RepairSummary {
     }
 }
 
+/// `status` shows missing figures as "unknown", and lists the unhealthy nodes of the sample
+/// cluster.
 #[test]
 fn what_the_leader_does_not_know_is_not_called_healthy() {
     let summary = summary();
@@ -103,6 +105,8 @@ fn lacking(no_replica: u64, one_replica: u64, two_replicas: u64) -> RepairSummar
 #[test]
 fn the_worst_problem_decides_the_verdict() {
     let verdict = |repair, problems| diagnosis(repair, problems).verdict;
+
+    // `lacking` takes the numbers of chunks that have zero, one and two of their three replicas.
     assert_eq!(verdict(lacking(0, 0, 0), vec![Problem::FewHosts(1)]), Verdict::Healthy);
     assert_eq!(verdict(RepairSummary::default(), vec![]), Verdict::Degraded, "nothing was checked");
     assert_eq!(verdict(lacking(0, 0, 5), vec![]), Verdict::Degraded);
@@ -116,6 +120,7 @@ fn the_worst_problem_decides_the_verdict() {
 
 #[test]
 fn the_verdict_comes_first_and_each_problem_says_what_to_do() {
+    // One chunk has no replica, and eleven have two of three.
     let screen = verdict::screen(&diagnosis(lacking(1, 0, 11), vec![]));
 
     let expected = [
@@ -160,6 +165,7 @@ fn a_certificate_is_a_problem_in_its_last_month() {
     assert_eq!(kinds(99, 130), (Verdict::Degraded, vec!["authority_expires"]));
 }
 
+/// Every command that `status` suggests for a problem is accepted by the command-line parser.
 #[test]
 fn every_command_to_copy_is_valid() {
     let node = NodeId(1);
@@ -203,6 +209,7 @@ fn every_command_to_copy_is_valid() {
     }
 }
 
+/// Outdated metadata is listed first, and suppresses the problems of nodes and replicas.
 #[test]
 fn old_metadata_comes_before_notices_and_hides_its_consequences() {
     let problems =
@@ -215,6 +222,7 @@ fn old_metadata_comes_before_notices_and_hides_its_consequences() {
     );
 }
 
+/// The repair status says "nothing to do" only after a complete scan, with no copies pending.
 #[test]
 fn nothing_is_called_whole_that_was_not_looked_at() {
     let before_scan = RepairSummary { listened: true, ..RepairSummary::default() };

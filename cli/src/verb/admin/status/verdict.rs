@@ -30,7 +30,7 @@ pub fn screen(diagnosis: &Diagnosis) -> String {
     headline + "\n" + &labelled(diagnosis.problems.iter().map(entry))
 }
 
-/// Returns the number of problems that affect the verdict, which notices do not.
+/// Counts the problems that affect the verdict. Informational notices are not counted.
 pub fn problem_count(diagnosis: &Diagnosis) -> u64 {
     diagnosis.problems.iter().filter(|problem| problem.verdict() != Verdict::Healthy).count() as u64
 }

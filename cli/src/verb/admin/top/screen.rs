@@ -56,6 +56,7 @@ impl Screen {
         }
     }
 
+    /// Handles a key: `p` pauses, `j` and `k` scroll, and the other letters choose the sort order.
     pub fn handle_key(&mut self, key: u8) {
         match key {
             b'p' | b' ' => self.is_paused = !self.is_paused,
@@ -163,7 +164,7 @@ mod tests {
     fn keys_sort_scroll_and_pause() {
         let mut screen = Screen::default();
         // Shows a new reading, presses the keys, and returns the numbers of the visible nodes.
-        let mut after = |keys: &str, cpu_ms: &[u64]| {
+        let mut nodes_after_keys = |keys: &str, cpu_ms: &[u64]| {
             screen.update(reading(cpu_ms));
             for key in keys.bytes() {
                 screen.handle_key(key);
@@ -175,12 +176,16 @@ mod tests {
                 .collect::<String>()
         };
 
-        assert_eq!(after("", &[20, 10, 30]), "123");
-        assert_eq!(after("c", &[20, 10, 30]), "312");
-        assert_eq!(after("jjjjk", &[20, 10, 30]), "12");
-        assert_eq!(after("knp", &[20, 10, 30]), "123");
-        assert_eq!(after("p", &[20]), "123");
-        assert_eq!(after("", &[20]), "1");
+        // `c` sorts by CPU, highest first. `j` scrolls down, at most to the last row, and `k`
+        // scrolls up.
+        assert_eq!(nodes_after_keys("", &[20, 10, 30]), "123");
+        assert_eq!(nodes_after_keys("c", &[20, 10, 30]), "312");
+        assert_eq!(nodes_after_keys("jjjjk", &[20, 10, 30]), "12");
+
+        // `n` sorts by name, and `p` pauses. New readings are ignored until after the next `p`.
+        assert_eq!(nodes_after_keys("knp", &[20, 10, 30]), "123");
+        assert_eq!(nodes_after_keys("p", &[20]), "123");
+        assert_eq!(nodes_after_keys("", &[20]), "1");
     }
 
     #[test]

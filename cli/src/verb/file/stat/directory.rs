@@ -59,8 +59,10 @@ mod tests {
 
     #[test]
     fn a_directory_shows_what_is_in_it() {
+        // The directory has three entries, one of which is a subdirectory.
         let info = DirectoryInfo { subdirectories: 1, ..directory_info("photos", 3) };
-        let report = directory_report(&path("photos"), &info, 3);
+        let replication = 3;
+        let report = directory_report(&path("photos"), &info, replication);
         let text = text(report, &info);
         assert!(
             text.starts_with("name       photos/\n") && text.contains("2 files, 1 directory\n"),

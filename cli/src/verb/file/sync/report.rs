@@ -110,10 +110,12 @@ impl SyncView {
 impl SaveObserver for SyncView {}
 
 impl Observer for SyncView {
+    /// Adds a transfer event to the totals, and warns about paths that failed or vanished.
     fn report(&self, event: Event<'_>) {
         let mut journal = self.journal.borrow_mut();
         match event {
             Event::Unchanged(files) => journal.totals.unchanged += files,
+            // `--delete` left these paths in place because of an earlier failure.
             Event::Spared(paths) => journal.spared += paths,
             Event::Done(PathResult { path, bytes, result: Ok(transfer), .. }) => match transfer
                 .outcome
@@ -229,7 +231,7 @@ impl Journal {
         let lines = self.print_totals(fatal_error.as_ref()).unwrap_or_default();
         let result = match fatal_error {
             Some(failure) => Err(failure),
-            None => self.verdict(),
+            None => self.check_failures(),
         };
         lines.conclude(result)
     }
@@ -272,7 +274,7 @@ impl Journal {
         format!("{verb} {target} in {}: {}", span(self.start_time.elapsed()), changes.join(", "))
     }
 
-    /// With `--json`, prints the totals and returns the output. Later calls do nothing.
+    /// With `--json`, prints the totals and returns the JSON writer. Later calls return `None`.
     fn print_totals(&mut self, fatal_error: Option<&Failure>) -> Option<JsonLines> {
         let mut lines = self.lines.take()?;
         lines.print(&SyncTotalsReport {
@@ -283,7 +285,7 @@ impl Journal {
     }
 
     /// Fails if any path failed. If all failures have the same exit code, uses that code.
-    fn verdict(&self) -> Result<(), Failure> {
+    fn check_failures(&self) -> Result<(), Failure> {
         let Some(&first_kind) = self.failure_kinds.first() else { return Ok(()) };
 
         let mut message =
@@ -305,6 +307,7 @@ fn display_path(path: &NameBytes) -> String {
 }
 
 impl Drop for Journal {
+    /// Prints the JSON totals of an interrupted run. Does nothing if they were already printed.
     fn drop(&mut self) {
         self.print_totals(Some(&Failure::interrupted()));
     }

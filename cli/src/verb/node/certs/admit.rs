@@ -1,5 +1,7 @@
-//! `certs admit`: after a recovery, lists and admits unknown keys, and stops waiting for revocation
-//! lists.
+//! `certs admit`: restores the access of clients after a metadata recovery.
+//!
+//! A recovered cluster refuses unknown keys until they are admitted. It also waits for each storage
+//! node's revocation list, unless this command tells it not to.
 
 use super::list::credential_table;
 use super::revoke::find_key;
@@ -54,7 +56,7 @@ impl AdmitArgs {
         outcome
     }
 
-    /// Stops waiting for the nodes in `--without`, then admits the given keys.
+    /// Stops waiting for the revocation lists of the `--without` nodes, then admits the given keys.
     async fn change(&self, client: &Client) -> Result<(), Failure> {
         let keys = self
             .keys
@@ -89,7 +91,8 @@ impl AdmitArgs {
         Ok(())
     }
 
-    /// Resolves an argument to a key, and to its holder if the certificate is on this machine.
+    /// Resolves a key id or file name to a key, and to its owner if the certificate is on this
+    /// machine.
     fn find(
         &self,
         argument: &Path,

@@ -39,6 +39,7 @@ pub struct ListArgs {
 }
 
 impl ListArgs {
+    /// Lists the certificates of a local CA, if there is one, and the credentials in the cluster.
     pub async fn run(self, world: &World) -> Result<(), Failure> {
         if let Some(dir) = &self.dir {
             return list_directory(world, dir);

@@ -49,7 +49,7 @@ Use this if no administrator is left who could run `dfs-cli invite admin`.";
 
 /// The default directory of a certificate authority that the operator runs.
 const AUTHORITY_DEFAULT: &str = "certs";
-/// Number of days for which that authority's renewed certificates are valid by default.
+/// Default validity, in days, of certificates that are renewed with the operator's own CA.
 const VALIDITY_DAYS_DEFAULT: u32 = 365;
 
 #[derive(Args, Debug)]
@@ -100,6 +100,7 @@ pub struct AdminArgs {
 }
 
 impl RenewArgs {
+    /// Renews certificates with the recovery key, with a local CA, or by asking the cluster.
     pub fn run(self) -> Result<(), Failure> {
         if let Some(path) = &self.recovery_key {
             return self.renew_machine(path);
@@ -116,18 +117,18 @@ impl RenewArgs {
 
     /// Renews this machine's certificates with the cluster's root key.
     fn renew_machine(&self, recovery_key: &Path) -> Result<(), Failure> {
-        let root = RecoveryKey::read(recovery_key)?;
+        let root_key = RecoveryKey::read(recovery_key)?;
         let directory = MachineArgs { dir: self.dir.clone() }.open()?;
 
-        let file = runtime::run(async |world| {
+        let machine_file = runtime::run(async |world| {
             let _lock = directory.lock().await?;
-            let file = directory.read()?;
-            root.renew_machine(&world, &directory, &file).map(|()| file)
+            let machine_file = directory.read()?;
+            root_key.renew_machine(&world, &directory, &machine_file).map(|()| machine_file)
         })?;
 
         note(format_args!(
             "renewed the certificates of {}; a running service uses them within ten seconds",
-            file.name
+            machine_file.name
         ));
         Ok(())
     }
@@ -169,15 +170,17 @@ impl RenewArgs {
 }
 
 impl RotateArgs {
+    /// Replaces the key with which the cluster signs certificates (its issuer), and revokes the old
+    /// one.
     pub async fn run(self, world: &World) -> Result<(), Failure> {
-        let root = RecoveryKey::read(&self.recovery_key)?;
+        let root_key = RecoveryKey::read(&self.recovery_key)?;
         let client = self.cluster.client(world)?;
-        root.check_root(client.joining().credentials().root())?;
+        root_key.check_root(client.joining().credentials().root())?;
         if !self.force {
             client.admin().check_renewable().await?;
         }
 
-        let issuer = root.new_issuer(world, &client).await?;
+        let issuer = root_key.new_issuer(world, &client).await?;
         let old_credentials = client.admin().credentials().await?;
         let result = client.joining().rotate(&issuer).await;
         client.close().await;
@@ -198,8 +201,8 @@ impl RotateArgs {
             issuer.id
         ));
 
-        // Report the keys that the rotation invalidated: only an old issuer's signature vouched for
-        // them.
+        // Report the keys that are no longer valid. The cluster has no record of issuing them, and
+        // trusted them only because the old issuer had signed them.
         for info in old_credentials
             .iter()
             .filter(|info| matches!(info.maker, Maker::Issuer(_)) && !info.state.has_ended())
@@ -216,6 +219,7 @@ impl RotateArgs {
 }
 
 impl AdminArgs {
+    /// Creates an administrator with the recovery key, and writes its client file.
     pub async fn run(self, world: &World) -> Result<(), Failure> {
         let root = RecoveryKey::read(&self.recovery_key)?;
         let path = self.file.prepare()?;

@@ -60,7 +60,10 @@ impl RevokeArgs {
         result
     }
 
-    /// Revokes the key, and then handles the credentials that descend from it.
+    /// Revokes the key, and lists the credentials that were created with it, directly or
+    /// indirectly.
+    ///
+    /// With `--made-since`, also revokes those that were created since that time.
     async fn revoke(&self, client: &Client) -> Result<(), Failure> {
         let (key, certificate) = find_key(&self.key, &self.cluster, client)?;
         let descendants = self.descent.prepare(client, Ancestor::Key(key)).await?;
@@ -134,6 +137,7 @@ pub(super) fn find_key(
 }
 
 impl RevokedArgs {
+    /// Prints the cluster's revocation list, with the owner of each key if it is known locally.
     pub async fn run(self, world: &World) -> Result<(), Failure> {
         let client = self.cluster.client(world)?;
         let replies = tokio::try_join!(client.admin().revocations(), client.admin().who_leads());
@@ -142,7 +146,7 @@ impl RevokedArgs {
 
         let certificates = known_certificates(&self.cluster);
         let line = |entry: &Revoked| match entry {
-            // Do not list a metadata node that is currently a member.
+            // Skip a metadata node that was removed, but has since been added again.
             Revoked::Member(node)
                 if leadership.members.iter().any(|member| member.node == *node) =>
             {

@@ -141,8 +141,10 @@ async fn each_group_is_placed_once_and_each_chunk_reported_once() {
     }
 }
 
+/// If the file's size is known, the plan requests the next group's placement ahead of time.
 #[tokio::test(start_paused = true)]
 async fn a_group_is_asked_for_ahead_where_the_size_is_known() {
+    // The file has 40 chunks, in groups of 16. Only the first chunk has been read so far.
     let mut plan = plan(Some(40), 4);
     plan.handle_missing(ChunkIndex(0), 10);
 
@@ -151,9 +153,11 @@ async fn a_group_is_asked_for_ahead_where_the_size_is_known() {
     assert_eq!(sends.len(), 1);
 }
 
+/// The primary rotates from chunk to chunk, and at most `parallel` chunks are in flight.
 #[tokio::test(start_paused = true)]
 async fn primaries_take_turns_and_no_more_chunks_travel_than_asked() {
-    let mut plan = plan(None, 4);
+    let parallel = 4;
+    let mut plan = plan(None, parallel);
     for index in 0..6 {
         plan.handle_missing(ChunkIndex(index), 10);
     }
@@ -167,6 +171,8 @@ async fn primaries_take_turns_and_no_more_chunks_travel_than_asked() {
     assert_eq!(next_sends.iter().map(|send| send.request.index.0).collect::<Vec<_>>(), [4]);
 }
 
+/// After a primary fails, its group gets a new placement, and only unacknowledged chunks are
+/// resent.
 #[tokio::test(start_paused = true)]
 async fn a_dead_primary_gets_its_group_another_placement_and_durable_chunks_stay() {
     let now = Instant::now();
@@ -255,6 +261,7 @@ async fn a_group_that_never_succeeds_fails_the_upload_in_bounded_time() {
     assert!(now - start < PATIENCE.group + Duration::from_secs(2));
 }
 
+/// The plan stops placing new groups when one request could no longer report all unfinished ones.
 #[tokio::test(start_paused = true)]
 async fn a_stuck_group_never_leaves_more_reports_than_one_request_takes() {
     let now = Instant::now();
@@ -287,6 +294,7 @@ async fn a_stuck_group_never_leaves_more_reports_than_one_request_takes() {
     assert!(plan.take_last_reports().len() <= REPORT_GROUPS_MAX);
 }
 
+/// The plan rejects invalid placements from the leader.
 #[tokio::test(start_paused = true)]
 async fn a_placement_that_cannot_be_is_not_believed() {
     // One node is too few for the write quorum.
@@ -353,13 +361,14 @@ fn resume(resume_state: ResumeState, total: u32) -> SentRequests {
     requests
 }
 
+/// A resumed upload sends only its missing chunks, under each incomplete group's next epoch.
 #[tokio::test(start_paused = true)]
 async fn what_an_earlier_run_left_is_not_sent_again_and_what_it_lacks_goes_under_another_epoch() {
     let mask = |slots: &[u32]| {
         slots.iter().fold(ChunkMask::EMPTY, |mask, slot| mask.union(ChunkMask::of(*slot)))
     };
-    // Groups 0 and 2 are complete, groups 1 and 3 are not, and groups 4 and 5 have no storage nodes
-    // yet.
+    // Four groups of 16 chunks were placed. Group 1 (epoch 1) lacks two chunks, and group 3
+    // (epoch 7) has only its first three. Groups 4 and 5 are not placed yet.
     let all_but_two: Vec<u32> = (0..16).filter(|slot| ![3, 15].contains(slot)).collect();
     let resume_state = ResumeState::of(4, &[(1, 1, mask(&all_but_two)), (3, 7, mask(&[0, 1, 2]))]);
 
@@ -372,14 +381,17 @@ async fn what_an_earlier_run_left_is_not_sent_again_and_what_it_lacks_goes_under
     assert_eq!(requests.writes, expected);
 }
 
+/// Resuming an upload whose chunks are all stored sends no placement or write request.
 #[tokio::test(start_paused = true)]
 async fn an_upload_that_is_all_there_asks_for_nothing() {
+    // Three complete groups hold all 40 chunks. The second upload is empty.
     assert_eq!(resume(ResumeState::of(3, &[]), 40), SentRequests::default());
     assert_eq!(resume(ResumeState::of(0, &[]), 0), SentRequests::default());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_chunk_with_other_bytes_is_sent_again_under_another_epoch() {
+    // Both groups are stored, but chunks 5 and 6, written under epoch 3, differ from the source.
     let resume_state = Arc::new(ResumeState::of(2, &[]));
     let mut plan =
         UploadPlan::new(BlobNumber(1), UploadNonce(2), Some(32), 4, PATIENCE, resume_state);
@@ -410,6 +422,7 @@ async fn a_chunk_with_other_bytes_is_sent_again_under_another_epoch() {
     assert!(plan.is_complete() && plan.groups.is_empty());
 }
 
+/// The write timeout doubles after each failed placement, up to a limit, and resets on success.
 #[tokio::test(start_paused = true)]
 async fn patience_with_a_node_doubles_with_each_vain_placement_and_starts_again_with_success() {
     let mut now = Instant::now();
@@ -440,9 +453,11 @@ async fn patience_with_a_node_doubles_with_each_vain_placement_and_starts_again_
     assert_eq!(sends[0].request.patience_ms, 750);
 }
 
+/// When a node fails in one group, the other groups that use it get new placements too.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_failed_in_one_group_is_not_met_again_in_the_next() {
     let now = Instant::now();
+    // The file has three groups of 16 chunks. Group 0 is already placed on nodes 1, 2 and 3.
     let mut plan = plan(Some(48), 32);
     for index in 0..18 {
         plan.handle_missing(ChunkIndex(index), 10);

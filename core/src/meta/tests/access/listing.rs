@@ -5,9 +5,11 @@ use super::*;
 /// Lists one directory level as `user`.
 fn level(machine: &Machine, user: &str, prefix: &str) -> Result<Vec<ListEntry>, Refusal> {
     let request = ListLevel { start: InodeId::ROOT, prefix: prefix.into(), after: None, limit: 99 };
-    Ok(machine.ask(user, |access| access.list_level(&request))?.entries)
+    Ok(machine.query_as(user, |access| access.list_level(&request))?.entries)
 }
 
+/// A user sees the ancestors of a granted directory, but without their counts, times or other
+/// entries.
 #[test]
 fn the_way_to_a_grant_shows_as_bare_directories() {
     let (mut machine, _) = with_homes();
@@ -32,7 +34,7 @@ fn the_way_to_a_grant_shows_as_bare_directories() {
 
     assert_eq!(level(&machine, "alice", ""), Ok(vec![bare.clone()]));
     assert_eq!(
-        machine.ask("alice", |access| access.find_entry(&by_name("home"))).unwrap().entry,
+        machine.query_as("alice", |access| access.find_entry(&by_name("home"))).unwrap().entry,
         Some(bare)
     );
     assert_eq!(
@@ -49,14 +51,13 @@ fn the_way_to_a_grant_shows_as_bare_directories() {
     }
     assert_eq!(level(&machine, "stranger", ""), denied("stranger", Right::List, ""));
 
-    // A mount addresses a name by its parent's id, even if the user sees that parent only as a bare
-    // directory.
+    // A mount addresses a name by its parent's id. Alice can see `home`, but may not write there.
     let make = MakeDirectory {
         path: FilePath::in_directory(id, name("new")),
         attributes: START.into(),
         is_exclusive: true,
     };
-    let result = machine.by("alice", |machine| machine.once(make));
+    let result = machine.as_user("alice", |machine| machine.once(make));
     assert_eq!(result, denied("alice", Right::Write, &format!("#{id}/new")));
 }
 

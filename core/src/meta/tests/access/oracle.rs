@@ -68,9 +68,9 @@ impl Model {
             }
             Step::Move(from, to) => {
                 // Moving a tree that contains grants also needs the manage right at both ends.
-                let is_marked =
+                let contains_grants =
                     self.grants.keys().any(|(prefix, _)| prefix.starts_with(&format!("{from}/")));
-                let manage = if is_marked { Right::Manage.into() } else { Rights::NONE };
+                let manage = if contains_grants { Right::Manage.into() } else { Rights::NONE };
                 has(from, Right::Read | Right::Write | manage)
                     && has(to, manage | Right::Write.into())
             }
@@ -114,7 +114,7 @@ fn send(machine: &mut Machine, step: &Step) -> Result<(), Refusal> {
         Step::Revoke(directory, principal) => machine.revoke(directory, principal).map(drop),
         Step::Join(user, is_member) => machine.set_member("team", user, is_member).map(drop),
         Step::Create(directory) => {
-            machine.once(whole(&format!("{directory}/file"), Expect::Any, 0)).map(drop)
+            machine.once(new_file(&format!("{directory}/file"), Expect::Any, 0)).map(drop)
         }
         Step::Delete(directory) => machine
             .once(DeleteFile { path: path(&format!("{directory}/file")), expected: None })
@@ -133,8 +133,8 @@ fn check_visibility(machine: &Machine, model: &Model, user: &str) -> Result<(), 
         let leads_to_grant = model.grants_of(user).any(|(prefix, _)| prefix.starts_with(&text));
         let is_visible = !rights.is_empty() || leads_to_grant;
 
-        let by_name =
-            machine.ask(user, |access| access.find_entry(&by_name(text.trim_end_matches('/'))));
+        let by_name = machine
+            .query_as(user, |access| access.find_entry(&by_name(text.trim_end_matches('/'))));
         prop_assert_eq!(
             by_name.ok().map(|lookup| lookup.rights),
             is_visible.then_some(rights),
@@ -142,7 +142,8 @@ fn check_visibility(machine: &Machine, model: &Model, user: &str) -> Result<(), 
             text
         );
 
-        let by_id = machine.ask(user, |access| access.find_entry(&FileTarget::Inode(id))).unwrap();
+        let by_id =
+            machine.query_as(user, |access| access.find_entry(&FileTarget::Inode(id))).unwrap();
         let shows_name = by_id.entry.map(|entry| entry.text() == text.as_str());
         prop_assert_eq!(
             (shows_name, by_id.rights),
@@ -158,7 +159,7 @@ fn check_visibility(machine: &Machine, model: &Model, user: &str) -> Result<(), 
 
     let mut request = ListFiles { prefix: "".into(), after: None, limit: 2 };
     let mut listed_names = Vec::new();
-    while let Ok(page) = machine.ask(user, |access| access.list(&request)) {
+    while let Ok(page) = machine.query_as(user, |access| access.list(&request)) {
         listed_names.extend(page.entries.iter().map(ListEntry::text));
         request.after = listed_names.last().cloned();
         if !page.more {
@@ -199,7 +200,7 @@ proptest! {
         }
 
         for (user, step) in steps {
-            let result = machine.by(user, |machine| send(machine, &step));
+            let result = machine.as_user(user, |machine| send(machine, &step));
             let is_denied = matches!(result, Err(Refusal::AccessDenied { .. } | Refusal::NotPermitted));
             prop_assert_eq!(is_denied, !model.allows(user, &step), "{} {:?}: {:?}", user, step, result);
 

@@ -1,12 +1,14 @@
 //! Attacks that would succeed if rights were checked by name only.
 //!
-//! `docs/adr/0041-rights.md` lists these sequences of requests under the same numbers.
+//! `docs/adr/0041-rights.md` lists these attacks as sequences of requests, with the same numbers.
 
 use super::super::small_file::small;
 use super::*;
 use crate::limit::PURGE_PASSED_MAX;
 
-/// Sequence 1: a user guesses the inode id of another user's file.
+/// Attack 1: a user guesses the inode id of another user's file.
+///
+/// She can neither copy from that file nor write to it without the matching right.
 #[test]
 fn a_guessed_id_is_neither_the_base_nor_the_target_of_a_commit() {
     let (mut machine, file) = with_homes();
@@ -21,25 +23,25 @@ fn a_guessed_id_is_neither_the_base_nor_the_target_of_a_commit() {
         assert_eq!(machine.once(commit), Err(Refusal::NotFound));
     }
 
-    machine.by(ADMIN, |machine| machine.grant("home/alice", user("mallory"), "list")).unwrap();
+    machine.as_user(ADMIN, |machine| machine.grant("home/alice", user("mallory"), "list")).unwrap();
     let copy = copy_of(&file, "home/mallory/copy", Expect::Any);
     assert_eq!(machine.once(copy.clone()), denied("mallory", Right::Read, "home/alice/pay"));
 
-    machine.by(ADMIN, |machine| machine.grant("home/alice", user("mallory"), "read")).unwrap();
+    machine.as_user(ADMIN, |machine| machine.grant("home/alice", user("mallory"), "read")).unwrap();
     machine.once(copy).unwrap();
     assert_eq!(machine.once(rewrite(&file, 0)), denied("mallory", Right::Write, "home/alice/pay"));
 }
 
-/// Sequence 2: a user starts an upload in her own directory, and commits it elsewhere.
+/// Attack 2: a user starts an upload in her own directory, and commits it elsewhere.
 #[test]
 fn bytes_that_were_prepared_in_one_directory_are_not_stored_in_another() {
     let (mut machine, _) = with_homes();
     let number = machine.apply(ReserveIds { random: 0 }).unwrap().ids.start;
     machine.user = "mallory";
 
-    let commit = |text| whole(text, Expect::Any, 9);
+    let commit = |text| new_file(text, Expect::Any, 9);
     let small_upload = Some(CheckedUpload::Small(Box::new(small(&machine, number))));
-    let open_upload = machine.staged_in("home/mallory/a", commit("home/alice/pay")).upload;
+    let open_upload = machine.stage_for("home/mallory/a", commit("home/alice/pay")).upload;
 
     for upload in [small_upload, open_upload] {
         let result = machine.once(commit("home/alice/pay").with_upload(upload.clone()));
@@ -48,7 +50,7 @@ fn bytes_that_were_prepared_in_one_directory_are_not_stored_in_another() {
     }
 }
 
-/// Sequence 3: a user loses a right after her log entry is built, but before it is applied.
+/// Attack 3: a user loses a right after her log entry is built, but before it is applied.
 #[test]
 fn a_change_between_the_check_and_the_entry_is_not_missed() {
     let changes: [fn(&mut Machine); 4] = [
@@ -63,13 +65,13 @@ fn a_change_between_the_check_and_the_entry_is_not_missed() {
         machine.grant("team", group("team"), "write").unwrap();
         machine.set_member("team", "mallory", true).unwrap();
 
-        let commit = whole_at(
+        let commit = new_file_at(
             FilePath::in_directory(machine.inode("team/work"), name("new")),
             Expect::Any,
             9,
         );
-        let entry = machine.by("mallory", |machine| {
-            let commit = machine.staged_in("team/work/new", commit);
+        let entry = machine.as_user("mallory", |machine| {
+            let commit = machine.stage_for("team/work/new", commit);
             machine.entry(machine.key(1).of(commit))
         });
 
@@ -79,7 +81,7 @@ fn a_change_between_the_check_and_the_entry_is_not_missed() {
     }
 }
 
-/// Sequence 4: a new directory takes the name of another user's directory.
+/// Attack 4: a user's new directory reuses the name of another user's, to reach its deleted files.
 #[test]
 fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
     let mut machine = Machine::checked();
@@ -127,12 +129,13 @@ fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
     machine.grant("old-hr", user("bob"), "read,write").unwrap();
     machine.revoke("old-hr", user("alice")).unwrap();
     assert_eq!(
-        machine.ask("alice", |access| access.stat(&FileTarget::Inode(pay.inode))),
+        machine.query_as("alice", |access| access.stat(&FileTarget::Inode(pay.inode))),
         Err(Refusal::NotFound)
     );
-    machine.by("bob", |machine| machine.link(pay.inode, "hr/pay")).unwrap();
+    machine.as_user("bob", |machine| machine.link(pay.inode, "hr/pay")).unwrap();
 }
 
+/// A purge is refused if it would have to skip too many trash items that the user may not manage.
 #[test]
 fn a_purge_passes_over_a_limited_number_of_foreign_items() {
     let mut machine = Machine::with_nodes(3);
@@ -143,11 +146,11 @@ fn a_purge_passes_over_a_limited_number_of_foreign_items() {
 
     machine.share("hr", "bob", "all");
     let result = machine
-        .by("bob", |machine| machine.once(Purge { prefix: "hr/".into(), whole_name: false }));
+        .as_user("bob", |machine| machine.once(Purge { prefix: "hr/".into(), whole_name: false }));
     assert_eq!(result, denied("bob", Right::Manage, "hr/"));
 }
 
-/// Sequence 5: a user reuses another user's upload or request key.
+/// Attack 5: a user reuses another user's upload (nonce 1) or request key (id 7).
 ///
 /// The session tests cover the same attack on sessions.
 #[test]
@@ -155,9 +158,11 @@ fn uploads_and_kept_results_belong_to_their_user() {
     let (mut machine, _) = with_homes();
     machine.grant("home/alice", user("mallory"), "list,read,write").unwrap();
     let request = CreateBlob { size_hint: Some(9), ..create_request(1, "home/alice/new") };
-    let blob =
-        machine.by("alice", |machine| machine.create(request.clone(), &[1, 2, 3])).unwrap().blob;
-    let result = machine.by("alice", |machine| machine.delete(7, "home/alice/pay")).unwrap();
+    let blob = machine
+        .as_user("alice", |machine| machine.create(request.clone(), &[1, 2, 3]))
+        .unwrap()
+        .blob;
+    let result = machine.as_user("alice", |machine| machine.delete(7, "home/alice/pay")).unwrap();
 
     machine.user = "mallory";
     assert_eq!(machine.resume(resume_request(2, "home/alice/new", 9)), Ok(FoundUpload::Nothing));
@@ -169,7 +174,7 @@ fn uploads_and_kept_results_belong_to_their_user() {
         machine.allocate(allocate_request(blob, 1, 0, 2), &[1, 2, 3]),
         Err(Refusal::UploadGone)
     );
-    let upload = finished(blob, 1, 9, vec![report(0, 1, vec![chunk(0, 9, 0, &[1, 2])])]);
+    let upload = finished_upload(blob, 1, 9, vec![report(0, 1, vec![chunk(0, 9, 0, &[1, 2])])]);
     assert_eq!(machine.commit(upload), Err(Refusal::UploadGone));
     let abort_result = machine.apply(AbortUpload { blob, nonce: None });
     assert_eq!(abort_result, denied("mallory", Right::Manage, "home/alice/new"));
@@ -191,7 +196,9 @@ fn uploads_and_kept_results_belong_to_their_user() {
     assert!(matches!(allocation, Err(Refusal::AccessDenied { .. })), "{allocation:?}");
 }
 
-/// Sequence 7: a copy of part of a blob would let its readers read the whole blob.
+/// Attack 7: a copy of part of a blob would let its readers read the whole blob.
+///
+/// So a partial copy into a directory with different grants is refused with `CrossesMark`.
 #[test]
 fn a_part_of_a_blob_is_not_shared_with_another_marked_directory() {
     let (mut machine, file) = with_homes();
@@ -222,7 +229,7 @@ fn a_part_of_a_blob_is_not_shared_with_another_marked_directory() {
     assert_eq!(machine.locate_in(copy.inode, file.blob.unwrap()), Err(Refusal::NotFound));
 }
 
-/// Sequence 8: a writer moves or removes a directory that has grants or a quota.
+/// Attack 8: a writer moves or removes a directory that has grants or a quota.
 #[test]
 fn only_a_manager_of_the_parents_moves_replaces_or_removes_a_marked_directory() {
     let (mut machine, _) = with_homes();

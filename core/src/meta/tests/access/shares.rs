@@ -2,7 +2,7 @@
 //!
 //! These are locks, stored request results, and the paths that lead to granted directories.
 
-use super::super::quota::{bytes, excess};
+use super::super::quota::{assert_over_quota, bytes};
 use super::*;
 use crate::id::SessionId;
 use crate::limit::{
@@ -22,8 +22,9 @@ struct UserSession {
 impl Machine {
     /// Opens a new session as `user`.
     fn session_of(&mut self, user: &'static str) -> UserSession {
-        let id =
-            self.by(user, |machine| machine.once(OpenSession { label: String::new() })).unwrap();
+        let id = self
+            .as_user(user, |machine| machine.once(OpenSession { label: String::new() }))
+            .unwrap();
         UserSession { user, id }
     }
 
@@ -40,7 +41,7 @@ impl Machine {
         let locks = Some((0..count as u64).map(lock).collect());
         let claim = SetClaim { session: session.id, inode, number, locks };
 
-        let outcome = self.by(session.user, |machine| machine.apply(claim))?;
+        let outcome = self.as_user(session.user, |machine| machine.apply(claim))?;
         Ok(outcome != ClaimOutcome::Conflict)
     }
 
@@ -50,12 +51,13 @@ impl Machine {
         self.tamper(|state| ALLOTMENTS.put(state, (user.to_owned(), resource), &amount));
     }
 
-    /// Returns the command that removes the claims whose users lost the necessary rights.
+    /// Returns the command that releases the locks and open files of users who lost their rights.
     fn forbidden_claims(&self) -> TakeClaims {
         ClaimPass::default().advance(&self.state).unwrap()
     }
 }
 
+/// One user can take at most half of a file's lock limit, even with several sessions.
 #[test]
 fn a_reader_leaves_locks_of_a_file_to_others_however_many_sessions_it_has() {
     let (mut machine, file) = with_homes();
@@ -64,6 +66,7 @@ fn a_reader_leaves_locks_of_a_file_to_others_however_many_sessions_it_has() {
         ["mallory", "mallory", "alice"].map(|user| machine.session_of(user));
 
     assert_eq!(machine.lock(first, file.inode, Shared, FILE_LOCKS_MAX / 2), Ok(true));
+    // Holding the file open with zero locks counts as one lock.
     assert_eq!(machine.lock(second, file.inode, Shared, 0), Err(Refusal::TooManyLocks));
     assert_eq!(machine.lock(alice, file.inode, Shared, FILE_LOCKS_MAX / 4), Ok(true));
     assert_eq!(
@@ -77,16 +80,18 @@ fn a_reader_leaves_locks_of_a_file_to_others_however_many_sessions_it_has() {
 fn a_user_without_a_grant_cannot_fill_the_metadata_with_locks() {
     let mut machine = Machine::checked();
     let session = machine.session_of("eve");
-    let ids = machine.by("eve", |machine| machine.once(ReserveInodes)).unwrap();
+    let ids = machine.as_user("eve", |machine| machine.once(ReserveInodes)).unwrap();
     machine.set_allotment("eve", Resource::Locks, USER_LOCKS_MAX - 5);
 
     assert_eq!(machine.lock(session, ids.start, Exclusive, 5), Ok(true));
+    // Holding a file open with zero locks counts as one lock.
     assert_eq!(
         machine.lock(session, InodeId(ids.start.0 + 1), Exclusive, 0),
         Err(Refusal::TooManyLocks)
     );
 }
 
+/// Revoking the write right removes an exclusive lock, and the session then gets `LockLost`.
 #[test]
 fn a_lock_ends_with_its_right_and_its_session_cannot_go_on_as_if_it_had_it() {
     let (mut machine, file) = with_homes();
@@ -119,7 +124,7 @@ fn a_lock_ends_with_its_right_and_its_session_cannot_go_on_as_if_it_had_it() {
     let truncate = |machine: &mut Machine, file| {
         let key =
             RequestKey { session: Some(mallory.id), ..machine.key(machine.log.len() as u128) };
-        machine.by("mallory", |machine| machine.apply(key.of(rewrite(file, 0)))).map(drop)
+        machine.as_user("mallory", |machine| machine.apply(key.of(rewrite(file, 0)))).map(drop)
     };
     assert_eq!(
         [truncate(&mut machine, &file), truncate(&mut machine, &own)],
@@ -133,6 +138,8 @@ fn a_lock_ends_with_its_right_and_its_session_cannot_go_on_as_if_it_had_it() {
     assert_eq!(machine.lock(mallory, file.inode, Exclusive, 1), Ok(false), "alice has it now");
 }
 
+/// A deleted file counts against the quota while a reader holds it open, until her grant is
+/// revoked.
 #[test]
 fn a_former_reader_cannot_keep_a_quota_full() {
     let (mut machine, file) = with_homes();
@@ -145,7 +152,7 @@ fn a_former_reader_cannot_keep_a_quota_full() {
     machine.purge("home/alice/");
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
-    excess(machine.store("home/alice/new", 1));
+    assert_over_quota(machine.store("home/alice/new", 1));
 
     machine.revoke("home/alice", user("mallory")).unwrap();
     machine.apply(machine.forbidden_claims()).unwrap();
@@ -161,35 +168,37 @@ fn deep_grants_of_one_user_do_not_hide_those_of_others() {
     // Mallory puts many grants for alice deep in her tree, both directly and by moving directories.
     for number in 0..=WAY_READS_PER_AUTHOR_MAX / (DEPTH_MAX - 2) {
         let deep = format!("mallory/{number}{}", "/d".repeat(DEPTH_MAX - 2));
-        machine.by("mallory", |machine| machine.share(&deep, "alice", "list"));
+        machine.as_user("mallory", |machine| machine.share(&deep, "alice", "list"));
         machine.share(&format!("mallory/moved-{number}"), "alice", "list");
         let deep = format!("mallory/-{number}{}", "/d".repeat(DEPTH_MAX - 2));
         machine
-            .by("mallory", |machine| {
+            .as_user("mallory", |machine| {
                 machine.once(move_of(&format!("mallory/moved-{number}"), &deep))
             })
             .unwrap();
     }
 
-    machine.by("zoe", |machine| machine.share("zoe/shared", "alice", "list"));
+    machine.as_user("zoe", |machine| machine.share("zoe/shared", "alice", "list"));
     machine.make_directory(1, "public").unwrap();
     machine.grant("public", group("everyone"), "list").unwrap();
 
     let root = ListLevel { start: InodeId::ROOT, prefix: "".into(), after: None, limit: 10 };
-    let entries = machine.ask("alice", |access| access.list_level(&root)).unwrap().entries;
+    let entries = machine.query_as("alice", |access| access.list_level(&root)).unwrap().entries;
     assert_eq!(
         Vec::from_iter(entries.iter().map(|entry| entry.text().to_string())),
         ["mallory/", "public/", "zoe/"]
     );
 }
 
+/// Results are stored for retries. A user with too many large ones is refused, rather than evicting
+/// recent results.
 #[test]
 fn a_flood_of_large_results_does_not_push_out_young_ones() {
     let (mut machine, _) = with_homes();
     let create_long_name = |machine: &mut Machine, user| {
         let text =
             format!("home/{user}/{}{}", machine.log.len(), format!("/{:x<200}", "").repeat(4));
-        machine.by(user, |machine| machine.once(whole(&text, Expect::Any, 0))).map(drop)
+        machine.as_user(user, |machine| machine.once(new_file(&text, Expect::Any, 0))).map(drop)
     };
     create_long_name(&mut machine, "mallory").unwrap();
 
@@ -207,6 +216,8 @@ fn a_flood_of_large_results_does_not_push_out_young_ones() {
     assert_eq!(create_long_name(&mut machine, "mallory"), Ok(()));
 }
 
+/// The background check of claims (open files and locks) reaches an old claim, even if a full batch
+/// of new ones arrives before each step.
 #[test]
 fn new_claims_do_not_keep_a_pass_from_reaching_an_old_one() {
     let (mut machine, file) = with_homes();
@@ -217,7 +228,7 @@ fn new_claims_do_not_keep_a_pass_from_reaching_an_old_one() {
 
     let flood = |machine: &mut Machine| {
         let session = machine.session_of("mallory");
-        let ids = machine.by("mallory", |machine| machine.once(ReserveInodes)).unwrap();
+        let ids = machine.as_user("mallory", |machine| machine.once(ReserveInodes)).unwrap();
         for id in (ids.start.0..ids.end.0).take(CLAIMS_CHECKED_AT_ONCE) {
             machine.lock(session, InodeId(id), Shared, 0).unwrap();
         }

@@ -1,6 +1,6 @@
 //! The visibility of usage and quotas to users.
 
-use super::super::quota::{bytes, excess};
+use super::super::quota::{assert_over_quota, bytes};
 use super::*;
 use crate::name::NameBytes;
 
@@ -11,13 +11,15 @@ fn usage_and_quotas_are_shown_only_to_those_who_may_list() {
     let directory = machine.inode("home/alice");
 
     let show_usage = |user| {
-        machine.ask(user, |access| access.show_usage(&ShowUsage { target: by_name("home/alice") }))
+        machine.query_as(user, |access| {
+            access.show_usage(&ShowUsage { target: by_name("home/alice") })
+        })
     };
     assert_eq!(show_usage("alice").unwrap().quotas[0].directory, NameBytes::from("home/alice"));
     assert_eq!(show_usage("mallory"), denied("mallory", Right::List, "home/alice"));
 
     let list_usage = |user, directory| {
-        machine.ask(user, |access| access.list_usage(&ListUsage { directory, after: None }))
+        machine.query_as(user, |access| access.list_usage(&ListUsage { directory, after: None }))
     };
     assert_eq!(list_usage("mallory", directory), Err(Refusal::NotFound));
     assert!(matches!(
@@ -26,7 +28,7 @@ fn usage_and_quotas_are_shown_only_to_those_who_may_list() {
     ));
 
     let visible_quotas = |user| {
-        let answers = machine.ask(user, |access| {
+        let answers = machine.query_as(user, |access| {
             Ok((access.list_quotas(&ListQuotas { after: None })?, access.write_limits(directory)?))
         });
         answers.map(|(page, limits)| (page.quotas.len(), limits.is_some()))
@@ -36,7 +38,7 @@ fn usage_and_quotas_are_shown_only_to_those_who_may_list() {
         [Ok((1, true)), Ok((0, false))]
     );
     assert_eq!(
-        machine.ask("alice", |access| access.check_usage(&CheckUsage { from: None })),
+        machine.query_as("alice", |access| access.check_usage(&CheckUsage { from: None })),
         Err(Refusal::NotPermitted)
     );
 }
@@ -60,10 +62,13 @@ fn a_full_quota_does_not_name_a_directory_that_the_writer_may_not_list() {
         let target = request.target.clone();
         let size = request.size_hint.unwrap() as u32;
         let small = PrepareBlob { target, chunk_size: request.chunk_size, replication: None, size };
-        let early_excess =
-            excess(machine.ask("mallory", |access| access.preparation_state(&small)));
+        let early_excess = assert_over_quota(
+            machine.query_as("mallory", |access| access.preparation_state(&small)),
+        );
         assert_eq!(
-            excess(machine.by("mallory", |machine| machine.create(request, &[1, 2, 3]))),
+            assert_over_quota(
+                machine.as_user("mallory", |machine| machine.create(request, &[1, 2, 3]))
+            ),
             early_excess
         );
         early_excess.directory

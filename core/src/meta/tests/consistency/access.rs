@@ -1,4 +1,4 @@
-//! Checks the indexes of grants, the marks that grants cause, and each user's resource counts.
+//! Checks the grant indexes, the directories' `has_grants` flags, and each user's resource counts.
 
 use super::super::super::inspect::{InodeRecord, Resource, StateRecord};
 use crate::encoding;
@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The bytes that a stored request result is charged in addition to its encoded record.
 const RESULT_OVERHEAD_BYTES: u64 = 49;
 
-/// Panics unless the tables of grants, expired locks and allotments are consistent.
+/// Panics unless the tables of grants, expired locks and per-user resource counts are consistent.
 pub fn check(records: &[StateRecord]) {
     check_grants(records);
     check_expired_locks(records);
     check_allotments(records);
 }
 
-/// Checks that both indexes match the grants, and that exactly their directories are marked.
+/// Checks that the indexes by grantee and by author, and the `has_grants` flags, match the grants.
 fn check_grants(records: &[StateRecord]) {
     let mut grants = BTreeMap::new();
     let mut by_grantee = BTreeMap::new();
@@ -66,7 +66,7 @@ fn check_expired_locks(records: &[StateRecord]) {
     assert!(expired_locks.is_subset(&listed_locks));
 }
 
-/// Recounts how much of each resource each user holds, and compares that with the allotments.
+/// Recounts each user's resources, and compares them with the stored counts (allotments).
 fn check_allotments(records: &[StateRecord]) {
     let mut allotments = BTreeMap::new();
     let mut totals = BTreeMap::new();

@@ -24,7 +24,7 @@ pub struct ObjectRows {
     made_of_parts: BTreeSet<CommitNumber>,
     /// The expected index row of each older version and part.
     roles: BTreeMap<InodeId, ReferenceRole>,
-    /// The actual rows of that index.
+    /// The stored index rows, which say whether an inode is an older version or a part.
     indexed: BTreeMap<InodeId, ReferenceRole>,
     /// True while the index is being built, and so may lack rows.
     is_indexing: bool,

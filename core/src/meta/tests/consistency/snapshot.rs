@@ -1,4 +1,4 @@
-//! Checks that the snapshot tables agree with each other, with the marks and with the blobs.
+//! Checks that the snapshot tables agree with each other, with the directories and with the blobs.
 
 use super::super::super::inspect::{BlobState, StateRecord};
 use crate::meta::inode::past;
@@ -11,8 +11,8 @@ pub fn check(records: &[StateRecord]) {
     check_snapshot_bytes(records);
 }
 
-/// Checks that the roots list exactly the existing snapshots, and that each past row has a
-/// snapshot.
+/// Checks that the snapshotted directories (roots) list exactly the existing snapshots, and that
+/// each row preserved for a snapshot belongs to a known one.
 fn check_roots(records: &[StateRecord]) {
     let mut roots = BTreeSet::new();
     let mut marked_directories = BTreeSet::new();
@@ -72,7 +72,7 @@ fn check_roots(records: &[StateRecord]) {
     }
 }
 
-/// Checks that the indexes by snapshot, by key and by blob match the past rows.
+/// Checks the three indexes of the rows preserved for snapshots: by snapshot, by key and by blob.
 fn check_past_indexes(records: &[StateRecord]) {
     let mut rows = BTreeSet::new();
     let mut by_snapshot = BTreeSet::new();

@@ -14,7 +14,8 @@ pub struct Sums {
 }
 
 impl Sums {
-    /// Charges one file of `bytes` to each marked directory. `part` selects the kind of charge.
+    /// Adds one file of `bytes` to the usage of each directory in `marked`. `part` selects the
+    /// counter.
     fn charge(
         &mut self,
         marked: &MarkedDirectories,
@@ -28,7 +29,8 @@ impl Sums {
 }
 
 impl Tables {
-    /// Checks the stored usage against recomputed sums, and the quotas against their marks.
+    /// Checks the stored usage against recomputed sums, and the quotas against the `has_quota`
+    /// flags.
     pub(super) fn check_usage(&self) {
         let mut sums = Sums::default();
         self.add_entries(&mut sums);
@@ -49,6 +51,7 @@ impl Tables {
                 .map(|(id, _)| id)
                 .eq(self.quotas.keys())
         );
+        // A directory with a quota, grants or the like must persist when it is empty.
         assert!(directories().all(|(_, state)| state.is_kept || !state.marks.any()));
     }
 
@@ -143,8 +146,8 @@ impl Tables {
                 full_chunks * chunk_bytes + open.short.map_or(0, |short| u64::from(short.length));
             let UploadCharge { reserved_bytes, unreported_bytes, .. } = upload.charge;
 
-            // Check only bounds, because storage nodes may have reported chunks since the last
-            // charge.
+            // Only a range can be checked, because storage nodes may have reported more chunks
+            // since the reservation was last updated.
             let announced_bytes = upload.size_hint.unwrap_or(0);
             let placed_bytes = u64::from(open.groups) * 16 * chunk_bytes;
             assert!(

@@ -1,4 +1,4 @@
-//! Checks the extents of file versions, their displaced extents, and the sums derived from them.
+//! Checks the current and overwritten (displaced) extents of file versions, and their sums.
 
 use super::*;
 use crate::limit::RANGE_BYTES;
@@ -6,6 +6,7 @@ use crate::limit::RANGE_BYTES;
 impl Tables {
     /// Checks that the extent rows and blob references match the current and old versions.
     pub(super) fn check_versions(&self) {
+        // List each version as (inode, version, minimum replicas, trash key).
         let current_versions = self.inodes.iter().filter_map(|(id, record)| match &record.body {
             InodeBody::File(version, redundancy) => {
                 let trash =
@@ -94,8 +95,8 @@ impl Tables {
             shares.entry(extent.blob).or_default().current += extent.span.length;
         }
 
-        // Sum up the blobs before adding the displaced extents, whose blobs do not count as stored
-        // bytes.
+        // Compute the stored bytes first: blobs that only overwritten (displaced) extents use do
+        // not count.
         totals.stored_bytes = shares.keys().map(|blob| self.blobs[blob].length().unwrap()).sum();
         for (_, extent) in self.displaced.iter().filter(|(key, _)| key.0 == version.created) {
             shares.entry(extent.blob).or_default().displaced += extent.span.length;
@@ -109,7 +110,8 @@ impl Tables {
         assert_eq!(shares, of_version(&self.shares, version).collect());
     }
 
-    /// Checks that each displaced extent belongs to a change, whose expiry will remove it.
+    /// Checks that each overwritten (displaced) extent belongs to an edit, whose expiry will remove
+    /// it.
     fn check_displaced(&self) {
         let changes: BTreeMap<_, _> =
             self.changes.iter().map(|(id, change)| (id.commit.0, change)).collect();

@@ -26,7 +26,7 @@ impl Machine {
     }
 }
 
-/// Builds the first use of a key for node 1 of a role on the host `oak`.
+/// Builds the command that records the first use of key `id`, by node 1 of `role` on host `oak`.
 ///
 /// The key's certificate is `age_ms` old.
 fn root_key(id: u8, role: Role, age_ms: u64) -> RecordRootKey {
@@ -37,11 +37,13 @@ fn root_key(id: u8, role: Role, age_ms: u64) -> RecordRootKey {
     }
 }
 
+/// Of several keys for one node, the newest certificate wins, even if an older one is used later.
 #[test]
 fn a_key_that_was_replaced_before_its_first_use_is_revoked_and_replaces_nothing() {
     use CredentialState::{Revoked as Ended, Valid};
     for role in [Role::Metadata, Role::Storage, Role::Host] {
         let mut machine = founded();
+        // Each pair is (key, age of its certificate in ms).
         let uses = [(14, 9000), (34, 1000), (24, 5000)]
             .map(|(id, age)| machine.apply(root_key(id, role, age)));
         assert_eq!(uses, [Ok(true), Ok(true), Ok(false)]);
@@ -61,6 +63,8 @@ fn an_unknown_key_of_a_metadata_node_waits_until_the_node_is_a_member() {
     assert_eq!(admission_waits(&machine.state).unwrap().keys, 0);
 }
 
+/// After a recovery, only the recovering administrator (key 7) is served, until each storage node
+/// has sent back its revocation list, or was removed or skipped.
 #[test]
 fn only_the_recorded_administrator_is_served_until_each_list_has_returned_or_is_given_up() {
     let mut machine = founded();
@@ -130,7 +134,7 @@ fn an_unknown_key_of_a_client_waits_for_an_administrator() {
     assert_eq!(machine.use_key(&presented(6, Role::Storage, "9")), Ok(true));
 
     let admit = |machine: &mut Machine, id| {
-        machine.once_with(ROOT, AdmitKey { key: key(id), holder: None })
+        machine.once_with_key(ROOT, AdmitKey { key: key(id), holder: None })
     };
     machine.revoke_with(ROOT, 3);
     assert_eq!(
@@ -147,6 +151,8 @@ fn an_unknown_key_of_a_client_waits_for_an_administrator() {
     assert_eq!(admit(&mut machine, 4), Err(Refusal::KeyRevoked { key: key(4) }));
 }
 
+/// After a recovery, an unknown key is admitted at once only if its certificate was signed since
+/// then.
 #[test]
 fn the_authority_lets_a_key_in_only_with_a_certificate_from_after_the_recovery() {
     let mut machine = founded();
@@ -162,10 +168,11 @@ fn the_authority_lets_a_key_in_only_with_a_certificate_from_after_the_recovery()
     }
 }
 
+/// Revocations that a backup lacks take effect again when storage nodes send them back.
 #[test]
 fn returned_revocations_end_access_keys_rights_and_users_again() {
     let mut machine = founded();
-    machine.bring_in(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
+    machine.invite_and_enrol(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
     machine.once(AddUser { name: "bob".into(), home: None }).unwrap();
     let signers = [(ROOT, "revoked"), (2, "made"), (ROOT, "kept")]
         .map(|(by, id)| machine.access_key_with(by, id));
@@ -211,6 +218,8 @@ fn returned_revocations_end_access_keys_rights_and_users_again() {
     assert_eq!(rights(&granted_again), ["list,read,write,manage"]);
 }
 
+/// Key 34 replaces a metadata node's key 14. Revocation lists signed with key 14 stay valid until
+/// every storage node has saved a newer list.
 #[test]
 fn the_lost_key_of_a_metadata_node_is_revoked_and_its_signatures_count_until_all_nodes_have_others()
 {
@@ -231,6 +240,8 @@ fn the_lost_key_of_a_metadata_node_is_revoked_and_its_signatures_count_until_all
     assert!(!is_replaced_signer(&machine.state, key(14)).unwrap());
 }
 
+/// After an upgrade from format level 1, old keys are listed without a creator. Key 34 replaced
+/// key 14.
 #[test]
 fn credentials_from_level_1_have_no_maker_and_a_key_that_was_replaced_then_is_shown() {
     let mut machine = Machine::at_level(FormatLevel::FIRST, 0);

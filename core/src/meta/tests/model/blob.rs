@@ -32,9 +32,10 @@ pub struct Chunk {
 }
 
 impl Chunk {
-    /// Adds replicas on these nodes, except the bad one, which is forgotten once a good one exists.
+    /// Adds replicas on these nodes, except on the node whose replica is marked as bad.
     fn add(&mut self, nodes: &[NodeId]) {
         self.holders.extend(nodes.iter().filter(|node| Some(**node) != self.bad));
+        // A bad replica is remembered only while there is no good one.
         if !self.holders.is_empty() {
             self.bad = None;
         }
@@ -45,6 +46,8 @@ impl Chunk {
         let is_new = !self.holders.contains(&copy.target);
         self.add(&[copy.target]);
 
+        // Drop the old replica only if the count has just grown, or exceeds the three that are
+        // needed.
         let can_spare_replica = is_new || self.holders.len() > 3;
         if let Some(old_holder) = copy.replaces
             && old_holder != copy.target
@@ -64,6 +67,7 @@ fn has_quorum(holders: &[NodeId]) -> bool {
 }
 
 impl Group {
+    /// Returns the epoch and the nodes of the group's latest placement.
     fn current(&self) -> (Epoch, Vec<NodeId>) {
         let (epoch, nodes) = self.0.last_key_value().unwrap();
         (Epoch(*epoch), nodes.clone())

@@ -70,6 +70,7 @@ impl Content {
     /// Appends a range of `other`. Bytes beyond the end of `other` become a hole.
     fn push_range(&mut self, other: &Content, range: Range<u64>) {
         let mut offset = 0;
+        // The extra hole at the end covers any part of the range beyond `other`.
         for (origin, length) in other.0.iter().copied().chain([(None, range.end)]) {
             let start = range.start.max(offset);
             let end = range.end.min(offset + length);

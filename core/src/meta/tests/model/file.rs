@@ -51,9 +51,10 @@ impl Version {
         (Version { commit: edit.commit, content, ..*self }, blobs)
     }
 
-    /// Returns the version after a merge that read `base`, and the displaced blobs.
+    /// Applies a merge, which rewrites ranges of the earlier content `base` into one new blob.
     ///
-    /// The displaced blobs include the merge's own blob if some of its bytes stay unused.
+    /// Returns the new version and the blobs whose bytes it replaced. These include the merge's own
+    /// blob if later edits made part of it obsolete.
     fn merged(&self, base: &Content, merge: &Edit) -> (Version, BTreeSet<BlobNumber>) {
         let mut ranges = Vec::new();
         let mut unused_upload = None;
@@ -61,8 +62,8 @@ impl Version {
         for (merge_range, upload_origin) in &merge.ranges {
             for (base_range, base_origin) in base.pieces(merge_range.clone()) {
                 for (part, current_origin) in self.content.pieces(base_range.clone()) {
-                    // Advance the origin of a range that begins at `start` to the beginning of this
-                    // part.
+                    // Given the origin of the byte at file offset `start`, returns that of
+                    // `part.start`.
                     let at_part = |origin: Origin, start| {
                         origin.map(|(blob, from)| (blob, from + part.start - start))
                     };
@@ -183,7 +184,7 @@ impl Model {
         edit: &Edit,
     ) -> Result<InodeId, Refusal> {
         let version = self.new_version(commit, edit)?;
-        let inode = self.draw_inode();
+        let inode = self.allocate_inode();
         self.files.insert(inode, version);
 
         match path {
@@ -249,6 +250,8 @@ impl Model {
         let old = self.files[&inode].clone();
         let new = self.new_version(commit, edit)?;
 
+        // Users can restore the old version only if a named, non-empty file was overwritten, not
+        // edited.
         let is_overwritten = commit.base.is_none_or(|base| base.inode != inode);
         let is_listed = is_overwritten && old.size() > 0 && self.links(inode) > 0;
         let origin = if is_listed {
@@ -292,7 +295,8 @@ impl Model {
         self.revision(revision).map(|version| version.content.clone())
     }
 
-    /// Returns the blobs that a version references, including the displaced ones.
+    /// Returns the blobs that a version references, including overwritten ones kept for older
+    /// revisions.
     pub fn blobs(&self, version: &Version) -> BTreeSet<BlobNumber> {
         let changes = self.changes.iter().filter(|change| change.before.created == version.created);
         version

@@ -23,7 +23,8 @@ impl Model {
             .collect()
     }
 
-    /// Returns the groups that lack replicas, and the remaining groups that need checks.
+    /// Returns the groups that lack replicas, and the other groups with partly verified or surplus
+    /// replicas.
     pub fn needing_repair(&self) -> (Groups, Groups) {
         let groups = |predicate: fn(&Chunk) -> bool| -> Groups {
             self.grouped().filter(|(_, chunk)| predicate(chunk)).map(|(group, _)| group).collect()

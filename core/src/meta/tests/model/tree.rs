@@ -13,7 +13,7 @@ fn above(text: &str) -> impl Iterator<Item = &str> {
 
 impl Model {
     /// Allocates the next inode id.
-    pub fn draw_inode(&mut self) -> InodeId {
+    pub fn allocate_inode(&mut self) -> InodeId {
         self.last_inode += 1;
         InodeId(self.last_inode)
     }
@@ -50,7 +50,7 @@ impl Model {
     }
 
     /// Returns the full name of a path, starting at the root.
-    fn whole_name(&self, path: &FilePath) -> Result<String, Refusal> {
+    fn full_name(&self, path: &FilePath) -> Result<String, Refusal> {
         match path.start {
             InodeId::ROOT => Ok(path.name.to_string()),
             start if self.is_directory(start) && self.links(start) > 0 => {
@@ -61,8 +61,8 @@ impl Model {
     }
 
     /// Returns a path's full name and its inode, if any. Refuses a path that leads through a file.
-    fn look(&self, path: &FilePath) -> Result<(String, Option<InodeId>), Refusal> {
-        let text = self.whole_name(path)?;
+    fn look_up(&self, path: &FilePath) -> Result<(String, Option<InodeId>), Refusal> {
+        let text = self.full_name(path)?;
         if above(&text)
             .any(|parent| self.names.get(parent).is_some_and(|inode| !self.is_directory(*inode)))
         {
@@ -79,7 +79,7 @@ impl Model {
         path: &FilePath,
         expected: Option<InodeId>,
     ) -> Result<(String, InodeId), Refusal> {
-        let text = self.whole_name(path)?;
+        let text = self.full_name(path)?;
         let inode = self
             .names
             .get(&text)
@@ -91,7 +91,7 @@ impl Model {
     /// Returns the file at a path, if any. Refuses a path that is a directory or leads through a
     /// file.
     pub fn occupant(&self, path: &FilePath) -> Result<Option<InodeId>, Refusal> {
-        let (_, file) = self.look(path)?;
+        let (_, file) = self.look_up(path)?;
         if file.is_some_and(|inode| self.is_directory(inode)) {
             Err(Refusal::NameConflict)
         } else {
@@ -116,7 +116,7 @@ impl Model {
                 return Err(Refusal::DirectoryGone);
             }
 
-            let inode = self.draw_inode();
+            let inode = self.allocate_inode();
             self.directories.insert(inode, false);
             self.names.insert(parent.to_owned(), inode);
             self.first_names.insert(inode, parent.to_owned());
@@ -128,7 +128,7 @@ impl Model {
 
     /// Gives an inode a name. An entry that already has the name moves to the trash.
     pub fn put_name(&mut self, path: &FilePath, inode: InodeId) -> Result<(), Refusal> {
-        let text = self.whole_name(path)?;
+        let text = self.full_name(path)?;
         if self.names.contains_key(&text) {
             self.unlink(&text, RemovalReason::Replaced, path.parents)?;
         }
@@ -167,7 +167,7 @@ impl Model {
         Ok(())
     }
 
-    /// Removes the directories that are empty and not kept.
+    /// Removes the empty directories that were only created implicitly, as parents.
     fn prune(&mut self) {
         // Reverse order visits children before their parents.
         for (text, inode) in self.names.clone().into_iter().rev() {
@@ -194,16 +194,17 @@ impl Model {
     }
 
     pub fn make_directory(&mut self, request: &MakeDirectory) -> Result<DirectoryInfo, Refusal> {
-        let inode = match self.look(&request.path)? {
+        let inode = match self.look_up(&request.path)? {
             (_, Some(inode)) if self.is_directory(inode) && !request.is_exclusive => inode,
             (_, Some(_)) => return Err(Refusal::NameExists),
             (_, None) => {
-                let inode = self.draw_inode();
+                let inode = self.allocate_inode();
                 self.put_name(&request.path, inode)?;
                 inode
             }
         };
 
+        // An explicitly created directory stays even when it is empty.
         self.directories.insert(inode, true);
         Ok(self.directory_info(inode, request.path.name.clone()))
     }
@@ -226,7 +227,7 @@ impl Model {
 
     pub fn rename(&mut self, request: &MoveName) -> Result<MovedName, Refusal> {
         let (from, inode) = self.existing(&request.from, request.expected)?;
-        let (to, occupant) = self.look(&request.to)?;
+        let (to, occupant) = self.look_up(&request.to)?;
 
         if is_below(&to, &from) {
             return Err(Refusal::MoveIntoItself);
@@ -296,6 +297,7 @@ impl Model {
         }
     }
 
+    /// Adds a hard link to a file, or restores a file or directory from the trash.
     pub fn link(
         &mut self,
         &MakeLink { inode, ref path, replaces }: &MakeLink,
@@ -307,7 +309,7 @@ impl Model {
             return Err(Refusal::LinkToDirectory);
         }
 
-        let (text, occupant) = self.look(path)?;
+        let (text, occupant) = self.look_up(path)?;
         if let Some(other) = occupant {
             let is_file = !self.is_directory(inode);
             if is_file && self.is_directory(other) && path.parents == Parents::Implicit {
@@ -333,7 +335,7 @@ impl Model {
         self.is_usable(inode).then(|| self.describe(inode, self.name_of(inode)))
     }
 
-    /// Returns the listing of all files and kept directories.
+    /// Returns the listing of all files, and of the directories that stay when they are empty.
     pub fn listing(&self) -> Vec<ListEntry> {
         let listed_names =
             self.names.iter().filter(|(_, inode)| self.directories.get(inode) != Some(&false));

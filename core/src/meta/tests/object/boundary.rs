@@ -212,6 +212,8 @@ fn a_key_must_be_of_the_right_kind_and_in_the_right_bucket() {
     assert_eq!(bucket.machine.as_admin(|machine| machine.apply(expire)), Err(Refusal::Malformed));
 }
 
+/// A deletion fails if an older version would reappear over a directory, if its delete marker
+/// exceeds the quota, or if the user may not write.
 #[test]
 fn a_deletion_needs_the_right_space_for_its_marker_and_a_free_name_for_an_older_version() {
     let mut bucket = Bucket::versioned();
@@ -260,6 +262,8 @@ fn a_deletion_needs_the_right_space_for_its_marker_and_a_free_name_for_an_older_
     }
 }
 
+/// `ExpireObjects` lists all versions, but the state machine expires only those that a rule
+/// selects.
 #[test]
 fn apply_expires_only_what_a_rule_selects_whatever_the_leader_lists() {
     let mut bucket = Bucket::versioned();
@@ -288,6 +292,7 @@ fn apply_expires_only_what_a_rule_selects_whatever_the_leader_lists() {
     };
     bucket.change(BucketChange::Lifecycle(vec![rule])).unwrap();
 
+    // Each version is shown as `key=content`, and a delete marker as `key=-`.
     for (days, remaining_versions, uploads) in
         [(0, "a=4 a=3 a=2 a=1", 1), (1, "a=4 a=3 a=1", 0), (2, "a=- a=4 a=1", 0)]
     {
@@ -302,7 +307,7 @@ fn apply_expires_only_what_a_rule_selects_whatever_the_leader_lists() {
         bucket.machine.as_admin(|machine| machine.apply(expire)).unwrap();
 
         assert_eq!(
-            (bucket.versions().join(" "), bucket.machine.rows_of(MULTIPARTS.number())),
+            (bucket.versions().join(" "), bucket.machine.row_count(MULTIPARTS.number())),
             (remaining_versions.to_owned(), uploads)
         );
     }

@@ -77,6 +77,7 @@ fn only_a_manager_adopts_a_directory_and_hard_links_prevent_versioning() {
     assert!(bucket.machine.stat("docs/a").is_ok());
 }
 
+/// A right that both the policy and the ACL grant remains until both have dropped it.
 #[test]
 fn a_policy_and_an_acl_do_not_withdraw_each_other() {
     let mut bucket = Bucket::new();
@@ -112,6 +113,7 @@ fn a_policy_and_an_acl_do_not_withdraw_each_other() {
     assert_eq!(rights(&mut bucket, BucketChange::Policy(None)), ["none", "none"]);
 }
 
+/// A revoked access key stays invalid even if a new key gets the same id.
 #[test]
 fn a_revoked_key_stops_at_once_also_if_its_id_returns() {
     let mut bucket = Bucket::new();
@@ -138,11 +140,14 @@ fn a_revoked_key_stops_at_once_also_if_its_id_returns() {
         .as_admin(|machine| machine.once(RemoveUser { name: "alice".to_owned() }))
         .unwrap();
     assert_eq!(
-        bucket.machine.rows_of(ACCESS_KEYS.number()) + bucket.machine.rows_of(USER_KEYS.number()),
+        bucket.machine.row_count(ACCESS_KEYS.number())
+            + bucket.machine.row_count(USER_KEYS.number()),
         0
     );
 }
 
+/// A backup contains no secrets, so its access keys work only after the master secret is imported
+/// again.
 #[test]
 fn a_backup_shows_no_secret_and_keys_work_again_with_the_exported_one() {
     let Bucket { mut machine, .. } = Bucket::new();

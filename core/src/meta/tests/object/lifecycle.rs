@@ -8,6 +8,8 @@ fn rule() -> LifecycleRule {
     LifecycleRule { is_enabled: true, ..LifecycleRule::default() }
 }
 
+/// Lifecycle rules first hide an object behind a delete marker, then remove it, and then the
+/// marker.
 #[test]
 fn objects_become_versions_and_then_go_with_their_markers() {
     let mut bucket = Bucket::versioned();
@@ -57,6 +59,7 @@ fn a_pass_reaches_every_version_and_keeps_the_newest() {
 
     bucket.machine.wait(DAY_MS);
     bucket.expire();
+    // Each version is shown as `key=content`, and a delete marker as `key=-`.
     assert_eq!(bucket.versions(), ["a=210", "a=209", "b=-", "b=210"]);
 }
 
@@ -130,6 +133,7 @@ fn a_moved_file_expires_as_if_it_were_new() {
     }
 }
 
+/// Lifecycle rules skip a directory that is read-only because it is a demoted mirror source.
 #[test]
 fn nothing_expires_in_a_read_only_root() {
     let mut bucket = Bucket::new();

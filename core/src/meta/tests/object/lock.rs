@@ -23,6 +23,7 @@ fn retention(mode: RetentionMode, days: u64, bypasses_governance: bool) -> Objec
     ObjectChange::Retention { retention, bypasses_governance }
 }
 
+/// Compliance retention withstands the administrator, a wrong client clock and a metadata recovery.
 #[test]
 fn no_interface_no_clock_and_no_recovery_ends_a_retention_early() {
     let mut bucket = Bucket::locked(Locking {

@@ -157,6 +157,7 @@ proptest! {
     }
 }
 
+/// S3 shows only regular files with UTF-8 names, and explicitly created directories.
 #[test]
 fn only_regular_files_and_kept_directories_are_objects() {
     let mut bucket = Bucket::new();
@@ -175,7 +176,7 @@ fn only_regular_files_and_kept_directories_are_objects() {
         .unwrap();
     bucket
         .machine
-        .send(whole_at(FileName::new(&b"pics/caf\xe9"[..]).unwrap().into(), Expect::Any, 1))
+        .send(new_file_at(FileName::new(&b"pics/caf\xe9"[..]).unwrap().into(), Expect::Any, 1))
         .unwrap();
 
     // 212 is the first byte of the MD5 of empty content.

@@ -46,7 +46,7 @@ impl Bucket {
             MULTIPARTS.number(),
             CHARGES.number(),
         ];
-        assert_eq!(tables.map(|table| self.machine.rows_of(table)), [0; 5]);
+        assert_eq!(tables.map(|table| self.machine.row_count(table)), [0; 5]);
     }
 }
 
@@ -54,6 +54,7 @@ impl Bucket {
 fn completing_joins_the_listed_parts_and_frees_the_others() {
     let mut bucket = Bucket::versioned();
     let upload = bucket.start("d/a");
+    // Part 1 is uploaded twice, and the second upload replaces the first.
     let blobs = [(1, 1), (1, PART_BYTES_MIN), (2, 3), (7, 4)]
         .map(|(number, size)| bucket.part(&upload, number, size).unwrap());
 
@@ -86,6 +87,7 @@ fn completing_joins_the_listed_parts_and_frees_the_others() {
     bucket.assert_all_is_freed();
 }
 
+/// Parts are freed in several batches, whether the upload is aborted, loses its bucket, or expires.
 #[test]
 fn parts_are_freed_in_pages_however_their_upload_ends() {
     for ending in 0..3 {
@@ -107,13 +109,13 @@ fn parts_are_freed_in_pages_however_their_upload_ends() {
                 bucket.machine.once(RemoveBucket { bucket: bucket.id, keeps_files: false }).unwrap()
             }
             _ => {
-                assert_eq!(bucket.machine.rows_of(MULTIPARTS.number()), 1);
+                assert_eq!(bucket.machine.row_count(MULTIPARTS.number()), 1);
                 bucket.machine.wait(1);
                 bucket.expire();
             }
         }
 
-        assert!(bucket.machine.rows_of(PARTS.number()) > FREED_PARTS_PER_ENTRY_MAX);
+        assert!(bucket.machine.row_count(PARTS.number()) > FREED_PARTS_PER_ENTRY_MAX);
         bucket.assert_all_is_freed();
     }
 }
@@ -171,6 +173,7 @@ fn uploads_are_listed_by_key_and_age() {
 #[test]
 fn the_upload_of_a_killed_gateway_expires_long_before_one_that_can_be_resumed() {
     let mut machine = Bucket::new().machine;
+    // Upload 1 comes through an S3 gateway, and upload 2 from a direct client.
     machine.open(1, "pics/signed");
     machine.as_admin(|machine| machine.open(2, "pics/plain"));
     machine.signer = None;
@@ -184,6 +187,7 @@ fn the_upload_of_a_killed_gateway_expires_long_before_one_that_can_be_resumed() 
     }
 }
 
+/// Parts may use the quota of the 10-byte object that they will replace, but only once.
 #[test]
 fn replacing_an_object_in_parts_needs_no_more_quota_than_one_put() {
     let mut bucket = Bucket::new();

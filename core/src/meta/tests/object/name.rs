@@ -23,6 +23,8 @@ fn with_home(user: &str, home: &str) -> AddUser {
     AddUser { name: user.to_owned(), home: Some(name(home).into()) }
 }
 
+/// A top-level name stays reserved after it is removed or moved, so users cannot take it for a
+/// bucket.
 #[test]
 fn only_an_administrator_makes_a_bucket_of_a_name_that_was_removed_or_moved_away() {
     let mut machine = with_eve(FormatLevel::SECOND);
@@ -70,6 +72,7 @@ fn the_name_of_a_removed_bucket_stays_with_its_owner_until_others_use_it() {
     assert_eq!(create_and_remove(&mut machine, "hers"), refused(BucketRefusal::NameReserved));
 }
 
+/// Names of removed buckets stay reserved for their owner. At her limit, the oldest are released.
 #[test]
 fn a_user_who_removes_many_buckets_frees_only_its_own_oldest_names() {
     let mut machine = with_eve(FormatLevel::SECOND);
@@ -77,7 +80,7 @@ fn a_user_who_removes_many_buckets_frees_only_its_own_oldest_names() {
         create_and_remove(&mut machine, name).unwrap();
     }
 
-    // Put eve at her limit of former names.
+    // Pretend that eve has reached the limit of reserved names of removed buckets.
     machine.tamper(|state| {
         FORMER_BUCKET_COUNTS.put(state, "eve".to_owned(), &FORMER_BUCKETS_PER_OWNER_MAX);
     });
@@ -109,7 +112,8 @@ fn a_home_is_not_put_where_another_user_has_rights() {
     machine.once(RemoveUser { name: "eve".to_owned() }).unwrap();
     assert_eq!(holder(&mut machine, "lure/alice"), "group everyone on lure");
 
-    // These grants do not prevent a home, and a removed user's home can be reused.
+    // A grant on `/` and `list` for everyone do not prevent a home. A removed user's home can be
+    // reused.
     machine.once(with_home("bob", "home/bob")).unwrap();
     machine.grant("/", user("bob"), "read").unwrap();
     machine.grant("home", Principal::Group(EVERYONE.to_owned()), "list").unwrap();
@@ -118,6 +122,8 @@ fn a_home_is_not_put_where_another_user_has_rights() {
     machine.once(with_home("heir", "home/alice")).unwrap();
 }
 
+/// At format level 1 the state machine must accept a bucket named `home`, so the leader checks
+/// beforehand.
 #[test]
 fn before_the_upgrade_is_finalized_the_leader_protects_homes() {
     let mut machine = with_eve(FormatLevel::FIRST);

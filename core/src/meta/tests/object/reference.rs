@@ -28,7 +28,7 @@ impl Fixture {
         bucket.machine.once(SetQuota { target: by_name("pics"), change }).unwrap();
 
         let store_file = |bucket: &mut Bucket| {
-            bucket.machine.send(whole("pics/d/a", Expect::Any, BYTES)).unwrap()
+            bucket.machine.send(new_file("pics/d/a", Expect::Any, BYTES)).unwrap()
         };
         let (role, file) = match kind {
             ReferenceKind::File => (ReferenceRole::File, store_file(&mut bucket)),
@@ -54,7 +54,7 @@ impl Fixture {
                     })
                     .unwrap();
 
-                // After the grace period, only the session's claim keeps the file.
+                // After the grace period, the file survives only because the session holds it open.
                 machine.remove("pics/d/a");
                 machine.wait(delete_grace_ms());
                 machine.reclaim_all();
@@ -72,8 +72,10 @@ impl Fixture {
             ReferenceKind::Snapshot => {
                 let file = store_file(&mut bucket);
                 let machine = &mut bucket.machine;
-                let id =
-                    ReferenceId::Snapshot(file.inode, machine.take("pics", "s").unwrap().number);
+                let id = ReferenceId::Snapshot(
+                    file.inode,
+                    machine.take_snapshot("pics", "s").unwrap().number,
+                );
                 machine.remove("pics/d/a");
                 machine.expire_all();
 
@@ -133,7 +135,8 @@ impl Fixture {
         facts.first().map_or((FileStatus::Gone, 0), |group| (group.purpose, group.replication))
     }
 
-    /// Counts the replicas as if all storage nodes were dead.
+    /// Counts the replicas as if all storage nodes were dead. With `without`, counts for a drain of
+    /// that node.
     fn count(&self, without: Option<NodeId>) -> CountedCopies {
         self.bucket
             .machine
@@ -199,6 +202,7 @@ fn unnamed_kinds() -> impl Iterator<Item = ReferenceKind> {
     ReferenceKind::ALL.into_iter().filter(|kind| *kind != ReferenceKind::File)
 }
 
+/// The queries behind the `why` and `fsck` commands report each kind of reference to a blob.
 #[test]
 fn why_and_fsck_name_every_reference() {
     for kind in ReferenceKind::ALL {
@@ -234,6 +238,7 @@ fn why_and_fsck_name_every_reference() {
     }
 }
 
+/// The queries behind the `verify` command lead from each kind of reference to its blob and chunks.
 #[test]
 fn verify_finds_the_chunks_of_every_reference() {
     for kind in unnamed_kinds() {
@@ -316,6 +321,7 @@ fn references_are_listed_read_and_changed_only_with_rights() {
     }
 }
 
+/// Quotas and `du` count each kind of blob reference as its `quota_effect` specifies.
 #[test]
 fn quotas_and_du_count_every_reference_as_the_list_says() {
     for kind in ReferenceKind::ALL {
@@ -343,6 +349,8 @@ fn quotas_and_du_count_every_reference_as_the_list_says() {
     }
 }
 
+/// A drain leaves three nodes for a replication factor of 4. Temporary references then settle for
+/// three replicas, so they cannot block the drain.
 #[test]
 fn every_reference_follows_replication_or_goes_without_holding_up_a_drain() {
     for kind in ReferenceKind::ALL {
@@ -393,6 +401,8 @@ fn a_locked_version_gets_more_copies_and_never_fewer() {
     assert_eq!(fixture.need().1, 3);
 }
 
+/// From format level 2 on, a shared blob's replication drops once the file that needed more is
+/// freed.
 #[test]
 fn the_copies_of_a_blob_fall_when_its_most_demanding_reference_goes() {
     for (level, final_copies) in [(FormatLevel::FIRST, 3), (FormatLevel::SECOND, 1)] {
@@ -421,6 +431,7 @@ fn deleted_files(fixture: &Fixture) -> usize {
     inodes.iter().filter(|(_, record)| record.version().is_some() && is_deleted(record)).count()
 }
 
+/// Each kind of blob reference can be abandoned, but only if no live node has a replica.
 #[test]
 fn every_reference_can_be_given_up_if_it_is_lost() {
     for kind in ReferenceKind::ALL {
@@ -451,12 +462,14 @@ fn every_reference_can_be_given_up_if_it_is_lost() {
         fixture.bucket.machine.wait(delete_grace_ms());
         fixture.bucket.machine.reclaim_all();
         assert_eq!(
-            fixture.bucket.machine.rows_of(GIVEN_UP.number()),
+            fixture.bucket.machine.row_count(GIVEN_UP.number()),
             (kind == ReferenceKind::Held).into()
         );
     }
 }
 
+/// Abandoning a lost version under a legal hold keeps it, so that a returning replica can still
+/// repair it.
 #[test]
 fn a_locked_version_that_is_given_up_stays_and_is_repaired() {
     let mut fixture = Fixture::new(ReferenceKind::OlderVersion);
@@ -492,6 +505,7 @@ fn a_locked_version_that_is_given_up_stays_and_is_repaired() {
     assert_eq!(fixture.give_up(&[]), Ok(ReferenceFate::Deleted));
 }
 
+/// Abandoning one name of a lost blob leaves its other links and copies reported as at risk.
 #[test]
 fn giving_up_one_reference_does_not_silence_another() {
     let mut fixture = Fixture::new(ReferenceKind::File);
@@ -515,10 +529,12 @@ fn giving_up_one_reference_does_not_silence_another() {
     assert_eq!(fixture.give_up(&[]), Err(Refusal::NotFound), "the lost chunk must be its own");
 }
 
+/// Abandoning an object's lost current version leaves a delete marker, so no older version
+/// reappears.
 #[test]
 fn no_older_content_takes_the_place_of_a_current_version_that_is_given_up() {
     let mut fixture = Fixture::new(ReferenceKind::OlderVersion);
-    let file = fixture.bucket.machine.send(whole("pics/d/a", Expect::Any, BYTES)).unwrap();
+    let file = fixture.bucket.machine.send(new_file("pics/d/a", Expect::Any, BYTES)).unwrap();
     fixture.reference.id = ReferenceId::Version(file.inode, file.commit);
     fixture.blob = file.blob.unwrap();
 
@@ -527,6 +543,7 @@ fn no_older_content_takes_the_place_of_a_current_version_that_is_given_up() {
     assert_eq!(deleted_files(&fixture), 1);
 }
 
+/// A recovery drops only the blob references of clients: open uploads, and deleted files held open.
 #[test]
 fn a_recovery_keeps_every_reference_that_needs_no_client() {
     for kind in ReferenceKind::ALL {
@@ -549,6 +566,8 @@ fn a_recovery_keeps_every_reference_that_needs_no_client() {
     }
 }
 
+/// Older versions and parts from format level 1 can be listed at once, and changed after the
+/// upgrade has indexed them.
 #[test]
 fn versions_and_parts_from_level_1_are_listed_in_pages_and_get_their_keys_after_the_upgrade() {
     let mut machine = Machine::at_level(FormatLevel::FIRST, 3);
@@ -590,7 +609,7 @@ fn versions_and_parts_from_level_1_are_listed_in_pages_and_get_their_keys_after_
 
     fixture.bucket.machine.reclaim_all();
     consistency::check(&fixture.bucket.machine.state);
-    assert_eq!(fixture.bucket.machine.rows_of(KEPT_AS.number()), 2 * many);
+    assert_eq!(fixture.bucket.machine.row_count(KEPT_AS.number()), 2 * many);
     assert_eq!(
         (fixture.set_copies(Some(1)), fixture.references()),
         (Ok(()), vec![fixture.reference.clone()])

@@ -55,7 +55,8 @@ impl Run {
         reports.iter().map(adjust).collect()
     }
 
-    /// Like [`Run::group_reports`], in the form in which a primary reports chunks.
+    /// Converts an upload's random group reports into the per-chunk reports that a storage node
+    /// sends.
     fn late_reports(&self, nonce: u8, reports: &[Reports]) -> Vec<LateReport> {
         let blob = self.blob_of(nonce);
 
@@ -116,9 +117,10 @@ impl Run {
                 };
 
                 let commit =
-                    Commit { mode, ..whole_at(path_of(&target).clone(), Expect::Any, size) };
+                    Commit { mode, ..new_file_at(path_of(&target).clone(), Expect::Any, size) };
                 let reports = self.group_reports(*nonce, reports);
-                let upload = CheckedUpload::Open(finished(blob, (*nonce).into(), size, reports));
+                let upload =
+                    CheckedUpload::Open(finished_upload(blob, (*nonce).into(), size, reports));
                 key.of(self.expecting(commit, expect).with_upload(Some(upload))).into()
             }
             Step::Reserve => ReserveIds { random: 0 }.into(),
@@ -140,7 +142,7 @@ impl Run {
                 });
 
                 let size = upload.as_ref().map_or(0, |blob| blob.chunk.length.into());
-                let commit = self.expecting(whole(NAMES[*name], Expect::Any, size), expect);
+                let commit = self.expecting(new_file(NAMES[*name], Expect::Any, size), expect);
                 let upload = upload.map(|blob| CheckedUpload::Small(Box::new(blob)));
                 key.of(commit.with_upload(upload)).into()
             }
@@ -276,9 +278,10 @@ impl Run {
             Change::New { place: None, base } => {
                 with_base(CommitTarget::Nameless(InodeId::ROOT, new_inode()), base)
             }
-            Change::Append(place) => {
-                Commit { mode: CommitMode::Append, ..whole_at(self.path(place), Expect::Any, size) }
-            }
+            Change::Append(place) => Commit {
+                mode: CommitMode::Append,
+                ..new_file_at(self.path(place), Expect::Any, size)
+            },
             Change::InPlace { file, keeps_size, base } => {
                 let inode = self.revision(file).inode;
                 let minimum_size = match self.model.revision_of(inode) {
@@ -367,7 +370,7 @@ impl Run {
         pick(index, 1..=self.model.last_inode + 1).map(InodeId).unwrap()
     }
 
-    /// Selects one of eight revisions of the newest files.
+    /// Selects one of the last eight revisions, in the order of inode and commit.
     fn revision(&self, index: &Index) -> Revision {
         pick(index, self.sizes.keys().rev().take(8).copied()).unwrap_or(UNKNOWN)
     }

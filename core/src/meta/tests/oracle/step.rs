@@ -171,6 +171,7 @@ pub struct ReportedChunk {
     pub outcome: u8,
 }
 
+/// Generates up to three repair receipts, which sometimes have a wrong epoch or an unknown node.
 fn receipts() -> impl Strategy<Value = Vec<ReportedChunk>> {
     let epoch = prop_oneof![9 => Just(None), 1 => (1_u32..4).prop_map(Some)];
     let copy = prop::option::weighted(0.8, (1..=NODES + 1, prop::option::of(1..=NODES)));
@@ -235,7 +236,7 @@ fn place() -> BoxedStrategy<Place> {
     .boxed()
 }
 
-/// Generates places that usually exist.
+/// Generates the path that a move, deletion or append acts on, which usually exists.
 fn source() -> BoxedStrategy<Place> {
     prop_oneof![1 => place(), 3 => any::<(Index, bool)>()
         .prop_map(|(name, is_relative)| Place::Existing(name, is_relative))]

@@ -50,6 +50,8 @@ impl Recording {
             Command::Initialise(initialise) => initialise.level,
             _ => entry.level(),
         };
+        // Stop for good once the log is too long, or uses a format level that exists only for
+        // tests.
         self.has_ended |= level > FormatLevel::NEWEST
             || self.steps.len() >= STEPS_MAX
             || self.bytes >= LOG_BYTES_MAX;
@@ -125,6 +127,7 @@ fn feature(entry: &Entry, applied: &AppliedEntry) -> String {
     )
 }
 
+/// Picks the recorded test logs that are worth keeping, and writes them to the release's archive.
 #[test]
 #[ignore = "scripts/record-formats runs it"]
 fn select_the_logs_of_a_release() {

@@ -72,7 +72,10 @@ impl Run {
 
         match (kind, file) {
             (0..=2, _) => self.files.extend(
-                machine.send(whole(&file_name(first), Expect::Any, 20)).ok().map(|file| file.inode),
+                machine
+                    .send(new_file(&file_name(first), Expect::Any, 20))
+                    .ok()
+                    .map(|file| file.inode),
             ),
             (3..=6, Some(file)) => _ = machine.send(write(&file, offset..offset + 5)),
             (7, Some(file)) => _ = machine.send(merge_of(&file, 0..file.size)),
@@ -119,7 +122,7 @@ impl Run {
                 while machine.apply(PrepareSnapshots { directory: by_name(root) })
                     == Ok(RootReadiness::Checking)
                 {}
-                if machine.take(root, &name).is_ok() {
+                if machine.take_snapshot(root, &name).is_ok() {
                     let contents = machine.contents(&format!("{root}/"));
                     self.snapshots.push(ExpectedSnapshot { root, name, contents });
                 }
@@ -127,7 +130,7 @@ impl Run {
             (22 | 23, _) if !self.snapshots.is_empty() => {
                 let ExpectedSnapshot { root, name, .. } =
                     self.snapshots.remove(first % self.snapshots.len());
-                machine.act(root, &name, SnapshotAction::Delete).unwrap();
+                machine.change_snapshot(root, &name, SnapshotAction::Delete).unwrap();
             }
             _ => {}
         }
@@ -247,7 +250,7 @@ proptest! {
         run.check_blobs();
 
         while let Some(ExpectedSnapshot { root, name, .. }) = run.snapshots.pop() {
-            run.machine.act(root, &name, SnapshotAction::Delete).unwrap();
+            run.machine.change_snapshot(root, &name, SnapshotAction::Delete).unwrap();
             run.check_blobs();
             run.check();
         }

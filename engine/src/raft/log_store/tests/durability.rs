@@ -49,7 +49,7 @@ fn content(term: u64, index: u64, bytes: usize) -> Vec<u8> {
     vec![byte; bytes]
 }
 
-/// Writes a step to the log as one group.
+/// Writes a step's records to the log in one atomic write.
 fn apply(log: &mut Segments, step: &Step) -> std::io::Result<()> {
     let entries: Vec<(LogIdForm, Vec<u8>)> = match *step {
         Step::Append { term, first, count, bytes } => (first..first + count)
@@ -110,6 +110,7 @@ impl Expected {
 
 /// Returns a series of changes of every kind, large enough to span several segments.
 fn steps() -> Vec<Step> {
+    // Appends `count` entries of `bytes` bytes each, starting at the index `first`.
     let append = |term, first, count, bytes| Step::Append { term, first, count, bytes };
     vec![
         append(1, 0, 1, 10),
@@ -182,7 +183,7 @@ fn a_power_cut_at_any_step_loses_nothing_that_was_acknowledged_and_never_prevent
     assert!(cuts > 300, "{cuts} cuts");
 }
 
-/// A log in a real directory, and the position of its last group.
+/// A log in a real directory, and the position of its last group (one atomic write of records).
 struct OnDisk {
     directory: TempDir,
     expected: Expected,
@@ -195,6 +196,7 @@ struct OnDisk {
 }
 
 impl OnDisk {
+    /// Writes a log of several segments, and remembers its content before and after the last write.
     fn new() -> OnDisk {
         let directory = tempfile::tempdir().unwrap();
         let mut log = Segments::create(disk(directory.path()), 7, NODE, SEGMENT).unwrap();
@@ -246,6 +248,7 @@ fn disk(directory: &Path) -> Arc<dyn Disk> {
     Arc::new(DirectoryDisk::open(directory).unwrap())
 }
 
+/// If a part of the last write is zeroed, as in a torn write, recovery discards just that write.
 #[test]
 fn a_missing_sector_or_page_of_the_last_write_ends_the_log_before_it() {
     let log = OnDisk::new();

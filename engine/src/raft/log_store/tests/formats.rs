@@ -35,6 +35,7 @@ fn encodings_are_those_of_the_releases() {
     );
 }
 
+/// Adds every Raft request and reply to the format catalog, and checks that none is missing.
 fn add_messages(catalog: &mut Catalog) {
     // Adds a request and its reply to the catalog, and returns the method number.
     macro_rules! call {
@@ -66,6 +67,7 @@ fn add_messages(catalog: &mut Catalog) {
     }
 }
 
+/// Adds the encodings of log entries, records and record groups to the format catalog.
 fn add_log(catalog: &mut Catalog) {
     catalog
         .messages::<EntryForm<CoreEntry>>(&format!("log entry version {}", <EntryForm>::VERSION));
@@ -101,6 +103,9 @@ fn add_log(catalog: &mut Catalog) {
         .bytes("log group with a mask, first bytes", &group::encode(&header, &[0; 2048]).0[..64]);
 }
 
+/// Adds the encodings of the state machine, snapshots and backups to the format catalog.
+///
+/// All values are arbitrary samples.
 fn add_state(catalog: &mut Catalog) {
     let (last, mut stored): (LogIdForm, StoredMembershipForm) = catalog.sample().value;
     stored.membership.voters = vec![stored.membership.members.keys().copied().collect()];

@@ -16,7 +16,7 @@ use std::ops::Range;
 /// The checksummed bytes of a group's header. The four bytes before them hold the checksum.
 const HEADER_FIELDS: Range<usize> = 8..48;
 
-/// Returns the group payloads for each of a log's two segments.
+/// Returns the content of a log with two segments: for each, the encoded records of each write.
 ///
 /// The log is valid, except that its last record can have an arbitrary index.
 fn segments(input: &mut Input<'_>) -> [Vec<Vec<u8>>; 2] {

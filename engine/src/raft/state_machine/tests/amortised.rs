@@ -49,7 +49,8 @@ async fn writing_snapshots_costs_no_more_than_writing_the_log() {
     );
     assert!((4..20).contains(&snapshots), "{snapshots} snapshots");
 
-    // The position in the log survives a restart and an installation, so neither causes a snapshot.
+    // A snapshot records how many bytes of log it covers. After installing it, a member therefore
+    // builds another one only if forced to.
     let snapshot = machine.get_current_snapshot().await.unwrap().unwrap();
     let mut member = open().await.unwrap();
     member.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();

@@ -134,6 +134,7 @@ async fn any_damaged_file_of_the_store_is_restored_from_snapshot_and_log() {
 
     let kinds: Vec<String> = site.files().into_keys().collect();
     for kind in kinds {
+        // Truncate or flip at the offset `length / divisor`.
         for (damage, divisor) in [("truncate", 2), ("delete", 1), ("flip", 3), ("flip", 1)] {
             let path = &site.files()[&kind];
             let length = written(path).len() as u64;
@@ -186,6 +187,7 @@ async fn a_store_that_does_not_open_is_replaced_only_if_it_is_damaged() {
     assert_eq!(open().await.unwrap().applied(), Some(2));
 }
 
+/// Damage found at run time fails the state machine, and the next start discards the store.
 #[tokio::test]
 async fn damage_that_shows_late_ends_the_node_and_is_restored_at_the_next_start() {
     let directory = tempfile::tempdir().unwrap();
@@ -230,7 +232,7 @@ async fn a_requested_snapshot_is_retried_after_a_failure() {
     // A directory in the snapshot's place fails the first attempt.
     let path = directory.path().join("raft/snapshot");
     fs::create_dir_all(&path).unwrap();
-    machine.supersede_log(&io::Error::other("on purpose"));
+    machine.request_snapshot_after_log_error(&io::Error::other("on purpose"));
     machine.check_snapshot().await;
     assert!(machine.current_snapshot().is_none());
 

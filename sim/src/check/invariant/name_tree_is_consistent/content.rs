@@ -33,6 +33,7 @@ pub fn check_versions(tables: &StateTables) -> Result<u64, String> {
             check_use(tables, version, blob)?;
             uses += 1;
         } else {
+            // An expired (partial) version may already have lost some of its extents.
             if !version.is_partial {
                 check_extents(tables, version)?;
             }
@@ -58,6 +59,7 @@ pub fn check_versions(tables: &StateTables) -> Result<u64, String> {
         ));
     }
 
+    // A blob's record names the first version that uses it, and the `uses` table has the others.
     let has_first_user =
         |blob: &&BlobRecord| matches!(blob.state, BlobState::Stored { first_user: Some(_), .. });
     let recorded_uses = tables.blobs.values().filter(has_first_user).count() + tables.uses.len();
@@ -103,6 +105,7 @@ fn check_extents(tables: &StateTables, version: StoredVersion<'_>) -> Result<(),
     // The unused bytes are optional. Derive them only if the record has them.
     *totals.unused_bytes =
         record.totals().unused_bytes.map(|_| totals.stored_bytes.saturating_sub(totals.data_bytes));
+    // Extents that recent edits overwrote (displaced) still count towards their blob's share.
     for (_, extent) in tables.displaced_of(record) {
         shares.entry((id.created, extent.blob)).or_default().displaced += extent.span.length;
     }
@@ -122,7 +125,8 @@ fn check_extents(tables: &StateTables, version: StoredVersion<'_>) -> Result<(),
 
 /// Checks that a version is a recorded user of a blob.
 ///
-/// If the version has a name or is kept, the blob must also have at least the version's redundancy.
+/// The blob must also have at least the version's redundancy if the version is a named file, an
+/// older object version or an upload part.
 fn check_use(
     tables: &StateTables,
     version: StoredVersion<'_>,
@@ -150,9 +154,10 @@ fn check_use(
     Ok(())
 }
 
-/// Checks that each displaced extent belongs to a change, and each change to a trash item.
+/// Checks that each overwritten extent belongs to an edit, and each edit to a trash item.
 ///
-/// Otherwise they would never be removed.
+/// The tables call them *displaced* extents and *changes*. Without a trash item, they would never
+/// be removed.
 fn check_changes(tables: &StateTables) -> Result<(), String> {
     let items =
         tables.trash.iter().filter(|(_, record)| matches!(record.item, TrashItem::Change(_)));
@@ -212,7 +217,10 @@ struct BlobChunks {
     groups: u32,
 }
 
-/// Collects a blob's chunks. Fails if its groups have a gap or disagree about their coding.
+/// Collects a blob's data chunks.
+///
+/// Fails if a group is missing, or if a data group and its parity group differ in their erasure
+/// coding state.
 fn chunks_of(tables: &StateTables, blob: BlobNumber) -> Result<BlobChunks, String> {
     let mut chunks = BTreeSet::new();
     let mut next_group = 0;

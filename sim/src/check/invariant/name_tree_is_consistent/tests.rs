@@ -17,6 +17,7 @@ fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
     NameTreeIsConsistent.check(&test.evidence()).is_err()
 }
 
+/// The invariant fails unless directory entries and the names recorded in inodes match.
 #[test]
 fn each_name_leads_to_a_file_that_lists_it() {
     let fails_with_entry = |inode| {
@@ -37,6 +38,8 @@ fn each_name_leads_to_a_file_that_lists_it() {
 
 #[test]
 fn a_file_counts_and_lists_its_names() {
+    // Gives the file `d/a` a second entry `d/b`, and records this link count and these extra names.
+    // Only a count of 2 with the name `b` is consistent.
     let fails_with_links = |count, extra_names: &[&str]| {
         fails(|state| {
             state.file_entries.insert((DIRECTORY, "b".into()), FILE);
@@ -56,6 +59,7 @@ fn a_file_counts_and_lists_its_names() {
     assert!(fails_with_links(3, &["a", "b"]) && fails_with_links(3, &["b", "c"]));
 }
 
+/// Each directory needs an entry in its parent, and may be empty only if `is_kept` is set.
 #[test]
 fn each_directory_has_one_entry_and_is_kept_or_not_empty() {
     let new_inode = InodeId(7);
@@ -106,8 +110,11 @@ fn a_directory_counts_its_entries() {
     assert!(fails(|state| state.directory_mut(DIRECTORY).subdirectories = 1));
 }
 
+/// `longest` must be an upper bound on the length of the paths below a directory.
 #[test]
 fn a_directorys_length_bound_is_high_enough() {
+    // The fixture has only the file `d/a`, and the bound of `d` is 4. So `d` needs at least 1, and
+    // the root 6: two bytes for `d/` plus the bound of `d`. 40,000 exceeds the limit for paths.
     let fails_with_bound =
         |inode, length| fails(|state| state.directory_mut(inode).longest = length);
     assert!(!fails_with_bound(DIRECTORY, 1) && fails_with_bound(DIRECTORY, 0));
@@ -118,8 +125,10 @@ fn a_directorys_length_bound_is_high_enough() {
     );
 }
 
+/// Each deleted file and each old version needs its own record in the trash.
 #[test]
 fn what_has_no_name_has_its_item_of_the_trash() {
+    // In the fixture, trash item 0 is the file `DELETED`, and item 1 is an old version.
     assert!(fails(|state| state.trash.remove(&trash_key(0))), "a file");
     assert!(fails(|state| state.trash.remove(&trash_key(1))), "a version");
     assert!(
@@ -133,6 +142,8 @@ fn what_has_no_name_has_its_item_of_the_trash() {
 
 #[test]
 fn extents_are_within_their_file_and_blob() {
+    // `FILE` and its blob 1 have 100 bytes, written by commit 3. `extent` takes a file range, a
+    // blob, an offset in that blob and a commit.
     let fails_with = |extents: &[_]| fails(|state| state.set_extents(FILE, extents));
     assert!(
         !fails_with(&[extent(0..100, 1, 0, 3)])
@@ -144,6 +155,7 @@ fn extents_are_within_their_file_and_blob() {
             && fails_with(&[extent(0..9, 1, 0, 3), extent(8..30, 1, 0, 4)])
     );
 
+    // After commit 4 removes the first nine bytes, each table that tracks the edit is required.
     let fails_after_edit = |corrupt: fn(&mut StateTables)| {
         fails(|state| {
             state.change(FILE, 4, &[extent(9..100, 1, 9, 3)], &[extent(0..9, 1, 0, 3)]);
@@ -165,8 +177,10 @@ fn extents_are_within_their_file_and_blob() {
     );
 }
 
+/// A blob's recorded users must be exactly the file versions that refer to it.
 #[test]
 fn a_blob_has_exactly_the_users_that_refer_to_it() {
+    // In the fixture, only `FILE` uses blob 1. `share_blob` makes `DELETED` use it too.
     let blob = BlobNumber(1);
     let deleted_version = VersionId { inode: DELETED, created: CommitNumber(2) };
     let share_blob =
@@ -197,6 +211,7 @@ fn a_blob_has_exactly_the_users_that_refer_to_it() {
 
 #[test]
 fn a_blob_has_the_redundancy_of_its_files() {
+    // The fixture's blob has three replicas. Its file may ask for fewer, but not for more.
     let fails_with_replicas = |copies| {
         fails(|state| {
             state.inode_mut(FILE).body =
@@ -209,6 +224,8 @@ fn a_blob_has_the_redundancy_of_its_files() {
 
 #[test]
 fn a_file_has_all_of_its_chunks() {
+    // Sets the file's size and its blob's length. In the fixture, both are 100 bytes, in one chunk
+    // of at most 64 KiB.
     let fails_with_size = |size, length| {
         fails(|state| {
             state.version_mut(FILE).size = size;

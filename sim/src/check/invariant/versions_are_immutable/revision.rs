@@ -50,6 +50,7 @@ impl RevisionHistory {
             let named_at = has_name.then_some(now);
             count += 1;
 
+            // An unchanged version needs no further checks.
             if let Some(known) = self.versions.get_mut(&id)
                 && known.record == *record
                 && tables.extents_of(record).eq(known.extents.iter().copied())
@@ -99,8 +100,8 @@ impl RevisionHistory {
                 };
                 check_edits(known, record, extents, new_commits.start).map_err(describe)?;
 
-                // Undoing needs the displaced extents, which the metadata keeps only for a limited
-                // time.
+                // Undoing the edits must give the old bytes. That needs the overwritten extents,
+                // which the metadata keeps only for a limited time.
                 let can_undo = tables.counters.time.0 < self.checked_at.0 + DISPLACED_KEPT_MS;
                 if can_undo {
                     check_undone(tables, known, record, extents, new_commits.start)
@@ -156,7 +157,7 @@ impl RevisionHistory {
     }
 }
 
-/// Checks that a changed version either has a new revision, or was only merged.
+/// Checks that a changed version has a new revision, unless only its extents were merged.
 ///
 /// `first_new` is the first commit number that was assigned since the last check.
 fn check_edits(
@@ -169,7 +170,8 @@ fn check_edits(
         return Ok(());
     }
 
-    // Without a commit, an object's lock may change, but its digests may not.
+    // Without a commit, only the extent layout and S3 properties such as the object lock may
+    // change. The digests may not.
     let digests =
         |record: &VersionRecord| record.object.as_ref().and_then(|object| object.digests.clone());
     let expected = VersionRecord {
@@ -194,6 +196,8 @@ fn check_undone(
     extents: &[ExtentRecord],
     first_new: CommitNumber,
 ) -> Result<(), String> {
+    // Rebuild the old revision: add the extents that the new commits overwrote, and drop the
+    // extents that they wrote.
     let displaced_extents = tables
         .displaced_of(record)
         .filter(|(commit, _)| *commit >= first_new)
@@ -213,7 +217,9 @@ fn check_undone(
     compare(&known.extents, &old_extents, |_| false)
 }
 
-/// Checks that each byte has the same source as before, or one that `may_move` accepts.
+/// Checks that both extent lists store each byte of the file at the same blob position.
+///
+/// A byte may have a new position only if `may_move` accepts that position.
 fn compare(
     old: &[ExtentRecord],
     new: &[ExtentRecord],

@@ -56,6 +56,7 @@ fn counters_never_fall() {
 
 #[test]
 fn blob_numbers_are_never_reused() {
+    // The fixture has the blobs 1 and 2, and its next blob number is 5.
     let stored_blob = || blob(BlobState::Stored { length: 100, first_user: None });
     let fails_with_new_blob = |number, next_number| {
         fails_after(|state| {
@@ -74,6 +75,7 @@ fn blob_numbers_are_never_reused() {
 
 #[test]
 fn a_blob_never_returns_to_an_earlier_stage_or_changes() {
+    // In the fixture, blob 1 is stored with 100 bytes, and blob 2 is still being uploaded.
     let fails_as = |number, stage| fails_after(|state| state.blob_mut(number).state = stage);
     let stored = |length| BlobState::Stored { length, first_user: None };
 
@@ -91,6 +93,7 @@ fn a_blob_never_returns_to_an_earlier_stage_or_changes() {
 
 #[test]
 fn inode_ids_are_never_reused() {
+    // The fixture's next inode id is 5.
     let create = |inode| {
         move |state: &mut StateTables| {
             state.inodes.insert(inode, directory(linked(DIRECTORY, "new"), Default::default()))
@@ -123,6 +126,7 @@ fn inode_ids_are_never_reused() {
 
 #[test]
 fn commit_numbers_are_never_reused() {
+    // Adds a file for each commit, and advances the next commit number from 4 to 6.
     let fails_with_commits = |commits: &[u64]| {
         fails_after(|state| {
             for (inode, commit) in (5..).zip(commits) {
@@ -139,8 +143,11 @@ fn commit_numbers_are_never_reused() {
     assert!(fails_with_commits(&[3]) && fails_with_commits(&[6]) && fails_with_commits(&[4, 4]));
 }
 
+/// An in-place edit must stamp new extents with its own commit, and keep the extents it displaces.
 #[test]
 fn a_version_changes_only_by_the_extents_of_new_commits() {
+    // Commit 3 wrote the 100 bytes of `FILE` as blob 1, and the edit is commit 4. `extent` takes a
+    // file range, a blob, an offset in that blob and a commit.
     let head = extent(0..9, 1, 0, 3);
     let tail = extent(9..100, 1, 9, 3);
     let new_head = |commit| extent(0..9, 2, 0, commit);
@@ -169,6 +176,7 @@ fn a_version_changes_only_by_the_extents_of_new_commits() {
     assert!(!fails_after(|state| state.inode_mut(FILE).place = linked(InodeId::ROOT, "moved")));
 }
 
+/// A file's version must remain for at least 60 s after it last had a name.
 #[test]
 fn a_version_stays_for_a_while_after_it_had_a_name() {
     let fails_if_gone_after = |elapsed_ms| {
@@ -177,8 +185,11 @@ fn a_version_stays_for_a_while_after_it_had_a_name() {
     assert!(fails_if_gone_after(59_000) && !fails_if_gone_after(60_000));
 }
 
+/// Merging extents may move bytes to a new blob, but must not change the file's content or size.
 #[test]
 fn a_merge_keeps_the_bytes_of_its_revisions() {
+    // `FILE` consists of the 100 bytes of blob 1, and the merge replaces the first 50. `extent`
+    // takes a file range, a blob, an offset in that blob and a commit.
     let fails_after_merge = |size, extents: &[ExtentRecord]| {
         fails_after(|state| {
             edit(state, extents, &[extent(0..50, 1, 0, 3)]);
@@ -199,8 +210,10 @@ fn a_merge_keeps_the_bytes_of_its_revisions() {
     assert!(fails_after_merge(101, &[head, tail(50)]), "another size");
 }
 
+/// A group's nodes change only with a higher epoch, and a stored chunk's epoch never changes.
 #[test]
 fn an_epoch_has_one_placement_and_a_chunk_one_epoch() {
+    // In the fixture, this group is placed on nodes 1, 2 and 3 under epoch 1.
     let group_key = (BlobNumber(1), GroupIndex(0));
     let place_group = |state: &mut StateTables, epoch, nodes: &[u64]| {
         state.groups.insert(group_key, GroupRecord::new(Epoch(epoch), placed(nodes)));

@@ -1,6 +1,6 @@
 //! Generates random histories of calls on a single file name.
 
-use super::{TestCall, of};
+use super::{TestCall, timed_call};
 use crate::check::history::{Operation, Outcome};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -27,7 +27,8 @@ enum CallFate {
     Answered,
     /// The call takes effect, but its reply is lost. The client may time out before the effect.
     Lost,
-    /// The call has no effect, and the client does not learn that.
+    /// The call has no effect, and the client does not learn that. With `vanished`, it never
+    /// returns.
     NeverArrived { vanished: bool },
     /// The call has no effect, and the client knows that.
     Failed,
@@ -80,7 +81,12 @@ pub(super) fn nonsense(calls_max: usize) -> impl Strategy<Value = Vec<TestCall>>
     let call = (planned(), any::<prop::sample::Index>(), 0..40_u64).prop_map(
         |(planned, outcome, invoked)| {
             let PlannedCall { operation, response_delay, .. } = planned;
-            of(operation, *outcome.get(&outcomes(operation)), invoked, invoked + response_delay / 2)
+            timed_call(
+                operation,
+                *outcome.get(&outcomes(operation)),
+                invoked,
+                invoked + response_delay / 2,
+            )
         },
     );
     vec(call, 1..=calls_max)
@@ -113,15 +119,22 @@ fn execute(calls: &[PlannedCall]) -> Vec<TestCall> {
         let (next_state, outcome) = apply(operation, state, is_vague);
 
         history.push(match fate {
-            CallFate::Answered => of(operation, outcome, invoked, effect_time + response_delay),
-            CallFate::Lost => of(operation, Outcome::Unknown, invoked, invoked + response_delay),
-            CallFate::NeverArrived { vanished: true } => {
-                TestCall { responded: None, ..of(operation, Outcome::Unknown, invoked, invoked) }
+            CallFate::Answered => {
+                timed_call(operation, outcome, invoked, effect_time + response_delay)
             }
+            CallFate::Lost => {
+                timed_call(operation, Outcome::Unknown, invoked, invoked + response_delay)
+            }
+            CallFate::NeverArrived { vanished: true } => TestCall {
+                responded: None,
+                ..timed_call(operation, Outcome::Unknown, invoked, invoked)
+            },
             CallFate::NeverArrived { vanished: false } => {
-                of(operation, Outcome::Unknown, invoked, invoked + response_delay)
+                timed_call(operation, Outcome::Unknown, invoked, invoked + response_delay)
             }
-            CallFate::Failed => of(operation, Outcome::Failed, invoked, invoked + response_delay),
+            CallFate::Failed => {
+                timed_call(operation, Outcome::Failed, invoked, invoked + response_delay)
+            }
         });
 
         if matches!(fate, CallFate::Answered | CallFate::Lost) {
@@ -131,7 +144,9 @@ fn execute(calls: &[PlannedCall]) -> Vec<TestCall> {
     history
 }
 
-/// Returns the name's new content and the operation's outcome.
+/// Returns the file's content after the operation (`None` if absent), and the outcome.
+///
+/// With `is_vague`, an existing file refuses an overwrite, and a read reports only `Present`.
 fn apply(operation: Operation, state: Option<u64>, is_vague: bool) -> (Option<u64>, Outcome) {
     match (operation, state) {
         (Operation::Create { content }, None) => (Some(content), Outcome::Done),

@@ -39,7 +39,7 @@ fn must_succeed(command: &str, failure: &Failure) -> AnyError {
 }
 
 impl<'o> Operator<'o> {
-    /// Sometimes cuts the power of `host`, and sometimes holds its lock for a while.
+    /// Interferes with a command at random, by cutting the power or holding the machine's lock.
     async fn disturb(&self, host: &Host) {
         let power_cut = async {
             if self.chance(CUT_PPM) {
@@ -105,7 +105,10 @@ impl<'o> Operator<'o> {
         }
     }
 
-    /// Like [`Operator::run`], for a command of a machine that has joined.
+    /// Runs a command on a machine that has joined the cluster, and repeats it after power cuts.
+    ///
+    /// The command receives the machine's configuration and a cluster client. `line` names it in
+    /// the trace.
     async fn run_joined<T>(
         &self,
         host: &Host,
@@ -119,7 +122,8 @@ impl<'o> Operator<'o> {
         .await
     }
 
-    /// Records that `command` released a disk, and checks that no file needs a released disk.
+    /// Records that `command` declared a disk safe to wipe, and checks that no file needs such a
+    /// disk.
     ///
     /// `drive_index` is an index into the host's drives.
     fn release(&self, host: &Host, drive_index: Option<usize>, command: &str) -> Verdict {
@@ -178,7 +182,7 @@ impl<'o> Operator<'o> {
         Ok(ChosenDisk::of(host, node.ok_or("the new disk has no node")?))
     }
 
-    /// Runs `disks remove`, which may be refused.
+    /// Runs `disks remove`, and records if it declares the disk safe to wipe. A refusal is allowed.
     pub(super) async fn remove(&self, disk: &ChosenDisk<'o>) -> Verdict {
         let host = disk.host;
         let line = format!("disks remove {}", disk.node);
@@ -190,11 +194,13 @@ impl<'o> Operator<'o> {
             Ok((_, Removal::Drained | Removal::Unregistered)) => {
                 self.release(host, host.drive_index(&disk.point), &line)
             }
+            // A disk that an earlier command removed may still hold the only replicas of some
+            // chunks.
             Ok((_, Removal::Earlier)) | Err(_) => Ok(()),
         }
     }
 
-    /// Runs `leave`, which may be refused, and records the disks that it releases.
+    /// Runs `leave`, and records the disks that it declares safe to wipe. A refusal is allowed.
     pub(super) async fn leave(&self, host: &'o Host) -> Verdict {
         let command = async |world: &World| {
             leave(world, &host.directory, host.directory.read()?, false).await
@@ -211,6 +217,7 @@ impl<'o> Operator<'o> {
             self.members.borrow_mut().retain(|member| member.name() != host.name());
         }
 
+        // Skip the disks that an earlier command removed: they may still hold needed replicas.
         for data in
             outcome.into_iter().flatten().filter(|data| data.removal != Some(Removal::Earlier))
         {

@@ -63,6 +63,8 @@ impl DocumentEdit {
             ..whole.clone()
         };
 
+        // Pick a plain overwrite, an edit in place, a new version with or without the old bytes as
+        // its base, or a merge.
         let (commit, uploaded) = match random.within(0..=9) {
             0..=1 => {
                 return DocumentEdit { method: EditMethod::Overwrite(from), uploaded: new_bytes };
@@ -95,6 +97,7 @@ impl DocumentEdit {
                 bytes[range].copy_from_slice(&self.uploaded);
             }
             EditMethod::Commit(commit) => {
+                // A replacement without a base revision keeps none of the old bytes.
                 if commit.mode == CommitMode::Replace && commit.base.is_none() {
                     bytes.clear();
                 }
@@ -227,6 +230,8 @@ impl CheckedUser<'_> {
     }
 
     /// Checks that the revision from before an edit still has the content `bytes`.
+    ///
+    /// Read errors other than "not found" are ignored, because faults can cause them.
     async fn check_revision(&self, file: &FileInfo, bytes: &[u8]) -> Verdict {
         let download = async {
             self.user.client().download(file, &DownloadRequest::default())?.read_all().await

@@ -125,6 +125,7 @@ impl<'w> Program<'w> {
         self.kernel.files()
     }
 
+    /// Returns the simulated user on whose machine the program runs.
     pub fn machine(&self) -> CheckedUser<'w> {
         self.machine
     }

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The size of a value in its file, in bytes.
 pub const VALUE_BYTES: u64 = 16;
 
-/// The number of a turn. Turns are numbered from 1 as they begin.
+/// Identifies a turn: one period in which a program believes that it holds the lock. Starts at 1.
 pub type Turn = u64;
 
 /// A value of the counter, and the turn that wrote it.
@@ -57,6 +57,7 @@ impl CounterValue {
 }
 
 impl CounterOracle {
+    /// Records that a program has taken the lock, and returns the number of its turn as the holder.
     pub fn begin_turn(&mut self) -> Turn {
         self.last_turn += 1;
         self.open.insert(self.last_turn, None);
@@ -67,7 +68,7 @@ impl CounterOracle {
         self.open.remove(&turn);
     }
 
-    /// Checks the bytes that a turn read. Returns the value that the turn must write next.
+    /// Checks the counter that a lock holder read. Returns the value that it must write next.
     pub fn handle_read(&mut self, turn: Turn, bytes: &[u8]) -> Result<CounterValue, String> {
         let is_known = |value: &CounterValue| {
             *value == CounterValue::default() || self.written.contains(value)
@@ -82,7 +83,8 @@ impl CounterOracle {
         Ok(next)
     }
 
-    /// Records a value that was acknowledged or read. Fails if another turn stored the same count.
+    /// Records a value that was acknowledged or read. Fails if another lock holder stored the same
+    /// count.
     pub fn handle_stored(
         &mut self,
         CounterValue { count, turn }: CounterValue,
@@ -96,11 +98,12 @@ impl CounterOracle {
         Ok(())
     }
 
+    /// Notes, just before a lock holder makes a change, whether it is known to have lost the lock.
     pub fn begin_change(&self, turn: Turn) -> PendingChange {
         PendingChange { turn, last_turn: self.last_turn, successor: self.open[&turn] }
     }
 
-    /// Records that a change succeeded. Fails if its turn had already lost the lock.
+    /// Records that a lock holder's change succeeded. Fails if it had already lost the lock.
     pub fn handle_changed(
         &mut self,
         PendingChange { turn, last_turn, successor }: PendingChange,
@@ -111,8 +114,8 @@ impl CounterOracle {
             ));
         }
 
-        // This turn held the lock during the change, so every other turn that was open by then has
-        // lost it.
+        // The success proves that this holder had the lock, so all others that took it before the
+        // change have lost it.
         for (other_turn, successor) in self.open.range_mut(..=last_turn) {
             if *other_turn != turn {
                 *successor = Some(turn);
@@ -129,17 +132,21 @@ mod tests {
     #[test]
     fn only_one_of_two_increments_of_a_value_is_stored() {
         let mut oracle = CounterOracle::default();
+        // Two lock holders both read zero, and both want to write one.
         let [first, second] = [(); 2].map(|()| {
             let turn = oracle.begin_turn();
             oracle.handle_read(turn, &CounterValue::default().encode()).unwrap()
         });
 
+        // Once the second value is stored, a third holder must never see the first.
         assert!(
             oracle.handle_stored(second).is_ok() && oracle.handle_read(3, &second.encode()).is_ok()
         );
         assert!(
             oracle.handle_stored(first).is_err() && oracle.handle_read(3, &first.encode()).is_err()
         );
+
+        // It must not see a value that was never written, or malformed bytes, either.
         assert!(oracle.handle_read(3, &CounterValue { count: 7, turn: 2 }.encode()).is_err());
         assert!(oracle.handle_read(3, &[]).is_err());
     }

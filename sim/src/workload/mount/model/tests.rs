@@ -27,6 +27,7 @@ fn readable(model: &mut Model, interface: Interface) -> Vec<&'static str> {
         .collect()
 }
 
+/// Other mounts and clients must see synced writes, and may or may not see unsynced ones.
 #[test]
 fn other_interfaces_see_at_least_what_was_synced() {
     let calls = [
@@ -61,6 +62,7 @@ fn a_killed_mount_loses_only_what_was_not_synced() {
     ];
     let mut model = after(&calls.map(|call| (MountA, call)));
 
+    // The content of `/f` is uncertain until a read settles it, but the synced byte must be there.
     assert_eq!(model.unsettled(), ["/f"]);
     assert!(model.settle("/f", &Err(Errno::NOENT)).is_err());
     assert!(
@@ -85,6 +87,7 @@ fn a_working_directory_follows_its_renames() {
     assert!(may_list(&["old"]) && !may_list(&[]) && !may_list(&["old", "other"]));
 }
 
+/// Hard links share an inode number, until an upload replaces one of them with a new file.
 #[test]
 fn the_names_of_a_file_have_one_inode_number_until_an_upload_replaces_one() {
     let mut model = after(&[

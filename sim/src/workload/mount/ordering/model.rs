@@ -1,7 +1,7 @@
 //! Models one file on a local disk, which programs in two mounts change in turn.
 //!
 //! Every change except a write takes effect during its call. A write takes effect at any time
-//! between its call and the moment when its mount must store it. The model therefore keeps every
+//! between its call and the moment when its mount must flush it. The model therefore keeps every
 //! state that is consistent with the results so far.
 
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ pub struct Permissions {
 pub enum Change {
     /// Writes bytes at an offset.
     Write(u64, Vec<u8>),
-    /// The mount has to store its writes.
+    /// The mount has to write back its pending writes.
     Store,
     Truncate(u64),
     Hole(Range<u64>),
@@ -31,6 +31,7 @@ pub enum Change {
     },
 }
 
+/// The states that one file may be in, if it behaves as on a local disk.
 pub struct LocalDisk {
     permissions: Permissions,
     /// Every state that is consistent with the results so far.
@@ -46,8 +47,8 @@ struct Contents {
 }
 
 impl Contents {
-    /// Returns the contents after a mount has stored its writes.
-    fn stored_by(mut self, mount: usize) -> Contents {
+    /// Returns the contents after a mount has written back its pending writes.
+    fn flushed_by(mut self, mount: usize) -> Contents {
         for (offset, bytes) in std::mem::take(&mut self.pending_writes[mount]) {
             self.stored.resize(self.stored.len().max(offset as usize + bytes.len()), 0);
             self.stored[offset as usize..][..bytes.len()].copy_from_slice(&bytes);
@@ -57,8 +58,9 @@ impl Contents {
 
     /// Returns the contents after `mount` makes a change.
     fn after(mut self, mount: usize, change: &Change) -> Contents {
+        // These changes flush the mount's pending writes first.
         if matches!(change, Change::Store | Change::Truncate(_) | Change::Hole(_)) {
-            self = self.stored_by(mount);
+            self = self.flushed_by(mount);
         }
 
         match change {
@@ -88,6 +90,7 @@ impl LocalDisk {
         }
     }
 
+    /// Applies a change by `mount` to every possible state, allowing for write-backs before it.
     pub fn apply(&mut self, mount: usize, change: &Change) {
         if let Change::Attributes { mode, user, group } = change {
             let old = self.permissions;
@@ -99,7 +102,7 @@ impl LocalDisk {
         }
 
         self.possible_states =
-            self.after_any_stores().map(|contents| contents.after(mount, change)).collect();
+            self.after_any_flushes().map(|contents| contents.after(mount, change)).collect();
     }
 
     /// Checks the result of `stat`. The error describes the mismatch.
@@ -114,9 +117,10 @@ impl LocalDisk {
 
     /// Keeps only the states in which `mount` would read `bytes`. Fails if there is none.
     pub fn handle_read(&mut self, mount: usize, bytes: &[u8]) -> Result<(), String> {
-        let visible_bytes = |contents: &Contents| contents.clone().stored_by(mount).stored;
+        // A mount sees its own pending writes on top of the stored bytes.
+        let visible_bytes = |contents: &Contents| contents.clone().flushed_by(mount).stored;
         let (matching_states, other_states): (BTreeSet<_>, BTreeSet<_>) =
-            self.after_any_stores().partition(|contents| visible_bytes(contents) == bytes);
+            self.after_any_flushes().partition(|contents| visible_bytes(contents) == bytes);
 
         if matching_states.is_empty() {
             let allowed_bytes: BTreeSet<_> = other_states.iter().map(visible_bytes).collect();
@@ -127,11 +131,11 @@ impl LocalDisk {
         Ok(())
     }
 
-    /// Returns all possible states after none, one or both of the mounts store their writes.
-    fn after_any_stores(&self) -> impl Iterator<Item = Contents> {
+    /// Returns all possible states after neither, one or both mounts write back, in either order.
+    fn after_any_flushes(&self) -> impl Iterator<Item = Contents> {
         const ORDERS: [&[usize]; 5] = [&[], &[0], &[1], &[0, 1], &[1, 0]];
         let store_in_order = |contents: &Contents, order: &[usize]| {
-            order.iter().copied().fold(contents.clone(), Contents::stored_by)
+            order.iter().copied().fold(contents.clone(), Contents::flushed_by)
         };
         self.possible_states
             .iter()
@@ -160,6 +164,7 @@ mod tests {
     fn a_write_may_take_effect_late_and_a_truncation_may_not() {
         let write = |mount, text: &str| (mount, Change::Write(0, text.into()));
 
+        // Each change names its mount, 0 or 1. The result lists what mount 1 may read afterwards.
         assert_eq!(readable(&[write(0, "a")]), ["", "a"]);
         assert_eq!(
             readable(&[write(0, "a"), write(1, "bb"), (1, Change::Store), (0, Change::Store)]),

@@ -62,8 +62,9 @@ fn acknowledged_files_survive_a_killed_storage_node() {
     let mut upload = cluster.command(&arguments);
     upload.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
     let mut upload = upload.spawn().unwrap();
+    // The earlier files have eight chunks.
     wait_until("the upload is in progress", || {
-        cluster.json(&["nodes"])["storage"][0]["chunks"].as_u64().unwrap_or(0) >= 8
+        cluster.json(&["nodes"])["storage"][0]["chunks"].as_u64().unwrap_or(0) > 8
             || upload.try_wait().unwrap().is_some()
     });
 

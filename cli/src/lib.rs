@@ -60,6 +60,7 @@ fn run() -> u8 {
     match run_command() {
         Ok(()) => 0,
         Err(failure) => {
+            // An error may quote the command line, so redact any secret invitation token.
             for line in pasted_invitation::hide(&output::failure_text(&failure)).lines() {
                 output::note(format_args!("{}{line}", dfs_nodes::logging::error_prefix()));
             }
@@ -74,6 +75,7 @@ fn run_command() -> Result<(), Failure> {
         return Ok(());
     }
 
+    // Translate a call from mount(8), and rejoin an invitation that line breaks have split.
     let arguments = verb::file::mount::fstab::arguments().map(pasted_invitation::join_pieces);
     match arguments.and_then(CommandLine::from_arguments) {
         Ok(command_line) => command_line.verb.run(),

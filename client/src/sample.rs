@@ -113,6 +113,8 @@ pub fn no_report(name: &str) -> NodeReport {
 }
 
 /// Returns a metadata node that has a vote and no fault.
+///
+/// `node` is its id, and `silent_ms` is the time since it last responded to the leader.
 pub fn metadata_node(node: u64, leads: bool, silent_ms: Option<u64>) -> MetadataNodeInfo {
     MetadataNodeInfo {
         host: Default::default(),

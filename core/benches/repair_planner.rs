@@ -95,6 +95,7 @@ fn measure<T>(step: &str, mut input: impl FnMut() -> T, mut run: impl FnMut(&mut
     println!("{step:<58} {median:>8.2} ms {longest:>8.2} ms");
 }
 
+/// Times each step of repair planning, and prints a table of the results.
 fn main() {
     let nodes = nodes();
     let page = u64::try_from(2 * REPAIR_PAGE_MAX).unwrap_or(u64::MAX);
@@ -103,9 +104,11 @@ fn main() {
     let view =
         ClusterView { nodes: &nodes, listened: true, now: NOW, time: ClusterTime(3_600_000) };
 
+    // Plan once in advance, so that `busy_leases` holds as many copy orders as are allowed.
     let mut busy_leases = OrderLeases::default();
     let orders = plan(&groups, &view, &mut busy_leases).orders.len();
 
+    // Fill the repair backlog to its limit with under-replicated groups.
     let mut full_backlog = RepairBacklog::default();
     for blob in 1..=u64::try_from(REPAIR_BACKLOG_MAX).unwrap_or(u64::MAX) {
         let group = group(blob);

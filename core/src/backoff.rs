@@ -45,6 +45,7 @@ mod tests {
     #[test]
     fn waits_double_up_to_their_bound() {
         let backoff = Backoff::new(40, 200);
+        // The waits for a growing number of failures. A `random` of 0 halves them; 1000 adds half.
         let waits = |random| {
             [0, 1, 2, 3, 4, u32::MAX].map(|failures| backoff.after(failures, random).as_millis())
         };

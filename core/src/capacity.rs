@@ -41,7 +41,7 @@ impl UsableSpace {
     #[must_use]
     pub fn with_coding(self, totals: CodingTotals, replication: u8, is_on: bool) -> UsableSpace {
         // So far, the sizes treat every byte on disk as part of a replica. Replace the coded data's
-        // share with its real size.
+        // share with its real size. `used` is then the size of the stored files.
         let coded_as_replicas =
             (totals.coded_bytes + totals.parity_bytes) / u64::from(replication.max(1));
         let used_as_replicas = self.total_bytes - self.free_bytes;
@@ -185,6 +185,7 @@ impl ReplicaSpread {
             let mut full_in_domain = BTreeSet::new();
             let domain_bytes =
                 self.storable_bytes(domain, smaller_kinds, size, &mut full_in_domain);
+            // A full node is a bottleneck only if its domain would be allowed to store more.
             if domain_bytes < domain_bytes_max {
                 full_nodes.extend(full_in_domain);
             }
@@ -238,7 +239,8 @@ mod tests {
 
     #[test]
     fn a_disk_can_leave_if_its_chunks_fit_into_other_failure_domains() {
-        // A disk is (zone, host, free bytes) and stores 100 bytes. The first disk leaves.
+        // `lacking` returns how many more bytes the other disks need, with three replicas per
+        // chunk. A disk is (zone, host, free bytes) and stores 100 bytes. The first disk leaves.
         let lacking = |disks: &[(u64, u64, u64)]| {
             lacking_space(nodes(disks), &[NodeId(1)], 3).map(|bytes| bytes.0)
         };

@@ -38,6 +38,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 /// Extends `crc`, the CRC32C of the preceding data, with `bytes`.
 #[must_use]
 pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
+    // A finished CRC is inverted, so invert it again to resume the calculation.
     let mut digest =
         crc_fast::Digest::new_with_init_state(crc_fast::CrcAlgorithm::Crc32Iscsi, u64::from(!crc));
     digest.update(bytes);
@@ -182,7 +183,8 @@ impl ChunkHasher {
 
             let (head, rest) = bytes.split_at(bytes.len().min(self.crcs.space_in_block()));
             self.block.update(head);
-            if self.crcs.update_block(head) {
+            let is_block_complete = self.crcs.update_block(head);
+            if is_block_complete {
                 self.digests.push(Digest(std::mem::take(&mut self.block).finalize().into()));
             }
             bytes = rest;
@@ -198,6 +200,7 @@ impl ChunkHasher {
     /// Returns the checksums of all bytes that were added.
     #[must_use]
     pub fn finish(mut self) -> ChunkSums {
+        // Include the last block if it is only partly filled.
         if self.crcs.space_in_block() < BLOCK_BYTES as usize {
             self.digests.push(Digest(std::mem::take(&mut self.block).finalize().into()));
         }
@@ -243,6 +246,7 @@ impl BlockCrcs {
     /// Returns the number of bytes that were added, and the CRC32C of each block.
     #[must_use]
     pub fn finish(mut self) -> (u32, Vec<u32>) {
+        // Include the last block if it is only partly filled.
         if self.space_in_block() < BLOCK_BYTES as usize {
             self.done.push(self.current);
         }
@@ -271,6 +275,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    /// The reference implementation: computes the checksums one block at a time.
     fn naive(chunk: &[u8]) -> ChunkSums {
         let blocks = chunk.chunks(BLOCK_BYTES as usize);
         ChunkSums {
@@ -328,6 +333,7 @@ mod tests {
         let sums = ChunkSums::of(&chunk);
         let block = BLOCK_BYTES as usize;
 
+        // Each range of whole blocks matches, but not with its first or last byte changed.
         for (from, to) in
             [(0, 200_000), (0, block), (block, 3 * block), (3 * block, 200_000), (block, block)]
         {

@@ -77,9 +77,10 @@ pub struct Descent {
 }
 
 impl Descent {
-    /// Returns the ancestor's descendants that are still valid, in the order of `all`.
+    /// Lists the credentials that descend from the revoked key, user or host (`self.ancestor`).
     ///
-    /// If the ancestor is a user or host, the result includes its own keys.
+    /// Each comes with its `fate`: whether it is revoked too. The list includes a user's or host's
+    /// own keys, omits credentials that are no longer valid, and keeps the order of `all`.
     #[must_use]
     pub fn plan(&self, all: &[CredentialInfo]) -> Vec<Descendant> {
         let own_keys = all.iter().filter(|info| self.belongs_to_ancestor(info));
@@ -89,6 +90,7 @@ impl Descent {
             roots.insert(key);
         }
 
+        // Find the credentials whose creator (`maker`) is one of these keys, or descends from one.
         let lineage = lineage(all, &roots);
         let descends = |info: &&CredentialInfo| {
             self.belongs_to_ancestor(info)

@@ -29,7 +29,10 @@ struct NodeErrors {
 impl DiskErrors {
     /// Records the total number of errors that a node has had since it started.
     pub fn record(&mut self, node: NodeId, reported: u64, now: Duration) {
+        // A node's first report only sets the baseline, since the age of those errors is unknown.
         let errors = self.0.entry(node).or_insert(NodeErrors { reported, recent: 0, since: now });
+
+        // Start a new counting window if the current one is empty or has expired.
         if errors.recent == 0 || now.saturating_sub(errors.since) > WINDOW {
             errors.recent = 0;
             errors.since = now;

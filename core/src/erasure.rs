@@ -208,7 +208,8 @@ pub fn fitting_chunk_size(bytes: Option<u64>) -> ChunkSize {
 impl Coding {
     /// Returns how many replicas each chunk of the group `index` should have.
     ///
-    /// `copies` is the blob's replication factor.
+    /// `copies` is the blob's replication factor. Data keeps it until the group is fully coded.
+    /// Parity needs one replica, or none while the group is returning to replication (`Leaving`).
     #[must_use]
     pub fn copies(&self, index: GroupIndex, copies: u8) -> u8 {
         match (self.stage, index.is_parity()) {
@@ -228,7 +229,7 @@ impl Coding {
 impl GroupShape {
     const CODE: (u8, u8) = (DATA_SHARDS as u8, PARITY_SHARDS as u8);
 
-    /// Returns the shape of `group` in a blob that is `bytes` long.
+    /// Returns the sizes of one group of chunks, in a blob that is `bytes` long.
     #[must_use]
     pub fn of(bytes: u64, chunk_size: ChunkSize, group: GroupIndex) -> GroupShape {
         let full_group_bytes = chunk_size.bytes() * CHUNKS_PER_GROUP;
@@ -241,7 +242,7 @@ impl GroupShape {
         }
     }
 
-    /// Returns true if this build supports the code and the length is valid for a group.
+    /// Returns true if the shard counts (`code`) are supported, and the length fits one group.
     #[must_use]
     pub fn is_sound(self) -> bool {
         self.code == GroupShape::CODE
@@ -278,6 +279,8 @@ impl GroupShape {
 
     /// Returns the stripes of the group.
     pub fn stripes(self, group: GroupIndex) -> impl Iterator<Item = Stripe> {
+        // Each stripe is identified by its first data chunk; `slot` is that chunk's place in the
+        // group.
         (0..self.data_chunks())
             .step_by(DATA_SHARDS)
             .map(move |slot| self.stripe_of(group.data().chunk(slot)).0)
@@ -286,6 +289,8 @@ impl GroupShape {
     /// Returns the stripe that contains `chunk`, and the chunk's shard number in it.
     #[must_use]
     pub fn stripe_of(self, chunk: ChunkIndex) -> (Stripe, usize) {
+        // `slot` is the chunk's position in its group. Each stripe occupies four consecutive slots
+        // of the data group, and two of the parity group.
         let slot = chunk.slot() as usize;
         let (stripe_index, shard) = if chunk.group().is_parity() {
             (slot / PARITY_SHARDS, DATA_SHARDS + slot % PARITY_SHARDS)
@@ -317,6 +322,7 @@ impl Stripe {
     /// Returns how many shards are needed to rebuild the others.
     #[must_use]
     pub fn shards_needed(self) -> usize {
+        // Shards past the end of the blob are known to be zeros, so a short stripe needs fewer.
         self.shards().count().saturating_sub(PARITY_SHARDS)
     }
 
@@ -326,7 +332,9 @@ impl Stripe {
         let group = self.first.group();
         let slot = self.first.slot() as usize;
         match shard.checked_sub(DATA_SHARDS) {
+            // The data shards are consecutive chunks, starting at `first`.
             None => group.chunk((slot + shard) as u32),
+            // Skip the parity chunks of the group's earlier stripes.
             Some(parity) => {
                 group.parity().chunk((slot / DATA_SHARDS * PARITY_SHARDS + parity) as u32)
             }
@@ -338,8 +346,8 @@ impl Stripe {
     /// For a parity shard, this includes the data chunks' block digests at its end.
     #[must_use]
     pub fn length(self, shard: usize) -> u32 {
-        // `lengths` covers only data shards. A parity shard ends after the last data shard's
-        // digests.
+        // `lengths` covers only data shards. A parity shard ends where the digests of one more data
+        // shard would start.
         self.lengths.get(shard).copied().unwrap_or_else(|| self.digests_of(DATA_SHARDS).start)
     }
 
@@ -372,6 +380,7 @@ impl CodingTotals {
 
     /// Updates the totals when the coding of one group changes from `old` to `new`.
     pub fn replace(&mut self, old: Option<Coding>, new: Option<Coding>) {
+        // Add the new state's bytes, and subtract the old state's.
         for (coding, sign) in [(new, 1), (old, -1)] {
             let Some(Coding { stage, shape, .. }) = coding else { continue };
             let add = |total: &mut u64, bytes: u64| {

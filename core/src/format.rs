@@ -78,6 +78,7 @@ impl LevelRange {
     /// # Errors
     /// The level is above the range.
     pub fn check_readable(self, level: FormatLevel) -> Result<(), UnsupportedLevel> {
+        // Raise an older level into the range, so that only the upper bound is checked.
         self.check(level.max(self.oldest))
     }
 

@@ -371,6 +371,7 @@ impl ClusterSummary {
     /// Translates the summary for a client that supports formats only up to `level`.
     #[must_use]
     pub fn limited_to(mut self, level: FormatLevel) -> ClusterSummary {
+        // Only clients of the first level (release 0.1.0) need a translation.
         if level != FormatLevel::FIRST {
             return self;
         }

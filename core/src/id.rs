@@ -285,6 +285,7 @@ impl InodeId {
     /// Returns true if this id refers to an inode in a snapshot rather than to the live inode.
     #[must_use]
     pub fn is_in_snapshots(self) -> bool {
+        // `SNAPSHOT_BIT` must be the highest bit that is set.
         self.0 / InodeId::SNAPSHOT_BIT == 1
     }
 

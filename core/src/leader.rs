@@ -115,6 +115,7 @@ impl LeaderSearch {
             return true;
         }
 
+        // `failure` is set if the hint names the leader that last failed to answer us.
         let failure = self
             .failed_leader
             .filter(|failed| leader.is_some_and(|leader| leader.address == failed.address));
@@ -139,6 +140,9 @@ impl LeaderSearch {
     /// Handles a successful reply from the leader or the proxy at `from`.
     pub fn handle_reply(&mut self, from: SocketAddr) {
         self.redirects = 0;
+
+        // A direct reply shows that the leader is reachable, so drop the proxy and its past
+        // failure.
         if self.leader.is_some_and(|leader| leader.address == from) {
             self.proxy = None;
             self.failed_leader.take_if(|failed| failed.address == from);
@@ -165,12 +169,16 @@ impl LeaderSearch {
     /// If it was the known leader, the search avoids it for a while.
     pub fn handle_failure(&mut self, from: SocketAddr, now: Duration) {
         self.last_asked = Some(from);
+
+        // Without its proxy, the leader is out of reach and must be searched for again.
         if self.proxy.take_if(|proxy| *proxy == from).is_some() {
             self.leader = None;
         }
 
         if self.leader.take_if(|leader| leader.address == from).is_some() {
             self.proxy = None;
+            // Keep the time of the first failure, so that repeated ones do not extend the
+            // avoidance.
             let since = match self.failed_leader {
                 Some(failed) if failed.address == from => failed.since,
                 _ => now,
@@ -212,6 +220,7 @@ mod tests {
 
     #[test]
     fn a_follower_as_only_seed_leads_to_the_leader() {
+        // The only configured address (seed) is node 1's. That node then names node 3 as leader.
         let mut search = with_seeds([1]);
         assert_eq!((search.leader(), search.next_node()), (None, Some((address(1), None))));
         assert!(search.handle_leader_hint(address(1), Some(member(3)), NOW));
@@ -220,6 +229,7 @@ mod tests {
 
     #[test]
     fn a_dead_seed_is_passed_over_and_tried_again_later() {
+        // The configured addresses (seeds) have ports 9 and 2. Three requests in a row fail.
         let mut search = with_seeds([9, 2]);
         let asked = [(); 3].map(|()| {
             let (next, _) = search.next_node().unwrap();
@@ -232,6 +242,7 @@ mod tests {
         assert_eq!(asked, [address(9), address(2), address(9)]);
     }
 
+    /// `handle_leader_hint(sender, leader, time)` returns true if the redirect is followed.
     #[test]
     fn a_failed_leader_is_avoided_until_the_others_can_have_elected_another() {
         // Node 1 leads and then fails, so node 2's redirect to it is not followed.
@@ -252,6 +263,7 @@ mod tests {
         );
     }
 
+    /// `handle_leader_hint(sender, leader, time)` returns true if the redirect is followed.
     #[test]
     fn a_leader_that_only_others_can_reach_gets_requests_through_them() {
         // Node 2 names node 1 as the leader, but a direct request to node 1 fails.
@@ -309,6 +321,7 @@ mod tests {
 
     #[test]
     fn a_single_node_is_never_avoided() {
+        // The only known node leads, fails, and names itself again. It is retried immediately.
         let mut search = with_seeds([1]);
         search.handle_leader_hint(address(1), Some(member(1)), NOW);
         search.handle_failure(address(1), NOW);
@@ -318,6 +331,8 @@ mod tests {
     /// A `NotLeader` refusal redirects to the leader that it names, or else to the next node.
     #[test]
     fn a_redirect_is_followed_and_one_without_a_name_asks_the_next() {
+        // The handlers return true if there is a leader to try. Node 3 names node 1, which names
+        // node 2.
         let mut search = search();
         assert!(search.handle_leader_hint(address(3), Some(member(1)), NOW));
         assert!(search.handle_refusal(
@@ -346,6 +361,8 @@ mod tests {
         let mut asked = Vec::new();
         let mut waits = 0;
 
+        // Node 1 names node 2 as leader, and the others name node 1. `waits` counts the redirects
+        // that the search declines to follow.
         for _ in 0..8 {
             let (next, _) = search
                 .leader()
@@ -360,6 +377,8 @@ mod tests {
 
     #[test]
     fn a_leader_that_is_busy_stays_the_leader_and_one_without_a_quorum_does_not() {
+        // Node 2 leads. `handle_refusal` returns false throughout, as no refusal names another
+        // leader.
         let mut search = search();
         search.handle_leader_hint(address(2), Some(member(2)), NOW);
         for refusal in [

@@ -36,6 +36,8 @@ impl LeaseTable {
     ) -> Vec<SessionId> {
         // Cap the step: after a long gap, the leader itself may have been paused.
         let step = elapsed.min(2 * CHECK_INTERVAL);
+
+        // A session without an entry is new or was just renewed, so its silence starts at zero.
         let silence =
             |session| self.silences.get(session).map_or(Duration::ZERO, |silence| *silence + step);
         self.silences = sessions.iter().map(|session| (*session, silence(session))).collect();
@@ -56,6 +58,8 @@ mod tests {
 
     #[test]
     fn only_a_silent_session_expires_and_not_before_its_time() {
+        // Of two sessions, only the first renews. The second expires when its lease of ten checks
+        // ends.
         let mut table = LeaseTable::default();
         for check in 0..=10 {
             table.handle_renewal(BOTH[0]);
@@ -67,11 +71,12 @@ mod tests {
     #[test]
     fn a_pause_of_the_leader_is_not_counted_as_silence() {
         let mut table = LeaseTable::default();
+        let leader_pause = Duration::from_secs(3600);
+        let lease = Duration::from_secs(5);
+
+        // No session expires, although each gap between checks is far longer than the lease.
         for _ in 0..3 {
-            assert_eq!(
-                table.handle_check(&BOTH, Duration::from_secs(3600), Duration::from_secs(5)),
-                []
-            );
+            assert_eq!(table.handle_check(&BOTH, leader_pause, lease), []);
         }
     }
 }

@@ -60,9 +60,9 @@ pub const HOLES_MAX: usize = 2000;
 /// Maximum size of one page of a file listing, in bytes. One entry is always allowed.
 pub const LIST_PAGE_BYTES_MAX: usize = 256 * 1024;
 
-/// Size of a range of a file, in bytes. Extents are counted, limited and merged by range.
+/// Size of the fixed ranges into which a file is divided for defragmentation, in bytes.
 pub const RANGE_BYTES: u64 = 64 * 1024 * 1024;
-/// Number of extents at which a file range is so fragmented that it should be merged.
+/// Number of extents at which a file range is "crowded", meaning that it needs defragmenting.
 pub const RANGE_EXTENTS_CROWDED: u64 = 8 * 1024;
 /// A fragmented file range is reported for merging again each time it gains this many extents.
 pub const CROWDED_REPORT_EXTENTS: u64 = 1024;
@@ -84,9 +84,9 @@ pub const KEPT_HOLE_BYTES_MIN: u64 = 4096;
 ///
 /// Above this limit, a merge rewrites the blobs of which the file uses only a small part.
 pub const WASTED_BYTES_MAX: u64 = 1024 * 1024;
-/// Maximum number of blobs for which one merge counts the used bytes.
+/// Maximum number of blobs whose used bytes are counted when a file is compacted (merged).
 pub const SWEPT_BLOBS_MAX: usize = 256 * 1024;
-/// Ratio of pausing to working for a background merge of a file that is being written.
+/// Background defragmentation of a file being written pauses this many times as long as it works.
 pub const MERGE_PAUSE_FACTOR: u32 = 4;
 /// Maximum length of one pause of a background merge, in milliseconds.
 pub const MERGE_PAUSE_MAX_MS: u64 = 10_000;
@@ -191,9 +191,9 @@ pub const DELETE_GRACE_MIN_MS: u64 = 15 * 60 * 1000;
 /// It applies if storage nodes are low on free space, or if a gateway opened the upload. It is long
 /// because a slow upload rarely reports progress.
 pub const UPLOAD_EXPIRY_MIN_MS: u64 = 60 * 60 * 1000;
-/// Time for which bytes replaced by an edit or merge stay readable, in milliseconds.
+/// How long "displaced" bytes, which an edit or merge overwrote, stay readable, in milliseconds.
 pub const DISPLACED_KEPT_MS: u64 = 15 * 60 * 1000;
-/// Overwritten bytes that a user may always have waiting to be freed.
+/// Per-user allowance for overwritten ("displaced") bytes that are waiting to be freed.
 ///
 /// Uploads into a directory with a quota wait while the user exceeds both this and twice the quota.
 /// These bytes cannot be freed early, so the limit allows overwriting at 73 MiB/s.
@@ -218,7 +218,7 @@ pub const USER_GROUPS_MAX: usize = 32;
 pub const CHANGED_MEMBERS_MAX: usize = 256;
 /// Maximum number of grants on one directory.
 pub const DIRECTORY_GRANTS_MAX: usize = 64;
-/// Maximum number of a file's other hard links that an access check by id considers.
+/// Maximum number of additional hard links that are examined to find a caller's rights on a file.
 pub const JUDGED_LINKS_MAX: usize = 64;
 /// Read budget for finding the parent directories that lead to a caller's access grants.
 ///
@@ -226,9 +226,10 @@ pub const JUDGED_LINKS_MAX: usize = 64;
 ///
 /// Each grant and each directory counts as one read. All administrators count as one author.
 pub const WAY_READS_PER_AUTHOR_MAX: usize = 4096;
-/// Maximum depth of a path to an administrator's grant once the read budget is spent.
+/// Maximum depth of a granted directory whose ancestors are found even with no read budget left.
 ///
-/// This applies to the first [`WAY_READS_PER_AUTHOR_MAX`] grants from administrators.
+/// Users may see the ancestors of (the "way" to) their granted directories. This exception covers
+/// the first [`WAY_READS_PER_AUTHOR_MAX`] grants made by administrators.
 pub const SHORT_WAY_LEVELS_MAX: usize = 16;
 /// Total read budget for finding the parent directories that lead to a caller's access grants.
 ///
@@ -297,8 +298,7 @@ pub const OVERDRAWN_QUOTAS_MAX: usize = 64;
 
 /// Maximum number of names that a listing page skips because they are not in the snapshot.
 pub const ABSENT_NAMES_PER_PAGE_MAX: usize = 2048;
-/// Maximum number of rows of deleted snapshots, or of checked hard links, that one log entry
-/// handles.
+/// Maximum rows that one log entry processes when it frees snapshots or checks their hard links.
 pub const SNAPSHOT_ROWS_PER_ENTRY_MAX: usize = 1024;
 
 /// How long an expired session can still be resumed, in milliseconds of cluster time.
@@ -374,7 +374,7 @@ pub const SMALL_RESULT_BYTES_MAX: u64 = 512;
 ///
 /// Above this, the user's requests must wait rather than evict a recent result.
 pub const LARGE_RESULT_BYTES_ALLOWED: u64 = REQUESTS_KEPT_BYTES_MAX / 16;
-/// Age up to which a result that is kept for retries counts as young, in cluster time.
+/// Age up to which a result in the retry cache counts as recent, in milliseconds of cluster time.
 pub const YOUNG_RESULT_MS: u64 = 30 * 1000;
 /// Maximum number of expired request results that one Raft entry removes.
 ///
@@ -412,7 +412,7 @@ pub const STRAGGLER_WAIT_MS: u64 = 200;
 ///
 /// The node may be waiting for a free slot, its disk or other nodes.
 pub const STILL_WORKING_INTERVAL_MS: u64 = 250;
-/// Time-out for a peer that sends only keep-alives, as a multiple of its silence time-out.
+/// A peer that sends keep-alives but makes no progress gets this many times the silence time-out.
 pub const STALLS_PER_SILENCE: u32 = 4;
 /// Time without progress after which a storage node abandons a chunk transfer.
 pub const TRANSFER_STALL_MS: u64 = 20_000;
@@ -533,7 +533,7 @@ pub const STORAGE_KEEP_ALIVE_MS: u64 = 3_500;
 pub const STORAGE_IDLE_MS: u64 = 7_500;
 /// Idle time-out of a bulk connection, which carries chunk data.
 pub const BULK_IDLE_MS: u64 = 10_000;
-/// After a process hangs for this long, its peers may have closed its bulk connections.
+/// Length of a process pause ("standstill") after which peers may have closed its data connections.
 pub const STANDSTILL_ENDS_CONNECTIONS_MS: u64 = BULK_IDLE_MS / 2;
 /// Time after which a connection without requests is no longer kept alive.
 pub const CONNECTION_UNUSED_MS: u64 = 60_000;

@@ -228,6 +228,8 @@ impl HealthTracker {
         let mut failed_nodes = self.probed_by(reporter, now);
         failed_nodes.retain(|node| unreached.contains(node));
 
+        // Drop the reporter's resolved failures. Those that persist keep the time of their first
+        // report.
         self.unreached
             .retain(|(node, prober), _| *prober != reporter || failed_nodes.contains(node));
         for node in failed_nodes {
@@ -241,6 +243,7 @@ impl HealthTracker {
     #[must_use]
     pub fn unreachable(&self, node: NodeId, now: Duration) -> Option<Unreachable> {
         let is_alive = |node| self.health(node, now) == Health::Alive;
+        // `unreached` maps (probed node, reporter) to the time since which that probe has failed.
         let reports = self
             .unreached
             .range((node, NodeId(0))..=(node, NodeId(u64::MAX)))
@@ -386,6 +389,7 @@ impl HealthTracker {
         now: Duration,
     ) -> Vec<PlacementCandidate> {
         let candidate = |(node, domains)| {
+            // `fresh` marks a preferred node: it sends heartbeats, and its peers can reach it.
             let fresh = match self.health(node, now) {
                 Health::Alive => self.unreachable(node, now).is_none(),
                 Health::Unknown => false,

@@ -193,6 +193,7 @@ pub fn can_improve(
 ) -> bool {
     (0..replicas.len()).any(|index| {
         let others = others(replicas, index);
+        // The overlap counts the other replicas in the same zone, rack and host. Zero is ideal.
         let current_overlap = replicas[index].overlap(&others);
         current_overlap > Overlap::default()
             && candidates.clone().any(|node| node.overlap(&others) < current_overlap)

@@ -52,6 +52,7 @@ pub fn members_on_hosts(
         .map(|node| (node.address.address.ip(), node.location.host.as_str()))
         .collect();
     let is_affected = |member: &&MetadataNodeInfo| {
+        // The storage nodes on the same machine as this metadata node.
         let mut neighbours = storage
             .iter()
             .filter(|node| node.address.address.ip() == member.address.address.ip())
@@ -90,8 +91,8 @@ pub fn find_member_risk(
         return Some((working_member.address.node, MaintenanceRisk::Majority(votes)));
     }
 
-    // Ignore full disks if uploads are refused already. The maintenance may be meant to fix such a
-    // disk.
+    // Uploads need a majority with free disk space. Report a risk only if the maintenance would
+    // break that majority; if it is already broken, the maintenance may be meant to fix it.
     let has_space_now = Majority::without(members, |node| full.contains(&node)).holds();
     let votes_with_space =
         Majority::without(members, |node| is_offline(node) || full.contains(&node));

@@ -58,7 +58,7 @@ impl MergeStep {
     }
 }
 
-/// Plans a step that joins each run of small extents in a page.
+/// Plans a defragmentation step that rewrites each run of two or more small extents as one.
 ///
 /// Large extents stay, so that an append-only file is not rewritten repeatedly. Holes stay unless
 /// they are smaller than a local disk block.
@@ -86,11 +86,12 @@ pub struct BlobUsage {
 }
 
 impl BlobUsage {
-    /// Counts the extents of a page.
+    /// Adds the length of each extent in `page` to the used bytes of its blob.
     pub fn add(&mut self, page: &ExtentList) {
         for extent in &page.extents {
             *self.used.entry(extent.blob).or_default() += extent.length;
             if self.used.len() > SWEPT_BLOBS_MAX {
+                // Bound the memory by dropping the newest blob. Old blobs are overwritten the most.
                 self.used.pop_last();
             }
         }
@@ -133,6 +134,7 @@ mod tests {
         ExtentList { extents: extents.iter().map(extent).collect(), end: END }
     }
 
+    /// Returns a merge step that rewrites these `(start, end)` spans, and resumes at offset `end`.
     fn step(spans: &[(u64, u64)], end: u64) -> MergeStep {
         MergeStep { spans: spans.iter().map(|(start, end)| (*start..*end).into()).collect(), end }
     }
@@ -163,6 +165,7 @@ mod tests {
     fn a_blob_is_rewritten_if_less_than_two_thirds_of_it_are_used() {
         // An extent is (file range, blob size). The file uses 599 or 600 bytes of the 900-byte
         // blob.
+        // `step` lists the (start, end) spans that are expected to be rewritten.
         let with_rest = |end| rewritten(&[(0..300, 900), (300..310, 10), (400..end, 900)]);
         assert_eq!(
             [with_rest(699), with_rest(700)],

@@ -15,6 +15,7 @@ impl ChangedNames {
     /// Collects the names of all differences.
     #[must_use]
     pub fn new(differences: &[Difference]) -> ChangedNames {
+        // Map the old paths of renamed directories, which end with a slash, to their new ones.
         let mut moved_directories = BTreeMap::new();
         for Difference { name, kind, .. } in differences {
             if let DifferenceKind::Renamed(from) = kind
@@ -106,6 +107,7 @@ pub fn changed_ranges(earlier: &[Extent], later: &[Extent], span: FileSpan) -> V
             let part = FileSpan::from(start..end);
             let range =
                 if after.is_some() { EditedRange::uploaded(part) } else { EditedRange::hole(part) };
+            // Extend the previous range if it is adjacent and of the same kind.
             match ranges.last_mut() {
                 Some(last) if last.span.end() == start && last.source == range.source => {
                     last.span.length += part.length
@@ -132,6 +134,7 @@ pub fn cut_ranges(ranges: &mut Vec<EditedRange>, bytes_max: u64) -> Option<u64> 
 
         let FileSpan { offset, length } = ranges[index].span;
         if length > budget {
+            // Shorten this range, or drop it too if no budget is left.
             ranges[index].span.length = budget;
             ranges.truncate(index + usize::from(budget > 0));
             return Some(offset + budget);
@@ -215,6 +218,7 @@ mod tests {
         fn the_pieces_have_exactly_the_changed_bytes(earlier in bytes(), later in bytes(), bytes_max in 1..9_u64) {
             let size = later.len() as u64;
             let mut next = Some(0);
+            // Each byte that is sent: its offset, and whether it is data rather than a hole.
             let mut sent = Vec::new();
 
             while let Some(offset) = next {

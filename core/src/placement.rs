@@ -106,6 +106,8 @@ pub fn choose(
         // first, because a node in a new zone also adds a rack and a host.
         let is_eligible = |candidate: &&PlacementCandidate| match shortage {
             Some(shortage) => shortage.kind.is_new(candidate.domains, &used_domains),
+            // The quorum is met, so this replica is optional. Skip excluded nodes, and nodes whose
+            // replica would have to move when an offline host returns.
             None if has_quorum => {
                 !excluded.contains(&candidate.node)
                     && !is_temporary_replica(
@@ -115,10 +117,12 @@ pub fn choose(
                         hosts,
                     )
             }
+            // The quorum has enough failure domains but too few nodes, so any node helps.
             None => true,
         };
 
-        // Draw among the eligible nodes with the best (lowest) rank.
+        // Draw among the eligible nodes with the best (lowest) rank: not excluded, then `fresh`
+        // (with a recent heartbeat), then sharing the fewest domains with the chosen nodes.
         let rank = |candidate: &PlacementCandidate| {
             (
                 excluded.contains(&candidate.node),
@@ -165,12 +169,13 @@ pub fn share_primary(
     candidates: &[PlacementCandidate],
     now: ClusterTime,
 ) {
-    let turn = SplitMix64(now.0 / PRIMARY_TURN_MS).next();
+    // The hash seed is the same for all calls within one time slice.
+    let time_slice_seed = SplitMix64(now.0 / PRIMARY_TURN_MS).next();
 
     placement.sort_by_cached_key(|node| {
         let candidate = candidates.iter().find(|candidate| candidate.node == *node);
         let penalty = candidate.map(|candidate| (!candidate.fresh, candidate.slow));
-        let hash = SplitMix64(turn ^ node.0).next();
+        let hash = SplitMix64(time_slice_seed ^ node.0).next();
         (penalty, hash)
     });
 }

@@ -50,9 +50,10 @@ impl PreparedBlobs {
         Ok(())
     }
 
-    /// Returns how many blobs a user may allocate now for future small files.
+    /// Returns how many more blobs a user may allocate in advance for future small files.
     ///
-    /// They can fill only a quarter of the user's limit, so that unused ones cannot block uploads.
+    /// Such blobs may fill a quarter of the user's limit, which leaves the rest for actual uploads.
+    /// One request gets at most `PREPARED_AHEAD_MAX`.
     #[must_use]
     pub fn space_ahead(&self, user: &str) -> usize {
         let blob_count = self.users.get(user).map_or(0, BTreeMap::len);
@@ -75,7 +76,8 @@ mod tests {
     fn a_user_gets_more_blobs_when_others_are_stored_or_have_expired() {
         let mut prepared = PreparedBlobs::default();
         let mut numbers = 0..;
-        // Prepares blobs until one is refused, and returns how many were accepted.
+        // Prepares blobs for `user` at `now` until one is refused, and returns how many were
+        // accepted. Each blob expires after `SMALL_FILE_MS`.
         let mut fitting = |prepared: &mut PreparedBlobs, now, user| {
             let fits = |number: &u64| {
                 prepared.handle_prepared(ClusterTime(now), user, BlobNumber(*number)).is_ok()
@@ -83,6 +85,7 @@ mod tests {
             numbers.by_ref().take_while(fits).count()
         };
 
+        // Each user has a separate limit.
         assert_eq!(
             [fitting(&mut prepared, 0, "eve"), fitting(&mut prepared, 0, "bob")],
             [PREPARED_BLOBS_MAX; 2]
@@ -95,6 +98,8 @@ mod tests {
         // Later, all blobs except that newest one have expired, and bob is forgotten.
         assert_eq!(fitting(&mut prepared, 2 * SMALL_FILE_MS, "eve"), PREPARED_BLOBS_MAX - 1);
         assert_eq!(prepared.users.len(), 1);
+
+        // Eve is at her limit again, so only bob may allocate blobs in advance.
         assert_eq!(
             [prepared.space_ahead("eve"), prepared.space_ahead("bob")],
             [0, PREPARED_AHEAD_MAX.into()]

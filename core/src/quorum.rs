@@ -105,7 +105,8 @@ impl WriteQuorum {
             return WriteQuorum::anywhere(1);
         };
 
-        // Two zones or racks count as one, so that writes continue while one of them is down.
+        // Writes must span several zones (or racks) only if the cluster has at least
+        // `SPANNED_FROM`. Fewer count as one, so that writes continue while one of two is down.
         let usable = |domains: usize| if domains >= SPANNED_FROM { domains } else { 1 };
         let domains_max = usize::try_from(settings.write_domains_max).unwrap_or(usize::MAX);
         let domains = [usable(zones), usable(racks), hosts].map(|domains| domains.min(domains_max));
@@ -124,7 +125,8 @@ impl WriteQuorum {
     pub fn within(replication: u8, domains: [usize; 3]) -> WriteQuorum {
         let copies = write_quorum(replication);
 
-        // Require at most two zones, two racks, and one host per replica.
+        // For each of [zones, racks, hosts], require as many as exist, but at most two zones, two
+        // racks, and one host per replica.
         let domains_max = [copies.min(2), copies.min(2), copies];
         let domains = std::array::from_fn(|level| {
             domains_max[level].min(saturating_u8(domains[level]).max(1))
@@ -148,7 +150,7 @@ impl WriteQuorum {
         nodes.len() >= usize::from(self.copies) && self.shortage(nodes).is_none()
     }
 
-    /// Checks zones, racks and hosts in that order, and returns the first shortage, if any.
+    /// Returns the first domain kind (zone, rack, host) of which `nodes` span too few, if any.
     #[must_use]
     pub fn shortage(self, nodes: &[Domains]) -> Option<DomainShortage> {
         for (kind, needed) in DomainKind::ALL.into_iter().zip(self.domains) {
@@ -221,6 +223,8 @@ mod tests {
             );
         }
 
+        // The setting `write_domains_max` caps each number. With a cap of one, any three of the
+        // five replicas form a quorum.
         let lowered = |write_domains_max| ClusterSettings { write_domains_max, ..defaults.clone() };
         assert_eq!(
             WriteQuorum::new(5, Topology::Domains([3, 3, 6]), &lowered(2)).domains,
@@ -234,7 +238,8 @@ mod tests {
 
     #[test]
     fn copies_on_one_host_are_not_enough() {
-        // Three replicas, in a cluster with one zone, one rack and three hosts.
+        // With three replicas, in one zone, one rack and three hosts, a write needs two hosts.
+        // `on_hosts` takes the host number of each replica.
         let quorum = WriteQuorum::new(3, Topology::Domains([1, 1, 3]), &ClusterSettings::default());
         assert!(quorum.is_met(&on_hosts(&[1, 2])) && !quorum.is_met(&on_hosts(&[1, 1, 1])));
 
@@ -251,7 +256,11 @@ mod tests {
             keeps_spread(replication, &on_hosts(before), &on_hosts(after))
         };
 
+        // Going from two hosts to one is refused.
         assert!(!keeps(3, &[1, 1, 1, 2], &[1, 1, 1]) && !keeps(2, &[1, 1, 2], &[1, 1]));
+
+        // A deletion is allowed if two hosts remain, if there was only one host before, or if the
+        // replication factor is one.
         assert!(
             keeps(3, &[1, 1, 2, 3], &[1, 1, 2])
                 && keeps(3, &[1, 1, 1, 1], &[1, 1, 1])

@@ -203,13 +203,16 @@ mod tests {
 
     #[test]
     fn ranges_select_the_same_bytes_as_in_http() {
-        // The examples of RFC 9110, section 14.1.2, for 10000 bytes.
+        // `resolve` takes a range and a file size, and returns (offset, length). The first cases
+        // are the examples of RFC 9110, section 14.1.2.
         assert_eq!(resolve("0-499", 10_000), Some((0, 500)));
         assert_eq!(resolve("500-999", 10_000), Some((500, 500)));
         assert_eq!(resolve("-500", 10_000), Some((9500, 500)));
         assert_eq!(resolve("9500-", 10_000), Some((9500, 500)));
         assert_eq!(resolve("0-0", 10_000), Some((0, 1)));
         assert_eq!(resolve("-1", 10_000), Some((9999, 1)));
+
+        // A range that reaches outside the file is shortened.
         assert_eq!(resolve("9999-10000", 10_000), Some((9999, 1)));
         assert_eq!(resolve("0-18446744073709551615", 10_000), Some((0, 10_000)));
         assert_eq!(resolve("-20000", 10_000), Some((0, 10_000)));
@@ -222,6 +225,7 @@ mod tests {
             assert!(error.contains(text) && error.contains("10 bytes"), "{error}");
         }
 
+        // In an empty file, offset 0 is beyond the end, but a suffix selects zero bytes.
         assert_eq!(resolve("0-", 0), None);
         assert_eq!(resolve("-5", 0), Some((0, 0)));
     }
@@ -234,40 +238,43 @@ mod tests {
         ] {
             assert!(text.parse::<ByteRange>().is_err(), "{text}");
         }
+        // This offset is `u64::MAX + 1`.
         assert!("0-18446744073709551616".parse::<ByteRange>().is_err());
 
+        // Valid ranges are displayed as they were written.
         for text in ["1-2", "1-", "-2"] {
             assert_eq!(text.parse::<ByteRange>().unwrap().to_string(), text);
         }
     }
 
     proptest! {
-            #[test]
-            fn chunk_spans_divide_a_file_span_and_blocks_cover_them(
-                offset in 0_u64..1_000_000, length in 0_u64..1_000_000, blocks in 1_u32..4, behind in 0_u64..200_000,
-            ) {
-                let chunk_size = ChunkSize::try_from(blocks * BLOCK_BYTES).unwrap();
-                let size = offset + length + behind;
-    // The parts must cover the span without gaps. Each part, rounded to whole blocks, must grow by
-    // less than a block at either end.
+        #[test]
+        fn chunk_spans_divide_a_file_span_and_blocks_cover_them(
+            offset in 0_u64..1_000_000, length in 0_u64..1_000_000, blocks in 1_u32..4, behind in 0_u64..200_000,
+        ) {
+            let chunk_size = ChunkSize::try_from(blocks * BLOCK_BYTES).unwrap();
+            // The file continues for `behind` bytes after the span.
+            let size = offset + length + behind;
 
-                let mut next = offset;
-                for part in (FileSpan { offset, length }).parts(chunk_size) {
-                    prop_assert_eq!(part.index * u64::from(chunk_size.bytes()) + u64::from(part.offset), next);
-                    prop_assert!(part.length > 0);
-                    next += u64::from(part.length);
+            // The parts must cover the span without gaps. Each part, rounded to whole blocks, must
+            // grow by less than a block at either end.
+            let mut next = offset;
+            for part in (FileSpan { offset, length }).parts(chunk_size) {
+                prop_assert_eq!(part.index * u64::from(chunk_size.bytes()) + u64::from(part.offset), next);
+                prop_assert!(part.length > 0);
+                next += u64::from(part.length);
 
-                    let chunk_length = chunk_size.chunk_length(size, part.index);
-                    prop_assert!(part.offset + part.length <= chunk_length);
+                let chunk_length = chunk_size.chunk_length(size, part.index);
+                prop_assert!(part.offset + part.length <= chunk_length);
 
-                    let whole = part.blocks(chunk_length);
-                    prop_assert_eq!(whole.offset, part.offset - part.offset % BLOCK_BYTES);
-                    let end = whole.offset + whole.length;
-                    prop_assert!(end >= part.offset + part.length && end - (part.offset + part.length) < BLOCK_BYTES);
-                    prop_assert!(end.is_multiple_of(BLOCK_BYTES) || end == chunk_length);
-                }
-
-                prop_assert_eq!(next, offset + length);
+                let whole = part.blocks(chunk_length);
+                prop_assert_eq!(whole.offset, part.offset - part.offset % BLOCK_BYTES);
+                let end = whole.offset + whole.length;
+                prop_assert!(end >= part.offset + part.length && end - (part.offset + part.length) < BLOCK_BYTES);
+                prop_assert!(end.is_multiple_of(BLOCK_BYTES) || end == chunk_length);
             }
+
+            prop_assert_eq!(next, offset + length);
         }
+    }
 }

@@ -39,7 +39,9 @@ impl RecentWrites {
         }
     }
 
-    /// Begins the next round, and returns the chunks that are due for a query.
+    /// Returns the recently written chunks to ask the leader about in this periodic round.
+    ///
+    /// Each call increments every chunk's `age`, its number of rounds since the write.
     pub fn next_round(&mut self) -> WriteRound {
         let mut due = Vec::new();
         for (record, age) in &mut self.ages {
@@ -77,6 +79,7 @@ mod tests {
         }
     }
 
+    /// A node backs off its queries about a new chunk until the leader says whether it is in use.
     #[test]
     fn a_node_asks_less_and_less_often_until_a_chunk_is_decided() {
         let mut writes = RecentWrites::default();
@@ -85,14 +88,17 @@ mod tests {
             (1..=200).filter(|_| !writes.next_round().due.is_empty()).collect();
         assert_eq!(query_rounds, [1, 2, 4, 8, 16, 32, 64, 128, 192]);
 
+        // The chunk is written again before the leader's answer arrives, so it stays tracked.
         writes.handle_write(record(0));
         writes.handle_decided(&record(0));
         assert_eq!(writes.next_round().due, [record(0)], "the answer was about the earlier write");
 
+        // No write precedes this second answer, so it ends the tracking.
         writes.handle_decided(&record(0));
         assert_eq!(writes.next_round().due, []);
     }
 
+    /// If there are too many writes to track, the next round reports the overflow, once.
     #[test]
     fn writes_that_do_not_fit_ask_for_an_inventory() {
         let mut writes = RecentWrites::default();

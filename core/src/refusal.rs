@@ -542,9 +542,10 @@ impl Refusal {
         (self.is_retryable(), text, self)
     }
 
-    /// Decodes the wire form of [`Refusal::for_peer`].
+    /// Decodes a peer's refusal, sent as a retryable flag, a message, and the refusal itself.
     ///
-    /// Returns `None` if the flag or the message is missing.
+    /// A variant from a newer build becomes [`Refusal::Unknown`]. Returns `None` if the flag or the
+    /// message is missing.
     #[must_use]
     pub fn from_peer(bytes: &[u8]) -> Option<Refusal> {
         let ((is_retryable, text), refusal) =

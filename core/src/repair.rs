@@ -141,7 +141,8 @@ pub struct GroupFacts {
 }
 
 impl GroupFacts {
-    /// Returns true if the upload is complete, and the file can be read or restored.
+    /// Returns true if the group's file is complete: readable (`Visible`) or restorable
+    /// (`Removed`).
     fn is_stored(&self) -> bool {
         matches!(self.purpose, FileStatus::Visible | FileStatus::Removed)
     }
@@ -235,7 +236,8 @@ impl CopyFacts {
         self.is_live(nodes) && nodes.get(&self.node).is_some_and(|node| node.mode.stays())
     }
 
-    /// Returns true if the replica is valid, and its node is down for maintenance.
+    /// Returns true if the replica is valid (`counts`), and will return when its node's maintenance
+    /// ends.
     #[must_use]
     pub fn returns(&self, nodes: &KnownNodes) -> bool {
         let Some(node) = nodes.get(&self.node) else { return false };
@@ -244,7 +246,7 @@ impl CopyFacts {
             && matches!(node.mode, NodeMode::Maintenance { .. })
     }
 
-    /// Returns true if the replica is valid, and its node is down because its host seems to reboot.
+    /// Returns true if the replica is valid (`counts`), and its node is down for a presumed reboot.
     #[must_use]
     pub fn is_awaited(&self, nodes: &KnownNodes) -> bool {
         let Some(node) = nodes.get(&self.node) else { return false };
@@ -254,7 +256,7 @@ impl CopyFacts {
             && node.mode == NodeMode::Active
     }
 
-    /// Returns true if the replica's node is not dead and still has its data directory.
+    /// Returns true if the replica is valid (`counts`), and its node is not dead.
     #[must_use]
     pub fn is_live(&self, nodes: &KnownNodes) -> bool {
         self.counts && nodes.get(&self.node).is_some_and(|node| node.health != Health::Dead)
@@ -268,13 +270,13 @@ impl ChunkFacts {
         self.count(|copy| copy.is_live(nodes))
     }
 
-    /// Returns true if `node` has a valid replica of the chunk.
+    /// Returns true if `node` has a replica of the chunk that still counts as valid.
     #[must_use]
     pub fn is_on(&self, node: NodeId) -> bool {
         self.copies.iter().any(|copy| copy.counts && copy.node == node)
     }
 
-    /// Returns true if no recorded replica is lost, or on a dead or draining node.
+    /// Returns true if every recorded replica stays: it is valid, on a live, non-draining node.
     fn all_stay(&self, nodes: &KnownNodes) -> bool {
         self.copies.iter().all(|copy| copy.stays(nodes))
     }
@@ -296,7 +298,7 @@ impl ChunkFacts {
         )
     }
 
-    /// Returns the valid replicas on in-service nodes, each with its node.
+    /// Returns the valid (`counts`) replicas on alive, active nodes, each with its node.
     fn in_service<'c>(
         &'c self,
         nodes: &'c KnownNodes,

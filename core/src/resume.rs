@@ -53,14 +53,16 @@ pub fn group_progress(
     chunk_size: ChunkSize,
     size: u64,
 ) -> GroupProgress {
+    // `there` is the set of durable chunks. Start with the ones that the metadata records.
     let mut progress =
         GroupProgress { there: recorded(group, chunk_size, size), reports: Vec::new() };
     let is_in_placement =
         |node: NodeId| group.placement.nodes.iter().any(|address| address.node == node);
 
+    // For each remaining chunk, collect its replicas and their proofs from the assigned nodes.
     for slot in chunks_of(group, chunk_size, size).without(progress.there).slots() {
         let index = group.placement.group.chunk(slot);
-        let find = |list: &HeldChunkList| {
+        let find_chunk_and_proof = |list: &HeldChunkList| {
             let (chunk, proof) =
                 list.chunks.iter().zip(&list.proofs).find(|(chunk, _)| chunk.index == index)?;
             Some((*chunk, *proof))
@@ -68,7 +70,9 @@ pub fn group_progress(
         let replicas: Vec<(NodeId, HeldChunk, CopyProof)> = node_chunks
             .iter()
             .filter(|(node, _)| is_in_placement(*node))
-            .filter_map(|(node, list)| find(list).map(|(chunk, proof)| (*node, chunk, proof)))
+            .filter_map(|(node, list)| {
+                find_chunk_and_proof(list).map(|(chunk, proof)| (*node, chunk, proof))
+            })
             .collect();
 
         let Some((_, first, _)) = replicas.first() else { continue };
@@ -140,7 +144,8 @@ mod tests {
 
     #[test]
     fn a_group_has_as_many_chunks_as_the_file_reaches() {
-        // The file has 19 chunks, and a group holds 16.
+        // The file has 19 chunks, and a group holds 16. `count` returns the chunks in group
+        // `index`.
         let size = 18 * u64::from(CHUNK) + 1;
         let count = |index| chunks_of(&group(index, &[]), chunk_size(), size).count();
         assert_eq!([count(0), count(1), count(2)], [16, 3, 0]);
@@ -154,6 +159,7 @@ mod tests {
         let group = group(0, &[(0, CHUNK), (1, 7), (2, 7), (3, CHUNK)]);
 
         let progress = group_progress(&group, &[], chunk_size(), size);
+        // `there` has the chunks that need not be sent again.
         assert_eq!(progress.there.slots().collect::<Vec<_>>(), [0, 2]);
         assert_eq!(progress.reports, []);
     }
@@ -164,8 +170,8 @@ mod tests {
         // The quorum needs one zone, one rack and two hosts.
         group.placement.write_quorum.domains = [1, 1, 2];
 
-        // Each pair is a node and its chunks. Nodes 1 and 2 share a host, so only chunk 1 is on
-        // two.
+        // Each pair is a node and the indexes of its chunks, all full-sized and with equal content.
+        // Nodes 1 and 2 share a host, so only chunk 1 is on two hosts.
         let node_chunks = [(1, vec![0, 1]), (2, vec![0]), (3, vec![1])].map(|(node, chunks)| {
             let chunks: Vec<_> = chunks.into_iter().map(|index| held(index, CHUNK, 1)).collect();
             (
@@ -174,6 +180,7 @@ mod tests {
             )
         });
 
+        // Only chunk 1 counts as durable (`there`).
         assert_eq!(
             group_progress(&group, &node_chunks, chunk_size(), 2 * u64::from(CHUNK)).there,
             ChunkMask::of(1)

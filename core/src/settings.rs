@@ -185,7 +185,8 @@ impl ClusterSettings {
         self.check_minimum(SettingKey::DeadAfterMs, dead_after_ms_min, SettingKey::SuspectAfterMs)
     }
 
-    /// Checks that the setting `key` has at least the value that the setting `other` requires.
+    /// Checks that the setting `key` is at least `least`, a minimum derived from the setting
+    /// `other`.
     fn check_minimum(
         &self,
         key: SettingKey,

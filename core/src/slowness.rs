@@ -47,7 +47,7 @@ struct Latency {
 impl PeerLatencies {
     /// Adds a latency to the moving average of a node.
     pub fn record(&mut self, peer: NodeId, latency: Duration, now: Duration) {
-        // Forget the nodes without recent samples.
+        // Forget the nodes whose last sample is older than `REMEMBERED`.
         self.0.retain(|_, entry| now < entry.last + REMEMBERED);
 
         let entry =
@@ -179,6 +179,8 @@ impl PeerReports {
         slow.truncate(SLOW_PEERS_REPORTED_MAX);
         slow.retain(|peer| peer.node != reporter);
 
+        // `reported` tracks every active reporter. `reports` keeps only recent reports that name a
+        // node.
         self.reported.insert(reporter, now);
         self.reports.insert(reporter, PeerReport { at: now, slow });
         self.reports.retain(|_, report| !report.slow.is_empty() && now < report.at + REMEMBERED);
@@ -220,7 +222,7 @@ mod tests {
 
     const START: Duration = Duration::from_secs(100);
 
-    fn at(milliseconds: u64) -> Duration {
+    fn millis(milliseconds: u64) -> Duration {
         Duration::from_millis(milliseconds)
     }
 
@@ -229,20 +231,22 @@ mod tests {
         let mut latencies = ReplicaLatencies::default();
         for _ in 0..8 {
             for (node, copy, round_trip) in times {
-                latencies.record(NodeId(*node), at(*copy), at(*round_trip), START);
+                latencies.record(NodeId(*node), millis(*copy), millis(*round_trip), START);
             }
         }
         latencies
     }
 
-    /// Returns the nodes that count as slow with these [`latencies`].
+    /// Returns the ids of the nodes that count as slow, given each
+    /// `(node, copy_ms, round_trip_ms)`.
     fn slow(times: &[(u64, u64, u64)]) -> Vec<u64> {
         latencies(times).slow(START).iter().map(|peer| peer.node.0).collect()
     }
 
     #[test]
     fn a_peer_is_slow_if_others_are_much_quicker() {
-        // Each tuple is (node, time to store a chunk in ms, round-trip time in ms).
+        // Each tuple is (node, time to store a chunk in ms, round-trip time in ms). `slow` returns
+        // the ids of the slow nodes.
         assert_eq!(slow(&[(1, 10, 1), (2, 300, 1)]), [2]);
         assert_eq!(slow(&[(1, 10, 1), (2, 12, 90), (3, 9, 2)]), [2], "by its round trip");
         assert!(slow(&[(1, 10, 1), (2, 55, 1)]).is_empty(), "a small difference does not count");
@@ -264,18 +268,20 @@ mod tests {
         let mut latencies = latencies(&[(1, 10, 1)]);
         for samples in 1..=SAMPLES_MIN {
             assert!(latencies.slow(START).is_empty(), "{samples}");
-            latencies.record(NodeId(2), at(300), at(1), START);
+            latencies.record(NodeId(2), millis(300), millis(1), START);
         }
+
+        // With enough samples, node 2 is slow until they expire after `REMEMBERED`.
         assert_eq!(latencies.slow(START).len(), 1);
         assert!(latencies.slow(START + REMEMBERED).is_empty());
 
         // A peer that is quick again soon stops being slow.
         for _ in 0..12 {
-            latencies.record(NodeId(2), at(10), at(1), START);
+            latencies.record(NodeId(2), millis(10), millis(1), START);
         }
         assert!(latencies.slow(START).is_empty());
 
-        latencies.record(NodeId(3), at(1), at(1), START + REMEMBERED);
+        latencies.record(NodeId(3), millis(1), millis(1), START + REMEMBERED);
         assert_eq!(latencies.copies.0.len(), 1, "old latencies are dropped");
     }
 
@@ -286,6 +292,7 @@ mod tests {
         let peer = |node| SlowPeer { node: NodeId(node), times, usual: times };
         let mut reports = PeerReports::default();
 
+        // `record` takes the reporter and the nodes that it finds slow. Node 9 needs two reporters.
         reports.record(NodeId(1), vec![peer(9)], START);
         assert!(!reports.is_slow(NodeId(9), START), "it may be the reporter's own fault");
 
@@ -307,6 +314,7 @@ mod tests {
         assert!(!reports.is_slow(NodeId(9), START));
         assert!(reports.about(NodeId(9), START + REMEMBERED).is_empty());
 
+        // An oversized report is truncated.
         reports.record(NodeId(1), vec![peer(3); 1000], START);
         assert_eq!(reports.reports[&NodeId(1)].slow.len(), SLOW_PEERS_REPORTED_MAX);
     }

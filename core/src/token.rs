@@ -93,9 +93,10 @@ pub enum Permission<'a> {
         client: &'a str,
         /// The blob that contains the group.
         blob: BlobId,
-        /// The position of the group in its file, from zero.
+        /// The index of the chunk group within its blob, counted from zero.
         group: GroupIndex,
-        /// The epoch of the placement.
+        /// The group's placement epoch, which increases whenever the group gets other storage
+        /// nodes.
         epoch: Epoch,
         /// The maximum size of a chunk.
         chunk_size: ChunkSize,
@@ -238,20 +239,25 @@ mod tests {
     const BLOB: BlobId = BlobId { number: BlobNumber(1), random: 2 };
     const READ: Permission<'_> = Permission::Read { client: "a", blob: BLOB };
 
+    /// Derives the key of a storage node and its data directory (`store`) from a fixed secret.
     fn key(node: u64, store: u128) -> StoreKey {
         TokenSecret([7; 32]).key(NodeId(node), StoreId(store))
     }
 
     #[test]
     fn a_token_permits_one_thing_at_one_node_until_it_expires() {
+        // `READ` lets client "a" read `BLOB`. Node 1's token for it expires at `NOW`, which
+        // is 1000.
         let key = key(1, 1);
         let token = key.issue(&READ, NOW);
         assert_eq!(key.check(&READ, &token, NOW), Ok(()));
         assert_eq!(key.check(&READ, &token, ClusterTime(1001)), Err(Refusal::TokenExpired));
 
+        // The MAC covers the expiry, so a client cannot extend the token.
         let extended_token = Token { expires: ClusterTime(9999), ..token };
         assert_eq!(key.check(&READ, &extended_token, NOW), Err(Refusal::TokenInvalid));
 
+        // The token is useless for another client or another blob.
         for other in [
             Permission::Read { client: "b", blob: BLOB },
             Permission::Read { client: "a", blob: BlobId { random: 3, ..BLOB } },
@@ -290,6 +296,7 @@ mod tests {
         assert_eq!(key(1, 1).proved_length(chunk, Epoch(1), checksum, &CopyProof::default()), None);
     }
 
+    /// A signed log position is valid only if a leader with the cluster's secret signed it.
     #[test]
     fn only_a_leader_of_the_same_history_can_sign_a_position() {
         let leader = TokenSecret([7; 32]).leader_key();

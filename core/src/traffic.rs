@@ -43,6 +43,7 @@ impl TransferTotals {
         }
     }
 
+    /// Converts the totals of one `interval` to rates and a mean latency.
     fn rate(self, interval: Duration) -> TransferRate {
         TransferRate {
             bytes_per_second: self.bytes as f64 / interval.as_secs_f64(),
@@ -64,6 +65,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
+    /// Applies `operation`, such as addition, to each pair of corresponding counters.
     fn combine(self, other: Traffic, operation: fn(u64, u64) -> u64) -> Traffic {
         Traffic {
             reads: self.reads.combine(other.reads, operation),
@@ -163,6 +165,8 @@ impl TrafficTracker {
             *baseline = Traffic::default();
         }
 
+        // Add the growth since the highest counters so far, so that a late or repeated report adds
+        // nothing. Ignore reports from an older incarnation.
         if incarnation == *latest_incarnation {
             let growth = traffic.combine(*baseline, u64::saturating_sub);
             *baseline = baseline.combine(traffic, u64::max);
@@ -202,17 +206,23 @@ mod tests {
 
     #[test]
     fn each_transfer_under_this_leader_counts_once() {
-        // Each report is (node, incarnation, reads so far). A node's first report is its baseline.
+        // Each report is (node, incarnation, reads so far), and `counted` returns the leader's
+        // total. A node's first report is its baseline, so these nodes add 3 and 4.
         assert_eq!(
             counted(&[(1, 1, 500), (2, 1, 70), (1, 1, 503), (2, 1, 74)]),
             7,
             "traffic of earlier leaders"
         );
+
+        // Repeated and reordered reports add nothing.
         assert_eq!(
             counted(&[(1, 1, 0), (1, 1, 9), (1, 1, 4), (1, 1, 9), (1, 1, 10)]),
             10,
             "late heartbeats"
         );
+
+        // The node serves 9 reads before its restart and 3 after. The old process's late 99 is
+        // ignored.
         assert_eq!(
             counted(&[(1, 1, 0), (1, 1, 9), (1, 2, 2), (1, 1, 99), (1, 2, 3)]),
             12,

@@ -73,7 +73,8 @@ impl fmt::Display for Milliseconds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let divides_evenly =
             |(_, size): &(&str, u64)| self.0 >= *size && self.0.is_multiple_of(*size);
-        // Days are not used, because users expect `24 h`.
+        // Use the largest unit that divides the time evenly. Skip days, because users expect
+        // `24 h`.
         let (unit, size) = TIMES.into_iter().skip(1).find(divides_evenly).unwrap_or(("ms", 1));
         write!(f, "{} {unit}", self.0 / size)
     }

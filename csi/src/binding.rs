@@ -70,6 +70,7 @@ impl MountOptions {
         let mut options = MountOptions { is_read_only, is_exclusive, group, arguments: Vec::new() };
 
         for option in mount.mount_flags.iter().flat_map(|flags| flags.split(',')) {
+            // `value` keeps its `=`, so `inode_cache=5` becomes `--inode-cache=5`.
             let (name, value) = option.split_at(option.find('=').unwrap_or(option.len()));
             if name == "ro" {
                 options.is_read_only = true;
@@ -133,6 +134,7 @@ impl Staging {
 
     /// Returns the volume's entries in the mount table, including its `subPath` mounts.
     pub(crate) fn mounts(&self, table: &[MountPoint]) -> Vec<MountPoint> {
+        // Skip the scratch directories, on which the driver prepares its bind mounts.
         let is_scratch = |path: &Path| {
             path.file_name()
                 .is_some_and(|name| name.as_bytes().starts_with(SCRATCH_PREFIX.as_bytes()))
@@ -158,6 +160,8 @@ impl Staging {
         covered_mounts: &mut CoveredMounts,
     ) -> Result<(), Status> {
         let mounts = self.mounts(&MountPoint::all());
+        // `covered_mounts` remembers the dead mounts that earlier calls handled. Forget the paths
+        // that were unmounted since.
         covered_mounts.retain(|entry| mounts.iter().any(|mount| mount.path() == entry.path));
 
         // Try every mount even if one fails, and return the first error.
@@ -171,10 +175,11 @@ impl Staging {
 
     /// Binds the live volume on top of ("covers") a mount whose FUSE process has exited.
     ///
-    /// Each mount is covered only once. If it becomes visible again, the kubelet is unmounting its
-    /// path.
+    /// `covered_mounts` ensures that each mount is covered only once. If a covered mount is visible
+    /// again, the kubelet has begun to unmount its path, and a new cover would undo that.
     fn cover(&self, mount: &MountPoint, covered_mounts: &mut CoveredMounts) -> Result<(), Status> {
         let key = CoveredMount { path: mount.path().to_owned(), device: mount.device().to_owned() };
+        // A Kubernetes `subPath` mount shows a file or directory below the volume's root.
         let is_sub_path = mount.root().parent().is_some();
 
         if !covered_mounts.contains(&key) {
@@ -219,7 +224,7 @@ impl Staging {
         bind_result.and(clear_result)
     }
 
-    /// Prepares a private bind mount on `scratch`, and binds that on `target`.
+    /// Bind-mounts the volume's path `root` on `target`, via a private mount on `scratch`.
     fn bind_through(
         &self,
         scratch: &Path,
@@ -235,6 +240,7 @@ impl Staging {
         let is_sub_path = root.parent().is_some();
         let metadata = if is_sub_path { Some(source_path.symlink_metadata()?) } else { None };
         match metadata {
+            // Treat a link as missing: it could lead out of the volume.
             Some(metadata) if metadata.is_symlink() => return Err(io::ErrorKind::NotFound.into()),
             Some(metadata) if !metadata.is_dir() => std::fs::File::create_new(scratch).map(drop)?,
             _ => std::fs::DirBuilder::new().mode(0o700).create(scratch)?,
@@ -297,7 +303,8 @@ pub(crate) fn detach(path: &Path) -> Result<(), Status> {
 /// Detaches the topmost mount on `path` for as long as it meets `condition`.
 fn detach_while(path: &Path, condition: impl Fn(&MountPoint) -> bool) -> Result<(), Status> {
     while let Some(mount) = MountPoint::find(path).filter(&condition) {
-        mount.unmount(true).map_err(|cause| Failure::local_file("unmount", path, &cause))?;
+        let is_lazy = true;
+        mount.unmount(is_lazy).map_err(|cause| Failure::local_file("unmount", path, &cause))?;
     }
     Ok(())
 }
@@ -319,6 +326,7 @@ fn scratch_of(target: &Path) -> PathBuf {
 /// Removes a scratch directory with whatever is mounted on it.
 fn clear(scratch: &Path) -> io::Result<()> {
     use rustix::mount::UnmountFlags;
+    // Mounts can be stacked, so unmount until none is left.
     while rustix::mount::unmount(scratch, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW).is_ok() {}
 
     // If a `subPath` names a file, the scratch path is a file too.

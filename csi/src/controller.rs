@@ -284,6 +284,7 @@ async fn wait_until_freed(client: &Client, directory: &FileName) -> Result<(), S
     let start = Instant::now();
     let name = directory.as_bytes();
 
+    // A directory stays in `snapshot_roots` until its last snapshot is freed.
     while client
         .tree()
         .snapshot_roots()
@@ -307,6 +308,8 @@ async fn delete_tree(client: &Client, directory: &FileName) -> Result<(), Status
     // Ignore missing names: a delayed request from a killed controller may delete them meanwhile.
     let is_failure = |error: &ClientError| error.kind() != ErrorKind::NotFound;
 
+    // The callback receives the errors of single entries. `removal.stopped` is an error that ended
+    // the whole deletion.
     let mut first_error = None;
     let removal = client
         .tree()

@@ -260,9 +260,10 @@ async fn serve_call(
     }
 
     // Ignore errors: sending fails only if the caller has disconnected.
-    let _ = sender.send_response(head, false).and_then(|mut stream| {
+    let ends_stream = false;
+    let _ = sender.send_response(head, ends_stream).and_then(|mut stream| {
         if let Ok(message) = outcome {
-            stream.send_data(message, false)?;
+            stream.send_data(message, ends_stream)?;
         }
         stream.send_trailers(trailers)
     });
@@ -314,6 +315,7 @@ pub async fn call<M: Method>(socket: &Path, request: &M) -> Result<M::Response, 
         let (mut sender, connection) = h2::client::handshake(stream).await?;
         let head = Request::post(format!("http://localhost{}", M::PATH))
             .header("content-type", CONTENT_TYPE);
+        // The boolean arguments say whether the frame ends the request stream.
         let (response, mut stream) = sender.send_request(
             head.header("te", "trailers").body(()).expect("the head is valid"),
             false,
@@ -340,6 +342,7 @@ pub async fn call<M: Method>(socket: &Path, request: &M) -> Result<M::Response, 
     };
     let (message, trailers) = exchange.await.map_err(|error| unavailable(&error))?;
 
+    // gRPC reports the outcome in the trailers, where the code 0 means success.
     let trailer = |name| {
         percent_decode(trailers.get(name).map_or(&[], HeaderValue::as_bytes)).decode_utf8_lossy()
     };
@@ -373,6 +376,7 @@ mod tests {
         let status = call(&socket, &NodeUnstageVolume::default()).await.unwrap_err();
         assert_eq!(status.code, Code::INTERNAL);
 
+        // The server still works after the panic.
         call(&socket, &Probe {}).await.unwrap();
         assert_eq!(scope.task_statistics().request_panics, 1);
         assert_eq!(scope.failure(), None);

@@ -179,6 +179,7 @@ impl Mounter {
 
         let stagings: Vec<_> =
             self.volumes.lock().values().map(|volume| volume.staging.clone()).collect();
+        // Retry after each timeout, because exiting would lose the changes.
         for staging in stagings {
             while let Err(status) = self.wait_for_write_back(&staging).await {
                 tracing::warn!(path = %staging.path.display(), "{status}");
@@ -276,6 +277,8 @@ impl Mounter {
         };
 
         loop {
+            // Name the files that are not written back (`unstored_files`), for the timeout's
+            // message.
             let message_start = match self.probes.run(&self.secret.world, staging, status).await? {
                 // Nothing is left to write back if there is no mount, its process is dead, or it
                 // has no changes.
@@ -315,13 +318,15 @@ impl Mounter {
 
     /// Mounts a volume unless its mount is alive, and then checks it regularly.
     ///
-    /// Returns the reason when the mount process exits or cannot start. The process keeps running
-    /// if this task fails.
+    /// Returns the reason when the mount process exits or cannot start. A failure of this task does
+    /// not stop the mount process.
     pub(crate) async fn run_volume(self: Arc<Self>, volume: Arc<StagedVolume>) -> String {
         let volume_id = &volume.request.volume_id;
         let mut tables = self.mount_table.subscribe();
         let mut mounts = volume.staging.mounts(&MountPoint::all());
+        // `check` sets this once it has seen or started a live mount.
         let mut was_live = false;
+        // Used to log a lasting fault only once.
         let mut last_fault = None;
 
         loop {
@@ -421,6 +426,7 @@ impl Mounter {
         let options = volume.options()?;
         let staging = &volume.staging;
 
+        // Check that the volume's directory still exists in the cluster.
         let (client_file, client) = self.secret.open()?;
         id.open(&client).await?;
 

@@ -128,6 +128,7 @@ impl NodePlugin {
         grpc::call(&self.mounter, &request).await
     }
 
+    /// Unmounts a volume from this node, normally by forwarding the call to the mounter process.
     async fn unstage(&self, request: NodeUnstageVolume) -> Result<(), Status> {
         let staging = Staging::new(&request.volume_id, &request.staging_target_path)?;
         let Err(mounter_error) = self.check_mounter().await else {
@@ -164,6 +165,7 @@ impl NodePlugin {
         }
         self.check_cluster(&staging).await?;
 
+        // Apply the pod's `fsGroup` only to a writable volume that the driver created (not static).
         let is_read_only = readonly || options.is_read_only;
         let group = if volume.is_static() || is_read_only { None } else { options.group };
         let options = MountOptions { is_read_only, group, ..options };
@@ -178,6 +180,7 @@ impl NodePlugin {
     ///
     /// Without this check, the container would hang at its start with no explanation.
     async fn check_cluster(&self, staging: &Staging) -> Result<(), Status> {
+        // `STATX_FORCE_SYNC` bypasses the kernel's attribute cache.
         let stat_root = |staging: &Staging| {
             Ok(rustix::fs::statx(CWD, &staging.path, AtFlags::STATX_FORCE_SYNC, StatxFlags::GID))
         };
@@ -186,7 +189,8 @@ impl NodePlugin {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(errno)) => Err(Failure::local_file("read", &staging.path, &errno.into()).into()),
             Err(_) => {
-                // Before blaming the cluster, check that the mount process itself does not hang.
+                // The probe timed out. Before blaming the cluster, check that the mount process
+                // responds.
                 self.probes.run(&self.world, staging, Staging::is_live).await?;
                 Err(Code::UNAVAILABLE.because(
                     "the storage cluster is unavailable: the mount of the volume gets no reply",
@@ -240,7 +244,7 @@ fn publish(staging: &Staging, target: &Path, options: &MountOptions) -> Result<(
             )));
         }
         Some(mount) if !is_dead(&mount) => return Ok(()),
-        // The new mount will cover the dead one.
+        // The mount's FUSE process has exited, so bind the new mount on top of it.
         Some(_) => {}
         None if is_exclusive && has_other_target() => {
             return Err(Code::FAILED_PRECONDITION
@@ -296,6 +300,7 @@ fn stats(mount: &MountPoint) -> VolumeStats {
     };
     let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
 
+    // Report the volume as abnormal if it has no free blocks or no free inodes.
     let volume_condition = match (space.f_bavail, space.f_ffree) {
         (0, _) => abnormal("the volume is full; delete files, or expand its claim".to_owned()),
         (_, 0) => abnormal("the volume has as many files as its StorageClass allows".to_owned()),

@@ -27,10 +27,12 @@ use std::sync::Arc;
 /// The pause before an actor restarts. It also delays the restart of a volume's mount process.
 const RESTART_BACKOFF: Backoff = Backoff::new(250, 30_000);
 
+/// Returns the node plugin's supervision tree, whose only actor accepts gRPC connections.
 pub(crate) fn node_plugin(world: &World, server: Server) -> Tree {
     tree("csi-node", world, [listener(server)])
 }
 
+/// Returns the controller's supervision tree: a gRPC listener and a check of its credentials.
 pub(crate) fn controller(secret: &Arc<Secret>, server: Server) -> Tree {
     tree("csi-controller", &secret.world, [listener(server), secret_check(secret.clone())])
 }

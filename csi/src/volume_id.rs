@@ -19,7 +19,7 @@ pub(crate) struct VolumeId {
     pub(crate) directory: FileName,
     /// The directory's cluster and inode, or `None` for a static volume.
     ///
-    /// They keep the id from matching a later directory with the same name.
+    /// With these, the id cannot match a later directory of the same name.
     pub(crate) origin: Option<(ClusterId, InodeId)>,
 }
 
@@ -31,7 +31,9 @@ pub(crate) struct SnapshotId {
 }
 
 impl VolumeId {
-    /// Parses an id. A malformed id names no volume, so the error is [`Code::NOT_FOUND`].
+    /// Parses `CLUSTER:INODE:DIRECTORY`, or `dfs:DIRECTORY` for a static volume.
+    ///
+    /// A malformed id names no volume, so the error is [`Code::NOT_FOUND`].
     pub(crate) fn parse(text: &str) -> Result<VolumeId, Status> {
         let parse = |text: &str| match text.split_once(':')? {
             ("dfs", directory) => Some(VolumeId {
@@ -59,6 +61,7 @@ impl VolumeId {
 
     /// Returns the directory of the volume, or `None` if it is gone.
     pub(crate) async fn find(&self, client: &Client) -> Result<Option<DirectoryInfo>, Status> {
+        // `origin` holds the cluster and inode with which the controller created the volume.
         if let Some((volume_cluster, _)) = self.origin
             && let client_cluster = client.admin().cluster_id().await?
             && client_cluster != volume_cluster
@@ -70,6 +73,7 @@ impl VolumeId {
             return Err(Code::FAILED_PRECONDITION.because(message));
         }
 
+        // A directory with the same name but another inode is not this volume.
         Ok(match client.tree().find(self.directory.clone()).await? {
             Some(ListEntry::Directory(info))
                 if self.origin.is_none_or(|(_, inode)| inode == info.inode) =>
@@ -161,6 +165,7 @@ mod tests {
     #[test]
     fn ids_are_read_as_they_were_written() {
         for origin in [None, Some((ClusterId(7), InodeId(17)))] {
+            // The names contain `@` and `:`, which also separate the parts of an id.
             let volume = VolumeId { directory: "a@b/c:d é".parse().unwrap(), origin };
             let snapshot = SnapshotId { volume: volume.clone(), name: "s:1".to_owned() };
             assert_eq!(VolumeId::parse(&volume.to_string()), Ok(volume));

@@ -79,6 +79,7 @@ impl Gate {
         let header_values = |name| {
             headers.get_all(name).into_iter().map(|value| value.to_str().unwrap_or_default())
         };
+        // Require a loopback `Host` header, which stops DNS rebinding.
         if header_values(HOST).count() != 1 || !header_values(HOST).all(is_loopback) {
             return Err(Denial::ForeignHost);
         }
@@ -97,8 +98,9 @@ impl Gate {
             Some((path, page)) if is_same(path, &self.path) && has_cookie() => {
                 Ok(Admission::Page(page))
             }
-            // Refuse prefetches, which carry `Sec-Purpose`. A browser may fetch a link while the
-            // user is still typing it, which would use up the token.
+            // A request for `/` logs in with the token, unless it is a prefetch (marked by
+            // `Sec-Purpose`). A browser may prefetch a link while the user is typing it, which
+            // would use up the token.
             None if uri.path() == "/" && !headers.contains_key("sec-purpose") => {
                 self.enter(uri.query())
             }

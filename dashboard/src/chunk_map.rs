@@ -64,6 +64,7 @@ impl ChunkMap {
             ranges.push(range);
         }
 
+        // Ask the leader to explain the least healthy of these chunks.
         let worst = client.admin().explain(ranges).await?;
         let end = cutoff.unwrap_or(page.end).min(file.size);
         Ok(ChunkMap { bytes: from..end, file, chunks, worst })
@@ -83,6 +84,8 @@ fn first_extents(extents: Vec<Extent>) -> (Vec<Extent>, Option<u64>) {
             return (selection, Some(extent.offset));
         }
 
+        // Cut the extent to the remaining number of chunks. `extent.from` is its offset in the
+        // blob, which may be in the middle of a chunk.
         let chunk_size = u64::from(extent.chunk_size.bytes());
         let offset_in_chunk = extent.from % chunk_size;
         let length = extent.length.min(chunks_left * chunk_size - offset_in_chunk);
@@ -116,6 +119,8 @@ fn chunks_of(extent: &Extent, groups: &[GroupLocations]) -> Vec<MappedChunk> {
             chunks.push(MappedChunk {
                 blob: extent.blob,
                 index,
+                // Convert the chunk's blob offset to a file offset. The extent starts at
+                // `extent.from` in the blob.
                 offset: extent.offset
                     + (u64::from(index.0) * chunk_size).saturating_sub(extent.from),
                 holders: holders

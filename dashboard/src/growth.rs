@@ -80,6 +80,8 @@ mod tests {
         let mut growth = Growth::default();
         let hour = Duration::from_secs(3600);
 
+        // `record` takes the time in milliseconds and the data size. `forecast` takes the free
+        // bytes. One sample is too few for a forecast.
         growth.record(WallTime(0), 0);
         assert_eq!(growth.forecast(100), None);
 

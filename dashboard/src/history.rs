@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// For how long rates are kept.
 pub const HISTORY_SPAN: Duration = Duration::from_secs(15 * 60);
-/// Maximum number of points. It matters only if the clock is set back.
+/// Maximum number of points in the history. Only setting the clock back can produce that many.
 const POINTS_MAX: usize = 1000;
 /// Number of polls over which a rate is averaged.
 ///
@@ -30,10 +30,12 @@ impl TrafficHistory {
         let rates = sample
             .and_then(|sample| self.recent.iter().find_map(|earlier| sample.rates_since(earlier)));
 
+        // Add a point to the chart, and drop points that are too old or too many.
         self.points.retain(|(at, _)| age(*at, now) <= HISTORY_SPAN);
         self.points.push_back((now, rates));
         self.points.drain(..self.points.len().saturating_sub(POINTS_MAX));
 
+        // Keep the last few samples, from which later rates are computed.
         self.recent.extend(sample);
         self.recent.drain(..self.recent.len().saturating_sub(SMOOTHED_POLLS));
     }

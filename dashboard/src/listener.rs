@@ -14,7 +14,7 @@ use tokio::net::TcpListener;
 /// Serves each connection in its own task, until the future is dropped.
 pub(crate) async fn serve(scope: &Scope, mut listener: TcpListener, routes: Router) -> Infallible {
     loop {
-        // Unlike the socket's own method, this one pauses and retries after an error.
+        // Use axum's `accept`, which pauses and retries after an error.
         let (stream, _) = Listener::accept(&mut listener).await;
 
         let service = TowerToHyperService::new(routes.clone());

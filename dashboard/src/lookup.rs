@@ -112,6 +112,7 @@ impl Lookups {
 
     /// Returns a node's report about itself, or `None` if the node is unknown.
     async fn describe(&self, name: NodeName, observation: &Observation) -> Option<NodeReport> {
+        // The poller has already fetched the reports of the metadata nodes (`members`).
         if name.role == Role::Metadata {
             return observation.members.iter().find(|member| member.name == name).cloned();
         }
@@ -144,6 +145,7 @@ impl Lookups {
             Route::Node(name) => {
                 Ok(PageData::Node(Box::new(self.describe(name, observation).await?)))
             }
+            // The remaining pages need a request to the leader.
             _ if !observation.has_leader => return None,
             Route::Directory { name, after } => {
                 let prefix = name.as_ref().map(FileName::prefix).unwrap_or_default();

@@ -19,7 +19,7 @@ pub struct Observation {
     pub diagnosis: Diagnosis,
     /// True if a leader responded to this poll. Otherwise `report` comes from an earlier poll.
     pub has_leader: bool,
-    /// False if the user may not see the state of the cluster. The observation then omits that
+    /// True if the user may monitor the cluster. Otherwise the observation omits the cluster's
     /// state.
     pub is_observer: bool,
     /// The leader's latest report. `None` if no leader has responded since the dashboard started.

@@ -126,6 +126,7 @@ fn not_observer() -> Markup {
 /// Renders the data that was fetched for a page, such as a directory listing. Greys it out if
 /// stale.
 fn page_data(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Markup {
+    // Without a lookup, there has been no leader to ask, so show only the banner that says so.
     let Some(Lookup { at, subject }) = lookup else { return context.age_notice(None) };
 
     let content = match subject {
@@ -136,6 +137,7 @@ fn page_data(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Ma
         Ok(PageData::File(map)) => file::page(context, map),
         Ok(PageData::FileDetails(info)) => file::details_only(info),
         Ok(PageData::Usage(map)) => usage::page(map),
+        // `render` handles node pages itself.
         Ok(PageData::Node(_)) => html! {},
         Err(error) => {
             html! { div.card { (empty("Nothing to show", capitalised(&error.to_string()))) } }
@@ -158,11 +160,13 @@ fn frame(context: Context<'_>, title: &str, tab: &Route, content: Markup) -> Mar
         ("Usage", Route::USAGE),
         ("Events", Route::EVENTS),
     ];
+    // Only users who may monitor the cluster (observers) get the Nodes and Events tabs.
     let is_shown =
         |route: &Route| observation.is_observer || ![Route::Nodes, Route::EVENTS].contains(route);
 
     let full_title =
         if observation.is_observer { format!("{title} · {verdict}") } else { title.to_owned() };
+    // This banner is hidden until `live.js` fails to refresh the page.
     let disconnected = html! {
         b { "The dashboard does not respond." }
         " This page is not updated any more. Is " code { "dfs-cli dashboard" } " still running?"

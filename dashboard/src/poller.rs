@@ -38,6 +38,8 @@ pub struct Poller {
 impl Poller {
     /// Polls once. Fails if no metadata node responds.
     pub async fn start(world: World, client: Client) -> Result<Poller, ClientError> {
+        // Any metadata node answers this request, so it checks the connection even without a
+        // leader.
         client.admin().who_leads().await?;
         let observation = poll(&world, &client, None).await;
         Ok(Poller { world, client, latest: watch::Sender::new(Arc::new(observation)) })
@@ -52,6 +54,7 @@ impl Poller {
         loop {
             let last = self.latest.borrow().clone();
             let nodes = last.report.as_ref().map_or(0, |report| report.summary.storage_nodes);
+            // Poll a larger cluster less often, because each poll costs its leader more.
             sleep(PAUSE_MIN.max(PAUSE_PER_NODE * nodes)).await;
 
             let observation = poll(&self.world, &self.client, Some(&last)).await;
@@ -158,8 +161,8 @@ async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Obs
 /// Returns the files that lack replicas, or `None` if they are not known.
 async fn degraded_files(client: &Client, summary: &ClusterSummary) -> Option<DegradedFiles> {
     if summary.repair.chunks_below == 0 {
-        // Skip the request. The list is only known to be empty once the leader has scanned all
-        // chunks.
+        // No chunk is known to be under-replicated, so skip the request. Report an empty list only
+        // once the leader has scanned all chunks (`swept` is set).
         return summary.repair.swept.map(|_| DegradedFiles::default());
     }
 
@@ -179,7 +182,7 @@ async fn without_leader(
         return (leaderless.diagnosis(), leaderless.members);
     }
 
-    // Fall back to asking the members from the last poll.
+    // Fall back to asking the metadata nodes that the last poll found.
     let members = last.iter().flat_map(|last| &last.members);
     let addresses =
         members.map(|member| NodeAddress { node: member.name.id, address: member.address });

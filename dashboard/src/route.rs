@@ -94,6 +94,7 @@ impl Route {
 }
 
 impl fmt::Display for Route {
+    /// Writes the page's relative URL, such as `file?name=a&from=7`. Omits absent parameters.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fn text(value: Option<impl ToString>) -> Option<String> {
             value.as_ref().map(ToString::to_string)

@@ -17,7 +17,8 @@ use tokio::sync::watch;
 
 /// The security and cache headers of every response.
 ///
-/// They let pages load only the dashboard's own assets, and forbid inline scripts and styles.
+/// The content security policy lets pages load only the dashboard's own assets, and forbids inline
+/// scripts and styles.
 const HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",

@@ -30,6 +30,8 @@ impl UsageMap {
         let total =
             match tree.usage(name.map_or(FileTarget::Inode(InodeId::ROOT), FileTarget::from)).await
             {
+                // A user who may not list the directory still gets the quotas that are visible to
+                // them.
                 Err(error) if error.kind() == ErrorKind::Denied => None,
                 result => Some(result?.usage),
             };
@@ -69,6 +71,7 @@ impl UsageMap {
             }
         }
 
+        // The page limit was reached before the last subdirectory.
         self.is_partial = true;
         Ok(())
     }
@@ -91,6 +94,7 @@ impl UsageMap {
             }
         }
 
+        // The page limit was reached before the last quota.
         self.is_partial = true;
         Ok(())
     }

@@ -73,7 +73,8 @@ impl<T: Send + Sync + 'static> Batcher<T> {
             // without the lock, concurrently with it.
             let mut turn = timeout(waits.turn, turn.lock()).await;
 
-            // Wait briefly for this batch to grow as large as the previous one.
+            // The lock's value is the previous batch's size. Wait briefly for this batch to grow as
+            // large.
             if let Ok(previous_size) = &mut turn
                 && !waits.items.is_zero()
             {
@@ -161,6 +162,9 @@ mod tests {
     async fn a_killed_scope_drops_the_items() {
         let scope = World::production("test").scope;
         let batcher = Batcher::new(&scope, BatchWaits::BACK_TO_BACK);
+
+        // The item is a channel's sender, so the receiver `dropped` completes when the item is
+        // dropped.
         let (item, dropped) = oneshot::channel::<()>();
         batcher.add(item, |_| std::future::pending());
 

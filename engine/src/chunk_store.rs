@@ -305,11 +305,15 @@ impl ChunkStore {
     /// [`StoreError::IndexDamaged`], [`StoreError::IndexFailed`].
     pub async fn open(open: OpenStore<'_>) -> Result<ChunkStore, StoreError> {
         let OpenStore { scope, disk, index, entropy, reports, settings } = open;
+
+        // Draw the random values: an identity (`new_owner`), used only if the store is new, and the
+        // sequence number of the first record.
         let new_owner = recovery::draw_owner(&entropy);
         let first_sequence = entropy.number();
         let store_scope = scope.clone();
         let now = Instant::now();
 
+        // Recovery reads the disk, so it runs on a blocking thread.
         let recover = move || {
             let recovered = recovery::recover(&store_scope, &disk, index, new_owner, reports);
             if recovered.as_ref().is_err_and(|error| *error == StoreError::IndexDamaged) {
@@ -367,12 +371,14 @@ impl ChunkStore {
             return Err(StoreError::WrongLength);
         }
 
+        // Lock the chunk against other writers.
         let key = RecordKey { chunk, epoch };
         let claim = self.stored.claims.claim(key).ok_or(StoreError::WriteInProgress)?;
         let workers = self.workers.clone();
         let now = Instant::now();
 
-        // Most writes can begin without disk access. The others need a blocking thread.
+        // Most writes can begin without disk access. Otherwise `try_begin` hands the claim back,
+        // and the write begins on a blocking thread.
         match ChunkWriter::try_begin(&workers, claim, length, now) {
             Ok(writer) => writer.map(BeginWrite::Write),
             Err(claim) => {
@@ -475,6 +481,7 @@ impl ChunkStore {
             let current = *membership.lock();
             match current {
                 Some(current) if current == new_membership => return Ok(()),
+                // Refuse a different cluster identity, unless it is our cluster after a recovery.
                 Some(StoreMembership { cluster, .. })
                     if cluster != new_membership.cluster
                         && !new_membership.cluster.replaces(&cluster) =>
@@ -558,6 +565,8 @@ impl ChunkStore {
             .run(move || stored.health.writes_closed.store(true, Ordering::Release))
             .await;
 
+        // Save the index and unlock the directory, after all jobs that are queued for the flush
+        // worker.
         let stored = self.stored.clone();
         let _ = self.workers.flushes.run(move || stored.finish()).await;
     }
@@ -574,9 +583,11 @@ async fn run_housekeeping(workers: Weak<WriteWorkers>) -> Infallible {
         let stored = &workers.stored;
         let now = Instant::now();
 
-        let job_records = stored.clone();
-        let refresh =
-            move || job_records.allocator.refresh_space(now, job_records.health.check().is_ok());
+        // Refresh the free space. Only a healthy store also tops up its reserve for backups.
+        let stored_for_job = stored.clone();
+        let refresh = move || {
+            stored_for_job.allocator.refresh_space(now, stored_for_job.health.check().is_ok())
+        };
         let _ = stored.scope.blocking(refresh).await;
 
         let unsaved_bytes = stored.unsaved_bytes.load(Ordering::Acquire);

@@ -68,7 +68,8 @@ impl DirectoryLevel {
         let _replacing = self.replacing.lock();
         let level = level.max(self.get());
 
-        let file = self.disk.open(UNFINISHED, true)?;
+        let create = true;
+        let file = self.disk.open(UNFINISHED, create)?;
         file.set_length(0)?;
         file.write_at(0, &[IoSlice::new(encode(level).as_bytes())])?;
         file.sync_data()?;
@@ -110,7 +111,8 @@ fn decode(bytes: &[u8]) -> Option<FormatLevel> {
 /// Damage does not stop the node: the cluster sends the level again, and refuses the node if its
 /// build is too old.
 fn read(disk: &dyn Disk) -> io::Result<FormatLevel> {
-    let file = match disk.open(PATH, false) {
+    let create = false;
+    let file = match disk.open(PATH, create) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(FormatLevel::FIRST),
         file => file?,
     };
@@ -139,10 +141,12 @@ mod tests {
         // The default range stands for an older build, which does not support the level `TRIAL`.
         let too_old = LevelRange::default().check(FormatLevel::TRIAL).err();
 
+        // The older build cannot raise the level, and can still open the directory.
         let error = open(LevelRange::default()).unwrap().raise(FormatLevel::TRIAL).unwrap_err();
         assert_eq!(unsupported_level(&error), too_old);
         assert_eq!(open(LevelRange::default()).unwrap().get(), FormatLevel::FIRST);
 
+        // A newer build raises the level, which never falls again. That locks the older build out.
         let level = open(LevelRange::WITH_TRIAL).unwrap();
         level.raise(FormatLevel::TRIAL).unwrap();
         level.raise(FormatLevel::FIRST).unwrap();

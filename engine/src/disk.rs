@@ -203,6 +203,7 @@ mod tests {
             Ok(count)
         };
 
+        // The content has 100 bytes, so reads at offsets 10, 70 and 100 get 50, 30 and 0 of them.
         let mut buffer = [0; 50];
         assert_eq!(read_full(10, &mut buffer, &mut read).unwrap(), 50);
         assert_eq!(buffer, content[10..60]);

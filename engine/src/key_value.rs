@@ -73,6 +73,7 @@ pub fn pages<'v>(
         let page_start = next_start.take()?;
         let page = view.scan(page_start.as_ref().map(Vec::as_slice), end, PAGE_PAIRS);
         if let Ok(pairs) = &page {
+            // An empty page ends the iteration. Only a full page can be followed by another.
             let (last_key, _) = pairs.last()?;
             if pairs.len() == PAGE_PAIRS {
                 next_start = Some(Bound::Excluded(last_key.clone()));

@@ -218,7 +218,7 @@ impl RaftEngine {
             Ok(mut log) => {
                 let last_purged =
                     log.get_log_state().await.map_err(RaftOpenError::Storage)?.last_purged_log_id;
-                // The log is unusable if it has purged entries that the state has not applied.
+                // The log is usable only if the state has applied every entry that was purged.
                 if last_purged <= last_applied { Some(log) } else { None }
             }
             Err(LogOpenError::Damaged) => None,
@@ -284,8 +284,7 @@ fn config(snapshot_entries: u64) -> Result<Config, openraft::ConfigError> {
         enable_pre_vote: Some(true),
         // Our module `elections` starts elections, instead of openraft.
         enable_elect: false,
-        // If this were enabled, a leader that lost the end of its log would continue to lead after
-        // a restart, without an election.
+        // A restarted leader must win a new election, because it may have lost the end of its log.
         enable_leader_restore: Some(false),
         install_snapshot_timeout: SNAPSHOT_MS,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_entries),

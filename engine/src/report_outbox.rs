@@ -57,6 +57,8 @@ impl ReportOutbox {
     pub fn withdraw_missing(&self, chunk: ChunkId, epoch: Epoch) {
         let missing_report = Report::from(Receipt::of_missing(chunk, epoch));
         for report in self.0.reports.lock().iter_mut() {
+            // Leave `None` in the slot, because a heartbeat in flight acknowledges reports by
+            // count.
             report.take_if(|report| *report == missing_report);
         }
     }
@@ -89,6 +91,7 @@ impl ReportOutbox {
             {
                 batch.push(report);
             } else {
+                // The report is obsolete or was withdrawn. The next one moves into its position.
                 self.0.reports.lock().remove(batch.len());
             }
         }
@@ -133,16 +136,20 @@ mod tests {
     #[test]
     fn reports_stay_in_their_order_until_they_are_taken() {
         let outbox = ReportOutbox::default();
+        let none_obsolete = |_: &Report| false;
+
+        // Queue two more reports than fit into one heartbeat's batch.
         assert!((0..REPORTS_PER_HEARTBEAT_MAX + 2).all(|index| outbox.add(report(index))));
-        let batch = outbox.batch(|_| false);
+        let batch = outbox.batch(none_obsolete);
         assert_eq!((batch.len(), &batch[0]), (REPORTS_PER_HEARTBEAT_MAX, &report(0)));
 
         outbox.add(report(9999));
-        assert_eq!(outbox.batch(|_| false), batch, "nothing was acknowledged");
+        assert_eq!(outbox.batch(none_obsolete), batch, "nothing was acknowledged");
 
+        // Once the first batch is acknowledged, the next one has the three remaining reports.
         outbox.acknowledge(u32::try_from(batch.len()).unwrap());
         let rest = [REPORTS_PER_HEARTBEAT_MAX, REPORTS_PER_HEARTBEAT_MAX + 1, 9999].map(report);
-        assert_eq!(outbox.batch(|_| false), rest);
+        assert_eq!(outbox.batch(none_obsolete), rest);
         assert_eq!(
             outbox.batch(|other| *other == rest[0]),
             rest[1..],
@@ -153,6 +160,8 @@ mod tests {
     /// Withdrawing a report during a heartbeat does not change which reports its response removes.
     #[test]
     fn a_withdrawn_report_is_not_sent_and_shifts_no_acknowledgement() {
+        let none_obsolete = |_: &Report| false;
+        // `report(n)` is a damage report for chunk n. Chunk 1 will be reported as missing instead.
         let Report::Damaged { chunk, epoch } = report(1) else { unreachable!() };
 
         // A heartbeat carries the "missing" report and report 2. The leader acknowledges neither or
@@ -162,12 +171,12 @@ mod tests {
         {
             let outbox = ReportOutbox::default();
             assert!(outbox.add(Receipt::of_missing(chunk, epoch).into()) && outbox.add(report(2)));
-            assert_eq!(outbox.batch(|_| false).len(), 2);
+            assert_eq!(outbox.batch(none_obsolete).len(), 2);
 
             outbox.add(report(3));
             outbox.withdraw_missing(chunk, epoch);
             outbox.acknowledge(acknowledged_count);
-            assert_eq!(outbox.batch(|_| false), remaining_reports);
+            assert_eq!(outbox.batch(none_obsolete), remaining_reports);
         }
     }
 
@@ -177,6 +186,10 @@ mod tests {
         assert!((0..REPORTS_WAITING_MAX).all(|index| outbox.add(report(index))));
 
         assert!(!outbox.add(report(REPORTS_WAITING_MAX)));
-        assert_eq!((outbox.len(), &outbox.batch(|_| false)[0]), (REPORTS_WAITING_MAX, &report(0)));
+        let none_obsolete = |_: &Report| false;
+        assert_eq!(
+            (outbox.len(), &outbox.batch(none_obsolete)[0]),
+            (REPORTS_WAITING_MAX, &report(0))
+        );
     }
 }

@@ -20,7 +20,8 @@ const BYTES_MAX: u64 = 64 << 20;
 /// # Errors
 /// [`io::ErrorKind::InvalidData`] if the file is damaged, and the errors of the disk.
 pub fn load(disk: &dyn Disk) -> io::Result<Vec<SignedRevocations>> {
-    let file = match disk.open(PATH, false) {
+    let create = false;
+    let file = match disk.open(PATH, create) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         file => file?,
     };
@@ -47,7 +48,8 @@ fn decode(bytes: &[u8]) -> Option<Vec<SignedRevocations>> {
 pub fn save(disk: &dyn Disk, pages: &[SignedRevocations]) -> io::Result<()> {
     let content = encoding::encode_after(&[VERSION], &pages);
 
-    let file = disk.open(UNFINISHED, true)?;
+    let create = true;
+    let file = disk.open(UNFINISHED, create)?;
     file.set_length(0)?;
     file.write_at(0, &[IoSlice::new(&crc32c(&content).to_le_bytes()), IoSlice::new(&content)])?;
     file.sync_data()?;

@@ -118,6 +118,8 @@ impl Catalog {
 
     /// Returns a sample of `T`, and adds the fields and variants of all types that `T` can contain.
     pub fn sample<T: Serialize + DeserializeOwned>(&mut self) -> Sample<T> {
+        // `run` returns a sample, and a trace of the types in it. With no choices (`&[]`), every
+        // enum uses its first variant.
         self.add_types(|rules, choices| Sampler::run::<T>(rules, choices).1);
         Sampler::run(&self.rules, &[]).0
     }
@@ -127,6 +129,7 @@ impl Catalog {
     /// `trace_of` generates a sample with the given choice of variants. It is a function pointer,
     /// so that this method is not compiled again for each of hundreds of types.
     fn add_types(&mut self, trace_of: fn(&Rules, &[u32]) -> Trace) {
+        // Each pending item lists the variant numbers to choose, one per enum in encoding order.
         let mut pending = vec![Vec::new()];
 
         while let Some(choices) = pending.pop() {
@@ -158,6 +161,7 @@ impl Catalog {
         let (_, trace) = Sampler::run::<T>(&self.rules, &[]);
         let Some(first_enum) = trace.enums.first() else { return vec![sample] };
 
+        // Generate each sample with that enum forced to the variant's number.
         let variants = first_enum.variants.iter();
         variants
             .map(|&(number, variant)| Sample { variant, ..Sampler::run(&self.rules, &[number]).0 })
@@ -183,6 +187,7 @@ impl Catalog {
 
     /// Asserts that the catalog covers every `Deserialize` type under `path`, apart from `except`.
     pub fn require_types(&self, path: &Path, except: &[&str]) {
+        // Extract `Name` from catalog lines such as `type Name<T>` or `type Name::Variant`.
         let names = self
             .lines
             .keys()

@@ -62,9 +62,9 @@ pub fn write_compressed(path: &Path, content: &[u8]) {
 /// How [`check`] treats lines that are not part of any release.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NewLines {
-    /// They must be recorded in `unreleased`.
+    /// New lines must be recorded in `unreleased`.
     Stored,
-    /// They are not checked.
+    /// New lines are not checked.
     Ignored,
 }
 

@@ -68,6 +68,9 @@ pub struct Sampler<'r> {
 
 impl<'r> Sampler<'r> {
     /// Generates a sample, and asserts that it survives a round trip through postcard.
+    ///
+    /// `choices` gives the variant number for each enum in `T`, in encoding order. The returned
+    /// trace lists the types that the sample contains.
     pub fn run<T: Serialize + DeserializeOwned>(
         rules: &'r Rules,
         choices: &'r [u32],
@@ -112,6 +115,7 @@ impl<'r> Sampler<'r> {
         let is_array = length > 1 && self.shapes[start..].windows(2).all(|pair| pair[0] == pair[1]);
 
         if is_array {
+            // Keep only one of the equal descriptions.
             self.shapes.truncate(start + 1);
             self.wrap("[", 1, &format!("; {length}]"));
         } else {
@@ -131,8 +135,10 @@ impl<'r> Sampler<'r> {
         self.shapes.push(format!("{{{}}}", parts.join(", ")));
     }
 
-    /// Pops a type description, records it as the definition of `name`, and pushes that name
-    /// instead.
+    /// Records the type description on top of the stack as the definition of the type `name`.
+    ///
+    /// The name replaces the description on the stack, so enclosing types refer to it by name.
+    /// `rust_name` is the full Rust type name, which supplies any generic parameters.
     fn define(&mut self, name: &str, rust_name: &str) {
         // Leave ranges inline. Serde does not reveal their type parameter, so different ranges
         // would get the same name.
@@ -158,7 +164,9 @@ impl<'r> Sampler<'r> {
         chosen
     }
 
-    /// Pops a type description, records it as the chosen variant's, and pushes the enum's name.
+    /// Records a variant's number and fields in the trace, as `Enum::Variant` and `#number fields`.
+    ///
+    /// The description of the fields is on top of the stack. The enum's name replaces it there.
     fn define_variant(&mut self, name: String, variants: Names, chosen: u32) {
         let shape = self.pop();
         self.trace
@@ -248,6 +256,7 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
         }
 
         let value = visitor.visit_seq(Items { sampler: self, remaining_count: 1 })?;
+        // Turn the one item's type description `T` into `[T]`.
         self.wrap("[", 1, "]");
         Ok(value)
     }
@@ -255,6 +264,7 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
     /// Generates a map of one entry, and describes its type as `Map<K, V>`.
     fn deserialize_map<V: Visitor<'r>>(self, visitor: V) -> Result<V::Value, Error> {
         let value = visitor.visit_map(Items { sampler: self, remaining_count: 1 })?;
+        // The two descriptions on top of the stack are the key's and the value's.
         self.wrap("Map<", 2, ">");
         Ok(value)
     }

@@ -22,6 +22,7 @@ fn differences(current_lines: &Lines) -> Vec<String> {
 
 #[test]
 fn a_field_that_is_swapped_widened_added_or_removed_is_a_change() {
+    // `differences` compares an enum with the released one, which has exactly these variants.
     assert!(differences(&lines!(A, B { x: u32, y: u32 })).is_empty());
     for current_lines in [
         lines!(A, B { y: u32, x: u32 }),

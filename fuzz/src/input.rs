@@ -38,6 +38,8 @@ impl<'b> Input<'b> {
 
     /// Returns true in about one of `count` cases.
     pub fn one_in(&mut self, count: usize) -> bool {
+        // Compare with the highest value, so that an exhausted input, which yields zeros, gives
+        // false.
         self.below(count) == count - 1
     }
 
@@ -45,6 +47,7 @@ impl<'b> Input<'b> {
     pub fn number(&mut self) -> u64 {
         match self.below(4) {
             0 | 1 => self.below(8) as u64,
+            // A power of two, plus -1, 0 or 1.
             2 => (1_u64 << self.below(64)).wrapping_add(self.below(3) as u64).wrapping_sub(1),
             _ => u64::MAX - self.below(2) as u64,
         }
@@ -76,7 +79,9 @@ impl<'b> Input<'b> {
         self.has_changed_bytes
     }
 
-    /// Consumes the input, except for the next `kept_bytes`, to generate a plausible message.
+    /// Generates bytes that are likely to decode as a postcard message.
+    ///
+    /// It uses up the input, except for `kept_bytes` bytes that stay available for later choices.
     ///
     /// The result is mostly zeros and ones, which postcard accepts as tags, flags and lengths. Two
     /// positions get [`WORD`], because names and secrets must be text.

@@ -72,6 +72,7 @@ pub fn run_fixed_inputs(target: Target) {
     for bytes in fixed_inputs(FIXED_INPUTS) {
         let mut input = Input::new(&bytes);
         let is_accepted = target(&mut input);
+        // Count only the runs in which a mutation really changed the encoding.
         if !input.has_changed_bytes() {
             continue;
         }

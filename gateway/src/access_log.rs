@@ -96,7 +96,8 @@ impl Drop for AccessRecord {
             request_id = %self.id,
             peer = %self.running.peer(),
             access_key = key.map(|key| key.id.as_str()),
-            // Log the user only if the signature was verified. Until then, `operation` is `None`.
+            // Log the user only if the signature was verified, which is when `operation` gets set.
+            // Anyone can put another user's access key id into a request.
             user = operation.and(key).map(|key| key.user.as_str()),
             method = %self.method,
             bucket = self.bucket.as_str(),

@@ -48,6 +48,9 @@ pub(crate) struct AdmissionRecord {
 
 impl Admission {
     /// Creates the authentication and access hooks for one request, whose body is `input`.
+    ///
+    /// `form` holds the fields of a POST form upload, and `addressing` says how the request names
+    /// its bucket.
     pub(crate) fn new(
         server: &Arc<Server>,
         connection: Arc<Activity>,
@@ -60,7 +63,7 @@ impl Admission {
         Admission { server, connection, input, form, addressing, record: Arc::default() }
     }
 
-    /// Records that the request's signature is valid.
+    /// Sets `is_trusted`, which records that the request's signature was found valid.
     ///
     /// A request with headers that the s3s library cannot parse is then rewritten and submitted
     /// again without its signature. It still runs as the user who signed it.
@@ -102,6 +105,8 @@ impl S3Access for Admission {
     ///
     /// The user's permissions are not checked here: the metadata leader does that.
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
+        // `is_trusted` means that the signature was verified earlier, and then stripped from the
+        // request.
         let is_signed = request.credentials().is_some() || self.record.lock().is_trusted;
         let key = if is_signed { self.record.lock().key.clone() } else { None };
         let context = self.server.context(key.as_ref().map(|key| &key.info), &self.connection);
@@ -113,12 +118,16 @@ impl S3Access for Admission {
         // Count the request against its user's share of running requests.
         let permit = self.server.gateway.requests.take_one(context.user())?;
         self.record.lock().permit = Some(permit);
+
+        // Tell the connection that its request was admitted, and whether it was signed.
         self.connection.admit(key.is_some());
 
         // Refuse a host name that leaves it unclear which bucket is meant.
         self.addressing.check(&context).await?;
 
-        // Refuse unsupported parameters and headers, then allow the body to be read.
+        // Look up the operation, which refuses unsupported parameters and headers. Then allow the
+        // body to be read: objects and forms are streamed, and any other body is buffered and
+        // checked against `digests`.
         let digests = || match operation {
             // This operation's checksum headers describe the whole object, not the XML body.
             "CompleteMultipartUpload" => ExpectedDigests::without_checksum(headers),
@@ -146,6 +155,7 @@ impl S3Access for Admission {
     async fn post_object(&self, request: &mut S3Request<PostObjectInput>) -> S3Result<()> {
         let context = Context::of(request)?;
         let input = &mut request.input;
+        // s3s has seen only a placeholder for the uploaded file, so attach the real one.
         if let Some(form) = &self.form {
             form.apply(&self.input, input)?;
         }

@@ -105,6 +105,8 @@ impl Operation {
     ///
     /// `name` must be in lower case.
     pub(crate) fn check_field(name: &str, value: &str) -> S3Result<()> {
+        // The fields that carry the form's signature have no PutObject header, and are always
+        // allowed.
         if SIGNED_FORM_FIELDS.contains(&name) {
             return Ok(());
         }
@@ -119,16 +121,16 @@ impl Operation {
 
         // Allow signature parameters, and headers that a presigned URL carries in its query. Those
         // were already copied into the real headers, and are checked there.
-        let header = name.to_ascii_lowercase();
-        let is_presigned_parameter = header.starts_with("x-amz-")
-            || PRESIGNED_HEADERS.contains(&header.as_str())
+        let lowercase_name = name.to_ascii_lowercase();
+        let is_presigned_parameter = lowercase_name.starts_with("x-amz-")
+            || PRESIGNED_HEADERS.contains(&lowercase_name.as_str())
             || VERSION_2_PARAMETERS.contains(&name);
-        let is_header = SIGNATURE_PARAMETERS.contains(&header.as_str())
+        let is_signature_or_header = SIGNATURE_PARAMETERS.contains(&lowercase_name.as_str())
             || (query.is_presigned() && is_presigned_parameter);
 
         match self.effect {
-            Effect::Reads => is_listed || is_header || !is_subresource(name, value),
-            Effect::Changes { .. } => is_listed || is_header,
+            Effect::Reads => is_listed || is_signature_or_header || !is_subresource(name, value),
+            Effect::Changes { .. } => is_listed || is_signature_or_header,
         }
     }
 
@@ -162,8 +164,8 @@ impl Operation {
             return Err(self.unsupported(name));
         }
 
-        // Refuse values that s3s would misread: it ignores an empty condition, and ends a number at
-        // the first non-digit.
+        // Refuse a modifying request with a precondition that the s3s parser would misread. It
+        // ignores an empty condition, and ends a number at the first non-digit.
         let is_unreadable = match name {
             "if-match" | "if-none-match" => value.trim_ascii().is_empty(),
             "x-amz-if-match-size" => value.is_empty() || !value.iter().all(u8::is_ascii_digit),

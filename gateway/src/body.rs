@@ -106,6 +106,7 @@ impl RequestBody {
             permit: permit.clone(),
         };
 
+        // A large body is streamed.
         if size_max > READ_BYTES as u64 {
             let directory = context.find_bucket(bucket).await?.info.directory;
             return upload(
@@ -115,6 +116,7 @@ impl RequestBody {
             .await;
         }
 
+        // A small body is read whole. `in_bucket` may call the closure a second time.
         let bytes = receiver.read(READ_BYTES).await?;
         let size = Some(bytes.len() as u64);
         context
@@ -205,6 +207,7 @@ impl Hashing {
         match self {
             Hashing::Idle(hasher) => Ok(hasher),
             Hashing::Running(task) => {
+                // The task returns no hasher if it was cancelled or failed.
                 task.await.ok().flatten().ok_or_else(|| s3_error!(ServiceUnavailable))
             }
         }
@@ -217,7 +220,8 @@ impl BodyReceiver {
     /// Returns an empty buffer after the end of the body.
     async fn read(&mut self, max: usize) -> S3Result<Bytes> {
         let Some(hashing) = self.hashing.take() else {
-            // The body has either ended, which set its digests, or failed.
+            // Without a hasher, an earlier call has either reached the end of the body and set
+            // `digests`, or failed.
             return if self.digests.0.get().is_some() {
                 Ok(Bytes::new())
             } else {
@@ -229,6 +233,7 @@ impl BodyReceiver {
         let piece = self.collect(length).await?;
         self.remaining -= piece.len() as u64;
 
+        // Wait until the previous piece is hashed, then hash this one while the caller uploads it.
         let hasher = hashing.hasher().await?;
         let hashing = self.start_hashing(hasher, piece.clone());
 
@@ -258,7 +263,10 @@ impl BodyReceiver {
         )
     }
 
-    /// Checks that the body has ended and matches the expected digests, then publishes them.
+    /// Checks that the body has ended and matches the digests in the request's headers and
+    /// trailers.
+    ///
+    /// On success, stores the computed digests in `self.digests`.
     async fn verify(&mut self, hashing: Hashing) -> S3Result<()> {
         if self.has_more().await? {
             return Err(s3_error!(IncompleteBody, "the body is longer than the request states"));
@@ -317,7 +325,9 @@ pub(crate) fn sha256_mismatch() -> S3Error {
     )
 }
 
-/// Converts an error of the s3s body stream into an S3 error.
+/// Converts an error from reading a request body into an S3 error.
+///
+/// Anything but a wrong digest or signature is reported as an incomplete body.
 fn convert_stream_error(cause: &StdError) -> S3Error {
     // Match on the message, because s3s does not export the error types.
     let message = cause.to_string();

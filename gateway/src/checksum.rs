@@ -194,6 +194,9 @@ impl CrcField {
     }
 
     /// Multiplies two polynomials modulo the generator, one term of `left` at a time.
+    ///
+    /// The bits are reflected: `self.one` is the highest bit and stands for x⁰, so a right shift
+    /// multiplies by x.
     fn multiply(&self, left: u64, mut right: u64) -> u64 {
         let mut product = 0;
         let mut term = self.one;
@@ -216,7 +219,7 @@ impl CrcField {
 
     /// Returns x^(8 · `bytes`), the factor that shifts a CRC past that many bytes.
     fn shift(&self, mut bytes: u64) -> u64 {
-        // Exponentiation by squaring, with the base x⁸.
+        // Use exponentiation by squaring. The bits are reflected, so `one >> 8` is the base x⁸.
         let mut power = self.one;
         let mut square = self.one >> 8;
         while bytes != 0 {

@@ -112,7 +112,8 @@ impl Context {
 
     /// Reserves memory for a buffer that holds all `size` bytes at once.
     pub(crate) async fn reserve_buffer(&self, size: u64) -> S3Result<TransferPermit> {
-        self.0.gateway.memory.reserve(self.user(), size, size).await
+        let chunk_size = size;
+        self.0.gateway.memory.reserve(self.user(), size, chunk_size).await
     }
 
     /// Runs long `work`, but cancels it if the client disconnects or its key is revoked.
@@ -127,6 +128,7 @@ impl Context {
         let disconnection = async {
             loop {
                 sleep(CLIENT_CHECK_PERIOD).await;
+                // `is_waiting` is true while the client is connected and awaits the response.
                 if !self.0.connection.is_waiting() {
                     break;
                 }
@@ -142,6 +144,9 @@ impl Context {
     }
 
     /// Polls the leader until it rejects the request's access key, and returns that error.
+    ///
+    /// Looking up `bucket` only serves to test the key. Other errors, such as an outage, are
+    /// ignored.
     pub(crate) async fn until_revoked(self, bucket: String) -> S3Error {
         loop {
             sleep(KEY_CHECK_PERIOD / 2).await;
@@ -225,6 +230,7 @@ impl Context {
         };
 
         let refusal = match work(cached_directory).await {
+            // "No such bucket" and "access denied" can both result from a stale cache entry.
             Err(refusal) if may_be_stale(&refusal) => refusal,
             result => return result,
         };

@@ -53,8 +53,8 @@ pub(crate) fn response_headers(
     method: &Method,
     request: &HeaderMap,
 ) -> HeaderMap {
-    // As in Amazon S3, `Access-Control-Request-Method` overrides the real method. Scripts cannot
-    // set that header.
+    // If the request has an `Access-Control-Request-Method` header, match the rules against the
+    // method that it names, as Amazon S3 does. Otherwise use the request's own HTTP method.
     let method = text(request, header::ACCESS_CONTROL_REQUEST_METHOD).unwrap_or(method.as_str());
     if let Some(origin) = text(request, header::ORIGIN)
         && let Some(rule) = rules.iter().find(|rule| applies(rule, origin, method))
@@ -62,6 +62,8 @@ pub(crate) fn response_headers(
         return allow_headers(rule, origin);
     }
 
+    // No rule matches, so grant nothing. Another origin could match, so send `Vary` to stop caches
+    // from reusing this response for it.
     let mut response = HeaderMap::new();
     if !rules.is_empty() {
         set(&mut response, header::VARY, VARIES_BY);
@@ -77,20 +79,22 @@ fn applies(rule: &CorsRule, origin: &str, method: &str) -> bool {
 
 /// Matches a text against a pattern with at most one `*`, ignoring case.
 fn matches(pattern: &str, text: &str) -> bool {
-    let Some((start, end)) = pattern.split_once('*') else {
+    let Some((prefix, suffix)) = pattern.split_once('*') else {
         return pattern.eq_ignore_ascii_case(text);
     };
     let equals = |part: Option<&str>, expected: &str| {
         part.is_some_and(|part| part.eq_ignore_ascii_case(expected))
     };
-    text.len() >= start.len() + end.len()
-        && equals(text.get(..start.len()), start)
-        && equals(text.get(text.len() - end.len()..), end)
+    text.len() >= prefix.len() + suffix.len()
+        && equals(text.get(..prefix.len()), prefix)
+        && equals(text.get(text.len() - suffix.len()..), suffix)
 }
 
 /// Returns the response headers that give `origin` the access that `rule` allows.
 fn allow_headers(rule: &CorsRule, origin: &str) -> HeaderMap {
     let mut response = HeaderMap::new();
+    // Browsers refuse credentials together with the wildcard origin, so allow them only for a named
+    // one.
     if rule.origins.iter().any(|pattern| pattern == "*") {
         set(&mut response, header::ACCESS_CONTROL_ALLOW_ORIGIN, "*");
     } else {

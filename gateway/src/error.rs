@@ -120,8 +120,9 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         Refusal::Overloaded | Refusal::TooManyUploads | Refusal::TrashFull => {
             s3_error!(SlowDown, "{refusal}")
         }
-        // A retry can succeed, because it starts a new upload with new tokens. `Revoked` refers to
-        // this gateway's certificate, not to the caller's key.
+        // Report these refusals as transient: when the S3 client retries, the gateway starts a new
+        // upload with new tokens. `Revoked` is among them because it concerns this gateway's
+        // certificate, not the caller's access key.
         Refusal::UploadGone
         | Refusal::TokenExpired
         | Refusal::TokenInvalid
@@ -250,6 +251,8 @@ mod tests {
     /// A quota error is retryable if only the reservations of other uploads cause it.
     #[test]
     fn a_quota_that_only_other_uploads_fill_is_worth_a_retry() {
+        // Returns the HTTP status for a 60-byte write under a 100-byte quota, of which `used` bytes
+        // are in use and 50 are reserved by other uploads.
         let excess = |used| {
             let inode = InodeId::ROOT;
             let directory = b"b"[..].into();

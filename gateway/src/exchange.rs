@@ -114,6 +114,8 @@ async fn respond(
     let mut exchange =
         Exchange { server, head, original_headers, input: RequestInput::new(body), record };
 
+    // A request that appears to be signed runs at once. Its `key` and `operation` are both recorded
+    // only if the signature is valid.
     if may_be_signed {
         let response = exchange.execute().await;
         let AdmissionRecord { key, operation, .. } = &exchange.record.admission;
@@ -127,6 +129,7 @@ async fn respond(
         return exchange.complete(response).await;
     }
 
+    // An unsigned request waits for a permit first, and gets `SlowDown` if that times out.
     let Ok(permit) = acquire_permit().await else {
         // Remove `Origin`, so that the response needs no CORS rules from the leader.
         exchange.head.headers.remove(header::ORIGIN);
@@ -181,7 +184,8 @@ impl Exchange {
         let Some(bucket) = self.server.gateway.domains.bucket_of(&self.head) else {
             return Ok(Vec::new());
         };
-        let context = self.server.context(None, &self.record.running.activity());
+        let access_key = None;
+        let context = self.server.context(access_key, &self.record.running.activity());
         Ok(context.find_bucket(&bucket).await?.cors)
     }
 
@@ -223,8 +227,10 @@ impl Exchange {
         let current_key =
             self.server.gateway.keys.fetch(&self.server.client, &key.info.id, Some(salt)).await?;
         if current_key.info.salt == salt {
+            // The cached key was current, so the authentication failure stands.
             Ok(response)
         } else if self.input.is_untouched() {
+            // The key has changed and the body is still unread, so the request can run again.
             self.attempt(framing, form.as_ref()).await
         } else {
             Err(s3_error!(ServiceUnavailable, "the access key was replaced; retry the request"))
@@ -246,7 +252,8 @@ impl Exchange {
             &self.server.library.usual
         };
 
-        // Build a service for each call, because the hooks hold the state of this request.
+        // `call` runs one pass through s3s. It builds a new service each time, because the
+        // `admission` hooks hold the state of this request.
         let call = async |head: Parts, body: Body, check: Option<SignatureCheck>| {
             let mut service = S3ServiceBuilder::new(Operations);
             service.set_config(Arc::clone(settings));
@@ -272,13 +279,13 @@ impl Exchange {
 
         // s3s refuses regions with capitals, such as s3cmd's `US`. It checks the region after the
         // signature, so this error also proves that the signature is valid.
-        let has_odd_region = framing == Framing::Plain
+        let is_region_refused = framing == Framing::Plain
             && response
                 .as_ref()
                 .is_ok_and(|response| has_error_message(response, "invalid credential region"));
         let second_pass_input = match check.and_then(|check| check.take_verified_request()) {
             Some(request) => Some((request.input, request.trailing_headers)),
-            None if has_odd_region => Some((self.input.body(framing), None)),
+            None if is_region_refused => Some((self.input.body(framing), None)),
             None => None,
         };
 
@@ -342,9 +349,9 @@ impl Exchange {
         headers
             .insert("x-amz-request-id", HeaderValue::try_from(id).expect("an id has only digits"));
 
-        // Close the connection if part of the body is unread, or if the client got no
-        // `100 Continue`. hyper sends none for an empty body, and botocore would then misread the
-        // next response and hang.
+        // Close the connection if part of the request body is unread. Also close it if the client
+        // expected `100 Continue` but got none, as happens with an empty body: the Python SDK would
+        // misread the next response and hang.
         let lacks_continue =
             self.head.headers.contains_key(header::EXPECT) && self.input.received() == 0;
         if lacks_continue || !self.input.has_ended() {
@@ -384,7 +391,8 @@ impl Exchange {
 ///
 /// s3s writes them unescaped, and a parser would read them as line feeds (XML 1.0, section 2.11).
 fn escape_carriage_returns(response: &mut HttpResponse) {
-    // Objects are never altered: they are streamed, so `bytes` returns `None` for them.
+    // The content of a downloaded object is never altered: it is streamed, so `bytes()` returns
+    // `None`.
     if let Some(document) = response.body().bytes()
         && document.starts_with(b"<?xml")
         && document.contains(&b'\r')

@@ -45,7 +45,8 @@ impl Default for GatewayOptions {
 /// Their timeouts are under a minute, so the gateway responds before its S3 clients time out.
 #[must_use]
 pub fn client_settings() -> ClientSettings {
-    // Each thread of a gateway has its own client.
+    // Use one thread, because each gateway thread has its own client. `trash_timeout` limits the
+    // wait when the cluster's trash is full.
     ClientSettings { trash_timeout: PERMIT_WAIT, threads: Some(1), ..ClientSettings::default() }
 }
 

@@ -115,10 +115,12 @@ pub(crate) fn check(request: &mut Parts, now: WallTime) -> S3Result<Framing> {
     if let Some(authorization) = text(headers, "authorization") {
         check_signed_headers(headers, signed_headers_of(authorization)?)?;
     } else if query.has("Signature") {
+        // A presigned URL with Signature Version 2.
         query.check_version_2(now)?;
         check_version_2_headers(headers)?;
         query.add_headers(&request.method, &mut request.headers)?;
     } else if is_presigned {
+        // A presigned URL with Signature Version 4.
         check_signed_headers(headers, query.signed_headers()?)?;
         query.add_headers(&request.method, &mut request.headers)?;
     }
@@ -157,6 +159,7 @@ fn check_version_2_headers(headers: &HeaderMap) -> S3Result<()> {
 /// Refuses an empty body with a wrong SHA-256, for which s3s would return status 500.
 fn check_empty_body_digest(headers: &HeaderMap) -> S3Result<()> {
     let is_empty = text(headers, "content-length").is_some_and(|length| length.parse() == Ok(0));
+    // A value of another length is not a digest, but a keyword such as `UNSIGNED-PAYLOAD`.
     let is_other_digest =
         |digest: &str| digest.len() == EMPTY_SHA256.len() && digest != EMPTY_SHA256;
     if is_empty && text(headers, CONTENT_SHA256).is_some_and(is_other_digest) {
@@ -167,6 +170,7 @@ fn check_empty_body_digest(headers: &HeaderMap) -> S3Result<()> {
 
 /// Refuses a presigned URL or a form whose expiry, in Unix time, is too far in the future.
 fn check_expiry(expiry_seconds: i64, now: WallTime) -> S3Result<()> {
+    // The latest allowed expiry is seven days from now, plus clock skew. `now` is in milliseconds.
     let expiry_max =
         (now.0 / 1000).cast_signed() + i64::from(PRESIGNED_SECONDS_MAX + CLOCK_SKEW_SECONDS_MAX);
     if expiry_seconds <= expiry_max {
@@ -235,6 +239,7 @@ fn check_signed_headers(headers: &HeaderMap, list: &str) -> S3Result<()> {
         if is_signed && !is_utf8(value) {
             return Err(s3_error!(InvalidArgument, "the signed header {name} is not UTF-8"));
         }
+        // Every `x-amz-*` header must be signed, except the one with the SHA-256 of the body.
         if !is_signed && name.starts_with("x-amz-") && name != CONTENT_SHA256 {
             return Err(s3_error!(AccessDenied, "the header {name} is not signed"));
         }
@@ -245,16 +250,19 @@ fn check_signed_headers(headers: &HeaderMap, list: &str) -> S3Result<()> {
 
 /// Returns whether a body that is not a form is plain or `aws-chunked`.
 fn framing(headers: &HeaderMap, is_signed_in_header: bool) -> S3Result<Framing> {
-    let payload =
-        text(headers, CONTENT_SHA256).and_then(|payload| payload.strip_prefix("STREAMING-"));
-    if payload.is_none()
+    // Three headers can indicate a chunked body. Without any of them, it is plain.
+    let streaming_mode = text(headers, CONTENT_SHA256)
+        .and_then(|streaming_mode| streaming_mode.strip_prefix("STREAMING-"));
+    if streaming_mode.is_none()
         && !headers.contains_key(DECODED_LENGTH)
         && !headers.contains_key("x-amz-trailer")
     {
         return Ok(Framing::Plain);
     }
 
-    if payload.is_none() || !is_signed_in_header {
+    // s3s decodes chunks only in a streaming request that is signed in its header. Refuse the
+    // others, whose chunk framing would be stored as data.
+    if streaming_mode.is_none() || !is_signed_in_header {
         return Err(s3_error!(
             NotImplemented,
             "aws-chunked needs a STREAMING payload and the header Authorization"
@@ -264,7 +272,7 @@ fn framing(headers: &HeaderMap, is_signed_in_header: bool) -> S3Result<Framing> 
     let length = text(headers, DECODED_LENGTH).and_then(|length| length.parse().ok());
     let length = length
         .ok_or_else(|| s3_error!(MissingContentLength, "the header {DECODED_LENGTH} is missing"))?;
-    Ok(Framing::Chunked { is_signed: payload != Some("UNSIGNED-PAYLOAD-TRAILER"), length })
+    Ok(Framing::Chunked { is_signed: streaming_mode != Some("UNSIGNED-PAYLOAD-TRAILER"), length })
 }
 
 /// The parameters of a URL, decoded as s3s decodes them.
@@ -297,8 +305,9 @@ impl Query {
     /// meaning by adding unsigned ones.
     fn check_version_2(&self, now: WallTime) -> S3Result<()> {
         for (name, value) in &self.0 {
-            // Version 2 signs decoded values. So the signature would stay valid if a signed
-            // parameter were hidden in the previous value, behind an encoded `&`.
+            // Refuse a value such as `a%26acl`. Version 2 signs the decoded query, so an attacker
+            // could otherwise hide a signed parameter inside the previous value without breaking
+            // the signature.
             if value.split('&').skip(1).any(is_signed_by_version_2) {
                 return Err(malformed_query("a value has another parameter in it"));
             }

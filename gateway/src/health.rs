@@ -30,7 +30,7 @@ struct Probe {
 impl HealthCheck {
     /// Returns the response to a health check, or `None` for any other request.
     pub(crate) async fn respond(&self, server: &Server, request: &Parts) -> Option<HttpResponse> {
-        let check = request
+        let path_suffix = request
             .uri
             .path()
             .strip_prefix("/_health")
@@ -42,7 +42,8 @@ impl HealthCheck {
             return None;
         }
 
-        if check == "/live" || self.has_leader(server).await {
+        // `/_health/live` always succeeds, whereas `/_health` also needs a metadata leader.
+        if path_suffix == "/live" || self.has_leader(server).await {
             Some(plain(StatusCode::OK, "ok\n".to_owned()))
         } else {
             Some(plain(StatusCode::SERVICE_UNAVAILABLE, "no metadata leader\n".to_owned()))

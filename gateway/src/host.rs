@@ -105,6 +105,8 @@ impl Domains {
             addressing => return Ok(addressing),
         };
 
+        // The host is under none of the configured domains. If the certificate names it exactly, it
+        // is the gateway itself, so the bucket is in the path.
         let certificate_names = tls.map(TlsCertificate::names).unwrap_or_default();
         if certificate_names.contains(&name) {
             Ok(Addressing::Path)
@@ -150,6 +152,7 @@ impl Addressing {
     /// path. Other users' buckets do not count: otherwise any user could lock out all others by
     /// naming a bucket after the gateway.
     pub(crate) async fn check(&self, context: &Context) -> S3Result<()> {
+        // Only a signed request to an unknown host needs this check.
         let (Addressing::Unknown(name), Some(user)) = (self, context.user()) else { return Ok(()) };
 
         // Try each dot as the end of the bucket name, which can contain dots itself.
@@ -173,6 +176,7 @@ impl Addressing {
 }
 
 impl S3Host for Domains {
+    /// Tells the s3s library which bucket, if any, a `Host` header names.
     fn parse_host_header<'a>(&'a self, host: &'a str) -> S3Result<VirtualHost<'a>> {
         let virtual_host = VirtualHost::new(host);
         match self.addressing(host).bucket() {
@@ -198,10 +202,12 @@ mod tests {
             Addressing::Host("photos".to_owned())
         );
 
+        // With a bare domain, an IP address or no host, the bucket is in the path.
         for host in ["s3.example.com:9000", "example.com", "10.0.0.1", "[::1]:9000", "[::1]", ""] {
             assert_eq!(domains.addressing(host), Addressing::Path, "{host}");
         }
 
+        // These hosts are under neither domain.
         for host in ["notexample.com", "gateway-1", "photos.10.0.0.1"] {
             assert_eq!(domains.addressing(host), Addressing::Unknown(host.to_owned()));
         }

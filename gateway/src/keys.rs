@@ -52,8 +52,11 @@ impl KeyCache {
             return Some(key);
         }
 
-        // Update the time first, so that other callers keep using the entry during the refresh.
+        // Reinsert the old key to reset `requested_at`, so that concurrent callers do not refresh
+        // it too.
         self.insert(id, key);
+
+        // `request` evicts a key that no longer exists. After any other error, it is still cached.
         self.request(client, id).await.ok().or_else(|| self.cached_key(id))
     }
 
@@ -61,6 +64,7 @@ impl KeyCache {
         self.keys.get(id).map(|entry| entry.key)
     }
 
+    /// Caches an access key, and restarts its refresh period.
     fn insert(&self, id: &AccessKeyId, key: Arc<AccessKey>) {
         self.keys.insert(id.clone(), CachedKey { key, requested_at: Instant::now() });
     }
@@ -88,7 +92,8 @@ impl KeyCache {
 
         let result = self.request(client, id).await;
         if !result.as_ref().is_ok_and(|key| is_new(key)) {
-            // Keep the permit for a moment, to limit the rate of useless fetches.
+            // The fetch failed or returned the same key. Hold the permit a little longer, so that
+            // requests with bad credentials cannot flood the leader.
             sleep(KEY_FETCH_PAUSE).await;
         }
         result
@@ -104,6 +109,7 @@ impl KeyCache {
             Err(error) if *error.code() == S3ErrorCode::InvalidAccessKeyId => {
                 drop(self.keys.remove(id))
             }
+            // The error says nothing about the key, so keep any cached entry.
             Err(_) => {}
         }
         result

@@ -53,6 +53,7 @@ impl GatewayMemory {
         let chunk_bytes = size.min(chunk_bytes);
         let mut permit = self.0.take(user, pages(chunk_bytes)).await?;
 
+        // `grow` does not wait, and returns how many further chunks it could reserve.
         let chunks_max = size.div_ceil(chunk_bytes).min(TRANSFER_CHUNKS_MAX) as u32;
         let extra_chunks = permit.grow(pages(chunk_bytes), chunks_max - 1);
         Ok(TransferPermit {

@@ -89,6 +89,7 @@ fn register_supervision(registry: &mut Registry, actors: &[ActorInfo], request_p
     );
 }
 
+/// Registers the gateway's metrics for requests, traffic, connections, memory and key fetches.
 fn register_s3(registry: &mut Registry, gateway: &Gateway) {
     let metrics = &gateway.metrics;
     let gauge = |value: u64| ConstGauge::new(value as i64);

@@ -62,7 +62,10 @@ impl Pool {
         share
     }
 
-    /// Takes units, capped at the user's share. Fails with `SlowDown` after [`PERMIT_WAIT`].
+    /// Waits for `units` from both the user's share and the whole pool.
+    ///
+    /// A larger request is reduced to the size of the share. Fails with `SlowDown` after
+    /// [`PERMIT_WAIT`].
     pub(crate) async fn take(&self, user: Option<&str>, units: u32) -> S3Result<PoolPermit> {
         let share = self.share(user);
         let units = units.min(self.share_units(user));
@@ -94,7 +97,7 @@ impl PoolPermit {
         let share = Arc::clone(self.of_share.semaphore());
         let pool = Arc::clone(self.of_pool.semaphore());
 
-        // Take at most a quarter of the free units, so that later requests still get their minimum.
+        // Take at most a quarter of the free units, to leave enough for later requests to start.
         let free_units = share.available_permits().min(pool.available_permits());
         let spare_units = u32::try_from(free_units / 4).unwrap_or(u32::MAX);
         let steps = steps_max.min(spare_units / step_units.max(1));
@@ -112,6 +115,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_user_gets_half_and_leaves_the_rest_to_others() {
+        // A request for 1000 of the pool's 100 units is reduced to the user's share of 50.
         let pool = Pool::new(100);
         let greedy = pool.take(Some("greedy"), 1000).await.unwrap();
         assert_eq!(pool.used(), 50);
@@ -128,6 +132,8 @@ mod tests {
 
         // Now 60 units are used. Growing may take a quarter of the other 40, so only 2 of the 8
         // requested steps of 4 units fit.
-        assert_eq!((late.grow(4, 8), pool.used()), (2, 68));
+        let step_units = 4;
+        let steps_max = 8;
+        assert_eq!((late.grow(step_units, steps_max), pool.used()), (2, 68));
     }
 }

@@ -69,7 +69,8 @@ impl Server {
     ///
     /// It then closes the listener, and waits up to a minute for running requests.
     pub async fn serve(self: Arc<Self>, listener: TcpListener, stop: impl Future) {
-        // Each connection holds a receiver, so `closed` completes when all connections have closed.
+        // `stopping` tells the connections to shut down. Each holds a receiver, so
+        // `stopping.closed()` completes when the last connection has ended.
         let stopping = watch::Sender::new(false);
         tokio::select! {
             _ = stop => {}

@@ -89,6 +89,7 @@ impl Benchmark {
 
         let client = connect()?;
         let bench = Bench::new(world, client.clone(), plan);
+        // With `--floor`, also measure the parts of an operation, such as hashing, in isolation.
         let floor = self.floor.as_deref();
         let parts =
             floor.map(|directory| PartsBench::new(world, directory, self.duration)).transpose()?;
@@ -174,6 +175,7 @@ async fn measure(
 
             report.memory_peaks = after.memory_peaks();
             let result = TaskResult::new(*task, measurement, after.since(&before));
+            // Discard the warm-up. Round 1 creates each task's result, and later rounds add to it.
             match round {
                 0 => {}
                 1 => report.results.push(result),

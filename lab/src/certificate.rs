@@ -78,6 +78,7 @@ impl CertificateDirectory {
         self.write_authority(Authority::create_root(world))
     }
 
+    /// Saves a newly created authority as `ca.pem` and `ca.key`. Fails if either file exists.
     fn write_authority(
         &self,
         authority: Result<Authority, AuthorityError>,
@@ -103,6 +104,7 @@ impl CertificateDirectory {
         }
 
         Authority::from_pem(&read(&files.certificate)?, &read(&files.key)?).map_err(|cause| {
+            // Blame the key file if the key does not match the certificate.
             let path = if matches!(cause, AuthorityError::NotItsKey) {
                 files.key
             } else {
@@ -162,6 +164,7 @@ impl CertificateDirectory {
             if !is_root_of(&authority, &pem) {
                 continue;
             }
+            // Skip certificates without a role, such as the authority's own.
             let Ok(CertificateSummary { role: Some(role), name, .. }) = describe(&pem) else {
                 continue;
             };
@@ -354,6 +357,7 @@ mod tests {
         let world = World::production("test");
         let own = tempfile::tempdir().unwrap();
         let other = tempfile::tempdir().unwrap();
+        // `complete` gives each directory its own CA and a `client.pem`.
         for directory in [&own, &other] {
             CertificateDirectory::new(directory.path(), Notes(|_| ()))
                 .complete(&world, [])
@@ -388,12 +392,14 @@ mod tests {
         let at =
             |now| World { wall_clock: std::sync::Arc::new(StoppedClock(now)), ..world.clone() };
 
+        // One second before the CA expires, a renewal for 365 days succeeds with a warning.
         let just_before_expiry = WallTime(ca_expiry.0 - 1000);
         directory.renew(&at(just_before_expiry), 365).unwrap();
         let warning = authority_warning(ca_expiry, just_before_expiry).unwrap();
         assert!(warning.contains("of the authority is valid only until"), "{warning}");
         assert_eq!(authority_warning(ca_expiry, world.wall_clock.now()), None);
 
+        // Once the CA has expired, both renewing and issuing fail.
         assert!(
             directory
                 .renew(&at(ca_expiry), 365)
@@ -425,6 +431,7 @@ mod tests {
         }
         assert_eq!(directory.path.metadata().unwrap().permissions().mode() & 0o777, 0o700);
 
+        // A key is refused once its group can read it.
         let files = directory.files("metadata-1");
         let load =
             || Identity::load(&directory.files("ca").certificate, &files.certificate, &files.key);
@@ -452,6 +459,7 @@ mod tests {
         let duplicate = directory.issue(&world, Role::Client, "me", 365).unwrap_err();
         assert_eq!(duplicate.kind, FailureKind::AlreadyExists);
 
+        // A name must not be a path, and a node's name must be a number.
         assert!(directory.issue(&world, Role::Client, "../me", 365).is_err());
         assert!(directory.issue(&world, Role::Storage, "one", 365).is_err());
     }

@@ -130,6 +130,8 @@ impl Chaos {
             () = interrupt.received() => return Err(Failure::interrupted()),
         }
 
+        // Without a chosen node, run a tour of all kinds of faults. Undo the faults even after an
+        // error or an interruption.
         let faults = async {
             let series = async {
                 match self.node {

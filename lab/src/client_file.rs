@@ -120,7 +120,7 @@ impl PreparedClientFile {
 
     /// Writes the client file with mode 0600.
     ///
-    /// Archives the certificate, but not the key, in the authority's directory.
+    /// Also keeps a copy of the certificate in the authority's directory, for later revocation.
     pub fn write(self) -> Result<IssuedClientFile, Failure> {
         let PreparedClientFile { file, directory } = self;
         let summary = directory

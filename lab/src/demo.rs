@@ -74,11 +74,14 @@ struct DemoDirectory {
 }
 
 impl DemoDirectory {
+    /// Creates the directory. With `keep`, the directory and its cluster outlive this process.
     fn create(world: &World, keep: bool, program: Program) -> Result<DemoDirectory, Failure> {
         let path = std::env::temp_dir().join(format!("dfs-demo-{:016x}", world.entropy.number()));
         let result = DirBuilder::new().mode(0o700).create(&path);
         result.map_err(|cause| Failure::local_file("create directory", &path, &cause))?;
-        let launcher = Launcher::new(world, &path.join("cluster"), !keep, program)?;
+
+        let end_with_parent = !keep;
+        let launcher = Launcher::new(world, &path.join("cluster"), end_with_parent, program)?;
         Ok(DemoDirectory { path, launcher, keep })
     }
 }
@@ -128,6 +131,7 @@ async fn play(
         journal.add("kill", format!("{name}, {role}"), start);
     }
 
+    // The status request waits until a new leader is elected.
     let start = Instant::now();
     let leader = NodeName::metadata(client.admin().status().await?.leader.node);
     journal.add("elect", format!("{leader} is the new leader"), start);
@@ -154,6 +158,7 @@ async fn overwrite_and_restore(
     journal: &mut Journal,
 ) -> Result<(), Failure> {
     let start = Instant::now();
+    // `DEGRADED` names the directory that contains the file.
     let snapshots = client.snapshots(FileName::new(DEGRADED).ok());
     let snapshot = snapshots.create("intact").await?;
     journal.add("snapshot", format!("{DEGRADED}/{SNAPSHOTS_DIRECTORY}/{}", snapshot.name), start);
@@ -169,7 +174,8 @@ async fn overwrite_and_restore(
 
     let start = Instant::now();
     let request = RollbackRequest { snapshot: snapshot.name, part: None, to: None };
-    let rollback = snapshots.roll_back(&request, &|| ()).await?;
+    let ignore_progress = || ();
+    let rollback = snapshots.roll_back(&request, &ignore_progress).await?;
     let files = rollback.files;
     rollback.check()?;
     journal.add("restore", format!("{} from the snapshot", count(files, "file", "files")), start);
@@ -178,7 +184,7 @@ async fn overwrite_and_restore(
 
 /// Reads a file through the gateway, and compares its SHA-256 with `expected`.
 ///
-/// First turns the file's directory into a bucket.
+/// First turns the file's existing directory, [`DEGRADED`], into a bucket (`adopts`).
 async fn get_object(
     world: &World,
     launcher: &Launcher,
@@ -264,7 +270,9 @@ async fn download(
     let progress = (journal.new_progress)("downloading", &name.to_string());
     let file = client.tree().stat(name.clone()).await?;
     let part = PartFile::create(copy, &world.entropy)?;
-    download_file(world, client, &file, part, 0, DownloadRequest::default(), &*progress).await?;
+    let offset = 0;
+    download_file(world, client, &file, part, offset, DownloadRequest::default(), &*progress)
+        .await?;
     let duration = start.elapsed();
 
     let digest = sha256(world, copy).await?;
@@ -314,9 +322,10 @@ mod tests {
     #[tokio::test]
     async fn a_demo_leaves_nothing_behind() {
         let world = World::production("test");
+        let keep = false;
         let directory = DemoDirectory::create(
             &world,
-            false,
+            keep,
             Program { build: Default::default(), notes: dfs_machine::Notes(|_| ()) },
         )
         .unwrap();

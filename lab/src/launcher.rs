@@ -53,9 +53,9 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(45);
 /// A node of a local cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalNode {
-    /// Its role and number.
+    /// The node's role and number.
     pub name: NodeName,
-    /// Its loopback address: TCP for a gateway, else UDP.
+    /// The node's loopback address: TCP for a gateway, otherwise UDP.
     pub address: SocketAddr,
     /// Process id of the node. Absent if the node is not running.
     pub pid: Option<i32>,
@@ -146,6 +146,7 @@ impl Launcher {
             None => self.create_record(new_shape?)?,
         };
 
+        // A shape is the number of nodes of each role. Save any new gateways in `cluster.toml`.
         let old_shape = record.shape;
         let shape = requested.or(record.shape)?;
         self.check_shape_change(old_shape, shape)?;
@@ -160,11 +161,15 @@ impl Launcher {
         let mut starts = Starts::new();
         let mut missing = MissingNodes::new(shape, is_new);
 
+        // Join new nodes, and start all stopped ones. `starts` collects their start times, and
+        // `missing` fails the wait once too many nodes have failed.
         hosts.enrol(&client, &mut starts).await?;
         let names: Vec<_> = shape.names().collect();
         hosts.start(&names, &mut starts).await?;
         self.wait_until_ready(&client, names, &starts, |name, failure| missing.add(name, failure))
             .await?;
+
+        // Replace the certificate-signing key if a disaster recovery lost it.
         hosts.restore_issuer().await;
 
         if is_new {
@@ -186,6 +191,7 @@ impl Launcher {
             return Ok(());
         }
 
+        // Suggest the options that match the existing cluster.
         let metadata = old.metadata();
         let storage = old.storage();
         let gateways = old.gateways();
@@ -273,6 +279,7 @@ impl Launcher {
     ///
     /// Returns `None` if the node is running or was stopped by a launcher.
     pub fn failure_of(&self, name: NodeName) -> Option<String> {
+        // A launcher removes the pid file when it stops a node, so a stale file means a crash.
         let has_failed = self.layout.pid(name).exists() && self.running(name).is_none();
         if has_failed { Some(log_file::last_message(&self.layout.log(name))) } else { None }
     }
@@ -294,6 +301,8 @@ impl Launcher {
 
         let client = self.client(ready::client_settings())?;
         self.wait_until_ready(&client, vec![name], &starts, |_, failure| Err(failure)).await?;
+
+        // Replace the certificate-signing key if a disaster recovery lost it.
         hosts.restore_issuer().await;
         Ok(())
     }
@@ -319,8 +328,9 @@ impl Launcher {
 impl Launcher {
     /// Returns a launcher for `path`: a local cluster's directory or its client file.
     pub fn find(world: &World, path: &Path, program: Program) -> Result<Launcher, Failure> {
+        let end_with_parent = false;
         if !path.is_file() {
-            return Launcher::new(world, path, false, program);
+            return Launcher::new(world, path, end_with_parent, program);
         }
 
         let path =
@@ -329,7 +339,7 @@ impl Launcher {
         // Accept only the cluster's own client file. Another file in its directory may describe a
         // different cluster.
         if layout.client() == path && layout.record().exists() {
-            return Launcher::new(world, layout.root(), false, program);
+            return Launcher::new(world, layout.root(), end_with_parent, program);
         }
 
         Err(Failure::new(

@@ -41,8 +41,8 @@ impl AddressChange {
         if self.own.is_some() {
             network::check_address(new_address)?;
             file.listen = network::listen_address(world, new_address);
-            // The listen address differs only if no local interface has the new address. Allow that
-            // only behind NAT.
+            // If no local interface has the new address, `listen_address` returns a different one.
+            // Refuse that, unless the machine is behind NAT (`is_translated`).
             if file.listen != new_address && !self.is_translated {
                 return Err(Failure::new(
                     FailureKind::Usage,
@@ -55,6 +55,8 @@ impl AddressChange {
             }
         }
 
+        // This closure updates a list of metadata node addresses. It is applied to `machine.toml`,
+        // and later to the client file.
         let ports: Vec<u16> = file.nodes.iter().map(|node| node.port).collect();
         let update_metadata_addresses = |addresses: &mut Vec<HostAddress>| {
             // Move the entries for this machine's own nodes to the new address.
@@ -81,6 +83,7 @@ impl AddressChange {
         }
         directory.write(&file)?;
 
+        // Update the client file with the privileges of the user who ran the command.
         let has_updated_client = directory.privileges.as_caller(|| {
             let Some(path) = client else { return Ok(false) };
             let is_same_cluster = ClusterFile::find(path)

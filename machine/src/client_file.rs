@@ -30,7 +30,9 @@ pub fn exists(path: &Path) -> Failure {
         .hint("choose another file with --client-file")
 }
 
-/// Writes a client file with mode 0600.
+/// Writes a user's client file, which holds the cluster's addresses and the user's credentials.
+///
+/// Only the owner can read the file, because it contains the private key.
 pub fn write(
     path: &Path,
     cluster: ClusterId,

@@ -45,6 +45,8 @@ fn describe(system: &dyn System, disk: &Path) -> Option<String> {
         return None;
     }
 
+    // Depending on the driver, the serial number is in one of several sysfs files, possibly after a
+    // binary header.
     for (attribute, header_bytes) in SERIALS {
         let Ok(bytes) = system.read(&disk.join(attribute)) else { continue };
         let serial: String = bytes
@@ -67,6 +69,7 @@ mod tests {
 
     #[test]
     fn a_disk_is_named_with_its_serial_number_if_it_has_one() {
+        // Imitate the disk's sysfs directory. At first it does not exist.
         let root = tempfile::tempdir().unwrap();
         let disk = root.path().join("sdb");
         assert_eq!(describe(&Linux, &disk), None);

@@ -246,6 +246,7 @@ impl MachineDirectory {
         earlier_file: &MachineFile,
         change: impl Fn(&mut MachineFile),
     ) -> Result<(), Failure> {
+        // Returns the changed file, or `None` if nothing changed.
         let apply_change = |old: MachineFile| {
             let mut new = old.clone();
             change(&mut new);
@@ -256,6 +257,8 @@ impl MachineDirectory {
             return Ok(());
         }
 
+        // Apply the change again under the lock, because another command may have edited the file
+        // meanwhile.
         let (_lock, file) = self.lock_and_read(earlier_file).await?;
         match apply_change(file) {
             Some(new_file) => self.write(&new_file),
@@ -265,6 +268,8 @@ impl MachineDirectory {
 
     /// Deletes the settings and keys of a machine that left its cluster. Keeps the nodes' data.
     pub fn forget(&self, file: &MachineFile) -> Result<(), Failure> {
+        // Remove `machine.toml` first: without it, the machine is in no cluster, even if this is
+        // interrupted.
         self.remove(FILE)?;
 
         for name in self.mirror_files()? {
@@ -301,7 +306,8 @@ impl MachineDirectory {
         }
     }
 
-    /// Removes the key, the certificate and all other files with this name.
+    /// Removes a node's or host's files from the machine directory: `NAME.key`, `NAME.pem` and so
+    /// on.
     pub fn remove_identity(&self, name: impl Display) -> Result<(), Failure> {
         // Remove the lock file last: until the key is gone, only the lock keeps the node from
         // starting.
@@ -373,8 +379,8 @@ impl MachineDirectory {
         let mut text = file.settings_of(node).to_string();
         let mut sources = Sources::default();
 
-        // A node of a local cluster has its own settings file, which replaces the settings in
-        // `machine.toml`.
+        // A node of a local test cluster has a home directory with its own settings file. Use that
+        // file instead of `machine.toml`.
         if let Some(home) = self.home_of(node) {
             path = self.system.resolve(&home).unwrap_or(home).join(local::SETTINGS);
             text = read_text(&*self.system, &path)?.unwrap_or_default();

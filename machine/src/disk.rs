@@ -107,6 +107,7 @@ impl NewDirectory {
                 Err(cause) if cause.kind() == ErrorKind::NotFound => Vec::new(),
                 names => names.map_err(|cause| Failure::local_file("read", path, &cause))?,
             };
+            // Entries such as `lost+found` (`IGNORED`) do not count as data.
             let Some(entry) =
                 names.iter().find(|name| IGNORED.iter().all(|ignored_name| name != ignored_name))
             else {
@@ -161,6 +162,8 @@ impl NewDirectory {
                 .map(|file_system| file_system.disks)
                 .unwrap_or_default()
         };
+
+        // Pair each other directory with a flag that says whether it is new.
         let new_directories = new_directories.iter().map(|other| (&other.path, true));
 
         for (other, is_new) in
@@ -172,8 +175,8 @@ impl NewDirectory {
                     .hint("give each disk once"));
             }
 
-            // Ignore an existing node's directory if it has no label: it is only the mount point of
-            // a missing disk.
+            // An existing node's directory counts only if it has the node's label file. Otherwise
+            // its disk is not mounted, and the path leads to the disk that holds the mount point.
             let is_in_use = || is_new || label::exists(&*self.system, other);
             let shares_disk = || !disks_of(&self.path).is_disjoint(&disks_of(other));
             if !same_disk && shares_disk() && is_in_use() {

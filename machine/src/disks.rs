@@ -104,8 +104,8 @@ pub async fn list(
     file: &MachineFile,
     client: &Client,
 ) -> (Vec<DiskReport>, Option<Failure>) {
-    // Probe the disks here too: the cluster learns only after many seconds that a disk hangs, and
-    // only if its node uses it.
+    // Test each disk directly. The cluster's view can be stale: it notices a hanging disk only
+    // after many seconds, and only while the disk is in use.
     let probe_disk = async |node| {
         Some(probe::test(&directory.data_of(node)?, Some(file.label_of(node)), DISK_TIMEOUT).await)
     };
@@ -207,8 +207,10 @@ pub async fn remove(
     // Refuse to run on a cloned machine, which would remove the original machine's node.
     original::check(file, node, &client.admin().nodes().await?)?;
 
+    // Drain the node, and remove it from the cluster.
     let retirement = retire(world, directory, client, &[node]).await?;
 
+    // Remove the node from `machine.toml`, which makes the service stop its process.
     let (_lock, mut file) = directory.lock_and_read(file).await?;
     let removed_nodes: Vec<_> =
         file.nodes.extract_if(.., |entry| entry.name == node.name).collect();

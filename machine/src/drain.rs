@@ -56,7 +56,8 @@ pub async fn follow_drain(client: &Client, node: NodeName, notes: Notes) -> Resu
         if progress.is_done() {
             return Ok(());
         }
-        // The drain cannot finish if a file needs more replicas than there are remaining nodes.
+        // `oversized` lists the files that need more replicas than there are remaining nodes. With
+        // any such file, the drain cannot finish.
         if !progress.oversized.is_empty() {
             return Err(too_many_copies(notes, node, &progress));
         }
@@ -74,8 +75,8 @@ pub async fn follow_drain(client: &Client, node: NodeName, notes: Notes) -> Resu
         };
 
         if line != last_line {
-            // Estimate the remaining time from the average rate. It is not finite until some bytes
-            // have moved.
+            // Estimate the remaining time from the average rate so far. Until some bytes have
+            // moved, this divides by zero, and the line is printed without an estimate.
             let seconds =
                 start.elapsed().as_secs_f64() * bytes as f64 / (peak_bytes - bytes) as f64;
             match Duration::try_from_secs_f64(seconds) {
@@ -87,6 +88,7 @@ pub async fn follow_drain(client: &Client, node: NodeName, notes: Notes) -> Resu
             last_line = line;
         }
 
+        // Counting the chunks loads the leader, so pause for longer after a slow count.
         sleep(COUNT_INTERVAL.max(count_start.elapsed() * PAUSE_FACTOR)).await;
     }
 }
@@ -104,9 +106,11 @@ async fn wait_reason(
         // No chunk is being copied, so report the first reason for which repair is waiting.
         Ok(Some(reason))
     } else if progress.node.health == Health::Dead && progress.left.unavailable > 0 {
+        // The draining node is dead, and some of its chunks have no other replica to copy from.
         Ok(Some(WaitReason::NoCopyLeft))
     } else if !repair.listened {
-        // A new leader is still collecting heartbeats to learn which nodes are dead.
+        // `listened` is false while a new leader is still collecting heartbeats to learn which
+        // nodes are dead.
         Ok(Some(WaitReason::Listening))
     } else {
         Ok(None)
@@ -139,6 +143,8 @@ fn too_many_copies(notes: Notes, node: NodeName, progress: &DrainProgress) -> Fa
     }
 
     let remaining_nodes = progress.staying;
+    // The operator can lower the replica count of a committed (`Named`) file, but must wait for an
+    // upload.
     let alternative = if progress.oversized.iter().any(|file| file.kind == FileKind::Named) {
         format!(
             "run `dfs-cli replication --name NAME --copies {remaining_nodes}` for each file that \

@@ -101,7 +101,8 @@ impl HostOptions {
 
     /// Fails if an option differs from the value with which the machine joined.
     pub fn check_same(&self, file: &MachineFile) -> Result<(), Failure> {
-        // If the name was taken, the cluster shortened it and appended the host's id.
+        // If the requested name was taken when the machine joined, the cluster cut it to 40
+        // characters and appended the host's id. Accept that form too.
         let is_own_name =
             |name: &str| file.name == name || file.name == format!("{name:.40}-{}", file.id);
         let options = [
@@ -276,9 +277,11 @@ impl<'d> Enrolment<'d> {
     ) -> Result<(), Failure> {
         self.check_free(world)?;
 
-        // Skip the format check for a gateway: it is only a client, and clients of the previous
-        // release keep working.
+        // Check the format level if a metadata or storage node is added; only those have UDP ports.
+        // A gateway is just a client, and works even with the previous release.
         if !self.udp_ports().is_empty() {
+            // A probe without addresses tests nothing, but its reply has the cluster's format
+            // level.
             let level = client.joining().probe(Vec::new()).await?.level;
             let unsupported_level = |error| {
                 Failure::new(
@@ -338,8 +341,8 @@ impl<'d> Enrolment<'d> {
         name: String,
         generated_names: &mut Vec<String>,
     ) -> Result<OwnKey, Failure> {
-        // Do not reuse a key that already belongs to a node. An earlier command may have exited
-        // just before it deleted the pending copy.
+        // Reuse a key that an interrupted command stored, unless a node already has it. That
+        // happens if the command added the node, but exited before deleting the temporary key file.
         let is_used = |key| {
             self.file.nodes.iter().any(|node| {
                 self.directory.key(node.name).is_ok_and(|node_key| node_key == Some(key))
@@ -355,7 +358,9 @@ impl<'d> Enrolment<'d> {
         Ok(key)
     }
 
-    /// Returns the names under which the keys of the new nodes are stored.
+    /// Returns the temporary key file names of the new nodes, such as `joining-storage-1`.
+    ///
+    /// The nodes have no ids yet, so they are numbered within each role.
     fn pending_names(&self) -> Vec<String> {
         let mut names = Vec::new();
         for (index, node) in self.nodes.iter().enumerate() {
@@ -390,6 +395,7 @@ impl<'d> Enrolment<'d> {
                 // ones.
                 Err(ClientError::Refused(refusal)) if may_retry && is_obsolete_key(&refusal) => {
                     may_retry = false;
+                    // A machine that has already joined keeps its host key.
                     if is_new_machine {
                         self.directory.remove_identity(HOST)?;
                     }
@@ -481,6 +487,7 @@ mod tests {
 
     #[test]
     fn disks_are_refused_if_the_ports_run_out() {
+        // `ports(port, count)` asks for `count` free ports above the machine's base `port`.
         let ports = |port, count| free_ports(&MachineFile { port, ..example() }, count).ok();
 
         assert_eq!(ports(u16::MAX - 1, 1), Some(vec![u16::MAX]));
@@ -490,6 +497,9 @@ mod tests {
 
     #[test]
     fn a_name_matches_only_itself_or_its_numbered_form() {
+        // Tests whether `--name option` is accepted on a machine that joined as `name`, with the
+        // host id 7. The cluster makes a duplicate name unique by cutting it to 40 characters and
+        // appending that id.
         let is_same = |option: &str, name: &str| {
             let options = HostOptions { name: Some(option.to_owned()), ..HostOptions::default() };
             options.check_same(&MachineFile { id: 7, name: name.to_owned(), ..example() }).is_ok()

@@ -161,6 +161,7 @@ impl MachineFile {
             set("advertise", self.address_of(node).to_string());
         }
 
+        // Add the operator's settings for this role last, so that they override the values above.
         let role_settings = match node.name.role {
             Role::Metadata => &self.settings.metadata,
             Role::Storage => {

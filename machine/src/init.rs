@@ -55,6 +55,8 @@ impl Founding {
         directory: &MachineDirectory,
     ) -> Result<(MachineFile, Identity), Failure> {
         let _lock = directory.lock().await?;
+        // The recovery key (`root`) is the cluster's root certificate authority. After an
+        // interrupted `init`, reuse the key from that attempt.
         let interrupted_root = check_no_cluster(directory)?;
         let root = directory
             .privileges
@@ -73,8 +75,8 @@ impl Founding {
         // which a repeated `init` recognises this attempt's files.
         local_file::replace(&directory.path(INITIALISING), &root.root(), 0o644)?;
         if let Err(failure) = directory.privileges.as_caller(|| root.write(&self.recovery_key)) {
-            // Remove the `initialising` marker file, unless an earlier interrupted `init` left it.
-            // The next attempt then needs it to recognise that run's files.
+            // Undo the marker file if this attempt created it. Keep the marker of an earlier,
+            // interrupted `init`, because a retry needs it to recognise that attempt's files.
             if interrupted_root.is_none() {
                 let _ = directory.remove(INITIALISING);
             }
@@ -118,8 +120,9 @@ impl Founding {
 
     /// Checks that `init` would not overwrite another cluster's recovery key or client file.
     ///
-    /// Returns a new root key, or the key of the interrupted `init` whose certificate is
-    /// `interrupted_root`.
+    /// Returns the recovery key to use. `interrupted_root` is the root certificate of an
+    /// interrupted `init`, if any: that attempt's key is reused, and its client file may be
+    /// overwritten.
     fn check_files(
         &self,
         world: &World,
@@ -128,7 +131,7 @@ impl Founding {
         let is_own_key = |path: &Path| {
             RecoveryKey::read(path).is_ok_and(|key| Some(&key.root()[..]) == interrupted_root)
         };
-        let root = match self.recovery_key.symlink_metadata() {
+        let recovery_key = match self.recovery_key.symlink_metadata() {
             Err(_) => RecoveryKey::generate(world)?,
             Ok(_) if is_own_key(&self.recovery_key) => RecoveryKey::read(&self.recovery_key)?,
             Ok(_) => {
@@ -150,7 +153,7 @@ impl Founding {
         if path.symlink_metadata().is_ok() && !is_from_interrupted_init {
             return Err(crate::client_file::exists(path));
         }
-        Ok(root)
+        Ok(recovery_key)
     }
 }
 
@@ -169,6 +172,8 @@ pub async fn found_local(
     let _lock = directory.lock().await?;
     check_no_cluster(directory)?;
 
+    // Plan the nodes. The cluster id 0 and the empty list of metadata addresses are placeholders
+    // until the cluster exists.
     let mut enrolment =
         Enrolment::new(directory, host.describe(world, ClusterId(0), Vec::new(), None).await?);
     enrolment.add_local(nodes);
@@ -183,6 +188,8 @@ pub async fn found_local(
 ///
 /// After an interrupted `init`, returns the root certificate that identifies its files.
 fn check_no_cluster(directory: &MachineDirectory) -> Result<Option<Vec<u8>>, Failure> {
+    // Only an unfinished `init` leaves the `INITIALISING` marker. Without it, `machine.toml` or the
+    // first metadata node's data shows that a cluster exists.
     let interrupted_root = std::fs::read(directory.path(INITIALISING)).ok();
     if interrupted_root.is_none()
         && (directory.find()?.is_some() || directory.path(FIRST.to_string()).exists())
@@ -217,8 +224,9 @@ async fn create_cluster(
             .map_err(|cause| Failure::local_file("remove", &data, &cause))?;
     }
 
-    // The cluster has no issuer yet, so sign the node's first certificate with the root key. Also
-    // store the node's key as pending, so that the enrolment registers the same key.
+    // The cluster cannot issue certificates yet, so sign the first node's certificate with the
+    // recovery key (`root`). Also store the node's key under its temporary name, so that the join
+    // below reuses it.
     let node_key = OwnKey::generate(world);
     directory.remove_identity(HOST)?;
     directory.write_key(Enrolment::pending_name(Role::Metadata, 0), node_key)?;
@@ -242,6 +250,8 @@ async fn create_cluster(
                 .await
                 .map_err(|error| Failure::new(FailureKind::Other, error))?;
 
+            // Give the cluster an intermediate certificate authority, the issuer, so that it can
+            // sign certificates.
             let admin = Client::new(world, admin, vec![address], ClientSettings::default())?;
             admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await.map_err(
                 |error| {

@@ -79,6 +79,8 @@ impl Joining {
             }
 
             self.host.check_same(file)?;
+
+            // Stop here if the machine already has all the requested nodes.
             if self
                 .plan(Enrolment::new(directory, file.clone()), &invitation.role, directory)?
                 .is_empty()
@@ -100,6 +102,7 @@ impl Joining {
             ),
         };
 
+        // A machine runs at most one metadata node, except in a local test cluster.
         let has_metadata = file.nodes_of(Role::Metadata).next().is_some();
         if !is_new
             && has_metadata
@@ -129,6 +132,7 @@ impl Joining {
     ) -> Result<Enrolment<'d>, Failure> {
         let lacks = |role| enrolment.file.nodes_of(role).next().is_none();
         match role {
+            // A local test cluster lists its nodes explicitly, whatever the invitation's role.
             _ if !self.local.is_empty() => enrolment.add_local(&self.local),
             InvitedRole::Metadata if lacks(Role::Metadata) => {
                 enrolment.add(Role::Metadata, enrolment.file.port)
@@ -138,6 +142,7 @@ impl Joining {
                 enrolment.file.settings.gateway.extend(settings);
                 enrolment.add(Role::Gateway, port);
             }
+            // Storage nodes are added below, one for each disk.
             _ => {}
         }
 
@@ -177,6 +182,8 @@ pub async fn join_user(
     };
     client.close().await;
 
+    // Write the client file, with the user's new certificate, the invitation's host names and the
+    // metadata nodes' current addresses.
     let (_, chain) = reply.certificates.swap_remove(0);
     let identity = Identity::from_parts(&invitation.root, chain, key).map_err(ClientError::from)?;
     let host_names = invitation
@@ -188,6 +195,8 @@ pub async fn join_user(
         host_names.chain(reply.members.iter().map(|member| member.address.into())).collect();
     crate::client_file::write(path, reply.cluster, addresses, &identity, key)?;
 
+    // If this machine is in the cluster, tie the key to it, so that removing the machine revokes
+    // the key.
     if host_in(machine, reply.cluster).is_some() {
         let user_client = Client::from_file(world, path, ClientSettings::default())?;
         crate::client_file::record_host(&user_client, machine, reply.cluster, notes).await;
@@ -214,7 +223,8 @@ async fn join_with_new_key(
     // A user joins without a host name and without nodes.
     let reply = client.joining().join(key, "", &[]).await;
 
-    // Delete the key only if the cluster definitely never accepted it.
+    // Delete a freshly generated key that the cluster refused. In any other case, this or an
+    // earlier attempt may have registered the key, so keep it for a retry.
     if stored_key.is_none() && matches!(reply, Err(ClientError::Refused(Refusal::Join(_)))) {
         drop(std::fs::remove_file(key_path));
     }
@@ -234,6 +244,7 @@ impl GatewayOptions {
             .hint("give it --tls-certificate and --tls-key, or accept that with --allow-http"));
         }
 
+        // Bind the port briefly, to check that it is free.
         std::net::TcpListener::bind(listen).map_err(|cause| {
             Failure::new(FailureKind::Other, format_args!("cannot listen on {listen}: {cause}"))
                 .hint("choose another --s3-listen")
@@ -335,7 +346,8 @@ fn explain_connect_error(error: ClientError, invitation: &Invitation) -> Failure
     let addresses =
         invitation.addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
 
-    // Suspect a wrong address only if all of the invitation's addresses look wrong from here.
+    // Warn about a wrong address only if every address in the invitation looks suspicious.
+    // Collecting into an `Option` gives `None` as soon as one does not.
     let address_warnings = invitation.addresses.iter().map(|address| match address {
         HostAddress::Ip(peer) => crate::network::suspicious_address_reason(peer.ip()),
         HostAddress::Name { .. } => None,

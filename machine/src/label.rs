@@ -37,8 +37,8 @@ pub struct DiskLabel {
 impl DiskLabel {
     /// Reads the label file that says which node owns a data directory.
     ///
-    /// The file is named `NEW` until the cluster accepts the disk, and `NODE` afterwards. A damaged
-    /// file counts as absent.
+    /// The file is named `NEW` until the cluster accepts the disk, and `NODE` (the constant
+    /// `SETTLED`) afterwards. A damaged file counts as absent.
     pub fn read(system: &dyn System, directory: &Path) -> io::Result<Option<DiskLabel>> {
         // Read `NEW` first, so that a concurrent rename to `NODE` cannot make both reads miss the
         // label.
@@ -58,7 +58,7 @@ impl DiskLabel {
         self.write(system, &directory.join(NEW))
     }
 
-    /// Writes this label to the directory's `NODE` file, which marks the directory as in use.
+    /// Writes this label under its final file name, `SETTLED`, which marks the directory as in use.
     ///
     /// A metadata recovery calls this after it has filled the directory with data.
     pub fn write_settled(self, system: &dyn System, directory: &Path) -> Result<(), Failure> {
@@ -90,17 +90,21 @@ fn read_file(system: &dyn System, path: &Path) -> io::Result<Option<DiskLabel>> 
     Ok(system.find(path)?.and_then(parse))
 }
 
-/// Returns true if the directory has a label file, either `NEW` or `NODE`.
+/// Returns true if the directory has a label file, under its initial or its final name.
 pub fn exists(system: &dyn System, directory: &Path) -> bool {
     [NEW, SETTLED].iter().any(|name| system.has(&directory.join(name)))
 }
 
 /// Returns true if a cluster has accepted the node of this directory.
+///
+/// The label file gets its final name, `SETTLED`, at that point.
 pub fn is_settled(system: &dyn System, directory: &Path) -> io::Result<bool> {
     system.exists(&directory.join(SETTLED))
 }
 
-/// Renames the label from `NEW` to `NODE`, so that the node can no longer start without data.
+/// Gives a data directory's label file its final name, once the cluster has accepted the disk.
+///
+/// From then on, the node refuses to start if its data is missing.
 pub fn settle(system: &dyn System, directory: &Path) -> io::Result<()> {
     system.rename(&directory.join(NEW), &directory.join(SETTLED))
 }

@@ -34,6 +34,7 @@ pub async fn last_gateways(
     file: &MachineFile,
 ) -> Vec<NodeName> {
     let own_gateways: Vec<_> = file.nodes_of(Role::Gateway).map(|node| node.name).collect();
+    // If the cluster cannot be asked, assume that no other gateway runs.
     let Ok(client) = directory.client(world, file) else { return own_gateways };
     if own_gateways.is_empty() {
         return own_gateways;
@@ -72,8 +73,8 @@ pub async fn leave(
     let put_aside = |node: &MachineNode| {
         let data = directory.data_of(node)?;
 
-        // Rename the data directory of a metadata node: the next cluster may give a node of this
-        // machine the same name.
+        // Rename a metadata node's data directory, which is named after the node. If this machine
+        // joins another cluster, its new node could get the same name.
         let new_path = data.with_added_extension(format!("of-{}", file.cluster));
         let has_moved =
             node.name.role == Role::Metadata && directory.system.rename(&data, &new_path).is_ok();
@@ -87,9 +88,10 @@ pub async fn leave(
     };
     let left_data = file.nodes.iter().filter_map(put_aside).collect();
 
-    // Wait until the service itself has exited, not only its nodes. The machine needs a fresh
-    // service if it joins a cluster again.
-    serve::wait_for_stop(directory, &file.nodes, || false).await?;
+    // Wait for the service itself to exit, because the machine needs a fresh one if it joins a
+    // cluster again. So never end the wait early.
+    let may_return_early = || false;
+    serve::wait_for_stop(directory, &file.nodes, may_return_early).await?;
     Ok(left_data)
 }
 
@@ -104,6 +106,8 @@ async fn remove_nodes(
 ) -> Result<(Retirement, MachineFile), Failure> {
     let mut drained_nodes = BTreeMap::new();
     loop {
+        // Drain and remove the storage nodes. This can take long, so it runs without the
+        // directory's lock.
         let member = check_can_leave(client, &file).await?;
         let storage: Vec<_> = file.nodes_of(Role::Storage).collect();
         let mut retirement = retire(world, directory, client, &storage).await?;
@@ -178,8 +182,8 @@ async fn remove_host(
     }
 
     match client.joining().remove_host(&file.name).await {
-        // `Revoked` counts as success: the removal revokes this key, which can close the connection
-        // before the reply.
+        // Both errors mean that the host is gone. Removing it revokes this client's own key, which
+        // can close the connection before the reply arrives.
         Ok(())
         | Err(ClientError::Refused(Refusal::Revoked | Refusal::Join(JoinRefusal::UnknownHost))) => {
             Ok(())

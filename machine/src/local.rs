@@ -96,7 +96,7 @@ pub fn spawn(command: &mut Command, home: &Path) -> io::Result<Child> {
     command.arg0("dfs-cli").process_group(0).current_dir(home).stdin(Stdio::null());
     let mut child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
 
-    // A process that has already exited gets no pid file. Its log has the reason.
+    // Write the pid file, unless the child has already exited.
     if let Some(process) = Process::with_pid(child.id())
         && let Err(failure) = process.write(&home.join(PID))
     {

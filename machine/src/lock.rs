@@ -71,10 +71,14 @@ mod tests {
             path: directory.path().join("lock"),
             system: Arc::new(crate::system::Linux),
         };
+
+        // Imitate another process in the middle of `is_held`. `try_acquire` must wait for it,
+        // instead of giving up.
         let shared_lock = lock.attempt(LockKind::Shared).unwrap();
         assert!(!lock.is_held().unwrap());
         assert!(lock.try_acquire().now_or_never().is_none(), "it waits for the test");
 
+        // An exclusive lock does count as held, and makes `try_acquire` give up.
         drop(shared_lock);
         let _held = lock.try_acquire().await.unwrap().unwrap();
         assert!(lock.is_held().unwrap() && lock.try_acquire().await.unwrap().is_none());

@@ -52,7 +52,7 @@ pub struct InvitedSource {
 }
 
 impl MachineDirectory {
-    /// Returns the directories whose mirrors this machine can run.
+    /// Returns the target directories of the mirrors for which this machine has credentials.
     pub(crate) fn mirrors(&self) -> Result<Vec<InodeId>, Failure> {
         self.mirrors_with(TARGET)
     }
@@ -78,6 +78,8 @@ impl MachineDirectory {
         Ok(())
     }
 
+    /// Returns the path of a mirror's credentials file. `root` is its target directory, and
+    /// `suffix` selects the source or the target cluster.
     fn mirror_file(&self, root: InodeId, suffix: &str) -> PathBuf {
         self.path(format!("mirror-{root}{suffix}"))
     }
@@ -101,8 +103,8 @@ pub async fn run(world: &World, machine: &MachineDirectory, root: InodeId) -> Re
     };
     let revoked_key = mirror.run(world).await?;
 
-    // Delete the client files only if they still have this key: `mirror add` may have replaced them
-    // for a new mirror.
+    // Delete the client files only if they still hold the revoked key. Meanwhile, `mirror add` may
+    // have written new ones for the same directory.
     let _lock = machine.lock().await?;
     if connector(TARGET)(world, ClientSettings::default())?.key_id() == revoked_key {
         tracing::info!("the key of the mirror is revoked, so its client files are deleted");
@@ -165,8 +167,9 @@ impl<'m> MachineMirror<'m> {
         }
 
         let path = self.machine.path(format!("mirror-{}-{user}.toml", invitation.cluster));
-        // If another mirror already connects as the same source user, reuse its key. The source
-        // accepts an already used invitation again from the same key.
+        // If another mirror on this machine already connects as this user, copy its client file to
+        // reuse the key. The source cluster accepts a used invitation again if it comes with the
+        // same key.
         let mut source_files = self
             .machine
             .mirrors_with(SOURCE)?
@@ -195,8 +198,8 @@ impl<'m> MachineMirror<'m> {
         });
         let names: Vec<_> = candidates.iter().map(mirror_name).collect();
 
-        // Without `name`, prefer the directory that has the target's name, and otherwise accept a
-        // sole candidate.
+        // Choose the source directory called `name`. Without `name`, choose the one with the same
+        // name as the target directory, or else the only candidate.
         let preferred_name = name.or(self.directory.as_ref()).map_or(&[][..], FileName::as_bytes);
         match candidates
             .iter()
@@ -272,7 +275,8 @@ impl<'m> MachineMirror<'m> {
         let root = status.place.root;
         let target = status.target().ok_or(MirrorError::from(MirrorRefusal::NotTarget))?;
         let role = InvitedRole::User(target.user.clone());
-        let invitation = self.admin.joining().invite(role, 1, OWN_INVITATION_VALIDITY).await?;
+        let uses = 1;
+        let invitation = self.admin.joining().invite(role, uses, OWN_INVITATION_VALIDITY).await?;
 
         let _lock = self.machine.lock().await?;
         let target_file = self.machine.mirror_file(root, TARGET);
@@ -288,7 +292,7 @@ impl<'m> MachineMirror<'m> {
             .map_err(|cause| Failure::local_file("write", &path, &cause))?;
         self.join(&invitation, &target_file).await?;
 
-        // Revoke the invitation: it is still unused if this machine already had a key.
+        // Revoke the invitation, because joining with an existing key does not use it up.
         Ok(self.admin.joining().revoke_invitation(invitation.id()).await.map(drop)?)
     }
 
@@ -312,7 +316,8 @@ impl<'m> MachineMirror<'m> {
 
     /// Stops the mirror's background runner, and runs `work` in this process instead.
     ///
-    /// `show` receives the progress every few seconds.
+    /// `is_verification` says whether `work` verifies the mirror rather than updating it. `show`
+    /// receives the progress every few seconds.
     ///
     /// # Errors
     /// Fails if `work` fails, or if this machine has no key for the source.

@@ -49,8 +49,8 @@ pub fn check(machine: &MachineDirectory, path: &Path) -> Result<Option<String>, 
     let recorded_points = recorded_points
         .filter_map(|file| Some(OsString::from_vec(system.read(&file).ok()?).into()));
 
-    // Resolve symbolic links in fstab's mount points, so that they can be compared with `path`.
-    // Skip those that are mounted: a dead file server would block the call.
+    // Resolve symbolic links in fstab's mount points, to compare them with `path`. Leave out the
+    // points that are already mounted, because resolving one on a dead file server would hang.
     let mounted_points = read_table(system, MOUNTED);
     let fstab_points =
         read_table(system, FSTAB).into_iter().filter(|point| !mounted_points.contains(point));

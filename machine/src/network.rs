@@ -128,6 +128,8 @@ pub async fn unadvertised_source_address(file: &MachineFile) -> Option<IpAddr> {
         return None;
     }
 
+    // Find a metadata node on another machine, and ask the kernel for the source address of that
+    // route.
     let peer = file.metadata.iter().find_map(|address| match address {
         HostAddress::Ip(peer) if peer.ip() != file.address => Some(*peer),
         _ => None,
@@ -166,6 +168,8 @@ pub async fn closed_ports(
     file: &MachineFile,
     ports: &[(Role, u16)],
 ) -> Result<Vec<u16>, Failure> {
+    // Listen on each port. Binding fails if the port's node is running, and then that node answers
+    // the probe itself.
     let mut candidates = Vec::new();
     for &(role, port) in ports {
         candidates.push(UnconfirmedPort { role, port, socket: bind(world, file, port).ok() });
@@ -173,6 +177,7 @@ pub async fn closed_ports(
 
     let deadline = Instant::now() + PROBE_TIME;
     loop {
+        // Ask the leader to send a packet to each port that is not confirmed yet.
         let mut responses = Vec::new();
         for batch in candidates.chunks(JOINED_NODES_MAX) {
             let targets = batch
@@ -182,6 +187,7 @@ pub async fn closed_ports(
             responses.extend(client.joining().probe(targets).await?.responded);
         }
 
+        // Keep only the ports where neither a node responded nor the test socket received a packet.
         let mut responses = responses.into_iter();
         candidates.retain(|candidate| {
             let has_responded = responses.next() == Some(true);

@@ -55,6 +55,8 @@ pub async fn run(
     // Only the nodes of a local test cluster have a file through which faults are injected.
     let fault_file = disk.and_then(|disk| Some(disk.home.as_ref()?.join(crate::local::FAULT)));
 
+    // `open` opens the node's environment and starts its helper tasks. `tasks` keeps those alive
+    // until this function returns.
     let mut tasks = Vec::new();
     let open = |settings: &NodeSettings| {
         let mut environment = environment::open(settings, build)?;
@@ -190,6 +192,9 @@ async fn initialise(node: &Node, initialisation: Option<InitialiseCluster>) -> F
             }
             Err(error) => return Failure::new(FailureKind::Other, error),
         }
+
+        // The cluster is initialised. Never return, because the caller would take that for a
+        // failure.
         return std::future::pending().await;
     }
 }

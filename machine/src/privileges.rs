@@ -101,6 +101,7 @@ impl Privileges {
         let group = Gid::from_raw(self.owner.group);
 
         if self.is_lowered() {
+            // Set the real, effective and saved ids, which leaves no way back to root.
             set_thread_res_gid(group, group, group).map_err(failed)?;
             set_thread_res_uid(user, user, user).map_err(failed)?;
         }

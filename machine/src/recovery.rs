@@ -71,19 +71,28 @@ impl Recovery {
         settings: NodeSettings,
         program: Program,
     ) -> Result<Recovered, Failure> {
-        let admin = if self.is_dry() { None } else { self.admin.choose(world, &settings, None)? };
-        let state = self.recover(&settings, program, None, admin.as_ref()).await?;
+        // A standalone node has no `machine.toml` that names its cluster, and cannot create a new
+        // administrator.
+        let expected_cluster = None;
+        let signer = None;
+
+        let admin =
+            if self.is_dry() { None } else { self.admin.choose(world, &settings, signer)? };
+        let state = self.recover(&settings, program, expected_cluster, admin.as_ref()).await?;
         Ok(Recovered { state, settings, is_new: false, admin, unfinished: None })
     }
 
-    /// Recovers a machine's metadata node. With the recovery key, first renews its certificates.
+    /// Recovers a machine's metadata node, and creates that node if the machine has none.
+    ///
+    /// If the operator supplied the recovery key (`self.root`), the machine's certificates are
+    /// renewed first.
     pub async fn run(
         &self,
         world: &World,
         directory: &MachineDirectory,
     ) -> Result<Recovered, Failure> {
-        // A recovery on a new machine must name all metadata nodes with `--lost`. Without that
-        // option, expect an existing machine, and fail if it has no `machine.toml`.
+        // Without `--lost`, this must be an existing machine, so fail early if it has no
+        // `machine.toml`. A recovery on a new machine always lists the old metadata nodes as lost.
         if self.lost.is_empty() {
             directory.read()?;
         }
@@ -144,10 +153,9 @@ impl Recovery {
             directory.write(&file)?;
         }
 
-        // The metadata is recovered now, so the remaining steps report their errors without failing
-        // the recovery.
-        // Write the new administrator's client file only if the cluster's format is recent enough
-        // to restrict keys after a recovery.
+        // The metadata is recovered, so later errors are only reported, in `unfinished`. Write the
+        // new administrator's client file if the cluster's format level restricts keys after a
+        // recovery (`guards_keys`).
         let save_result = match &report.admin {
             Some(admin) if report.state.guards_keys => {
                 directory.privileges.as_caller(|| admin.save(&file))
@@ -170,7 +178,8 @@ impl Recovery {
                 .hint("stop it first: systemctl stop dfs"));
         }
 
-        if self.root.is_none() && matches!(self.source, RecoverySource::Backup(_)) {
+        let has_recovery_key = self.root.is_some();
+        if !has_recovery_key && matches!(self.source, RecoverySource::Backup(_)) {
             return Err(Failure::new(
                 FailureKind::Usage,
                 "a backup lacks the key with which the cluster signs certificates",
@@ -182,8 +191,8 @@ impl Recovery {
 
     /// Checks that the recovery key matches the metadata, and that a new machine's name is unused.
     fn check_new_machine(&self, state: &RecoveredState, file: &MachineFile) -> Result<(), Failure> {
-        if let Some(root) = &self.root {
-            root.check_issuer(state.issuer.as_deref())?;
+        if let Some(recovery_key) = &self.root {
+            recovery_key.check_issuer(state.issuer.as_deref())?;
         }
 
         if state.hosts.contains(&file.name) {
@@ -289,24 +298,29 @@ impl Recovery {
         }
     }
 
-    /// Briefly runs the recovered node to give it a new certificate issuer.
+    /// Briefly runs the recovered node to install a new issuer, the intermediate certificate
+    /// authority.
     ///
-    /// Does nothing without the recovery key and an administrator.
+    /// This needs the cluster's recovery key (`self.root`) to sign the issuer, and an administrator
+    /// to send the request. If either is missing, it does nothing.
     async fn set_issuer(
         &self,
         world: &World,
         report: &Recovered,
         program: Program,
     ) -> Result<(), Failure> {
-        let Some(root) = &self.root else { return Ok(()) };
+        let Some(recovery_key) = &self.root else { return Ok(()) };
         let Some(admin) = &report.admin else { return Ok(()) };
+        // The private key is unavailable if the administrator's certificate comes from an external
+        // authority.
         let key = admin.key.ok_or_else(|| {
             Failure::new(FailureKind::Usage, "the key of the administrator is of another kind")
         })?;
 
         with_node(report.settings.clone(), program.build, async |node| {
-            let admin = root.admin(world, &admin.record.name, key, vec![node.address().into()])?;
-            Ok(admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await?)
+            let admin =
+                recovery_key.admin(world, &admin.record.name, key, vec![node.address().into()])?;
+            Ok(admin.joining().set_issuer(&recovery_key.new_issuer(world, &admin).await?).await?)
         })
         .await
     }

@@ -62,7 +62,7 @@ impl RecoveryKey {
         local_file::replace(path, format!("{HEADING}{}", self.0.recovery_pem()).as_bytes(), 0o600)
     }
 
-    /// Returns the certificate of the root in DER.
+    /// Returns the cluster's root certificate, which belongs to this recovery key, in DER.
     pub fn root(&self) -> Vec<u8> {
         self.0.certificate_der()
     }
@@ -205,6 +205,9 @@ impl RecoveryKey {
         }
 
         directory.write_certificate("ca", &[self.root()])?;
+
+        // Certify each node, and then the host. `stem` names the key and certificate files, and
+        // `number` is the holder's id.
         let nodes =
             file.nodes.iter().map(|node| (node.name.to_string(), node.name.role, node.name.id.0));
         for (stem, role, number) in nodes.chain([(HOST.to_owned(), Role::Host, file.id)]) {

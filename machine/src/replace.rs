@@ -44,8 +44,8 @@ impl Replacement {
         earlier_file: &MachineFile,
         client: &Client,
     ) -> Result<(NodeName, PathBuf), Failure> {
-        // The first check runs without the lock, so that a hanging disk does not block other
-        // commands.
+        // Check the disk once before taking the lock, so that a hanging disk stalls only this
+        // command. The check is repeated under the lock.
         let old_node = self.old.find(directory, earlier_file)?;
         self.check_disk(directory, earlier_file, old_node)?;
 
@@ -102,8 +102,8 @@ impl Replacement {
         node: &MachineNode,
     ) -> Result<(NewDirectory, Vec<String>), Failure> {
         let old_path = directory.data_of(node).unwrap_or_default();
-        // Without a new path, the new disk is at the old one. A path from `machine.toml` is
-        // resolved only with the service user's privileges.
+        // Without a new path, the new disk is mounted at the old one. If that path comes from
+        // `machine.toml`, which the service user can edit, do not resolve it as root.
         let disk = match (&self.new, &self.old) {
             (Some(path), _) => NewDirectory::named(path, directory),
             (None, DiskChoice::Directory(path)) => {
@@ -113,6 +113,8 @@ impl Replacement {
         }?;
         self.check_content(&*directory.system, &disk, file, file.label_of(node))?;
 
+        // The directory must not overlap a storage node's. Only a storage node also needs a disk of
+        // its own.
         let is_storage = node.name.role == Role::Storage;
         let other_nodes = file.nodes_of(Role::Storage).filter(|other| other.name != node.name);
         let other_paths: Vec<_> =
@@ -188,9 +190,12 @@ async fn wait_for_state(
         let lock = directory.node_lock(node).try_acquire().await?;
         let nodes = client.admin().nodes().await?;
 
+        // A node's state is known once it has reported its load, or the leader has noticed its
+        // silence.
         let has_known_state = |info: &StorageNodeInfo| {
             info.load.is_some() || matches!(info.health, Health::Suspect | Health::Dead)
         };
+        // Getting the lock means that the node is not running. Only storage nodes need waiting for.
         if lock.is_some()
             || node.role != Role::Storage
             || storage_info(&nodes, node).is_some_and(has_known_state)
@@ -221,6 +226,7 @@ async fn check_old_disk_unneeded(
         return if is_working { Err(failure) } else { Ok(()) };
     }
 
+    // The cluster has no replicas on a storage node that it does not know.
     let Some(info) = storage_info(nodes, node) else {
         return Ok(());
     };
@@ -237,8 +243,8 @@ async fn check_old_disk_unneeded(
         ));
     }
 
-    // Count this node's chunks that would be unavailable without it. `drop` ignores the reports on
-    // single files.
+    // Count the chunks that no other live node has. The per-file callback is not needed, so it is
+    // `drop`.
     match client.admin().count_copies(Some(node.id), drop).await?.unavailable {
         0 => Ok(()),
         chunks => Err(Failure::new(

@@ -86,6 +86,7 @@ pub async fn retire(
         match registration {
             Registration::Registered => registered_nodes.push(node.name),
             Registration::Removed => {}
+            // The node never registered, and `lock` now keeps it from starting.
             Registration::Prevented(lock) => {
                 check_unused(world, directory, node).await?;
                 locks.push(lock);
@@ -129,8 +130,9 @@ async fn drain_or_lock(
         match client.admin().set_node_mode(node.id, NodeMode::Draining).await {
             Ok(()) => return Ok(Registration::Registered),
             Err(ClientError::Refused(Refusal::NodeRemoved)) => return Ok(Registration::Removed),
-            // `NotPermitted` follows a recovery from an older backup: the cluster does not know
-            // that the node belongs to this host.
+            // The node has not registered. After a recovery from an older backup, the cluster
+            // reports that as `NotPermitted`, because it does not know that the node belongs to
+            // this host.
             Err(ClientError::Refused(Refusal::UnknownNode | Refusal::NotPermitted)) => match lock {
                 Some(lock) => return Ok(Registration::Prevented(lock)),
                 None => sleep(RETRY).await,

@@ -183,8 +183,9 @@ impl ServiceState {
             }
         };
 
-        // Begin stopping all child processes before the next await. Otherwise this exiting service
-        // could consume a request to start a local node, which its successor should handle.
+        // Begin stopping all child processes now, by reconciling with empty lists. Otherwise this
+        // exiting service could consume a request to start a local test node, which the next
+        // service should handle.
         self.children.reconcile(&[], &[]);
 
         // Request the shutdown and wait for it, because the supervisor would restart this task if
@@ -244,6 +245,7 @@ pub(crate) async fn wait_for_stop(
     nodes: &[MachineNode],
     are_stopped: impl Fn() -> bool,
 ) -> Result<(), Failure> {
+    // Allow time for the slowest node's shutdown, for killing it, and for the service's polling.
     let stop_time =
         nodes.iter().map(|node| child::stop_time(node.name.role)).max().unwrap_or_default();
     let deadline = Instant::now() + stop_time + child::KILL_TIMEOUT + 4 * TICK;

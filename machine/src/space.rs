@@ -13,7 +13,7 @@ const RESERVE_PERCENT: u64 = 5;
 /// The space of a file system.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct DiskSpace {
-    /// Its size.
+    /// The total size of the file system.
     pub size: ByteCount,
     /// The space that an unprivileged process can still use.
     pub free: ByteCount,

@@ -41,9 +41,9 @@ pub enum LockKind {
 /// The file system that contains a directory.
 #[derive(Clone, Debug)]
 pub struct FileSystem {
-    /// Its device number.
+    /// The file system's device number.
     pub device: u64,
-    /// Its size and free space.
+    /// The file system's size and free space.
     pub space: DiskSpace,
     /// The physical disks that back it. A file system without a block device counts as one disk.
     pub disks: BTreeSet<PathBuf>,

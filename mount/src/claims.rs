@@ -23,7 +23,7 @@ use tokio::sync::{MutexGuard, Notify, Semaphore, SemaphorePermit, watch};
 pub struct Claims {
     table: Mutex<LockTable>,
     /// Limits how many of this mount's lock requests wait at the leader.
-    waiting: Semaphore,
+    remote_wait_permits: Semaphore,
     /// The claimed files, by their ids in the cluster.
     files: Mutex<BTreeMap<InodeId, Arc<ClaimedFile>>>,
     /// Renames, links and removals that still run after their lock-holding caller was interrupted.
@@ -57,7 +57,7 @@ pub struct ClaimedFile {
     id: InodeId,
     inode: Arc<Inode>,
     /// Serialises the requests that change this mount's locks on the file.
-    order: tokio::sync::Mutex<()>,
+    request_order: tokio::sync::Mutex<()>,
     /// Notified when a lock in this mount ends.
     released: Notify,
     /// Held by the background job that resends the file's locks to the cluster.
@@ -104,10 +104,12 @@ impl ClaimedFile {
 
     /// Waits for the exclusive right to change this mount's locks on the file.
     pub async fn take_turn(&self) -> MutexGuard<'_, ()> {
-        self.order.lock().await
+        self.request_order.lock().await
     }
 
-    /// Takes the guard for resending the file's locks, or returns `None` if another job has it.
+    /// Takes the guard for settling the file, which means resending its locks to the cluster.
+    ///
+    /// Returns `None` if another job has the guard.
     pub fn try_begin_settling(&self) -> Option<MutexGuard<'_, ()>> {
         self.settling.try_lock().ok()
     }
@@ -127,20 +129,20 @@ impl Claims {
     pub fn new() -> Claims {
         Claims {
             table: Mutex::default(),
-            waiting: Semaphore::new(REMOTE_WAITS_MAX),
+            remote_wait_permits: Semaphore::new(REMOTE_WAITS_MAX),
             files: Mutex::default(),
             abandoned: Mutex::default(),
         }
     }
 
-    /// Returns a file's entry, and adds one if there is none.
+    /// Returns the entry that coordinates this mount's locks on a file, creating it if needed.
     pub fn file(&self, inode: &Arc<Inode>) -> Arc<ClaimedFile> {
         let id = inode.cluster_id();
         let inode = Arc::clone(inode);
         let new_file = || ClaimedFile {
             id,
             inode,
-            order: ().into(),
+            request_order: ().into(),
             released: Notify::new(),
             settling: ().into(),
         };
@@ -212,7 +214,7 @@ impl Claims {
 
     /// Waits for a permit to send a lock request that blocks at the leader.
     pub async fn begin_remote_wait(&self) -> SemaphorePermit<'_> {
-        self.waiting.acquire().await.expect("the semaphore is never closed")
+        self.remote_wait_permits.acquire().await.expect("the semaphore is never closed")
     }
 
     /// Prepares the request for an additional lock on a file.
@@ -234,7 +236,8 @@ impl Claims {
 
     /// Handles a lock request that the cluster refused because of another machine's lock.
     ///
-    /// A refusal changes nothing in the cluster, so a file that was in sync with it still is.
+    /// A refusal changes nothing in the cluster. If the mount's locks were in sync with the cluster
+    /// before (`was_settled`), the previous set of locks is recorded as confirmed again.
     pub fn handle_refused(&self, attempt: ClaimAttempt) {
         if attempt.was_settled {
             self.handle_claimed(attempt.file, attempt.previous_claim.as_deref());
@@ -244,6 +247,8 @@ impl Claims {
     /// Adds the lock that the cluster has granted.
     pub fn handle_granted(&self, attempt: ClaimAttempt, locker: Locker, lock: &Lock) {
         let mut table = self.table.lock();
+        // Add the lock locally, and record that the cluster has confirmed the file's whole set of
+        // locks.
         table.raise(attempt.file, locker, lock);
         table.handle_claimed(attempt.file, attempt.claim.as_deref());
     }
@@ -323,10 +328,12 @@ impl Claims {
         AwaitedChange { claims: self, ended }
     }
 
-    /// Waits for the renames, links and removals whose lock-holding callers were interrupted.
+    /// Waits for the `abandoned` changes: renames, links and removals that are still running after
+    /// their lock-holding callers were interrupted.
     pub async fn finish_abandoned_changes(&self) {
         let changes = self.abandoned.lock().clone();
         for mut change in changes {
+            // Nothing is ever sent on the channel. It closes when the change ends.
             let _ = change.changed().await;
         }
     }
@@ -346,6 +353,8 @@ impl Claims {
             return Ok(false);
         }
 
+        // Start with the locks that the process took itself. For each file, note whether any was
+        // lost.
         let mut is_lost_by_file: BTreeMap<InodeNumber, bool> = BTreeMap::new();
         for holding in self
             .table

@@ -14,7 +14,7 @@ pub enum DirtyBytes {
     Memory(u64, Bytes),
     /// In the temporary file, at the same offset.
     Spilled,
-    /// Already passed to a streaming upload. They cannot be read back until it is committed.
+    /// Passed to a streaming upload. The bytes cannot be read back until the upload is committed.
     Streamed,
     /// Nowhere: the range is a hole, or was truncated.
     Zero,
@@ -69,20 +69,21 @@ pub struct DirtyRanges {
 }
 
 impl DirtyRanges {
-    /// Returns the number of separate changes.
+    /// Returns the number of changed ranges, plus one if `fallocate` has set a minimum size.
     pub fn count(&self) -> usize {
         self.ranges.len() + usize::from(self.size_min > 0)
     }
 
     /// Returns true if one more change could exceed the limit on ranges in a commit.
     pub fn fills_commit(&self) -> bool {
-        // Each non-sequential change adds up to two ranges: its own, and one by splitting an older
-        // range.
+        // `breaks` counts the non-sequential changes. Each adds up to two ranges: its own, and one
+        // by splitting an older range.
         2 * (self.breaks + 1) > COMMIT_RANGES_MAX
     }
 
     /// Returns the file's size after these changes, given its stored size `base_size`.
     pub fn size(&self, base_size: u64) -> u64 {
+        // Later writes (up to `end`) and `fallocate` (`size_min`) can only grow the file.
         self.truncated.unwrap_or(base_size).max(self.end).max(self.size_min)
     }
 
@@ -98,6 +99,7 @@ impl DirtyRanges {
 
     /// Returns true if the written bytes went to a streaming upload, so that no local copy exists.
     pub fn is_streamed(&self) -> bool {
+        // Streaming covers all written bytes, so checking the first one is enough.
         self.ranges.get(&self.start) == Some(&DirtyBytes::Streamed)
     }
 
@@ -109,6 +111,7 @@ impl DirtyRanges {
             self.end = range.start;
         }
 
+        // A write that does not start where the previous one ended makes the writes non-sequential.
         self.is_scattered |= self.end != range.start;
         self.end = self.end.max(range.end);
         self.data_bytes += range.end - range.start;
@@ -135,9 +138,12 @@ impl DirtyRanges {
     pub fn truncate(&mut self, size: u64) {
         self.insert(size..u64::MAX, DirtyBytes::Zero);
 
+        // The truncation overrides any minimum size from an earlier `fallocate`.
         self.truncated = Some(size);
         self.size_min = 0;
 
+        // Shorten the run of sequential writes, `start..end`. Truncating below its start destroys
+        // it.
         self.is_scattered |= size < self.start;
         self.end = self.end.min(size);
     }
@@ -177,9 +183,11 @@ impl DirtyRanges {
     /// be empty.
     pub fn first_part(&self, span: FileSpan) -> FilePart {
         match self.ranges.overlapping(span.range()).next() {
+            // The span starts inside a dirty range.
             Some((range, bytes)) if range.start <= span.offset => {
                 ((span.offset..range.end.min(span.end())).into(), Some(bytes.clone()))
             }
+            // The span is unchanged up to the next dirty range.
             Some((range, _)) => ((span.offset..range.start).into(), None),
             None => (span, None),
         }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 #[derive(Default)]
 pub struct FailedStores {
     /// Files that still had pending changes when a handle was closed.
-    kept: BTreeMap<InodeId, Arc<Inode>>,
+    retry_queue: BTreeMap<InodeId, Arc<Inode>>,
     /// The errors for the next `fsync` of the files that have lost changes.
     unreported: BTreeMap<InodeId, Errno>,
     /// How often changes were lost.
@@ -25,24 +25,25 @@ impl FailedStores {
     /// Keeps a file that still has changes after a `close`, so that they are stored later.
     pub fn keep_if_changed(&mut self, inode: &Arc<Inode>) {
         if inode.has_changes() {
-            self.kept.insert(inode.id, Arc::clone(inode));
+            self.retry_queue.insert(inode.id, Arc::clone(inode));
         }
     }
 
     /// Returns the files that still had pending changes when they were closed.
     pub fn kept_files(&self) -> Vec<Arc<Inode>> {
-        self.kept.values().cloned().collect()
+        self.retry_queue.values().cloned().collect()
     }
 
-    /// Returns true if a closed file is queued for a write-back retry, and the queue is not
-    /// overfull.
+    /// Returns true if a closed file is queued for a write-back retry.
+    ///
+    /// Returns false for all files while the queue is over its limit.
     pub fn can_retry(&self, inode: &Inode) -> bool {
-        self.kept.contains_key(&inode.id) && self.kept.len() <= KEPT_FILES_MAX
+        self.retry_queue.contains_key(&inode.id) && self.retry_queue.len() <= KEPT_FILES_MAX
     }
 
-    /// Drops the files that have nothing left to write back.
+    /// Removes the files that have nothing left to write back from the retry queue.
     pub fn prune(&mut self) {
-        self.kept.retain(|_, inode| inode.state.lock().has_reachable_changes());
+        self.retry_queue.retain(|_, inode| inode.state.lock().has_reachable_changes());
     }
 
     /// Records that a file's buffered changes were lost, so that its next `fsync` fails with

@@ -122,7 +122,7 @@ impl FileSystem {
         self.volume.mount_source()
     }
 
-    /// Returns true if a background commit may still take effect.
+    /// Returns true if a background write-back may still commit changes to the cluster.
     #[must_use]
     pub fn is_storing(&self) -> bool {
         self.volume.is_storing()
@@ -188,6 +188,7 @@ impl FileSystem {
     /// Returns an inode's attributes, after refreshing them and the kernel's page cache if needed.
     pub async fn attributes(&self, inode: InodeNumber) -> Result<Attributes, Errno> {
         let inode = self.inode(inode).await?;
+        // The guard marks a kernel request as running on this inode until the function returns.
         let _request = inode.state.lock().kernel().begin_request();
 
         self.volume.update_attributes(&inode).await?;
@@ -205,6 +206,7 @@ impl FileSystem {
     ) -> Result<Attributes, Errno> {
         let attributes = self.attributes(inode).await?;
 
+        // Run the check only if the handle is known and belongs to this inode.
         if let Ok(file) = self.volume.file(handle)
             && file.inode.number() == inode
         {
@@ -298,6 +300,8 @@ impl FileSystem {
         let is_file = !state.is_directory();
         drop(state);
 
+        // As on a local file system, a change of owner or an unprivileged modification clears a
+        // file's set-ID bits, unless the request sets the mode itself.
         let is_unprivileged_change = self.caller.clears_set_id && (has_set_id || size.is_some());
         let changes_owner = user.is_some() || group.is_some();
         let clears_set_id = is_file && mode.is_none() && (is_unprivileged_change || changes_owner);
@@ -347,6 +351,7 @@ impl FileSystem {
     ) -> Result<(), Errno> {
         check_namespace(&change.name)?;
 
+        // Linux ignores `XATTR_CREATE` and `XATTR_REPLACE` for access control lists.
         let must_exist = if is_acl(&change.name) { None } else { must_exist };
         self.volume
             .set_extended(&self.mutable(inode).await?, change, must_exist, self.session()?)
@@ -363,6 +368,7 @@ impl FileSystem {
     ) -> Result<Entry, Errno> {
         let directory = self.mutable(directory).await?;
         let inherited_bits = u32::from(self.volume.attributes(&directory).mode) & libc::S_ISGID;
+        // `FileType` has no variant for directories, so `Regular` is a placeholder.
         let attributes =
             self.begin_creation(&directory, FileType::Regular, mode | inherited_bits, owner);
 
@@ -411,7 +417,10 @@ impl FileSystem {
 
         // A symbolic link is a file whose content is the target.
         let link = self.create_file(&directory, name, attributes, libc::O_EXCL).await?;
-        self.volume.write(&link, 0, target.into(), WriteOrigin::Call(0), Author::default()).await?;
+        let offset = 0;
+        let open_flags = 0;
+        let origin = WriteOrigin::Call(open_flags);
+        self.volume.write(&link, offset, target.into(), origin, Author::default()).await?;
 
         self.volume.synchronise(&link).await?;
         Ok(self.entry(&link.inode))
@@ -432,6 +441,7 @@ impl FileSystem {
         let volume = Arc::clone(&self.volume);
         let name = name.to_owned();
         let tree = self.tree()?;
+        // Creating a name ends the process's group of removals that `undelete` undoes together.
         self.end_operation();
 
         let linked_inode = self
@@ -456,6 +466,8 @@ impl FileSystem {
     ) -> Result<(), Errno> {
         let volume = Arc::clone(&self.volume);
         let directory = self.mutable(directory).await?;
+        // Tag the request with an operation id, so that `undelete` can undo the process's removals
+        // together.
         let tree = self.tree()?.in_operation(self.operation());
         let directory_id = directory.id;
 
@@ -484,6 +496,7 @@ impl FileSystem {
         let volume = Arc::clone(&self.volume);
         let old_parent = self.mutable(old_directory).await?;
         let new_parent = self.mutable(new_directory).await?;
+        // A rename can replace a file, so tag it with the id that groups removals for `undelete`.
         let tree = self.tree()?.in_operation(self.operation());
 
         self.change_names(async move {
@@ -532,6 +545,7 @@ impl FileSystem {
             self.volume.check_creation(&directory, &file.inode).await?;
         }
 
+        // A validity of zero keeps the kernel from caching the new file's attributes.
         let entry = Entry { attributes_valid: Duration::ZERO, ..self.entry(&file.inode) };
         Ok((entry, self.register_handle(file)))
     }
@@ -555,6 +569,8 @@ impl FileSystem {
     ///
     /// The handle sees every change that any client stored before this call.
     pub async fn open(&self, inode: InodeNumber, flags: i32) -> Result<Opened, Errno> {
+        // `O_TRUNC` changes the file, so it needs an author: the caller's lock session, and whether
+        // set-ID bits are cleared.
         let truncates = flags & libc::O_TRUNC != 0;
         let author = if truncates { self.begin_change(self.session()?) } else { Author::default() };
 
@@ -564,6 +580,7 @@ impl FileSystem {
 
     /// Opens a directory.
     pub async fn open_directory(&self, inode: InodeNumber) -> Result<HandleNumber, Errno> {
+        // Record the listing in the table that groups a process's removals for `undelete`.
         self.operations.lock().handle_listing(self.caller.process, Instant::now());
         Ok(self.volume.open_directory(self.inode(inode).await?, self.caller.thread))
     }
@@ -602,13 +619,12 @@ impl FileSystem {
     }
 
     /// Runs a link, removal or rename in its own task, which survives an interrupted caller.
-    ///
-    /// If a cached listing answered the caller's lookup, that name is not verified first, because
-    /// the cluster checks that the request affects the expected inodes.
     async fn change_names<T: Send + 'static>(
         &self,
         change: impl Future<Output = Result<T, Errno>> + Send + 'static,
     ) -> Result<T, Errno> {
+        // Discard the thread's guess, a name that was resolved from a cached listing. It needs no
+        // verification, because the cluster checks that the request affects the expected inodes.
         self.volume.drop_guess(self.caller.thread);
 
         // If the caller holds locks and is interrupted, the guard delays their release until the
@@ -616,6 +632,7 @@ impl FileSystem {
         let (sender, receiver) = watch::channel(());
         let _guard = self.session()?.map(|_| self.volume.await_change(receiver));
         let change = async move {
+            // Dropping the sender tells the guard that the change has ended.
             let _sender = sender;
             change.await
         };
@@ -623,6 +640,7 @@ impl FileSystem {
         self.run_to_end(change).await
     }
 
+    /// Returns the inode that the kernel knows by `number`, on behalf of the calling thread.
     async fn inode(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
         self.volume.inode(number, self.caller.thread).await
     }
@@ -727,8 +745,9 @@ impl FileSystem {
 
     /// Assigns a handle to an open file, and returns the reply for the kernel.
     fn register_handle(&self, mut file: OpenFile) -> Opened {
-        // Fall back to the thread id, because finding the process for each `open` is too slow.
-        // Programs that pass on locks, such as shells, have one thread, so both ids are equal.
+        // Record who opened the file, to trace inherited locks. If the process id is unknown (0),
+        // use the thread id, because a lookup on each `open` is too slow. The two are equal in
+        // single-threaded programs, such as the shells that pass on locks.
         file.opener =
             if self.caller.process == 0 { self.caller.thread } else { self.caller.process };
 

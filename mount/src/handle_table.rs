@@ -14,6 +14,8 @@ impl<T> HandleTable<T> {
         HandleTable(Mutex::default())
     }
 
+    /// Adds an open file or directory under a number above all those in use, and returns the
+    /// number.
     pub fn insert(&self, value: T) -> HandleNumber {
         let mut handles = self.0.lock();
         let number = handles.last_key_value().map_or(1, |(last, _)| last + 1);

@@ -89,6 +89,7 @@ impl Inode {
         let state = self.state.lock();
         let name_bytes = state.file().map_or(0, |file| file.info.name.as_bytes().len());
 
+        // Each name is held in several places, so allow for four copies of it.
         INODE_OVERHEAD_BYTES
             + name_count * (NAME_OVERHEAD_BYTES + 4 * name_bytes)
             + state.attributes().extended_memory_bytes()
@@ -117,7 +118,8 @@ impl Inode {
         self.state.lock().access()
     }
 
-    /// Returns true if the inode is in a bucket with versioning.
+    /// Returns true if the inode is sealed: it is in a bucket with versioning, where stored content
+    /// never changes.
     pub fn is_sealed(&self) -> bool {
         self.state.lock().access().is_sealed()
     }

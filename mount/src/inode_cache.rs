@@ -21,7 +21,7 @@ pub struct InodeCache {
     ///
     /// It stays above the size of the inodes in use, so that they do not cause a scan on every
     /// insertion.
-    bytes_trimmed_at: usize,
+    eviction_threshold: usize,
     /// A logical clock that advances with each use of an inode.
     uses: u64,
 }
@@ -53,7 +53,7 @@ impl InodeCache {
             cached: BTreeMap::new(),
             bytes: 0,
             bytes_max,
-            bytes_trimmed_at: bytes_max,
+            eviction_threshold: bytes_max,
             uses: 0,
         }
     }
@@ -76,7 +76,7 @@ impl InodeCache {
         let old_entry = self.cached.insert(inode.id, entry);
         self.bytes = self.bytes + bytes - old_entry.map_or(0, |cached| cached.bytes);
 
-        if self.bytes > self.bytes_trimmed_at {
+        if self.bytes > self.eviction_threshold {
             self.trim();
         }
     }
@@ -93,7 +93,9 @@ impl InodeCache {
 
     fn remove(&mut self, id: InodeId) {
         self.bytes -= self.cached.remove(&id).map_or(0, |cached| cached.bytes);
-        self.bytes_trimmed_at = self.bytes_trimmed_at.min(self.bytes + self.bytes_max);
+        // Lower the eviction threshold as the cache shrinks, so that at most `bytes_max` can be
+        // added before the next trim.
+        self.eviction_threshold = self.eviction_threshold.min(self.bytes + self.bytes_max);
     }
 
     /// Evicts the least recently used inodes, until a quarter of the limit is free.
@@ -102,6 +104,8 @@ impl InodeCache {
             self.cached.values().filter(|cached| cached.can_drop()).collect();
         idle_inodes.sort_unstable_by_key(|cached| std::cmp::Reverse(cached.last_use));
 
+        // Going from the newest to the oldest, keep idle inodes up to the target size, and evict
+        // the rest.
         let target_bytes = self.bytes_max / 4 * 3;
         let mut idle_bytes = 0;
         let mut victims = Vec::new();
@@ -115,7 +119,7 @@ impl InodeCache {
         for id in victims {
             self.remove(id);
         }
-        self.bytes_trimmed_at = self.bytes + self.bytes_max / 4;
+        self.eviction_threshold = self.bytes + self.bytes_max / 4;
     }
 }
 
@@ -130,6 +134,7 @@ mod tests {
 
     #[test]
     fn only_idle_inodes_are_dropped_and_the_oldest_first() {
+        // The cache has space for eight idle inodes. Each is added with one kernel reference.
         let live = LiveInodes::new(InodeId(1), Default::default());
         let mut cache = InodeCache::new(8 * INODE_OVERHEAD_BYTES);
         let directory = |id| {

@@ -21,6 +21,7 @@ struct LocatedFile {
 }
 
 impl RecentLocations {
+    /// Caches a file's chunk locations, if it has any. A full cache evicts its oldest entry.
     pub fn insert(&mut self, file: &FileInfo, locations: GroupPage, now: Instant) {
         if locations.groups.is_empty() {
             return;

@@ -79,6 +79,7 @@ pub struct LockTable {
 }
 
 impl Locker {
+    /// Builds the description of a lock that this program takes on `range`.
     pub fn lock(&self, range: Range<u64>, mode: LockMode) -> Lock {
         Lock { kind: self.owner.kind, mode, range, process: self.process }
     }
@@ -116,6 +117,7 @@ impl FileLocks {
     fn raise(&mut self, locker: Locker, lock: &Lock) {
         let holding = self.holding(locker);
 
+        // A shared lock fills only the unlocked gaps, so that it never downgrades an exclusive one.
         let new_ranges = match lock.mode {
             LockMode::Shared => holding.ranges.gaps(&lock.range).collect(),
             LockMode::Exclusive => vec![lock.range.clone()],
@@ -135,6 +137,7 @@ impl FileLocks {
 impl LockTable {
     /// Returns true if the table has neither active nor lost locks.
     pub fn is_empty(&self) -> bool {
+        // Every lock is indexed by its process, so checking that index is enough.
         self.processes.is_empty()
     }
 
@@ -143,10 +146,12 @@ impl LockTable {
         self.files.contains_key(&file) || self.unsettled.contains_key(&file)
     }
 
+    /// Returns one owner's locks on a file.
     pub fn holding(&self, file: InodeId, owner: LockOwner) -> Option<&Holding> {
         self.files.get(&file)?.holdings.get(&owner)
     }
 
+    /// Returns the locks on a file, grouped by owner.
     pub fn of_file(&self, file: InodeId) -> impl Iterator<Item = &Holding> {
         self.files.get(&file).into_iter().flat_map(|locks| locks.holdings.values())
     }
@@ -196,6 +201,7 @@ impl LockTable {
 
     /// Marks an owner's locks as lost, because the session ended before their release.
     pub fn record_loss(&mut self, file: InodeId, locker: Locker) {
+        // Lost locks are represented by an entry without any ranges.
         self.enter(file, locker).holding(locker).ranges.clear();
     }
 
@@ -228,6 +234,7 @@ impl LockTable {
     ) {
         let holding = self.files.get_mut(&file).and_then(|locks| locks.holdings.get_mut(&owner));
         let Some(holding) = holding else { return };
+        // Do nothing if the locks are already weak enough: `None` < `Shared` < `Exclusive`.
         if holding.strongest(&range) <= mode {
             return;
         }
@@ -245,6 +252,9 @@ impl LockTable {
         if holding.ranges.is_empty() {
             self.remove(file, owner);
         }
+
+        // Drop the recorded waits for this owner, and note that the cluster must be told of the
+        // release.
         self.waits.retain(|_, blocker| *blocker != HoldingKey { file, owner });
         self.unsettle(file, ClaimState::Released);
     }
@@ -279,10 +289,11 @@ impl LockTable {
         }
     }
 
-    /// Sets whether the cluster must keep a file although it has no name.
+    /// Sets whether a file is held: the cluster must keep it because it is unlinked but still open.
     pub fn set_held(&mut self, file: InodeId, is_held: bool) {
         let was_held = std::mem::replace(&mut self.files.entry(file).or_default().is_held, is_held);
         if was_held != is_held {
+            // Mark the file as out of sync, so that the change is sent to the cluster.
             self.unsettle(file, ClaimState::Unsettled);
         }
 

@@ -202,6 +202,8 @@ impl MountPoint {
         let length = rustix::fs::getxattr(&self.path, SOURCE_ATTRIBUTE, &mut value[..]).ok()?;
         let mut source = MountSource::decode(&value[..length])?;
 
+        // Append the subdirectory that a bind mount shows (`root`, without its leading slash), and
+        // then the path inside the mount.
         for component in self.root.iter().skip(1).chain(relative_path) {
             source.prefix = NameBytes::concat(&[&source.prefix, component.as_bytes(), b"/"]);
         }
@@ -269,9 +271,10 @@ impl MountPoint {
     /// # Errors
     /// Only root may do that.
     pub fn make_bind_read_only(&self) -> io::Result<()> {
+        let is_read_only = true;
         Ok(rustix::mount::mount_remount(
             &self.path,
-            MountFlags::BIND | flags(true, self.refuses_programs()),
+            MountFlags::BIND | flags(is_read_only, self.refuses_programs()),
             "",
         )?)
     }
@@ -299,7 +302,8 @@ pub(crate) fn prepare(path: &Path) -> Result<PathBuf, MountError> {
         if !is_dead {
             return Err(MountError::AlreadyMounted);
         }
-        mount.unmount(true).map_err(MountError::MountPoint)?;
+        let is_lazy = true;
+        mount.unmount(is_lazy).map_err(MountError::MountPoint)?;
     }
 
     fs::read_dir(path).and_then(|_| path.canonicalize()).map_err(MountError::MountPoint)

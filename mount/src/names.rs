@@ -69,8 +69,9 @@ impl NameTable {
         self.inodes.get(name).map(|inode| inode.seen_at)
     }
 
-    /// Records that a directory scan listed a name, so that the listing can answer its next
-    /// lookups.
+    /// Records that the directory scan `walk` listed a name.
+    ///
+    /// The cached listing may then answer a limited number of lookups of that name (`guesses`).
     pub fn handle_listed(&mut self, name: &EntryName, walk: &Arc<Walk>) {
         if let Some(inode) = self.inodes.get_mut(name) {
             inode.walk = Arc::downgrade(walk);
@@ -93,6 +94,8 @@ impl NameTable {
     ) -> Option<InodeId> {
         let inode = self.inodes.get_mut(name)?;
 
+        // `guesses` counts the lookups that the listing may still answer. The last one requires
+        // `is_unchecked`.
         let remaining_guesses = inode.guesses.checked_sub(1)?;
         if remaining_guesses == 0 && !is_unchecked {
             return None;

@@ -81,6 +81,8 @@ mod tests {
     fn a_process_stays_in_its_operation_until_it_writes_or_pauses() {
         let mut table = OperationTable::default();
         let now = Instant::now();
+        // Simulates a removal by `process`, and returns its operation id. That is `new` only if the
+        // removal starts a new operation.
         let join = |table: &mut OperationTable, process, now, new| {
             table.join(process, now, || OperationId(new)).0
         };
@@ -100,6 +102,8 @@ mod tests {
         assert_eq!(join(&mut table, 8, now + OPERATION_IDLE_MAX, 6), 6);
     }
 
+    /// A process deletes a database journal and then runs `rm -r`. The two get different operation
+    /// ids, so that `undelete` of the tree does not restore the journal.
     #[test]
     fn the_removal_of_a_tree_does_not_continue_the_removal_of_a_journal() {
         let mut table = OperationTable::default();
@@ -126,6 +130,8 @@ mod tests {
         // overflow the table.
         for process in 1..2 * OPERATIONS_MAX as u32 {
             let now = start + Duration::from_micros(process.into());
+            // `join` returns the process's operation id, and calls the closure only if it needs a
+            // new one.
             assert_eq!(table.join(0, now, || OperationId(process.into())), OperationId(1));
             table.join(process, now, || OperationId(0));
         }

@@ -70,6 +70,8 @@ impl BaseReader {
 
     /// Skips ahead to `offset`, and returns at most `length` bytes from there.
     async fn read(&mut self, offset: u64, length: usize) -> io::Result<Bytes> {
+        // The reader returns the ranges in `spans` back to back, so the first span's offset is its
+        // current position in the file.
         while let Some(span) = self.spans.pop_front() {
             // Bytes before `offset` are read and discarded.
             let bytes_max =
@@ -109,10 +111,14 @@ impl PartSource {
             bytes = buffer.freeze();
         }
 
+        // Only the order of streamed parts matters, so each one starts at offset zero.
         Some(((0..bytes.len() as u64).into(), Some(DirtyBytes::Memory(0, bytes))))
     }
 
-    /// Reads at most `length` bytes from the start of a part.
+    /// Reads at most `length` bytes at a file offset.
+    ///
+    /// `bytes` says where the changed data is. If it is `None`, the range is unchanged, and comes
+    /// from the stored file (`base`), or reads as zeros if there is none.
     async fn read_part(
         &mut self,
         offset: u64,
@@ -140,6 +146,7 @@ impl PartSource {
 
 impl Source for PartSource {
     fn size(&self) -> Option<u64> {
+        // The size of a streaming upload is unknown, because more writes may arrive.
         if self.writes.is_some() {
             return None;
         }
@@ -147,6 +154,8 @@ impl Source for PartSource {
     }
 
     async fn read(&mut self, max: usize) -> io::Result<Bytes> {
+        // Read the buffered parts first, and then wait for streamed writes. An empty result marks
+        // the end.
         let next_part =
             if self.parts.is_empty() { self.receive().await } else { self.parts.pop_front() };
         let Some((span, location)) = next_part else { return Ok(Bytes::new()) };
@@ -154,6 +163,7 @@ impl Source for PartSource {
         let length = span.length.min(max.min(REQUEST_BYTES_MAX) as u64) as usize;
         let bytes = self.read_part(span.offset, length, location.as_ref()).await?;
 
+        // Put the unread rest of the part back for the next call.
         let rest = FileSpan::from(span.offset + bytes.len() as u64..span.end());
         if rest.length > 0 {
             self.parts.push_front((rest, location));

@@ -48,6 +48,8 @@ impl PastIds {
             return None;
         }
 
+        // The id's upper half selects a range of inodes in one snapshot. Its lower half is the
+        // offset from the range's first inode.
         let first = self.0.get(&series_of(id))?;
         Some(Revision { inode: InodeId(first.inode.0 + id.0 % (1 << LOW_BITS)), ..*first })
     }

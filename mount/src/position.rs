@@ -37,6 +37,7 @@ pub fn after(text: &[u8]) -> u64 {
 /// Extracts the name prefix from a directory position. All later entries sort after it.
 pub fn prefix(position: u64) -> NameBytes {
     let bytes = (position >> HASH_BITS).to_be_bytes();
+    // Names that are shorter than the prefix are padded with zero bytes. Strip the padding.
     let padded_prefix = &bytes[bytes.len() - PREFIX_BYTES..];
     padded_prefix.split(|byte| *byte == 0).next().unwrap_or_default().into()
 }
@@ -115,10 +116,12 @@ mod tests {
     #[test]
     fn only_the_last_pages_are_kept() {
         let mut recent = RecentPositions::default();
+        // Overflow the cache with one-entry pages of directory 7.
         for position in 0..20_000 {
             recent.insert(InodeId(7), vec![(position, NameBytes::from(&[b'n'; 200][..]))]);
         }
 
+        // The newest position is known. The oldest was evicted, and directory 8 was never listed.
         assert!(recent.text(InodeId(7), 19_999).is_some());
         assert!(recent.text(InodeId(7), 0).is_none() && recent.text(InodeId(8), 19_999).is_none());
     }

@@ -70,6 +70,7 @@ impl MountSession {
     /// Ends the session, so that other machines need not wait for its lease.
     pub async fn end(&self, client: &Client) {
         let Some(session) = self.current() else { return };
+        // Wait only briefly, and ignore errors: the lease expires by itself anyway.
         let _ = timeout(2 * CACHE_TIME, client.sessions().end(session.id())).await;
     }
 }

@@ -29,6 +29,7 @@ pub async fn pending(thread: u32) {
 
 /// Returns true if a thread's status shows a pending fatal signal: proc_pid_status(5).
 fn is_pending(status: &str) -> bool {
+    // Parses the hexadecimal signal mask on the line that starts with `name`.
     let mask = |name| {
         status
             .lines()
@@ -36,6 +37,8 @@ fn is_pending(status: &str) -> bool {
             .unwrap_or(0)
     };
 
+    // A signal can be pending for the thread or the whole process. It is not fatal if it is
+    // blocked, caught or ignored.
     let pending_signals = mask("SigPnd:") | mask("ShdPnd:");
     let harmless_signals: u64 = HARMLESS.iter().map(|signal| 1 << (signal - 1)).sum();
     let non_fatal_signals = mask("SigBlk:") | mask("SigCgt:") | mask("SigIgn:") | harmless_signals;

@@ -83,12 +83,14 @@ impl InodeState {
         attributes: FileAttributes,
         now: Instant,
     ) -> InodeState {
+        let link_count = 1;
+
         InodeState {
             id,
             is_id_reserved: true,
             lifecycle,
             attributes: CachedAttributes::new(attributes),
-            links: Links::new(id, 1),
+            links: Links::new(id, link_count),
             access: Access::NONE,
             freshness: Freshness::new(now),
             handles: HandleCounts::default(),
@@ -110,6 +112,8 @@ impl InodeState {
         };
 
         let mut state = InodeState::new(entry.inode(), lifecycle, attributes, asked_at);
+        // Unlike a new file, this inode has no local changes, and the kernel may still cache pages
+        // from before the mount last evicted it.
         state.attributes.clear_touch();
         state.kernel.assume_older_pages();
         state.handle_found(Some(entry), asked_at);
@@ -120,7 +124,8 @@ impl InodeState {
     pub fn handle_created_in(&mut self, parent: InodeId, directory: &InodeState) {
         self.inherit_acl(directory);
         self.inherit_access(directory.access, self.lifecycle.is_versioned());
-        self.links = Links::new(parent, if self.lifecycle.is_unreachable() { 0 } else { 1 });
+        let link_count = if self.lifecycle.is_unreachable() { 0 } else { 1 };
+        self.links = Links::new(parent, link_count);
     }
 
     /// Returns the inode's id in the cluster.
@@ -177,11 +182,13 @@ impl InodeState {
         !self.lifecycle.is_shared() && self.has_changes()
     }
 
-    /// Returns true if the file has pending changes that others will see once they are stored.
+    /// Returns true if the file has pending changes, and has or will get a name under which others
+    /// can see them.
     pub fn has_reachable_changes(&self) -> bool {
         self.has_changes() && !self.lifecycle.is_unreachable()
     }
 
+    /// Returns true if the file's content has changes that are not stored yet.
     fn has_new_bytes(&self) -> bool {
         self.pending.dirty().count() > 0
     }
@@ -201,7 +208,8 @@ impl InodeState {
         self.pending.dirty().size(self.base_size())
     }
 
-    /// Returns true if a recent listing may answer a lookup of this inode.
+    /// Returns true if a lookup of this inode may be guessed: answered from a recent listing, and
+    /// verified only at the next request.
     ///
     /// Only closed regular files with one name qualify. The kernel opens special files and follows
     /// symbolic links without another request, so the mount could not verify the guess. A request
@@ -311,6 +319,7 @@ impl InodeState {
 
     /// Replaces the stored content, and marks the kernel's pages as outdated.
     fn set_content(&mut self, content: Arc<FileRevision>) {
+        // Remember the old content's commit number, so that a rollback can be detected.
         if let Some(file) = self.lifecycle.content() {
             self.freshness.remember_commit(file.info.commit);
         }
@@ -333,6 +342,7 @@ impl InodeState {
     /// Frees the memory of the list of extents. The next read requests it again.
     pub fn forget_extents(&mut self) {
         if let Some(file) = self.file() {
+            // A new `FileRevision` of the same content starts without cached extents.
             self.lifecycle.handle_content(FileRevision::new(file.info.clone()));
         }
     }

@@ -38,6 +38,7 @@ impl TransferMemory {
     ///
     /// If memory is short, the upload sends one chunk at a time.
     pub async fn reserve_upload(&self, bytes: u64) -> UploadMemory<SemaphorePermit<'_>> {
+        // The bytes of memory that the upload needs with `parallel` chunks in flight.
         let cost = |parallel: usize| {
             let bytes_max = chunks_in_memory(parallel) as u64 * u64::from(CHUNK_BYTES_DEFAULT);
             bytes.clamp(BLOCK_BYTES.into(), bytes_max) as u32

@@ -102,6 +102,7 @@ impl Volume {
         client: Client,
         settings: MountSettings,
     ) -> Result<Arc<Volume>, MountError> {
+        // Fail early if the cluster does not respond.
         client.admin().who_leads().await?;
 
         let target = settings.prefix.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into);
@@ -130,6 +131,8 @@ impl Volume {
             None
         };
 
+        // Cache the root inode with one kernel reference. A root inside a snapshot gets a synthetic
+        // id.
         let mut past_ids = PastIds::default();
         let mut inodes = InodeCache::new(settings.inode_cache_bytes);
         let root_id = entry.in_snapshot().map_or(entry.inode(), |revision| past_ids.id(revision));
@@ -265,6 +268,8 @@ impl Volume {
             run_jobs_during(&mut jobs, self.next_round()).await;
 
             for file in self.files.all().iter().filter(|file| !file.is_direct) {
+                // A flag is returned only if the file needs a job. It stays set while the job runs,
+                // which prevents a second one.
                 if let Some(flag) = file.inode.state.lock().poll_drop_job(Instant::now()) {
                     let inode = Arc::clone(&file.inode);
                     let job = async move { volume.drop_outdated_cache(&inode).await };

@@ -158,10 +158,13 @@ impl WalkTable {
         }
 
         let Some(result) = result else { return false };
+        // If the name used to refer to another inode, the kernel repeats the lookup by itself.
         if result.is_replaced {
             return false;
         }
 
+        // Retry if the thread guessed this inode under another name. For a name in the kernel's
+        // cache, retry only once per system call.
         let is_repeated = self.0.get(&thread).is_some_and(|walker| walker.retried_at.is_some());
         let was_guessed = self.take_guess(thread, result.inode).is_some();
         let must_repeat = was_guessed || (result.has_cached_name && !is_repeated);
@@ -226,6 +229,7 @@ mod tests {
         // Thread 7 looks up and removes enough files to trigger two prefetches.
         let mut walks = Vec::new();
         for _ in 0..=2 * REMOVALS_PER_LISTING {
+            // Lookups in other directories along the path do not end the series.
             table.handle_lookup(7, InodeId::ROOT);
             table.handle_lookup(7, DIRECTORY);
             walks.extend(table.poll_listing(7, DIRECTORY, now).as_ref().map(Arc::downgrade));
@@ -246,6 +250,7 @@ mod tests {
     fn a_call_is_repeated_once_if_a_guessed_file_has_another_name() {
         let mut table = WalkTable::default();
         let now = Instant::now();
+        // `handle_found` returns true if the kernel must retry the system call.
         let found =
             |is_replaced| Some(FoundName { inode: MOVED, is_replaced, has_cached_name: false });
 

@@ -61,7 +61,7 @@ impl WriteBuffer {
 
     /// Returns the bytes of a write request, from memory or from their temporary file.
     pub async fn load(&self, bytes: WrittenBytes) -> Result<Vec<u8>, Errno> {
-        let outcome = if bytes.is_parked() {
+        let outcome = if bytes.is_in_temporary_file() {
             self.spill_worker.run(|| bytes.load()).await.map_err(errno)?
         } else {
             bytes.load()
@@ -85,6 +85,8 @@ impl WriteBuffer {
             ));
         }
 
+        // Memory is full, so write to the inode's temporary (spill) file, which is created on first
+        // use.
         let spill = inode.state.lock().begin_spill(bytes.len() as u64);
         let directory = self.directory.clone();
         let write = move || {
@@ -103,6 +105,8 @@ impl WriteBuffer {
 
     /// Starts to read ranges of a file as it is now, with its pending changes.
     pub fn source(&self, client: &Client, state: &InodeState, spans: &[FileSpan]) -> PartSource {
+        // Split the ranges into changed and unchanged parts. `base` downloads the unchanged ones,
+        // and `spill` reads the changes that are in the temporary file.
         let parts: Vec<_> =
             spans.iter().flat_map(|span| state.pending().dirty().parts(*span)).collect();
         PartSource {

@@ -11,10 +11,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// The bytes of one write request, held in memory or in a temporary file until it is handled.
 pub struct WrittenBytes(Place);
 
-/// Where the bytes wait: in memory, or *parked* in a temporary file.
+/// Where the bytes wait: in memory, or in a temporary file.
 enum Place {
     Memory { bytes: Vec<u8>, _permit: Option<OwnedSemaphorePermit> },
-    Parked { file: io::Result<File>, length: usize },
+    TemporaryFile { file: io::Result<File>, length: usize },
 }
 
 impl From<Vec<u8>> for WrittenBytes {
@@ -34,26 +34,26 @@ impl WrittenBytes {
 
         let file = tempfile::tempfile_in(directory)
             .and_then(|mut file| file.write_all(bytes).map(|()| file));
-        WrittenBytes(Place::Parked { file, length: bytes.len() })
+        WrittenBytes(Place::TemporaryFile { file, length: bytes.len() })
     }
 
     pub(crate) fn len(&self) -> usize {
         match &self.0 {
             Place::Memory { bytes, .. } => bytes.len(),
-            Place::Parked { length, .. } => *length,
+            Place::TemporaryFile { length, .. } => *length,
         }
     }
 
     /// Returns true if the bytes are in a temporary file.
-    pub(crate) fn is_parked(&self) -> bool {
-        matches!(self.0, Place::Parked { .. })
+    pub(crate) fn is_in_temporary_file(&self) -> bool {
+        matches!(self.0, Place::TemporaryFile { .. })
     }
 
     /// Returns the bytes and releases their memory permit. Blocks if they are in a temporary file.
     pub(crate) fn load(self) -> io::Result<Vec<u8>> {
         match self.0 {
             Place::Memory { bytes, .. } => Ok(bytes),
-            Place::Parked { file, length } => {
+            Place::TemporaryFile { file, length } => {
                 let mut bytes = vec![0; length];
                 file?.read_exact_at(&mut bytes, 0).map(|()| bytes)
             }

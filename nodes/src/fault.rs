@@ -53,6 +53,7 @@ impl FaultSwitch {
 
     /// Replaces the active fault. `None` restores normal operation.
     pub fn set(&self, fault: Option<NodeFault>) {
+        // Fault discriminants start at 1, which leaves 0 for "no fault".
         self.0.store(fault.map_or(0, |fault| fault as u8), Ordering::Relaxed);
     }
 

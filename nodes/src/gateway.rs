@@ -138,6 +138,7 @@ impl GatewayNode {
     /// Stops accepting connections, and waits up to a minute for running requests.
     pub async fn stop(self) {
         self.stopping.send_replace(true);
+        // Each server drops its receiver once its requests have finished.
         self.stopping.closed().await;
         self.supervisor.stop().await;
     }

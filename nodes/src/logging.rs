@@ -104,7 +104,8 @@ fn directives(filter: &LogFilter) -> String {
 
 /// Returns the prefix for each line of a fatal error message.
 ///
-/// This is the priority "error" if the output goes to the systemd journal, and empty otherwise.
+/// In the systemd journal, the prefix is `<3>`, the syslog priority for errors. Elsewhere it is
+/// empty.
 pub fn error_prefix() -> &'static str {
     if is_journal() { "<3>" } else { "" }
 }
@@ -142,6 +143,7 @@ where
         let mut line = String::new();
         self.inner.format_event(context, Writer::new(&mut line), event)?;
 
+        // The systemd journal reads a syslog priority from the start of each line.
         if self.has_priority {
             writer.write_str(match *event.metadata().level() {
                 Level::ERROR => "<3>",
@@ -151,6 +153,7 @@ where
             })?;
         }
 
+        // Start the line with the node's name (`opening`). In JSON, it replaces the first `{`.
         writer.write_str(&self.opening)?;
         writer.write_str(line.strip_prefix(self.replaces).unwrap_or(&line))
     }

@@ -270,6 +270,7 @@ impl NodeParts {
         // Omit the size and free space if the disk fails or hangs.
         let disk = self.disk.clone();
         let space = timeout(SPACE_WITHIN, self.world.scope.blocking(move || disk.space())).await;
+        // The three results are the timeout's, the blocking task's and the disk's.
         let space = space.ok().and_then(Result::ok).and_then(Result::ok);
 
         let size = space.map(|space| space.capacity_bytes);
@@ -503,6 +504,7 @@ fn add_health_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
 /// Each outage appears in only one metric. For example, the nodes of a host that is down are not
 /// also listed as dead.
 fn add_outage_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
+    // Each entry is a label and the value `true`, which is exported as 1.
     let mut down_hosts = Vec::new();
     let mut failed_disks = Vec::new();
     for problem in &cluster.problems {
@@ -534,6 +536,7 @@ fn add_outage_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
         "1 for each other storage node that is dead, unless it is draining or in maintenance.";
     metrics.labelled(Gauge, "dfs_storage_node_dead", help, "node", dead_nodes);
 
+    // Excused members and gateways are those in maintenance.
     let members = cluster.degraded_members().map(|member| member.address.node);
     let members = members.filter(|node| !cluster.excused_members.contains(node));
     let help =
@@ -569,7 +572,8 @@ fn add_outage_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
 
 /// Adds the repair backlog and the progress of repair.
 ///
-/// A new leader omits the values until the storage nodes have had enough time to send heartbeats.
+/// A new leader omits the values until it has listened to heartbeats for long enough to detect dead
+/// nodes (`repair.listened`).
 fn add_repair_metrics(metrics: &mut MetricSet, repair: &RepairSummary) {
     let mut add = |kind, name, help, value: u64| {
         metrics.optional(kind, name, help, repair.listened.then_some(value));

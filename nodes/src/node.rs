@@ -300,6 +300,9 @@ impl RoleOpener<'_> {
     }
 
     /// Opens the chunk store, and creates the state that a storage node's actors share.
+    ///
+    /// `reserve` is the disk space to keep free. `may_replace` allows this data directory to
+    /// replace the node's previous one.
     async fn open_storage(
         self,
         stores: Arc<dyn KeyValueStores>,
@@ -472,6 +475,7 @@ impl Node {
             () = self.stop_in_order() => {}
         }
 
+        // Kill the node even after a clean stop, to end any remaining tasks.
         self.kill();
     }
 
@@ -496,6 +500,7 @@ impl Node {
         }
 
         self.supervisor.stop().await;
+        // Dropping the handle stops the task that watches the Raft members.
         self.raft_members = None;
         endpoint.close().await;
 

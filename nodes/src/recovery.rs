@@ -50,6 +50,7 @@ pub fn recover(
         let levels = open_level(&world, disk.clone(), build).await?.supported();
 
         let work = async {
+            // Any free port will do, because a recovery only sends requests to other nodes.
             let listen = SocketAddr::new(settings.listen.ip(), 0);
             let endpoint = Endpoint::bind(
                 &world,

@@ -280,6 +280,7 @@ impl NodeSettings {
         let parse_cache_size = |value: &Value| value.parse().filter(|bytes| *bytes >= CACHE_MIN);
         let parse_domain_name =
             |value: &Value| value.parse().filter(|name: &String| Location::is_name(name));
+        // Reads the name of a failure domain (zone, rack or host), which is empty if it is not set.
         let domain = |key| layers.optional(key, parse_domain_name).map(Option::unwrap_or_default);
 
         let settings = NodeSettings {

@@ -123,6 +123,8 @@ impl Cluster {
 
         let now = incarnation.world.wall_clock.now();
         let client_keys = RefCell::new(Vec::new());
+        // Issues a certificate, and remembers the keys of clients so that they can be admitted
+        // after a recovery.
         let issue = |role: Role, name: &str| -> Result<Identity, AnyError> {
             let issued = authority.issue(role, name, CERTIFICATE_VALIDITY, now)?;
             let identity = Identity::from_pem(
@@ -195,6 +197,7 @@ impl Cluster {
             gateways.push(Rc::new(Gateway::start(machine, identity, seeds)?));
         }
 
+        // All certificates are issued, so switch the authority's machine off.
         authority_machine.crash(Crash::Process, || {});
         let cluster = Cluster {
             metadata,
@@ -245,6 +248,7 @@ impl Cluster {
     /// Returns all nodes on a node's host, including the node itself.
     pub fn neighbours(&self, node: NodeName) -> Result<Vec<NodeName>, AnyError> {
         let host = self.member(node)?.host();
+        // An empty host name means that the node shares its host with no other.
         let is_on_host =
             |member: &&Member| member.name() == node || (!host.is_empty() && member.host() == host);
         Ok(self.members().filter(is_on_host).map(Member::name).collect())

@@ -115,6 +115,7 @@ unsafe fn raw_syscall(number: libc::c_long, arguments: &[usize; 6]) -> ssize_t {
             in("r10") d, in("r8") e, in("r9") f, lateout("rcx") _, lateout("r11") _, options(nostack));
     }
 
+    // The kernel reports an error as a small negative number. Any other value is a result.
     if !(-ERRNO_MAX..0).contains(&result) {
         return result;
     }

@@ -176,6 +176,7 @@ impl Machine {
         let IpAddr::V4(address) = self.address else {
             unreachable!("machines have IPv4 addresses")
         };
+        // Machines are in 10.0.0.0/8, and their copies in 11.0.0.0/8.
         let [_, second, third, fourth] = address.octets();
         let address = IpAddr::V4(Ipv4Addr::new(11, second, third, fourth));
 
@@ -394,6 +395,7 @@ mod tests {
     async fn a_crash_keeps_durable_data_and_ends_tasks() {
         let mut world = SimWorld::new(1, WorldSettings::default(), Trace::new(None));
         let mut machine = world.add_machine("m");
+        // Store a file and a row durably, start an endless task, and bind port 9.
         let first_boot = machine.boot();
         first_boot.disk.open("file", true).unwrap();
         first_boot.disk.sync_directory("").unwrap();
@@ -405,6 +407,7 @@ mod tests {
         let task = first_boot.world.scope.spawn_request(std::future::pending::<()>());
         first_boot.world.network.bind(machine.socket_address(9)).unwrap();
 
+        // The closure runs in the middle of the crash, when the disk and network must already fail.
         let mut fence_checks = Vec::new();
         machine.crash(Crash::Power, || {
             fence_checks.push(
@@ -433,6 +436,7 @@ mod tests {
         let socket = resources.world.network.bind(one.socket_address(9)).unwrap();
         let sender = peer.world.network.bind(other.socket_address(9)).unwrap();
 
+        // One task counts the packets that it receives, and one blocking job counts its own run.
         let packet_count = Arc::new(AtomicU32::new(0));
         let job_count = Arc::new(AtomicU32::new(0));
         let count = packet_count.clone();

@@ -59,6 +59,7 @@ fn the_commit_is_found_in_every_layout_of_a_git_directory() {
 
 #[test]
 fn without_a_commit_there_is_only_a_version() {
+    // No commit is found without a repository, without the branch, or with a malformed branch.
     let main = ("tree/.git/HEAD", "ref: refs/heads/main\n");
     assert_eq!(commit(&[], "tree"), None);
     assert_eq!(commit(&[main], "tree"), None);

@@ -104,6 +104,8 @@ fn a_run_prints_one_line_of_json() {
     ] {
         assert!(json.get(key).is_some(), "{key} is not in {json}");
     }
+
+    // `held` means that the run passed.
     assert_eq!(
         (&json["held"], &json["scenario"], &json["seed"]),
         (&true.into(), &"calls".into(), &3.into())
@@ -165,6 +167,7 @@ fn a_failure_is_explained_and_its_trace_is_saved() {
         .expect("a trace");
     assert_eq!(trace.lines().count(), 30, "the whole trace is saved");
 
+    // `--trace` selects another file for the trace.
     let output = run_in(directory.path(), "run --scenario fail-liveness --seed 7 --trace here");
     assert!(output.stderr.contains("  trace    here\n"), "{}", output.stderr);
     let trace = std::fs::read_to_string(directory.path().join("here")).expect("a trace");
@@ -210,11 +213,14 @@ fn the_replay_line_of_a_failure_replays_it_to_the_same_trace() {
     let line = failed_run["failure"]["replay"].as_str().expect("a command");
     let replay = run(line.strip_prefix("dfs-sim ").expect("a command of this program"));
 
+    // Exit code 3 is a liveness failure. The scenario records 30 `count` operations before it
+    // fails.
     assert_eq!(replay.code, Some(3));
     assert_eq!(hash(&replay.stderr), failed_run["trace"]);
     assert!(!replay.stderr.contains("warning"), "{}", replay.stderr);
     assert_eq!(replay.stdout.matches(" count ").count(), 30);
 
+    // Naming another build only adds a warning.
     let other_build = run("replay --scenario fail-liveness --seed 11 --build another");
     assert!(
         other_build.stderr.starts_with("warning: the seed failed on build another, and this is")
@@ -232,6 +238,7 @@ fn a_replay_shows_the_logs_of_nodes_without_changing_the_run() {
         "packets and debug lines are shown without changing the run"
     );
 
+    // The columns of a line are the time, the node, the actor or event, and the text.
     let lines: Vec<Vec<&str>> =
         full_replay.stdout.lines().map(|line| line.split_whitespace().collect()).collect();
     assert!(lines.iter().any(|line| line[2] == "send"));

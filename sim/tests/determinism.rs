@@ -27,6 +27,7 @@ fn run(scenario: &str, seed: u64) -> Value {
     summary
 }
 
+/// Asserts that the same seed gives the same run, and another seed gives another trace hash.
 fn the_trace_is_a_function_of_the_seed(scenario: &str) {
     let first = run(scenario, 1);
     assert_eq!(first["trace"].as_str().map(str::len), Some(32), "{first}");
@@ -87,6 +88,7 @@ fn runtime() -> tokio::runtime::Runtime {
 /// The report must show the forbidden call as the first line in which the two traces differ.
 fn assert_detected(scenario: &str) {
     let total = runtime().block_on(sweep_twice(scenario));
+    // Failures are keyed by seed, and the sweep runs only seed 9.
     let failure = &total.failures[&9];
     assert_eq!(
         (failure.kind.as_str(), total.exit_code()),
@@ -170,6 +172,7 @@ fn a_deterministic_scenario_is_not_reported() {
         wall_limit: Duration::from_secs(60),
     };
 
+    // The sweep runs seed 9 twice. `held` counts the seeds that passed.
     let total = runtime().block_on(sweep_twice("seams"));
     assert_eq!((total.held, total.repeated, total.exit_code()), (1, 1, 0));
     assert_eq!(

@@ -15,6 +15,7 @@ fn every_mutant_fits_the_code() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
+/// `--list` describes each mutant, a patch that plants a bug, in a full sentence.
 #[test]
 fn every_mutant_has_a_sentence() {
     let output = mutants(&["--list"]);

@@ -93,6 +93,7 @@ impl<M: Message> ActorSlot<M> {
 
         match timeout_at(deadline, receiver).await {
             Ok(Ok(reply)) => Ok(reply),
+            // The actor dropped the reply channel without replying.
             Ok(Err(_)) => Err(AskError::Vacant),
             Err(_) => Err(AskError::TimedOut),
         }

@@ -108,6 +108,8 @@ fn a_directory_is_downloaded_and_failures_are_reported() {
     assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0, "nothing is written outside");
     assert!(partial_files(&target.join("b")).is_empty());
 
+    // `tree` holds the damaged file, `trees` is intact, and `alone` is a file rather than a
+    // directory.
     let verify = |directory: &str| {
         cluster.run(&["download", "-r", directory, "--verify-only", "--timeout", "3s"])
     };
@@ -163,6 +165,7 @@ fn many_small_files_are_downloaded_correctly() {
     assert_eq!((&total["done"], &total["unchanged"]), (&3.into(), &(count - 3).into()), "{total}");
     check_all();
 
+    // A single unchanged file is skipped too, unless `--no-resume` forces the download.
     let download_one = |arguments: &[&str]| {
         cluster
             .run(
@@ -196,6 +199,7 @@ fn a_client_that_was_stopped_for_a_while_continues() {
         }
     };
 
+    // Suspend an upload.
     let source = directories[0].path().join("source");
     std::fs::write(&source, bytes(64 * MIB, 83)).unwrap();
     let upload =
@@ -205,6 +209,7 @@ fn a_client_that_was_stopped_for_a_while_continues() {
     signal(&upload, Signal::STOP);
     continue_later(vec![upload]);
 
+    // Suspend several downloads, each shortly after it has begun.
     let copies: Vec<_> =
         directories.iter().map(|directory| directory.path().join("copy")).collect();
     let pause = |copy: &PathBuf| pause_download_at(&cluster, "paused", copy, 1, &["--parallel=16"]);

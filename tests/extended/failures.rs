@@ -86,6 +86,7 @@ async fn wrong_or_incomplete_chunks_are_refused_and_not_stored() {
     assert_eq!(written.checksum, ChunkSums::of(&content).checksum());
     assert_eq!(written.holders, [NodeId(1)]);
 
+    // A later write with other data is answered with the stored chunk's checksum.
     let (_, answer) = writer.offer(0, other_content.len()).await.unwrap();
     assert_eq!(
         answer,
@@ -107,6 +108,7 @@ async fn a_client_can_only_use_the_chunks_that_metadata_has_assigned_to_it() {
     let content = bytes(200_000, 79);
     let read_request = owner.store(&content).await;
 
+    // The stranger tries the owner's placement, and then its own with one signed field changed.
     let own_placement = &stranger.placement;
     let next_blob = BlobId { number: BlobNumber(own_placement.blob.number.0 + 1), random: 0 };
     let victim = NodeAddress { node: NodeId(9), address: ([127, 0, 0, 1], 9).into() };
@@ -130,6 +132,7 @@ async fn a_client_can_only_use_the_chunks_that_metadata_has_assigned_to_it() {
         );
     }
 
+    // The owner's read token is also useless to the stranger.
     let outcome = stranger.begin_read(&read_request).await.map(|(_, answer)| answer);
     assert_eq!(outcome, Err(CallError::Refused(Refusal::TokenInvalid)));
 
@@ -189,6 +192,7 @@ async fn a_client_cannot_act_as_a_storage_node() {
     let storage = destination(&cluster, "storage-1");
     let chunk =
         ChunkId { blob: BlobId { number: BlobNumber(1_000_001), random: 1 }, index: ChunkIndex(0) };
+    // The permit's contents do not matter, because the sender has the wrong role.
     let token = Token { expires: ClusterTime(u64::MAX), mac: [0; 16] };
     let permit = CopyPermit::Order { checksum: ChunkSums::of(&[0; 10]).checksum(), token };
     let request = WriteReplica { chunk, epoch: Epoch::FIRST, length: 10, permit };
@@ -217,7 +221,9 @@ async fn a_stolen_storage_node_cannot_write_to_others() {
     for (permit, expected) in [
         // The permit is genuine, but its placement does not include the stolen node.
         (upload_permit("a79-robbed"), Refusal::Malformed),
+        // The placement was signed for another client.
         (upload_permit("somebody"), Refusal::TokenInvalid),
+        // An upload's token does not authorise a repair order.
         (CopyPermit::Order { checksum, token }, Refusal::TokenInvalid),
     ] {
         let request = WriteReplica { chunk, epoch: placement.epoch, length: 10, permit };

@@ -66,6 +66,7 @@ fn of_two_simultaneous_overwrites_the_last_one_wins() {
     let cluster = Cluster::start(1, 1);
     cluster.put("over", b"old");
     let contents = [bytes(MIB, 63), bytes(MIB + 1, 64)];
+    // Start both uploads from pipes, and keep them open by sending only the first 200 KiB.
     let mut writers: Vec<_> = contents
         .iter()
         .map(|content| {

@@ -187,6 +187,8 @@ fn a_cluster_has_one_name_for_all_commands_and_the_shell_completes_names() {
 }
 
 /// Commands exit with code 8 if they need a standard stream that is closed or full.
+///
+/// In the script, `is TEXT COMMAND` checks the output, and `fails CODE TEXT COMMAND` the error.
 #[test]
 fn a_closed_or_full_stream_is_an_error() {
     User::new().run(
@@ -220,6 +222,7 @@ fn output_fits_the_terminal_and_has_colours_unless_they_are_unwanted() {
         "{screen}"
     );
 
+    // With `NO_COLOR`, the output has no escape sequences.
     let plain_screen = user.terminal_output(
         60,
         "export NO_COLOR=1; dfs-cli ls -l fits/tree; dfs-cli cat fits/none; dfs-cli --help",

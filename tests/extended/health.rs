@@ -78,6 +78,7 @@ fn all_have_three_copies(cluster: &Cluster, name: &str) -> bool {
 #[test]
 fn a_silent_node_becomes_suspect_then_dead_and_alive_with_the_next_heartbeat() {
     let cluster = Cluster::start(1, 2);
+    // Check the default timeouts, before the test shortens them.
     let report = cluster.json(&["settings", "show"]);
     let setting = |key: &str| {
         let settings = report["settings"].as_array().expect("settings").iter();
@@ -94,6 +95,7 @@ fn a_silent_node_becomes_suspect_then_dead_and_alive_with_the_next_heartbeat() {
         repair(&cluster).is_object() && [1, 2].iter().all(|node| health(&cluster, *node) == "alive")
     });
 
+    // Pause node 2, and record each state that it passes through.
     let earlier_changes = changes(&cluster, 2).len();
     let paused = PausedNode::new(&cluster, "storage-2");
     let mut observed_states = Vec::new();
@@ -125,6 +127,7 @@ fn a_silent_node_becomes_suspect_then_dead_and_alive_with_the_next_heartbeat() {
     let node = cluster.json(&["nodes", "storage-2"]);
     assert_eq!(node["incarnation"], 1, "the process is the same");
 
+    // The node's history has the same states, and shows how long it was suspect.
     let changes = changes(&cluster, 2);
     let states: Vec<&str> =
         changes[earlier_changes..].iter().map(|change| change.state.as_str()).collect();
@@ -151,6 +154,7 @@ fn storage_nodes_stay_alive_when_the_metadata_leader_is_killed() {
     let leader = cluster.leader();
     cluster.launcher(&["kill", &leader]).succeeds();
     let kill_time = Instant::now();
+    // Keep checking until the failure timeout has passed and the new leader reports on repair.
     wait_until("the next leader knows the nodes", || {
         let nodes = cluster.json(&["nodes"]);
         let storage = nodes["storage"].as_array().expect("storage nodes").iter();
@@ -233,6 +237,7 @@ fn files_written_right_after_the_start_keep_their_replicas() {
         all_have_three_copies(&cluster, "first") && all_are_reported(&cluster)
     });
 
+    // Give repair time to run. It must not move, delete or add any replica.
     let holders_before: Vec<_> =
         copies(&cluster, "first").into_iter().map(|chunk| chunk.holders).collect();
     let counts_before = chunk_counts(&cluster);
@@ -264,6 +269,7 @@ fn status_works_while_nodes_are_down() {
         cluster.launcher(&["kill", node]).succeeds();
     }
 
+    // Runs `status`, which must never claim that repair has nothing to do.
     let checked_status = || {
         let screen = cluster.run(&["status"]);
         assert!(!screen.stdout.contains("nothing to do"), "{}", screen.stdout);
@@ -305,6 +311,7 @@ fn status_works_while_nodes_are_down() {
         );
     }
 
+    // Without a live storage node, the capacity is reported as unknown.
     for node in ["storage-1", "storage-2"] {
         cluster.launcher(&["kill", node]).succeeds();
     }

@@ -27,7 +27,7 @@ struct Registration {
     interval: Duration,
 }
 
-/// Registers `peer` as an idle storage node.
+/// Registers `peer` as an idle storage node. `number` determines its ids, port and host.
 async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> Registration {
     let load =
         StorageLoad { capacity_bytes: 1 << 40, available_bytes: 1 << 40, ..StorageLoad::default() };
@@ -124,6 +124,7 @@ async fn five_thousand_nodes_stay_alive() {
     }
 
     let sample = |name| value(&metrics(&leader.address.to_string()), name);
+    // Returns the leader's CPU use over the next `SECONDS`, in percent of one core.
     let load = async || {
         let before = sample("process_cpu_seconds_total");
         sleep(Duration::from_secs(SECONDS.into())).await;

@@ -41,6 +41,7 @@ async fn create_files(cluster: &Cluster) {
 
     let mut tasks = JoinSet::new();
     for number in 0..FILES {
+        // Create at most 200 files at a time.
         if tasks.len() >= 200 {
             tasks.join_next().await.expect("one").expect("a file");
         }

@@ -30,11 +30,13 @@ fn the_disks_of_all_metadata_nodes_can_be_replaced_one_after_the_other() {
 #[test]
 fn a_metadata_node_with_an_empty_disk_does_not_help_to_elect_one_that_was_behind() {
     let cluster = Cluster::start(3, 1);
+    // metadata-3 misses five uploads.
     cluster.launcher(&["stop", "metadata-3"]).succeeds();
     for number in 0..5 {
         cluster.put(&format!("file-{number}"), b"content");
     }
 
+    // metadata-2 loses its disk, and metadata-1 crashes.
     cluster.launcher(&["stop", "metadata-2"]).succeeds();
     std::fs::remove_dir_all(cluster.data("metadata-2")).expect("its data directory");
     cluster.launcher(&["kill", "metadata-1"]).succeeds();

@@ -69,6 +69,8 @@ fn without_a_leader_status_shows_which_nodes_respond() {
     cluster.launcher(&["kill", &leader]).succeeds();
     cluster.launcher(&["kill", follower]).succeeds();
 
+    // Each command fails because the cluster is unavailable (exit code 5), but prints what it
+    // knows.
     let run = |arguments: &[&str]| cluster.run(&[arguments, &["--timeout", "2s"]].concat());
     let result = run(&["status"])
         .fails(5, "1 of 3 metadata nodes respond, and a majority is needed: start the others");
@@ -155,6 +157,7 @@ impl<'c> RepeatedUpload<'c> {
         RepeatedUpload { cluster, tree, stopped: AtomicBool::new(false) }
     }
 
+    /// Starts uploading the directory to `load/ROUND`.
     fn upload(&self, round: usize) -> Child {
         let mut command = self.cluster.command(&["upload", "-r"]);
         command.arg(self.tree.path()).args(["-n", &format!("load/{round:03}"), "--timeout", "30s"]);
@@ -261,6 +264,7 @@ fn a_follower_far_behind_catches_up_by_a_snapshot_under_load() {
         uploader.join().expect("every upload succeeds")
     });
 
+    // Every acknowledged file exists, and the last round's files have the right content.
     let expected: Vec<String> = (0..rounds)
         .flat_map(|round| {
             (0..RepeatedUpload::FILES).map(move |number| format!("load/{round:03}/f{number:02}"))

@@ -41,6 +41,7 @@ struct Site {
 }
 
 impl Site {
+    /// Creates the directory to mirror. Until a mirror is added, `user` is the administrator too.
     async fn new(cluster: Cluster) -> Site {
         cluster.run(&["mkdir", ROOT]).succeeds();
         let admin = Client::connect(cluster.path()).await.unwrap();
@@ -384,6 +385,7 @@ async fn each_checkpoint_equals_its_source_however_rounds_are_interrupted() {
         target.mirror_and_check(&source, limits).await;
     }
 
+    // Each site keeps only the latest mirror snapshot.
     assert_eq!((source.snapshots().await.len(), target.snapshots().await.len()), (1, 1));
 }
 
@@ -392,20 +394,24 @@ async fn a_round_sends_only_changed_bytes_and_a_large_file_resumes() {
     let (source, target) = Site::pair().await;
     let file = source.put("old/large", bytes(5_000_000, 1)).await.unwrap();
 
-    // Interrupt the mirror after 1 MB. The next round copies only the rest, plus at most one piece.
+    // Interrupt the mirror after 1 MB. The next round copies only the rest, plus at most 100 kB
+    // again. `mirror_and_check` runs a round, and returns the bytes copied.
     assert!(target.interrupt(&source, LIMITS, |_, bytes| bytes >= 1_000_000).await);
     assert!(target.mirror_and_check(&source, LIMITS).await <= 4_100_000);
 
     // A move and a new link copy no bytes.
     let copy = target.admin.tree().stat(name("old/large")).await.unwrap();
     source.admin.tree().move_name(name("old"), name("new")).await.unwrap();
-    source.admin.tree().link(file.inode, name("link"), false).await.unwrap();
+    let replaces = false;
+    source.admin.tree().link(file.inode, name("link"), replaces).await.unwrap();
     assert_eq!(target.mirror_and_check(&source, LIMITS).await, 0);
 
+    // An edit copies only the changed bytes, into the target's existing inode.
     source.admin.overwrite(&file, 1_234_567, &bytes(4096, 2)[..]).await.unwrap();
     assert_eq!(target.mirror_and_check(&source, LIMITS).await, 4096);
     assert_eq!(target.admin.tree().stat(name("new/large")).await.unwrap().inode, copy.inode);
 
+    // The target is read-only.
     let outcome = target.put("new/other", vec![1]).await;
     assert!(
         matches!(outcome, Err(ClientError::Refused(Refusal::Mirror(MirrorRefusal::ReadOnly)))),
@@ -431,16 +437,19 @@ async fn a_round_that_cannot_finish_leaves_the_checkpoint_alone() {
     // Pass the wrong cluster as the source.
     assert_round_fails(&target, "another source").await;
 
+    // Exceed the target's quota.
     target.cluster.run(&["quota", ROOT, "--files", "2"]).succeeds();
     for text in ["a", "b", "c"] {
         source.put(text, bytes(1000, 2)).await.unwrap();
     }
     assert_round_fails(&source, "quota").await;
 
+    // Delete the source's snapshot from which the target would continue.
     target.cluster.run(&["quota", ROOT, "--files", "none"]).succeeds();
     source.delete_snapshot(&source.snapshots().await[0].name).await;
     assert_round_fails(&source, "no longer has the snapshot").await;
 
+    // Revoke the mirror's access to the source.
     source.cluster.run(&["revoke", ROOT, "--user", USER]).succeeds();
     assert_round_fails(&source, "at the source").await;
 }
@@ -456,7 +465,8 @@ async fn sites_switch_with_and_without_force_and_lose_no_write() {
     first.admin.tree().move_name(name("early"), name("moved/early")).await.unwrap();
     first.put("late", bytes(3_000_000, 2)).await.unwrap();
     assert!(second.interrupt(&first, LIMITS, |names, bytes| names >= 3 && bytes > 0).await);
-    second.mirror().promote(true).await.unwrap();
+    let is_forced = true;
+    second.mirror().promote(is_forced).await.unwrap();
     second.admin.snapshots(FileName::new(ROOT).ok()).create("promoted").await.unwrap();
     require_equal(&second.contents(".snapshots/promoted").await, &checkpoint);
     second.put("after-disaster", bytes(1000, 3)).await.unwrap();
@@ -480,6 +490,7 @@ async fn sites_switch_with_and_without_force_and_lose_no_write() {
     first.mirror().change(MirrorChange::Promote { is_forced: false }).await.unwrap();
     first.admin.tree().delete(name("last"), None).await.unwrap();
 
+    // `second` becomes the target again. It copies no bytes, and receives the deletion.
     second.add(&mut first, None).await.unwrap();
     assert_eq!(second.mirror_and_check(&first, LIMITS).await, 0);
     assert_eq!(second.admin.tree().find(FileTarget::from(name("last"))).await.unwrap(), None);
@@ -508,7 +519,8 @@ async fn a_restore_is_exact_also_with_marked_and_implicit_directories() {
     target.run(&source, LIMITS, &RoundProgress::default()).await.unwrap_err();
 
     target.cluster.run(&["quota", "projects/new", "--files", "100"]).succeeds();
-    target.mirror().promote(true).await.unwrap();
+    let is_forced = true;
+    target.mirror().promote(is_forced).await.unwrap();
     require_equal(
         &target.contents(&format!(".snapshots/{}", target.snapshots().await[0].name)).await,
         &checkpoint,
@@ -640,6 +652,7 @@ async fn rounds_that_fail_or_are_interrupted_leave_no_uploads() {
     let edited_file = source.put("edited", bytes(10, 1)).await.unwrap();
     target.mirror_and_check(&source, LIMITS).await;
 
+    // A round fails because two files of 9 MiB exceed the target's quota.
     target.cluster.run(&["quota", ROOT, "--bytes", "1MiB"]).succeeds();
     source.put("new", bytes(9 << 20, 2)).await.unwrap();
     source.admin.overwrite(&edited_file, 0, &bytes(9 << 20, 3)[..]).await.unwrap();
@@ -656,7 +669,9 @@ async fn rounds_that_fail_or_are_interrupted_leave_no_uploads() {
         _ = target.run(&source, RoundLimits::default(), &progress) => {}
     }
 
-    target.mirror().promote(true).await.unwrap();
+    // A forced promotion aborts those uploads, and makes the target writable.
+    let is_forced = true;
+    target.mirror().promote(is_forced).await.unwrap();
     assert_eq!(open_uploads().await, 0);
     target.put("written", bytes(10, 4)).await.unwrap();
 }

@@ -82,6 +82,7 @@ fn a_node_that_stays_down_does_not_fill_the_log() {
     let lines = log().lines().skip(lines_before).map(str::to_owned).collect::<Vec<_>>();
     assert!((1..20).contains(&lines.len()), "{} lines:\n{}", lines.len(), lines.join("\n"));
 
+    // When the failures stop, the leader logs a summary of the repeats that it suppressed.
     cluster.launcher(&["restart", follower]).succeeds();
     wait_until("the log shows how often the leader failed", || {
         log().contains(", then no more: openraft")
@@ -162,6 +163,7 @@ fn a_second_process_of_a_node_replaces_a_silent_one() {
     let log = cluster.launcher(&["logs", "storage-1", "--lines", "200"]).succeeds().stdout;
     assert!(log.contains("the cluster refuses this node"), "{log}");
 
+    // The second process remains registered.
     let storage = || cluster.json(&["nodes"])["storage"][0].clone();
     wait_until("the second process is the node", || storage()["state"] == "alive");
     assert_eq!(storage()["incarnation"], 2);

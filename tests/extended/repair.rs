@@ -23,6 +23,7 @@ fn repair_starts_as_soon_as_a_node_can_store_copies() {
     let content = bytes(9_000_000, 45);
     cluster.put_replicated("file", &content);
 
+    // Only nodes 2 and 3 stay alive, and both already have a replica, so repair has no target.
     cluster.launcher(&["kill", "storage-1"]).succeeds();
     wait_until("node 1 is dead", || health(&cluster, 1) == "dead");
     assert!(
@@ -159,6 +160,7 @@ fn chunks_with_one_copy_are_repaired_before_those_with_two() {
         })
     };
 
+    // Count the replicas that repair created for each chunk.
     let mut copies_per_chunk: BTreeMap<_, usize> = BTreeMap::new();
     for receipt in new_copies() {
         *copies_per_chunk.entry(receipt.chunk).or_default() += 1;

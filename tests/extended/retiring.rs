@@ -9,6 +9,7 @@ fn files_without_a_live_copy_are_named_and_their_node_is_removed_only_by_force()
     let cluster = start_cluster(1, 2);
     cluster.run(&["settings", "set", "replication=1"]).succeeds();
     cluster.put("photos/a", b"content");
+    // The copy shares the original's chunk, so both files depend on one replica.
     cluster.run(&["copy", "--from", "photos/a", "--to", "photos/b"]).succeeds();
 
     let holder = *copies(&cluster, "photos/a")[0].holders.first().unwrap();
@@ -19,6 +20,7 @@ fn files_without_a_live_copy_are_named_and_their_node_is_removed_only_by_force()
     let report = cluster.run(&["fsck"]).fails(7, "1 chunk has no live copy").stdout;
     assert!(report.contains("photos/a") && report.contains("photos/b"), "{report}");
 
+    // Removing the node needs `--force`, and `fsck` still reports the loss afterwards.
     cluster
         .run(&["nodes", "remove", &node])
         .fails(6, "the only copy of 1 chunk, such as of photos/");

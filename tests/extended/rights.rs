@@ -22,6 +22,7 @@ async fn a_copy_to_other_grants_does_not_share_overwritten_bytes() {
     let edited_file = client.overwrite(&original, 500, &b"xxxxxx"[..]).await.unwrap();
     content[500..506].fill(b'x');
 
+    // A copy in the same directory shares the original's blob, but one in `public` does not.
     for (copy_name, is_shared) in [("cut/private/copy", true), ("cut/public/copy", false)] {
         let copy = client
             .tree()

@@ -96,6 +96,7 @@ fn certificates_that_expire_soon_are_reported_and_renewed_while_nodes_run() {
     let log = || std::fs::read_to_string(scratch.path().join("storage.log")).unwrap();
     wait_until("both nodes run", || status().contains("1 of 1 alive"));
 
+    // Certificates that expire in ten days cause warnings, until longer ones replace them.
     CommandResult::run(command("certs renew --days 10 --dir certs")).succeeds();
     wait_until("status warns", || status().contains("is valid only until"));
     wait_until("the node warns", || log().contains("is valid only until"));

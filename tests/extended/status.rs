@@ -28,14 +28,15 @@ fn the_verdict_follows_the_loss_of_copies() {
             " dfs-cli why storage-3\n",
             "\nleader ",
         ];
+        // The output must start with the verdict, and have the other parts in this order.
         let positions = positions.map(|part| screen.find(part));
         positions[0] == Some(0) && positions.is_sorted()
     });
     wait_until("the leader names the file", || {
         let files =
             ask(&cluster, async |admin| admin.degraded_files().await).expect("the files").files;
-        // The file should have 3 replicas. `lacking.0[2]` counts its chunks that have only two:
-        // both.
+        // The file should have 3 replicas, but both its chunks have only two. `lacking.0[n]` counts
+        // the chunks with `n` live replicas.
         let summaries =
             files.iter().map(|file| (file.name.to_string(), file.copies, file.lacking.0[2]));
         summaries.eq([("photos/cat.jpg".to_owned(), 3, 2)])
@@ -69,6 +70,7 @@ fn the_verdict_follows_the_loss_of_copies() {
 #[test]
 fn a_cluster_that_gets_a_second_host_is_degraded_until_repair_has_spread_its_chunks() {
     let cluster = fast_cluster(1, 4);
+    // Turn off rebalancing, and keep storage-4 empty, so that the replicas go to nodes 1 to 3.
     cluster.run(&["settings", "set", "rebalance_mib_per_s=0"]).succeeds();
     cluster.run(&["drain", "storage-4", "--no-wait"]).succeeds();
     cluster.put_replicated("a", b"content");
@@ -88,6 +90,7 @@ fn a_cluster_that_gets_a_second_host_is_degraded_until_repair_has_spread_its_chu
     restart_with(&cluster, "storage-4", "host = \"elm\"");
     wait_for_check(&cluster, 0, "DFS OK - healthy\n");
 
+    // The file now survives the loss of the whole first host.
     for node in ["storage-1", "storage-2", "storage-3"] {
         cluster.launcher(&["kill", node]).succeeds();
     }
@@ -111,12 +114,14 @@ fn full_disks_are_called_full_and_the_advice_frees_space() {
     cluster.put_replicated("a", b"content");
     cluster.run(&["delete", "a"]).succeeds();
 
+    // Uploads need both nodes, so one full disk is critical (exit code 2).
     fill_disk(&cluster, "storage-1", "");
     wait_for_check(
         &cluster,
         2,
         "DFS CRITICAL - unavailable: uploads cannot be acknowledged: the disks are full",
     );
+    // Expect two serious problems, and both must advise adding disks or purging the trash.
     wait_until("all advice is to make room", || {
         let problems =
             cluster.json(&["status"])["problems"].as_array().cloned().unwrap_or_default();

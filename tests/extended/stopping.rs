@@ -98,6 +98,8 @@ async fn a_stopping_storage_node_finishes_running_transfers() {
 
     node.terminate();
     let stop_time = Instant::now();
+    // Keep offering chunk 3 until the node has noticed the signal. `WriteInProgress` only means
+    // that it is still aborting the previous offer.
     let refusal = loop {
         assert!(stop_time.elapsed() < ENDS_WITHIN, "new transfers are refused soon");
         match writer.offer(3, 100).await {
@@ -140,6 +142,7 @@ async fn a_stopping_storage_node_finishes_running_transfers() {
 #[test]
 fn users_do_not_notice_nodes_that_are_stopped() {
     let cluster = Cluster::start(3, 4);
+    // Restart the nodes as child processes, so that the test can check their exit codes.
     let mut metadata: Vec<(String, ChildNode)> = (1..=3)
         .map(|number| {
             let name = format!("metadata-{number}");

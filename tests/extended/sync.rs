@@ -87,6 +87,8 @@ fn nothing_is_written_through_a_local_link() {
     }
     let outside = user.tree("outside");
 
+    // `sync` replaces those links without following them. It skips the source's link `escape`,
+    // which leads outside, unless `--all-links` is given.
     let changes = user.changes("--delete dfs:sync-links copy");
     assert_eq!(
         changes,
@@ -128,11 +130,13 @@ fn an_unchanged_tree_needs_one_request_per_thousand_entries() {
 fn overwrite_replaces_a_file_with_a_directory_and_back() {
     let cluster = Cluster::shared();
     let user = User::of(&cluster);
+    // In the tree `one`, `a` is a file and `b` is a directory. In `two`, it is the other way round.
     for name in ["one/a", "one/b/x", "two/a/y", "two/a/z/z", "two/b"] {
         user.write(name, name);
     }
     user.run("upload -r one --name swapped").succeeds();
 
+    // Exit code 4 means that a name already exists.
     assert_eq!(user.run("upload -r two --name swapped").code, 4);
     user.run("upload -r two --name swapped --overwrite").succeeds();
     user.run("download -r swapped --out copy").succeeds();
@@ -149,9 +153,11 @@ struct Deleter {
 impl SaveObserver for Deleter {}
 
 impl Observer for Deleter {
+    /// Deletes the file once the transfer is planned, and records each entry's outcome.
     fn report(&self, event: Event<'_>) {
         match event {
             Event::Planned(_) => fs::remove_file(&self.file).unwrap(),
+            // The empty path is the root of the transfer.
             Event::Done(done) if !done.path.is_empty() => {
                 let outcome = done.result.as_ref().map(|report| report.outcome);
                 self.results.borrow_mut().push(format!("{} {outcome:?}", done.path));
@@ -180,6 +186,7 @@ async fn a_file_that_vanishes_from_the_source_is_only_reported() {
     let target = &Side::cluster(world, client, "vanish".parse().ok(), String::new());
     let options =
         &Options::new(Goal::Mirror(Comparison { deletes: true, ..Comparison::default() }));
+    // The observer deletes `source/a` after the transfer is planned, and before it is copied.
     let observer = &Deleter { file: user.path("source/a"), results: RefCell::default() };
     Transfer { world, source, target, options, observer, kept: &Kept::default() }
         .run()
@@ -210,6 +217,7 @@ async fn copies_in_another_cluster_have_all_attributes_and_objects_keep_their_et
 
     let source_client = Client::connect(source_s3.cluster.path()).await.unwrap();
     let target_client = Client::connect(target_s3.cluster.path()).await.unwrap();
+    // Sets a source entry's owner and mode, and sets or removes an extended attribute.
     let change_attributes = async |name: &str, owner: u32, value: Option<&str>| {
         let owner = Some(FileOwner { user: owner, group: 7 });
         let mode = Some(0o700.into());
@@ -227,6 +235,7 @@ async fn copies_in_another_cluster_have_all_attributes_and_objects_keep_their_et
             .unwrap();
     };
 
+    // Returns the attributes that a copy must preserve.
     let describe = async |client: &Client, name: String| {
         let entry = client.tree().find(name.parse::<FileName>().unwrap()).await.unwrap().unwrap();
         let (attributes, extended) = match entry {
@@ -252,6 +261,7 @@ async fn copies_in_another_cluster_have_all_attributes_and_objects_keep_their_et
             .map(|name| response.header(name).unwrap().to_owned())
     };
 
+    // Both `sync` and `cp` must carry over a new attribute, and then its removal.
     for (owner, value) in [(1001, Some("x")), (1002, None)] {
         change_attributes("d", owner, value).await;
         change_attributes("d/page", owner, value).await;
@@ -261,6 +271,7 @@ async fn copies_in_another_cluster_have_all_attributes_and_objects_keep_their_et
         assert_same_attributes("plain").await;
     }
 
+    // The copied objects have the same S3 headers as their originals.
     user.run(&format!("cp dfs:{source}/d/page other:{target}/single")).succeeds();
     user.run(&format!("cp dfs:{source}/empty other:{target}/single")).fails(4, "already exists");
     for (key, copy) in [("d/page", "d/page"), ("empty", "empty"), ("d/page", "single")] {

@@ -89,6 +89,7 @@ fn a_file_that_changes_while_it_is_uploaded_is_refused_unless_it_only_grows() {
     let file = scratch.path().join("source");
     let content = bytes(CHUNKS * CHUNK, 17);
 
+    // Truncating or touching the file halfway through its upload fails the upload.
     let open = || std::fs::File::options().write(true).open(&file).unwrap();
     let shrink = || open().set_len((CHUNKS * CHUNK - 1) as u64).unwrap();
     let touch = || open().set_modified(std::time::SystemTime::UNIX_EPOCH).unwrap();
@@ -99,6 +100,7 @@ fn a_file_that_changes_while_it_is_uploaded_is_refused_unless_it_only_grows() {
         assert!(cluster.names("").is_empty());
     }
 
+    // If the file grows, the upload stores its original length.
     std::fs::write(&file, &content).unwrap();
     let grow = || open().set_len((CHUNKS * CHUNK + 1) as u64).unwrap();
     let result = upload_with_pause(&cluster, &file, "growing", |_| grow()).succeeds();
@@ -153,6 +155,7 @@ fn a_hanging_node_hardly_delays_an_upload() {
     cluster.run(&arguments(&file, "warm")).succeeds();
     let baseline = start.elapsed();
 
+    // Pause storage-2 halfway through a second upload, and time the rest.
     let mut paused = None;
     let result = upload_with_pause(&cluster, &file, "a22", |_| {
         paused = Some((PausedNode::new(&cluster, "storage-2"), std::time::Instant::now()));

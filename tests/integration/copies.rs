@@ -30,6 +30,8 @@ fn appended_bytes_stay_together_and_none_are_lost() {
         }
     }
 
+    // Each writer's block consists of its number. Every block must appear intact, and exactly
+    // twice.
     let log = cluster.get("a84/log");
     let mut blocks: Vec<u8> = log.chunks(BLOCK).map(|block| block[0]).collect();
     assert!(
@@ -179,6 +181,8 @@ fn purged_files_cannot_be_restored() {
         files.map(|file| file["name"].as_str().unwrap().to_owned()).collect()
     };
 
+    // Purging needs a confirmation, and applies only to deleted files. The names `a` and `d` must
+    // not match `ab` and `dx`.
     cluster.run(&["purge", "--all"]).fails(2, "cannot ask for confirmation");
     cluster.run(&["purge", "kept", "--yes"]).fails(3, "no deleted file named kept");
     assert_eq!(

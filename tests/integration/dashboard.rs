@@ -38,6 +38,8 @@ fn only_the_browser_that_has_used_the_link_is_served() {
         );
     }
 
+    // Log in, which consumes the link. A page then needs the session's secret path, its cookie, and
+    // a local `Host`.
     let session = dashboard.enter();
     let home = &*session.home;
     let cookie = &session.cookie;
@@ -63,6 +65,7 @@ fn only_the_browser_that_has_used_the_link_is_served() {
         assert!(expected == "200" || !response.contains("Healthy"), "{response}");
     }
 
+    // The dashboard has printed a new link, with which a second browser can log in.
     let second_session = dashboard.enter();
     assert_eq!(status(&dashboard.get(&second_session, "nodes")), "200");
 
@@ -79,6 +82,7 @@ fn the_pages_follow_a_cluster_into_trouble() {
     assert!(cluster.launcher(&["up", "-d"]).succeeds().stderr.contains("dfs-cli dashboard"));
     let mut dashboard = Dashboard::start(&cluster);
     let session = dashboard.enter();
+    // Waits until a page's text contains all `parts`. The page "" is the overview.
     let wait_for = |page: &str, parts: &[&str]| dashboard.wait_for(&session, page, parts);
     wait_for("", &["Storage nodes alive 3 of 3"]);
 

@@ -168,6 +168,8 @@ fn crates_use_only_the_crates_they_may() {
         }
     }
 
+    // Some libraries are reserved for certain crates. `dfs-features` is exempt, because it lists
+    // libraries only to unify their features.
     for (library, owners) in OWNERS {
         let crates_with_code = dependencies.iter().filter(|(name, _)| *name != "dfs-features");
         let users: Vec<&String> = crates_with_code
@@ -186,6 +188,7 @@ fn crates_use_only_the_crates_they_may() {
 /// features.
 fn libraries(selection: &str) -> BTreeSet<String> {
     let tree = cargo(&format!("tree --color never --prefix none --format {{p}}:{{f}} {selection}"));
+    // `cargo tree` appends `(*)` to a library that it has already printed.
     tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
 }
 
@@ -194,6 +197,7 @@ fn libraries(selection: &str) -> BTreeSet<String> {
 fn all_commands_share_one_build() {
     let workspace = libraries("--workspace");
 
+    // Check the build of each program, and the test build of each package that has tests.
     let mut selections =
         Vec::from(["dfs-cli", "dfs-sim"].map(|program| format!("-p {program} --edges no-dev")));
     for package in metadata()["packages"].as_array().expect("packages") {

@@ -221,6 +221,7 @@ fn uploading_to_an_existing_name_fails_and_changes_nothing() {
     upload(&["--checksum"]).fails(4, "has the same bytes");
     upload(&["--overwrite"]).succeeds();
 
+    // A file cannot be used as a directory, and a directory cannot be replaced by a file.
     cluster.upload(&file, "a06/name/below").fails(4, "a06/name/below");
     cluster.upload(&file, "a06").fails(4, "a06");
 }
@@ -281,6 +282,7 @@ fn a_failed_download_does_not_change_the_local_file() {
 #[test]
 fn missing_local_and_remote_files_have_their_own_exit_codes() {
     let cluster = Cluster::shared();
+    // The missing local file is reported (exit code 8) before the cluster is even looked up.
     let mut offline = executable();
     offline.args([
         "upload",
@@ -293,6 +295,7 @@ fn missing_local_and_remote_files_have_their_own_exit_codes() {
     ]);
     CommandResult::run(offline).fails(8, "/nonexistent/file");
 
+    // A missing remote file has exit code 3.
     cluster.run(&["stat", "-n", "a09/unknown"]).fails(3, "a09/unknown");
     cluster.run(&["delete", "-n", "a09/unknown"]).fails(3, "a09/unknown");
 }
@@ -356,11 +359,13 @@ fn a_range_read_returns_exactly_its_bytes() {
         );
     }
 
+    // `N-` reads to the end of the file, and `-N` reads its last N bytes.
     get(&format!("{}-", group + 3)).succeeds();
     assert!(std::fs::read(&out).unwrap() == content[group + 3..]);
     get("-9").succeeds();
     assert!(std::fs::read(&out).unwrap() == content[size - 9..]);
 
+    // A range that starts at the end of the file is refused, and so is a reversed one.
     get(&format!("{size}-")).fails(6, &format!("{size} bytes"));
     assert!(std::fs::read(&out).unwrap() == content[size - 9..], "the local file has not changed");
     let result = get("9-1");

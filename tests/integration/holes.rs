@@ -50,6 +50,7 @@ fn a_tree_keeps_its_holes_and_is_compared_without_reading_them() {
     let source = scratch.path().join("source");
     let copy = scratch.path().join("copy");
     fs::create_dir(&source).unwrap();
+    // Each file has 1 TiB. The pairs are the offsets and lengths of its data.
     create_sparse(&source.join("image"), &[(0, 4096), (MIB, MIB), (SIZE / 2, MIB / 2)]);
     create_sparse(&source.join("last"), &[(SIZE - 4096, 4096)]);
     create_sparse(&source.join("none"), &[]);
@@ -74,7 +75,8 @@ fn a_tree_keeps_its_holes_and_is_compared_without_reading_them() {
     // The first upload and download transfer all three files, and the second ones skip them.
     assert_eq!([&upload[..], &download, &upload, &download].map(count_unchanged), [0, 0, 3, 3]);
 
-    // A byte written into a hole counts as a change.
+    // A byte written into a hole counts as a change. The upload sends `none` again, and the
+    // download then fetches `none` and `image`.
     let change = |path: &Path| {
         File::options().write(true).open(path).unwrap().write_all_at(b"x", SIZE / 4).unwrap()
     };

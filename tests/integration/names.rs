@@ -105,6 +105,7 @@ fn a_single_level_can_be_listed() {
 #[test]
 fn only_list_all_shows_open_uploads() {
     let cluster = Cluster::shared();
+    // The upload stays open until the test closes its standard input.
     let mut upload =
         cluster.command(&["upload", "-f", "-", "-n", "open/upload", "--chunk-size", "64KiB"]);
     let mut child = upload.stdin(Stdio::piped()).spawn().unwrap();

@@ -47,6 +47,8 @@ fn a_wrong_setting_is_reported_with_its_name() {
     let valid_settings = "node = 1\nlisten = \"127.0.0.1:0\"\nmetadata = \
                           [\"127.0.0.1:7001\"]\ndata = \"d\"\nca = \"ca.pem\"\ncertificate = \
                           \"c.pem\"\nkey = \"c.key\"\n";
+    // Try an unknown key, a wrong unit, a wildcard address without `advertise`, a missing key, and
+    // a value out of range.
     start(&format!("{valid_settings}reserve = 7\n"), &[]).fails(2, "reserve");
     start(&format!("{valid_settings}reserve_bytes = \"7 parsecs\"\n"), &[])
         .fails(2, "reserve_bytes");
@@ -54,6 +56,7 @@ fn a_wrong_setting_is_reported_with_its_name() {
     start("", &[]).fails(2, "node");
     start(valid_settings, &["--max-udp-payload-bytes", "64"]).fails(2, "max-udp-payload-bytes");
 
+    // With valid settings, the node gets as far as its missing certificates.
     let result = start(valid_settings, &[]);
     assert_ne!(result.code, 0);
     assert!(result.stderr.contains("ca.pem"), "{}", result.stderr);
@@ -89,6 +92,7 @@ fn cluster_settings_can_change_at_run_time_and_contradictions_are_refused() {
 
     // The storage node receives the new heartbeat interval in the reply to its next heartbeat.
     let storage = || cluster.json(&["nodes"])["storage"][0].clone();
+    // Wait for ten polls in a row that see a heartbeat from the last 500 ms.
     let mut recent_contacts = 0;
     wait_until("the node sends several heartbeats a second", || {
         recent_contacts = if storage()["last_contact_ms"].as_u64().is_some_and(|ms| ms < 500) {

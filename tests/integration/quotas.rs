@@ -78,6 +78,7 @@ fn du_shows_the_sums_and_a_quota_refuses_what_would_exceed_it() {
     wait_until("an event names the change", has_event);
     assert!(run(&cluster, "quota").succeeds().stdout.contains("limited/x/"));
 
+    // Deleting a file frees its share of the quota, so the refused upload succeeds now.
     run(&cluster, "delete limited/x/a").succeeds();
     cluster.upload(&small, "limited/x/b").succeeds();
     assert!(run(&cluster, "quota limited/x --none").succeeds().stderr.contains("no quota applies"));
@@ -95,6 +96,7 @@ fn an_upload_reserves_its_space_until_it_is_aborted_by_a_user_or_by_its_client()
     run(&cluster, "quota reserved --bytes 1MiB --files 1").succeeds();
     let uploads = || column(&cluster, "quota reserved", "reserved_files");
 
+    // An open upload takes the quota's only file slot, until `abort` is given its exact name.
     let mut idle_upload = start_piped_upload(&cluster, "reserved/waiting");
     idle_upload.stdin.as_mut().unwrap().write_all(&bytes(200 * KIB, 1)).unwrap();
     wait_until("the upload is open", || uploads() == json!([1]));

@@ -31,6 +31,8 @@ fn a_backup_on_a_storage_node_brings_back_the_names() {
     };
     wait_until("a backup has the file", || newest_backup_index() >= upload_index);
 
+    // `recover` runs `meta recover` on metadata-1. It needs a backup, and `--lost` for the other
+    // nodes.
     let old_disks = lose_disks(&cluster);
     recover(&cluster, &[]).fails(1, "there is no metadata in the data directory");
     recover(&cluster, &["--from", text(&backups)])

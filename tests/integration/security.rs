@@ -98,6 +98,7 @@ fn an_admin_revokes_one_key_and_only_an_admin_gets_a_backup() {
         .replace("certs/client.", "certs/client-robbed.")
         .replace("\"certs/", &format!("\"{}/", text(&certs)));
     let file = text(&scratch.path().join("robbed.toml"));
+    // Runs a command as the client `robbed`, with a client file that expects this cluster id.
     let run_as_victim = |cluster_id: &str, arguments: &[&str]| {
         std::fs::write(&file, format!("cluster = \"{cluster_id}\"\n{settings}")).unwrap();
         cluster.run(&[arguments, &["--cluster", &file]].concat())
@@ -126,6 +127,7 @@ fn an_admin_revokes_one_key_and_only_an_admin_gets_a_backup() {
         .fails(2, "the authority cannot be revoked");
     cluster.run(&["certs", "revoke", "robbed"]).fails(3, "neither a file nor the id of a key");
 
+    // The administrator revokes the client's key, so the command that worked before is refused.
     assert!(
         cluster.run(&["certs", "revoke", &file]).succeeds().stderr.contains("of client robbed")
     );

@@ -12,6 +12,8 @@ fn traffic(cluster: &Cluster) -> Traffic {
 #[test]
 fn a_new_cluster_is_healthy_as_soon_as_all_nodes_have_reported() {
     let cluster = Cluster::start(1, 1);
+    // The restarted leader waits an hour before it declares nodes dead. The verdict must not wait
+    // for that.
     cluster.run(&["settings", "set", "dead_after_ms=1h"]).succeeds();
     cluster.launcher(&["restart", "metadata-1"]).succeeds();
 
@@ -71,6 +73,7 @@ fn heartbeats_carry_traffic_and_versions() {
     cluster.run(&["drain", &format!("storage-{holder}")]).succeeds();
     wait_until("the ordered copy is counted", || has_counted(2, 1));
 
+    // `--version` ends with `VERSION` or `VERSION+COMMIT`.
     let mut command = executable();
     command.arg("--version");
     let output = CommandResult::run(command).succeeds().stdout;

@@ -34,6 +34,7 @@ fn nothing_is_deleted_unasked() {
     fs::remove_dir_all(user.path("source/logs")).unwrap();
     assert_eq!(user.changes("source dfs:sync-safe"), "");
 
+    // A file does not replace a directory without `--delete` either.
     fs::remove_dir_all(user.path("source/d")).unwrap();
     user.write("source/d", "a file");
     user.run("sync -q source dfs:sync-safe").fails(4, "--delete replaces it");

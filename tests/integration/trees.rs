@@ -148,6 +148,7 @@ fn unchanged_files_are_not_sent_again() {
     let small = std::fs::File::options().write(true).open(root.join("1")).unwrap();
     small.set_modified(modified + std::time::Duration::from_secs(60)).unwrap();
 
+    // Without `--overwrite`, the changed file fails because its name exists (exit code 4).
     let result = upload(&["--checksum"]);
     assert_eq!(
         (result.code, counts(json_lines(&result).last().unwrap())),
@@ -310,6 +311,7 @@ fn a_tree_with_empty_directories_comes_back_the_same() {
     download(&["--all-links"]);
     assert_eq!(copy.join("outside").read_link().unwrap(), Path::new("/etc/passwd"));
 
+    // With `--follow`, the upload stores the content of a link's target.
     std::fs::remove_file(root.join("outside")).unwrap();
     cluster.run(&[&upload[..], &["--follow", "--overwrite"]].concat()).succeeds();
     assert_eq!(cluster.get("backup/tree/inside"), b"content");

@@ -86,6 +86,7 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
     assert!(backup.exists() && cluster.data("metadata-1").join("raft/snapshot").exists());
     assert_eq!(cluster.json(&["upgrade", "status"])["level"], 3);
     assert_eq!(cluster.get("a"), b"content", "a client of the release before keeps working");
+    // The older client can save a backup, but cannot check its newer format.
     assert!(
         cluster
             .run(&["meta", "backup", backup.to_str().unwrap()])

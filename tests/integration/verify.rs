@@ -86,6 +86,7 @@ fn verify_finds_damaged_and_missing_copies_and_they_are_replaced() {
     );
 
     let (code, report) = verify_all(&cluster);
+    // The emptied node has lost `d/b`'s replica, and also `d/a`'s if it had one.
     let missing = 1 + u64::from(holders_of_a.contains(&emptied_node));
     let counts = ["copies", "damaged", "missing", "not_checked", "lost_chunks"]
         .map(|key| report[key].as_u64());

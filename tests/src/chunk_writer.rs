@@ -157,6 +157,7 @@ impl ChunkWriter {
     pub async fn store(&self, content: &[u8]) -> ReadChunk {
         let written = self.write(0, content, ChunkSums::of(content)).await.expect("it is stored");
 
+        // Report the chunk to the leader, and commit the file.
         let length = u32::try_from(content.len()).unwrap();
         let index = ChunkIndex(0);
         let ChunkWritten { checksum, holders, proofs } = written;
@@ -182,6 +183,7 @@ impl ChunkWriter {
         let locate =
             LocateGroups { inode: file.inode, blob: self.blob, first: GroupIndex(0), limit: 1 };
         let page = self.peer.call(&self.metadata, &locate).await.expect("its location");
+        // This request is built only to get the chunk's id.
         let chunk = self.write_request(0, 1).chunk();
         let epoch = self.placement.epoch;
         ReadChunk { chunk, epoch, offset: 0, length: u32::MAX, token: page.tokens[0] }
@@ -199,6 +201,7 @@ impl ChunkWriter {
             .await
             .unwrap();
 
+        // Skip the messages that the node sends while the read waits.
         loop {
             if let ReadAnswer::Found(found) = exchange.receive_message().await? {
                 return Ok((exchange, found));

@@ -157,6 +157,7 @@ impl Cluster {
 
     /// Reserves an address for an extra process. No other test gets it while this cluster exists.
     pub fn free_address(&self) -> String {
+        // The 0 starts the search at the first port of the range.
         format!("127.0.0.1:{}", self.ports.reserve_free(0).expect("a free port"))
     }
 
@@ -390,6 +391,7 @@ pub fn suspend(process: Pid) {
             .flatten();
         let mut states =
             threads.map(|thread| std::fs::read_to_string(thread.path().join("status")));
+        // The kernel shows a stopped thread in state `T`.
         states.all(|status| status.is_ok_and(|status| status.contains("State:\tT")))
     });
 }
@@ -397,6 +399,7 @@ pub fn suspend(process: Pid) {
 /// Waits until a process exits. After `timeout`, kills the process and panics.
 pub fn finish(child: Child, timeout: Duration) -> Output {
     let pid = pid(&child);
+    // `Child` cannot wait with a timeout, so a thread waits and sends the result.
     let (sender, receiver) = std::sync::mpsc::channel();
     #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
     std::thread::spawn(move || sender.send(child.wait_with_output()));
@@ -435,6 +438,7 @@ pub fn wait_within(timeout: Duration, condition: &str, mut is_met: impl FnMut() 
 
 /// Returns `length` pseudo-random bytes. The same `seed` always gives the same bytes.
 pub fn bytes(length: usize, seed: u64) -> Vec<u8> {
+    // Scramble the seed, and set one bit because the state must not be zero.
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut next = || {
         // The xorshift64* generator (Vigna 2016)

@@ -10,6 +10,8 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
 /// Starts a kubelet with the CSI driver. Returns `None` if the test cannot mount as root.
+///
+/// `cluster` is called only if the test can run. `class` is the directory of the StorageClass.
 pub fn start(cluster: impl FnOnce() -> Arc<Cluster>, class: &str) -> Option<Kubelet> {
     if lacks_root() || is_skipped(&[]) {
         return None;
@@ -68,6 +70,7 @@ pub fn exercise_volume(kubelet: &Kubelet) {
         kubelet.call_mode.set(previous_mode);
     }
 
+    // The volume can be deleted only after its snapshot.
     kubelet.end_pod(&volume, "pod");
     kubelet.fails(
         &delete_request(&volume),

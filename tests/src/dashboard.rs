@@ -22,6 +22,7 @@ pub struct Session {
 }
 
 impl Dashboard {
+    /// Starts the dashboard on a free port, and waits for its first login link.
     pub fn start(cluster: &Cluster) -> Dashboard {
         let mut process = cluster.command(&["dashboard", "--port", "0"]).spawn().unwrap();
         let links = BufReader::new(process.stdout.take().unwrap());
@@ -71,6 +72,7 @@ impl Dashboard {
 
     /// Requests a page as the session's browser would.
     pub fn get(&self, Session { home, cookie }: &Session, page: &str) -> String {
+        // Send an unrelated cookie too, as a browser may.
         self.request(
             "GET",
             &format!("{home}{page}"),
@@ -100,6 +102,7 @@ impl Drop for Dashboard {
 
 /// Replaces the tags of a page by single spaces.
 pub fn text_of(html: &str) -> String {
+    // After splitting at `<`, each part has the form `tag>text`.
     let texts = html.split('<').filter_map(|part| Some(part.split_once('>')?.1));
     texts.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ")
 }

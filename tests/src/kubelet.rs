@@ -53,6 +53,7 @@ pub fn capability(group: &str) -> Option<VolumeCapability> {
     })
 }
 
+/// Returns a CSI capacity range of at least `bytes`. A limit of zero means no upper limit.
 pub fn size(bytes: i64) -> Option<CapacityRange> {
     Some(CapacityRange { required_bytes: bytes, limit_bytes: 0 })
 }
@@ -63,7 +64,7 @@ fn is_aborted<T>(outcome: &Result<T, Status>) -> bool {
 }
 
 impl Kubelet {
-    /// Runs `csi setup` for a directory, and starts the driver with its Secrets.
+    /// Runs `csi setup` for the StorageClass's directory `class`, and starts the CSI driver.
     pub fn start(cluster: Arc<Cluster>, class: &str) -> Kubelet {
         let root = TempDir::new().unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -112,7 +113,7 @@ impl Kubelet {
         self.root.path().join(name)
     }
 
-    /// Starts the driver's processes that are not running, and waits until all of them respond.
+    /// Starts each missing process (`part`) of the CSI driver, and waits until all of them respond.
     pub fn start_parts(&self) {
         for part in PARTS.into_iter().filter(|part| !self.parts.borrow().contains_key(part)) {
             let mut command = executable();
@@ -120,6 +121,8 @@ impl Kubelet {
                 .args(["csi", part, "--socket"])
                 .arg(self.socket(part))
                 .env("TMPDIR", self.path("tmp"));
+            // The node plugin delegates to the mounter. The other two need the cluster's
+            // credentials.
             if part == "node" {
                 command.args(["--name", "oak", "--mounter"]).arg(self.socket("mounter"));
             } else {
@@ -329,6 +332,7 @@ impl Kubelet {
         self.target(pod).into()
     }
 
+    /// Unmounts a volume from a pod, and checks that the driver removes the mount point.
     pub fn unpublish(&self, volume: &str, pod: &str) {
         self.call(&NodeUnpublishVolume {
             volume_id: volume.to_owned(),
@@ -361,6 +365,7 @@ impl Drop for Kubelet {
     fn drop(&mut self) {
         self.kill_parts();
 
+        // Unmount the volumes, newest first, and then the kubelet's directory that contains them.
         for path in self.mounts().into_iter().rev().map(PathBuf::from).chain([self.path("kubelet")])
         {
             let _ = rustix::mount::unmount(path, UnmountFlags::DETACH);

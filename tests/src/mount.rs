@@ -237,7 +237,7 @@ pub fn wait_for_exit(child: Child) -> CommandResult {
 pub const DESCRIBE: &str = r#"describe() { (cd "$1"; find . -printf '%p %y %m %U:%G %n %l %T@\n' | sort; find . -type f -exec sha256sum {} + | sort; getfacl -nRP . | sort); }
 "#;
 
-/// Returns the number in an environment variable.
+/// Parses the environment variable `name` as a number. Returns `default` if it is unset.
 pub fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }

@@ -55,6 +55,7 @@ impl TestPeer {
         size: u64,
         upload: Option<UploadedBytes>,
     ) -> FileInfo {
+        // Build a unique idempotency key. Below, `key.of` attaches it to the request.
         static REQUESTS: AtomicU64 = AtomicU64::new(1);
         let number = REQUESTS.fetch_add(1, Ordering::Relaxed);
         let time = FileTime(1);

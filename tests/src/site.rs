@@ -74,7 +74,9 @@ impl Site {
             site.start(machine);
         }
 
-        site.until_nodes_healthy(3, 3);
+        let metadata_nodes = 3;
+        let storage_nodes = 3;
+        site.until_nodes_healthy(metadata_nodes, storage_nodes);
         site
     }
 
@@ -130,6 +132,7 @@ impl Site {
         self.admin(&format!("invite {arguments}")).succeeds().stdout.trim().to_owned()
     }
 
+    /// Runs `join` on a machine, passing the machine's address and name before `options`.
     pub fn join(&self, machine: u8, invitation: &str, options: &str) -> CommandResult {
         self.run(machine, &format!("join {invitation} {} {options}", self.host(machine)))
     }

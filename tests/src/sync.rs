@@ -34,6 +34,7 @@ impl User<'_> {
         fs::read_to_string(self.path(path)).unwrap()
     }
 
+    /// Runs `dfs-cli` in the user's directory, with the space-separated arguments in `line`.
     pub fn run(&self, line: &str) -> CommandResult {
         let mut command = self.cluster.command(&line.split(' ').collect::<Vec<_>>());
         command.current_dir(self.home.path()).env("XDG_CONFIG_HOME", self.path("config"));

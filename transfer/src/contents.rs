@@ -47,8 +47,8 @@ pub async fn equals_local(
     let Ok(file) = blocking(world, move || to_read(Links::Refused).open(owned_path)).await? else {
         return Ok(false);
     };
-    // Compare checksums first. That is conclusive for a file that was never edited, which has no
-    // extents.
+    // Compare checksums first. A mismatch is conclusive only for a file that was never edited in
+    // place (`extents == 0`).
     let is_verified = client.verified_prefix(info, file).await? == info.size;
     if is_verified || info.extents == 0 {
         return Ok(is_verified);
@@ -83,7 +83,8 @@ pub async fn share_chunks(
 ///
 /// Both must have the same size.
 pub async fn are_equal(one: StoredFile<'_>, other: StoredFile<'_>) -> Result<bool, Failure> {
-    // Checksums are comparable only if both files are whole blobs with the same chunk size.
+    // Checksums are comparable only if each file is one blob (an unedited upload), with the same
+    // chunk size. Otherwise download and compare both files.
     let chunk_size = one.info.chunk_size;
     let (blob, other_blob) = match (one.info.blob, other.info.blob) {
         (Some(blob), Some(other_blob)) if other.info.chunk_size == chunk_size => (blob, other_blob),
@@ -104,6 +105,7 @@ pub async fn are_equal(one: StoredFile<'_>, other: StoredFile<'_>) -> Result<boo
             one.client.tree().locate_page(one.info.inode, blob, GroupIndex(next_group)),
             other.client.tree().locate_page(other.info.inode, other_blob, GroupIndex(next_group)),
         )?;
+        // The loop expects more chunks, so an empty page means that equality cannot be shown.
         if page.groups.is_empty() || other_page.groups.is_empty() {
             return Ok(false);
         }
@@ -124,6 +126,7 @@ pub async fn are_equal(one: StoredFile<'_>, other: StoredFile<'_>) -> Result<boo
 ///
 /// A local source that cannot be read counts as different.
 async fn have_same_bytes(mut one: impl Source, mut other: impl Source) -> Result<bool, Failure> {
+    // The sources deliver pieces of different sizes. An empty piece marks the end.
     let mut compare = async || {
         loop {
             let mut expected = one.read(usize::MAX).await?;
@@ -140,13 +143,16 @@ async fn have_same_bytes(mut one: impl Source, mut other: impl Source) -> Result
         }
     };
 
+    // `ClientError::Source` is a local read error.
     match compare().await.map_err(read_error) {
         Err(ClientError::Source(_)) => Ok(false),
         result => Ok(result?),
     }
 }
 
-/// Unwraps the client error from a failed read of a [`StoredSource`].
+/// Recovers the `ClientError` that a read from a cluster wrapped in an I/O error.
+///
+/// Any other I/O error is local, and becomes [`ClientError::Source`].
 pub fn read_error(cause: io::Error) -> ClientError {
     cause.downcast().unwrap_or_else(ClientError::Source)
 }
@@ -197,6 +203,8 @@ impl Source for StoredSource<'_> {
         Some(self.data.iter().map(|span| span.length).sum())
     }
 
+    /// Reads up to `max` bytes, and starts the download on the first call. Returns no bytes at the
+    /// end.
     async fn read(&mut self, max: usize) -> io::Result<Bytes> {
         let StoredFile { client, info } = self.file;
         let reader = self.reader.get_or_insert_with(|| {

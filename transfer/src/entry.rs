@@ -78,8 +78,8 @@ impl From<FileAttributes> for EntryAttributes {
 
 impl From<DirectoryInfo> for EntryAttributes {
     fn from(directory: DirectoryInfo) -> EntryAttributes {
-        // A directory that is not "kept" exists only because it contains files, and has no
-        // attributes to copy.
+        // `is_kept` marks an explicitly created directory. Any other directory exists only because
+        // it contains files, and has no attributes to copy.
         if directory.is_kept {
             EntryAttributes { extended: Some(directory.extended), ..directory.attributes.into() }
         } else {

@@ -60,7 +60,8 @@ mod tests {
         assert_eq!(split_target(&[1]), (&[1][..], None));
         assert_eq!(split_target(&[1, 2, 3]), (&[1, 2][..], Some(&3)));
 
-        // With two sources, the target must be a directory.
+        // `check_target` takes the number of sources, the target, and whether that is a directory,
+        // which it must be for two sources.
         assert!(check_target(1, "a", false).is_ok() && check_target(2, "a", true).is_ok());
         assert_eq!(check_target(2, "a", false).unwrap_err().kind, FailureKind::Usage);
 

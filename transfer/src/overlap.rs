@@ -43,6 +43,7 @@ fn directories(side: &Side, exclusions: &Exclusions) -> Vec<MountSource> {
         }
     };
 
+    // The transfer never enters a mount at or below an excluded directory.
     let is_excluded = |below: &Path| {
         let entry = |path: &Path| NameBytes::concat(&[path.as_os_str().as_bytes(), b"/"]);
         below
@@ -66,6 +67,7 @@ fn directories(side: &Side, exclusions: &Exclusions) -> Vec<MountSource> {
 /// Resolves the symbolic links in a path whose last components need not exist.
 fn real_path(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    // Resolve the deepest ancestor that exists, and append the rest of the path.
     let resolve = |ancestor: &Path| {
         Some(ancestor.canonicalize().ok()?.join(path.strip_prefix(ancestor).ok()?))
     };

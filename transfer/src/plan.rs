@@ -64,7 +64,7 @@ pub enum FileChange {
 #[derive(Debug)]
 pub struct DirectoryStep {
     pub path: NameBytes,
-    pub stamp: EntryAttributes,
+    pub attributes: EntryAttributes,
     /// True if the target's attributes differed from the source's during the scan.
     pub differs: bool,
 }
@@ -174,6 +174,7 @@ impl Planner {
 
     /// Plans one path, given its entry in each tree.
     fn handle(&mut self, path: NameBytes, source: Option<Node>, target: Option<Node>) {
+        // Ignore everything below a directory that `keep` has left untouched.
         if self.skipped.as_ref().is_some_and(|skipped| path.starts_with(skipped)) {
             return;
         }
@@ -190,6 +191,7 @@ impl Planner {
                 self.keep(path);
             }
             (Some(Node::Excluded), _) | (_, Some(Node::Excluded)) => {
+                // The source's file cannot replace an excluded directory, so report a conflict.
                 if let Some(LoneFile::Source(_)) = same_name_file {
                     self.refuse(&path);
                 }
@@ -206,11 +208,15 @@ impl Planner {
                 if let Some(LoneFile::Target(file)) = same_name_file {
                     self.remove_obstacle(path.without_slash().into(), Node::File(file));
                 }
-                let target =
-                    if let Some(Node::Directory(stamp)) = target { Some(stamp) } else { None };
+                let target = if let Some(Node::Directory(attributes)) = target {
+                    Some(attributes)
+                } else {
+                    None
+                };
                 self.enter(path, source, target);
             }
-            (None, Some(Node::Directory(stamp))) => {
+            // Only the target has this directory.
+            (None, Some(Node::Directory(attributes))) => {
                 let fate = match same_name_file {
                     Some(LoneFile::Source(file)) => Fate::Replaced(file),
                     _ if self.rules.deletes => Fate::Surplus,
@@ -218,7 +224,7 @@ impl Planner {
                 };
                 let step = DirectoryStep {
                     path,
-                    stamp: EntryAttributes { modified: None, ..stamp },
+                    attributes: EntryAttributes { modified: None, ..attributes },
                     differs: false,
                 };
                 self.open.push(OpenDirectory { step, fate, may_change: false, is_pinned: false });
@@ -235,6 +241,7 @@ impl Planner {
     fn move_to(&mut self, path: Option<&NameBytes>) -> Option<LoneFile> {
         let mut same_name_file = None;
         let as_directory = |file: &NameBytes| NameBytes::concat(&[file, b"/"]);
+        // A deferred file (in `lone_files`) is due once the scan has reached its name plus `/`.
         let is_due = |name: &NameBytes| path.is_none_or(|path| as_directory(name) <= *path);
         while let Some((name, file)) = self.lone_files.pop_if(|(name, _)| is_due(name)) {
             match file {
@@ -244,6 +251,7 @@ impl Planner {
             }
         }
 
+        // Finish the directories that the scan has left, innermost first.
         let contains_path = |directory: &OpenDirectory| {
             path.is_some_and(|path| path.starts_with(&directory.step.path))
         };
@@ -301,17 +309,18 @@ impl Planner {
 
     /// Returns true if the source has an attribute that the target should have but lacks.
     fn differs(&self, source: &EntryAttributes, target: &EntryAttributes) -> bool {
-        let mode = |stamp: &EntryAttributes| {
+        let mode = |attributes: &EntryAttributes| {
             if self.rules.ignores_set_id {
-                stamp.mode.map(FileMode::without_set_id)
+                attributes.mode.map(FileMode::without_set_id)
             } else {
-                stamp.mode
+                attributes.mode
             }
         };
         let time_differs = source.modified.is_some() && source.modified != target.modified;
         let mode_differs = source.mode.is_some() && mode(source) != mode(target);
 
-        // Only a target in a cluster gets an owner and extended attributes.
+        // Only a target in a cluster gets an owner and extended attributes. A local one is
+        // recognised by `extended` being `None`.
         let is_target_stored = target.extended.is_some();
         let extended_differs = source.extended.is_some() && source.extended != target.extended;
         let owner_differs = source.owner.is_some() && source.owner != target.owner;
@@ -341,12 +350,14 @@ impl Planner {
             self.plan.new_directories.push((path.clone(), source.clone()));
         }
 
+        // Remember the attributes to set once the directory's entries are done. Keep the target's
+        // mode if the source has none.
         let differs = target.as_ref().is_some_and(|target| self.differs(&source, target));
-        let stamp = EntryAttributes {
+        let attributes = EntryAttributes {
             mode: source.mode.or(target.as_ref().and_then(|target| target.mode)),
             ..source
         };
-        let step = DirectoryStep { path, stamp, differs };
+        let step = DirectoryStep { path, attributes, differs };
         self.open.push(OpenDirectory {
             step,
             fate: Fate::Stays,
@@ -361,12 +372,14 @@ impl Planner {
     fn leave(&mut self, directory: OpenDirectory) {
         let OpenDirectory { step, fate, may_change, is_pinned } = directory;
         match fate {
+            // Only the target has the directory.
             Fate::Surplus if !is_pinned => {
-                return self.remove(step.path, Node::Directory(step.stamp));
+                return self.remove(step.path, Node::Directory(step.attributes));
             }
+            // The source has a file of the same name.
             Fate::Replaced(source) if !is_pinned => {
                 self.create(step.path.without_slash().into(), source);
-                return self.remove_obstacle(step.path, Node::Directory(step.stamp));
+                return self.remove_obstacle(step.path, Node::Directory(step.attributes));
             }
             Fate::Replaced(_) => {
                 // The directory cannot be replaced, so its entries need not be removed before the
@@ -390,10 +403,13 @@ impl Planner {
     /// Plans the removal of an entry that only the target has, if the rules allow deletions.
     fn remove(&mut self, path: NameBytes, node: Node) {
         if !self.rules.deletes {
+            // The entry stays, so its parent must not be removed either.
             self.pin_parent(&path);
             return;
         }
 
+        // If a source file replaces a directory above the entry, remove the entry before the
+        // copies. Otherwise it is `surplus`, which is removed last.
         let is_in_replaced_directory = self.open.iter().any(|open| {
             matches!(open.fate, Fate::Replaced(_)) && path.starts_with(&open.step.path)
         });
@@ -413,6 +429,8 @@ impl Planner {
 
     /// Leaves a path of the target as it is, with everything below it.
     fn keep(&mut self, path: NameBytes) {
+        // Protect the parent from removal, and skip a directory's contents. The root's path is
+        // empty.
         self.pin_parent(&path);
         let is_directory = path.is_empty() || path.ends_with(b"/");
         self.skipped = if is_directory { Some(path) } else { None };

@@ -63,7 +63,9 @@ impl<'a> Relay<'a> {
         };
 
         Box::pin(self.upload(file, request)).await.map_err(|error| match error {
+            // Reading from the source cluster failed.
             ClientError::Source(cause) => read_error(cause).into(),
+            // An object's only upload condition is that its name is still free.
             ClientError::Refused(Refusal::Bucket(BucketRefusal::ConditionFailed)) => {
                 ClientError::NameExists { name }.into()
             }
@@ -96,6 +98,7 @@ impl<'a> Relay<'a> {
                 .await;
         }
 
+        // Otherwise upload a plain file, and copy the extended attributes afterwards.
         let copy = to.upload(source, request).await?;
         to.tree()
             .set_extended(FileTarget::Inode(copy.inode), &copy.extended, &file.extended)
@@ -112,10 +115,12 @@ impl<'a> Relay<'a> {
         source: &FileInfo,
         target: &FileInfo,
     ) -> Result<bool, ClientError> {
+        // A file outside a bucket has no object key and no S3 metadata.
         if self.to.key(&target.name).await?.is_none() {
             return Ok(false);
         }
 
+        // Compare the extended attributes that hold the headers and the user metadata.
         let is_immutable = |(name, _): &(&String, &Vec<u8>)| describes_bytes(name);
         if source.extended.0.iter().filter(is_immutable).ne(target
             .extended
@@ -126,6 +131,7 @@ impl<'a> Relay<'a> {
             return Ok(true);
         }
 
+        // Compare the ETags, if the source has one.
         let Some(source_digests) = self.from.digests(source).await? else { return Ok(false) };
         Ok(self
             .to
@@ -140,6 +146,7 @@ impl RelayEnd<'_> {
     async fn key(&self, name: &FileName) -> Result<Option<ObjectKey>, ClientError> {
         let Some((bucket_name, key)) = BucketName::split(name) else { return Ok(None) };
 
+        // Cache the last lookup, because consecutive files are usually in the same bucket.
         let mut last_lookup = self.last_lookup.lock().await;
         let bucket = match &*last_lookup {
             Some(lookup) if lookup.name == bucket_name => lookup.directory,
@@ -158,6 +165,7 @@ impl RelayEnd<'_> {
     /// Returns the ETag and checksums of a file in a bucket, if they were computed from its bytes.
     async fn digests(&self, file: &FileInfo) -> Result<Option<Digests>, ClientError> {
         let Some(key) = self.key(&file.name).await? else { return Ok(None) };
+        // Request only the object's summary, without its parts or chunk locations.
         let request = OpenObject {
             key,
             version: None,

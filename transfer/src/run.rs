@@ -104,6 +104,7 @@ impl<'a> Transfer<'a> {
             .map_err(|error| Failure::new(FailureKind::Usage, error))
     }
 
+    /// Starts a scan of the source tree. `root` holds the attributes to report for its root.
     fn scan_source(&self, root: EntryAttributes, exclusions: &Exclusions) -> Scan {
         let role = Role::Source { prefix: self.target.prefix(), links: self.options.links };
         Scan::new(self.source, role, Some(root), exclusions)
@@ -112,6 +113,7 @@ impl<'a> Transfer<'a> {
     /// Looks up the root directories. Fails if the source does not exist.
     async fn find_roots(&self) -> Result<Roots, Failure> {
         let Transfer { source, target, options, .. } = *self;
+        // Only a mirror compares with the target's tree, so only it needs the target's root.
         let find_target =
             async { if options.is_mirror() { target.find_root().await } else { Ok(None) } };
         let (source_root, target_root) = tokio::try_join!(source.find_root(), find_target)?;
@@ -124,7 +126,8 @@ impl<'a> Transfer<'a> {
             return Err(Failure::new(kind, format_args!("no such directory: {source}")));
         };
 
-        // An existing local directory usually keeps its attributes, and a cluster's root has none.
+        // Copy no attributes to an existing local root (unless `sets_root`), or to a cluster's top
+        // directory, which has none.
         let keeps_attributes = match target {
             Side::Local(local) => {
                 options.goal != Goal::Add { sets_root: true } && local.root.exists()
@@ -164,7 +167,7 @@ struct Run<'a> {
     changed: RefCell<BTreeSet<NameBytes>>,
     /// The unfinished directories that could not be created.
     ///
-    /// They get no attributes, because another entry may be at their path.
+    /// Their attributes are not set later, because another entry may be at the same path.
     missing: RefCell<BTreeSet<NameBytes>>,
 }
 
@@ -172,6 +175,7 @@ impl Run<'_> {
     /// Feeds both scans to the planner, and carries out its plan in batches.
     async fn compare(&self, source: Scan, target: Scan) -> Result<(), Failure> {
         let Transfer { world, options, observer, .. } = self.transfer;
+        // Each `reading_*` future scans ahead, and fills the queue that the planner reads.
         let (mut source, reading_source) = Feed::new(world, source);
         let (mut target, reading_target) = Feed::new(world, target);
 
@@ -239,8 +243,8 @@ impl Run<'_> {
         // Clear the way, create directories from the top down, and then transfer the files.
         self.remove(obstacles).await?;
         for level in by_depth(new_directories, |(path, _)| path) {
-            run_concurrently(level, CHANGES_IN_FLIGHT_MAX, async |(path, stamp)| {
-                self.make_directory(path, stamp).await
+            run_concurrently(level, CHANGES_IN_FLIGHT_MAX, async |(path, attributes)| {
+                self.make_directory(path, attributes).await
             })
             .await?;
         }
@@ -275,20 +279,26 @@ impl Run<'_> {
     }
 
     /// Creates a directory in the target, and reports the result.
-    async fn make_directory(&self, path: NameBytes, stamp: EntryAttributes) -> Result<(), Failure> {
+    async fn make_directory(
+        &self,
+        path: NameBytes,
+        attributes: EntryAttributes,
+    ) -> Result<(), Failure> {
         let Transfer { world, target, options, .. } = self.transfer;
+        let is_directory = true;
         let make = async || {
+            // Make sure that the parent is writable. The root, whose path is empty, has no parent.
             if options.is_mirror() && !path.is_empty() {
-                target.prepare(world, &path, true).await?;
+                target.prepare(world, &path, options.is_mirror()).await?;
             }
-            target.make_directory(world, &path, stamp.clone(), options.saving).await
+            target.make_directory(world, &path, attributes.clone(), options.saving).await
         };
         let mut result = if self.changes_target() { make().await } else { Ok(()) };
 
         // If a file is in the way and may be replaced, delete it and retry.
         if let Side::Cluster(to) = target
             && result.as_ref().is_err_and(|failure| failure.kind == FailureKind::AlreadyExists)
-            && self.transfer.remove_obstacles(to, &to.name(&path)?, true).await
+            && self.transfer.remove_obstacles(to, &to.name(&path)?, is_directory).await
         {
             result = make().await;
         }
@@ -298,12 +308,13 @@ impl Run<'_> {
             result.clone()?;
         }
 
+        // `finish` later sets the attributes of `changed` directories, and skips `missing` ones.
         let directories = if result.is_ok() { &self.changed } else { &self.missing };
         directories.borrow_mut().insert(path.clone());
 
         // Do not report an implicit directory, which has no attributes and exists only to hold
         // files.
-        if !options.is_mirror() && stamp == EntryAttributes::default() && !path.is_empty() {
+        if !options.is_mirror() && attributes == EntryAttributes::default() && !path.is_empty() {
             return Ok(());
         }
         self.record(&path, result.map(|()| Outcome::Created))
@@ -314,6 +325,7 @@ impl Run<'_> {
         let progress = self.transfer.observer.begin_file();
         let Transfer { world, source, .. } = self.transfer;
         let result = match self.updates.update(&step, &*progress).await {
+            // The update failed because the source file was deleted after the scan.
             Err(failure)
                 if failure.kind != FailureKind::Unavailable
                     && source.is_gone(world, &step.path).await =>
@@ -374,6 +386,7 @@ impl Run<'_> {
 
     /// Removes files of one directory, or one empty directory, and reports the results.
     async fn remove_siblings(&self, entries: &[Entry]) -> Result<(), Failure> {
+        // Each result says whether the entry existed. A dry run pretends that all were removed.
         let results = if self.transfer.options.is_dry_run() {
             vec![Ok(true); entries.len()]
         } else {
@@ -381,6 +394,7 @@ impl Run<'_> {
         };
 
         for (Entry { path, .. }, result) in entries.iter().zip(results) {
+            // A removed directory no longer needs its attributes restored.
             self.changed.borrow_mut().remove(path);
             let was_already_gone = result == Ok(false);
             if !was_already_gone {
@@ -392,9 +406,13 @@ impl Run<'_> {
 
     /// Sets a directory's attributes after all of its entries are done.
     async fn finish(&self, step: DirectoryStep) -> Result<(), Failure> {
-        let DirectoryStep { path, stamp, differs } = step;
+        let DirectoryStep { path, attributes, differs } = step;
         let Transfer { world, target, options, .. } = self.transfer;
+
+        // `differs` means that the scan found other attributes. `has_changed` means that this run
+        // created the directory or changed its entries, and thus its mtime.
         let has_changed = self.changed.borrow_mut().remove(&path);
+
         // Skip a directory that could not be created.
         if self.missing.borrow_mut().remove(&path) {
             return Ok(());
@@ -402,8 +420,9 @@ impl Run<'_> {
 
         if (differs || has_changed)
             && self.changes_target()
-            && let Err(failure) =
-                target.set_attributes(world, &path, FileType::Regular, stamp, options.saving).await
+            && let Err(failure) = target
+                .set_attributes(world, &path, FileType::Regular, attributes, options.saving)
+                .await
         {
             return self.record(&path, Err(failure));
         }
@@ -425,6 +444,7 @@ impl Run<'_> {
         bytes: Option<u64>,
         result: &Result<Transferred, Failure>,
     ) -> Result<(), Failure> {
+        // Remember a changed parent directory, so that its attributes are restored later.
         let changes_parent = match result {
             Ok(transferred) if transferred.outcome != Outcome::Vanished => {
                 matches!(
@@ -458,7 +478,9 @@ struct Feed {
 }
 
 impl Feed {
-    /// Returns a feed, and the future that runs the scan to fill it.
+    /// Returns a queue of scanned entries, and the future that runs `scan` to fill it.
+    ///
+    /// An empty page marks the end of the tree.
     fn new(world: &World, mut scan: Scan) -> (Feed, impl Future<Output = Result<(), Failure>>) {
         let (sender, pages) = mpsc::channel(PAGES_AHEAD);
         let reading = async move {

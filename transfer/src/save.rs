@@ -128,10 +128,12 @@ impl<'a> Saver<'a> {
         progress: &dyn Progress,
     ) -> Result<Transferred, Failure> {
         let outcome = Outcome::Copied;
+        // A byte range is never resumed.
         if self.options.no_resume || request.range.is_some() {
             let part =
                 self.with_attributes(file, &request, PartFile::create(out, &self.world.entropy)?);
-            download_file(self.world, self.client, file, part, 0, request, progress).await?;
+            let offset = 0;
+            download_file(self.world, self.client, file, part, offset, request, progress).await?;
             return Ok(Transferred { outcome, resumed_bytes: 0 });
         }
 
@@ -383,7 +385,7 @@ fn change_modified(path: &Path, from: FileTime, to: FileTime) {
 
 /// Downloads a file into the hidden file `part`, and renames that to its target.
 ///
-/// The download starts at `offset`. The bytes before it must already be correct.
+/// The download starts at `offset`, so `part` must already have the correct bytes before that.
 pub async fn download_file(
     world: &World,
     client: &Client,

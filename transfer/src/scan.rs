@@ -57,8 +57,8 @@ impl Scan {
         root: Option<EntryAttributes>,
         exclusions: &Exclusions,
     ) -> Scan {
-        let Some(stamp) = root else { return Scan::Empty };
-        let root = vec![Entry { path: NameBytes::default(), node: Node::Directory(stamp) }];
+        let Some(attributes) = root else { return Scan::Empty };
+        let root = vec![Entry { path: NameBytes::default(), node: Node::Directory(attributes) }];
         let exclusions = exclusions.clone();
 
         match side {
@@ -80,6 +80,7 @@ impl Scan {
         match self {
             Scan::Empty => Ok(Vec::new()),
             Scan::Local(slot) => {
+                // Move the scan to a blocking thread for one page, and then put it back.
                 let mut scan = slot.take().expect("a scan that has failed is not used again");
                 let (entries, scan) =
                     blocking(world, move || (scan.by_ref().take(LIST_PAGE_MAX).collect(), scan))
@@ -122,7 +123,7 @@ impl ListedTree {
         }
     }
 
-    /// Adds a listed name, after the implicit directories above it.
+    /// Adds a listed name, after any directories above it that the listing leaves out.
     fn add(&mut self, item: ListedName) -> Result<(), ClientError> {
         let text = match &item {
             ListedName::Entry(entry) => entry.text(),
@@ -155,6 +156,8 @@ impl ListedTree {
 
     /// Appends an entry, unless it is below a skipped directory.
     fn push(&mut self, path: &[u8], node: Node) {
+        // Entries arrive in order, so an excluded or unreadable directory stays `last_path` until
+        // all its contents have been dropped here.
         let is_below_last = self.last_path.ends_with(b"/") && path.starts_with(&self.last_path);
         if self.is_last_skipped && is_below_last {
             return;
@@ -186,6 +189,7 @@ impl LocalScan {
             let child = child?;
             let name = child.file_name();
             let metadata = child.metadata();
+            // Skip an entry that was just deleted, and a partial download in the source.
             let has_vanished =
                 metadata.as_ref().is_err_and(|cause| cause.kind() == io::ErrorKind::NotFound);
             let is_unfinished_source =
@@ -208,6 +212,7 @@ impl LocalScan {
                 name.as_bytes(),
                 if is_directory { b"/" } else { b"" },
             ]);
+            // An invalid name or a broken link fails only this entry, not the whole directory.
             let node = match (metadata, self.check_name(&path)) {
                 _ if self.exclusions.matches(&path) => Node::Excluded,
                 (_, Err(error)) => Node::Unreadable(Failure::new(FailureKind::LocalFile, error)),
@@ -268,12 +273,15 @@ impl LocalScan {
 impl Iterator for LocalScan {
     type Item = Entry;
 
+    /// Returns the next entry in depth-first order. For a directory, also queues its contents.
     fn next(&mut self) -> Option<Entry> {
         let mut entry = self.pending.pop()?;
         if let Node::Directory(_) = entry.node {
             match self.read(&entry.path) {
                 Ok(entries) => self.pending.extend(entries),
                 Err(cause) => {
+                    // The root, whose path is empty, must exist, so its absence counts as
+                    // unreadable.
                     let is_gone = cause.kind() == io::ErrorKind::NotFound && !entry.path.is_empty();
                     let failure = self.unreadable(&entry.path, &cause);
                     entry.node =
@@ -337,6 +345,8 @@ mod tests {
                 .unwrap();
         }
 
+        // `ENTRIES` is the sorted list of `FILES` and their directories, less the contents of
+        // `skip/`.
         assert_eq!(shown(tree.entries), ENTRIES);
     }
 
@@ -428,8 +438,10 @@ mod tests {
             exclusions: exclusions.clone(),
             pending: pending.clone(),
         };
+        // The root does not exist yet.
         assert!(matches!(scan().next().unwrap().node, Node::Unreadable(_)));
 
+        // Delete `a` after the scan has listed the root, but before it reads `a`.
         std::fs::create_dir_all(root.join("a")).unwrap();
         let mut scan = scan();
         scan.next().unwrap();

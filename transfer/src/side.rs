@@ -147,20 +147,23 @@ impl Side {
         &self,
         world: &World,
         path: &NameBytes,
-        stamp: EntryAttributes,
+        attributes: EntryAttributes,
         saving: SaveOptions,
     ) -> Result<(), Failure> {
         match self {
             Side::Local(local) => {
                 let local = local.clone();
                 let path = path.clone();
-                blocking(world, move || local.make_directory(&path, &stamp, saving)).await?
+                blocking(world, move || local.make_directory(&path, &attributes, saving)).await?
             }
             Side::Cluster(cluster) => {
                 let name = cluster.name(path)?;
-                let modified = stamp.modified.unwrap_or(world.wall_clock.now().into());
-                let attributes =
-                    FileAttributes { mode: stamp.mode, owner: stamp.owner, ..modified.into() };
+                let modified = attributes.modified.unwrap_or(world.wall_clock.now().into());
+                let attributes = FileAttributes {
+                    mode: attributes.mode,
+                    owner: attributes.owner,
+                    ..modified.into()
+                };
                 let result = cluster.tree.make_directory(name.clone(), attributes).await;
                 result.map(drop).map_err(|error| of_directory(error, &name))
             }
@@ -202,10 +205,11 @@ impl Side {
         world: &World,
         path: &NameBytes,
         file_type: FileType,
-        stamp: EntryAttributes,
+        attributes: EntryAttributes,
         saving: SaveOptions,
     ) -> Result<(), Failure> {
-        if stamp == EntryAttributes::default() {
+        // The default value has no attributes to set.
+        if attributes == EntryAttributes::default() {
             return Ok(());
         }
 
@@ -215,12 +219,12 @@ impl Side {
                 let local = local.clone();
                 let path = path.clone();
                 blocking(world, move || {
-                    local.set_attributes(&path, file_type, &stamp, saving.privileged)
+                    local.set_attributes(&path, file_type, &attributes, saving.privileged)
                 })
                 .await?
             }
             Side::Cluster(cluster) => {
-                let EntryAttributes { modified, mode, owner, extended } = stamp;
+                let EntryAttributes { modified, mode, owner, extended } = attributes;
                 let change =
                     AttributeChange { modified, mode, owner, ..AttributeChange::default() };
                 let (inode, old_extended) =
@@ -275,6 +279,7 @@ impl Side {
             }
         };
 
+        // A failure of the whole batch counts as a failure of each entry.
         results.unwrap_or_else(|failure| vec![Err(failure); entries.len()])
     }
 }
@@ -302,7 +307,13 @@ impl ClusterSide {
         for Entry { path, node } in entries {
             let name = self.name(path)?;
             let Node::File(file) = node else {
-                return match self.tree.remove_directory(name.clone(), false, None).await {
+                // A directory is always the only entry, so its result is the whole answer.
+                let defers_until_empty = false;
+                return match self
+                    .tree
+                    .remove_directory(name.clone(), defers_until_empty, None)
+                    .await
+                {
                     // An implicit directory has already disappeared with its last file.
                     Ok(()) | Err(ClientError::NotFound { .. }) => Ok(vec![true]),
                     Err(error) => Err(of_directory(error, &name)),
@@ -345,16 +356,16 @@ impl LocalSide {
     fn make_directory(
         &self,
         path: &NameBytes,
-        stamp: &EntryAttributes,
+        attributes: &EntryAttributes,
         saving: SaveOptions,
     ) -> Result<(), Failure> {
-        let mode = saving.mode(stamp.mode).map_or(NEW_DIRECTORY_MODE, u32::from);
+        let mode = saving.mode(attributes.mode).map_or(NEW_DIRECTORY_MODE, u32::from);
         create_directories(&self.root, relative(path), mode | OWNER_ALL)?;
 
-        // Make the directory writable: an earlier run may have restored permissions that forbid
-        // creating files.
+        // An earlier run may have made the directory read-only. Make it writable, but only if it
+        // has attributes (an mtime) that are restored afterwards.
         if !path.is_empty()
-            && stamp.modified.is_some()
+            && attributes.modified.is_some()
             && let Ok(directory) = open_below(&self.root, relative(path))
         {
             make_writable(&directory);
@@ -367,7 +378,7 @@ impl LocalSide {
         &self,
         path: &NameBytes,
         file_type: FileType,
-        stamp: &EntryAttributes,
+        attributes: &EntryAttributes,
         is_privileged: bool,
     ) -> Result<(), Failure> {
         // Fail if the path passes through a symbolic link.
@@ -379,7 +390,7 @@ impl LocalSide {
             .symlink_metadata()
             .map_err(|cause| Failure::local_file("change", &path, &cause))?;
 
-        if let Some(mode) = stamp.mode
+        if let Some(mode) = attributes.mode
             && file_type != FileType::Symlink
         {
             // Keep a directory's set-group-ID bit, so that new entries still inherit its group.
@@ -391,7 +402,7 @@ impl LocalSide {
             };
             let _ = set_mode(&path, file_type, mode);
         }
-        if let Some(modified) = stamp.modified {
+        if let Some(modified) = attributes.modified {
             set_modified_at(&path, modified);
         }
         Ok(())
@@ -458,18 +469,20 @@ mod tests {
         };
         let side = LocalSide { root: root.path().into() };
         let before = state();
-        let stamp = &EntryAttributes {
+        let attributes = &EntryAttributes {
             modified: Some(FileTime(7)),
             mode: Some(0o711.into()),
             ..EntryAttributes::default()
         };
 
         // Every change through the link fails. The last call affects only the link itself.
+        let is_privileged = false;
         side.prepare(&"link/new".into()).unwrap_err();
-        side.make_directory(&"link/new/".into(), stamp, SaveOptions::default()).unwrap_err();
+        side.make_directory(&"link/new/".into(), attributes, SaveOptions::default()).unwrap_err();
         side.remove(&["link/file".into()]).unwrap_err();
-        side.set_attributes(&"link/file".into(), FileType::Regular, stamp, false).unwrap_err();
-        side.set_attributes(&"link/".into(), FileType::Regular, stamp, false).unwrap();
+        side.set_attributes(&"link/file".into(), FileType::Regular, attributes, is_privileged)
+            .unwrap_err();
+        side.set_attributes(&"link/".into(), FileType::Regular, attributes, is_privileged).unwrap();
 
         assert_eq!((state(), names(outside.path())), (before, vec!["file".to_owned()]));
     }

@@ -60,6 +60,7 @@ pub struct LinkTarget {
 }
 
 impl<'a> FileUpdates<'a> {
+    /// Chooses how files are copied, depending on which sides of `transfer` are clusters.
     pub fn new(transfer: Transfer<'a>) -> Self {
         let Transfer { world, source, target, options, observer, kept } = transfer;
         let route = match (source, target) {
@@ -99,6 +100,7 @@ impl<'a> FileUpdates<'a> {
         progress: &dyn Progress,
     ) -> Result<FileUpdate, Failure> {
         let FileStep { path, source, .. } = step;
+        // To verify a file, download and discard it: the download checks every checksum.
         if let (Goal::Verify, Route::Download { from, memory, .. }) =
             (self.transfer.options.goal, &self.route)
         {
@@ -113,9 +115,10 @@ impl<'a> FileUpdates<'a> {
         let mut result = self.link_or_copy(step, first_name.get(), progress).await;
 
         // If an entry of another type is in the way and may be replaced, delete it and retry.
+        let is_directory = false;
         if let Route::Upload { to, .. } = self.route
             && result.as_ref().is_err_and(|failure| failure.kind == FailureKind::AlreadyExists)
-            && self.transfer.remove_obstacles(to, &to.name(path)?, false).await
+            && self.transfer.remove_obstacles(to, &to.name(path)?, is_directory).await
         {
             result = self.link_or_copy(step, first_name.get(), progress).await;
         }
@@ -164,6 +167,8 @@ impl<'a> FileUpdates<'a> {
             return Ok(FileUpdate::new(identity, Outcome::Unchanged));
         }
 
+        // The plan saw only sizes and attributes. Copy the file if a closer look finds a
+        // difference.
         let is_stale = self.s3_metadata_differs(step).await?
             || (step.needs_comparison && !self.is_equal(step).await?);
         let change = if is_stale { FileChange::Copy } else { step.change };
@@ -176,6 +181,7 @@ impl<'a> FileUpdates<'a> {
             return Ok(FileUpdate::new(None, outcome));
         }
 
+        // If the hard link cannot be made, fall through to the planned change.
         let is_dry_run = self.transfer.options.is_dry_run();
         if let Some(first) = first {
             let outcome = if is_dry_run {
@@ -236,8 +242,11 @@ impl<'a> FileUpdates<'a> {
             }
             Route::BetweenClusters { from, to, .. } => {
                 // Reserve memory, because the comparison may download both files.
-                let _memory =
-                    self.upload_memory.reserve(source.size, stored(source).chunk_size, 1).await;
+                let parallel_chunks = 1;
+                let _memory = self
+                    .upload_memory
+                    .reserve(source.size, stored(source).chunk_size, parallel_chunks)
+                    .await;
                 contents::are_equal(from.file(source), to.file(target)).await
             }
         }
@@ -277,8 +286,8 @@ impl<'a> FileUpdates<'a> {
                     if options.is_mirror() { None } else { to.tree.find(name.clone()).await? };
                 match existing_entry {
                     Some(entry) if entry.inode() == inode => return Ok(Some(Outcome::Unchanged)),
-                    // The name is taken. Treat it as a separate file, which is unchanged if it has
-                    // the same bytes.
+                    // The name is taken and may not be replaced. Fall back to a copy, which
+                    // succeeds if the existing file is equal.
                     Some(_) if !replaces => return Ok(None),
                     _ => {}
                 }
@@ -374,11 +383,13 @@ impl<'a> FileUpdates<'a> {
             return Ok(transferred);
         }
 
-        // Set the attributes, because a download keeps the permissions of the file that it
-        // replaces.
+        // A mirror must also set the attributes, because a download keeps the permissions of the
+        // file that it replaces or reuses.
         if target.is_some() || transferred.outcome == Outcome::Unchanged {
             self.set_attributes(step).await?;
         }
+
+        // The plan found a difference, so report a copy even if the local bytes were reused.
         Ok(Transferred { outcome: Outcome::Copied, ..transferred })
     }
 
@@ -392,6 +403,7 @@ impl<'a> FileUpdates<'a> {
 }
 
 impl ClusterSide {
+    /// Pairs a scanned file of this cluster with the client that can read it.
     fn file<'a>(&'a self, node: &'a FileNode) -> StoredFile<'a> {
         StoredFile { client: &self.client, info: stored(node) }
     }

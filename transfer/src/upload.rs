@@ -112,6 +112,7 @@ impl LocalFile<'_> {
         let replication_differs =
             request.replication.is_some_and(|replication| replication != file.replication);
         let is_stored_differently = mode_differs || chunk_size_differs || replication_differs;
+        // These differences count only if the upload may replace the file to correct them.
         if is_stored_differently && request.replace != Replace::Never {
             return Ok(None);
         }
@@ -185,6 +186,7 @@ impl Transfer<'_> {
         client: &Client,
         request: UploadRequest<'_>,
     ) -> Result<(FileInfo, Outcome), Failure> {
+        // A link's content is its target. The other types have no content.
         let content = if request.attributes.file_type == FileType::Symlink {
             let owned_path = path.to_owned();
             let target = blocking(self.world, move || owned_path.read_link()).await?;
@@ -194,6 +196,7 @@ impl Transfer<'_> {
             Bytes::new()
         };
 
+        // Skip an equal file. A mirror has made that comparison already.
         if !self.options.is_mirror()
             && let Some(file) = find_same_special(client, &content, &request).await?
         {
@@ -228,8 +231,8 @@ impl Transfer<'_> {
         for path in component_ends.filter_map(|end| FileName::new(&bytes[..end]).ok()) {
             let is_new_file = path == *name && !is_directory;
             match tree.find(path.clone()).await {
-                // Ignore a failure: the uploads of other entries may delete the same file. If the
-                // file stays, the next attempt reports that.
+                // A file is where a directory is needed. Ignore a failed deletion: a concurrent
+                // upload may have deleted it, and otherwise the retry reports it.
                 Ok(Some(ListEntry::File(file))) if !is_new_file => {
                     drop(tree.delete(path, Some(file.inode)).await)
                 }
@@ -265,6 +268,7 @@ async fn find_same_special(
 
     let mode_differs =
         request.attributes.mode.is_some() && file.attributes.mode != request.attributes.mode;
+    // A different mode counts only if the upload may replace the file to correct it.
     if mode_differs && request.replace != Replace::Never {
         return Ok(None);
     }

@@ -94,7 +94,8 @@ impl PeerConnection {
 
     /// Returns the error to report for a failed stream on this connection.
     ///
-    /// If a large-packet connection was closed, the caller can retry on the ordinary connection.
+    /// A large-packet connection is an optional second connection to the peer. If such a connection
+    /// was closed, the error is `Rerouted`, which tells the caller to retry on the ordinary one.
     pub(crate) fn broken(&self) -> CallError {
         let uses_large_packets = piece_datagram_size(self.0.quic.remote_address()).is_some();
         if uses_large_packets && self.0.quic.close_reason().is_some() {
@@ -159,6 +160,7 @@ impl PeerConnection {
 
         loop {
             let stall = progress.observe(self.progress(), &stopwatch);
+            // The first comparison is only a shortcut: `allowance` has to lock the connection.
             if stall >= limit && stall >= limit + self.allowance() && is_enough(stall) {
                 return;
             }

@@ -159,8 +159,8 @@ impl Shared {
     /// Checks that a peer's hello (its first message) is compatible with our own, `local`.
     ///
     /// A hello also names the metadata's history, which changes with each disaster recovery. If the
-    /// peer's history is newer, a metadata node records that it missed the recovery, and other
-    /// endpoints adopt the new history.
+    /// peer's history is newer, the check fails with `Outdated` on a metadata node, which records
+    /// that it missed the recovery. Other endpoints adopt the new history.
     pub(crate) fn check_hello(
         &self,
         theirs: &Hello,
@@ -242,6 +242,8 @@ impl Endpoint {
         identity: Identity,
         settings: EndpointSettings,
     ) -> Result<Endpoint, BindError> {
+        // Start the background tasks. One closes the connections of peers whose certificates
+        // expire. The other reloads our own certificate, if it comes from a store.
         let validator = Arc::new(PeerValidator::new(world.wall_clock.clone()));
         let close_expired = {
             let validator = validator.clone();
@@ -267,10 +269,12 @@ impl Endpoint {
     pub fn sibling(&self, world: &World) -> Result<Endpoint, BindError> {
         let Shared { identity, settings, validator, .. } = &*self.shared;
         let mut settings = settings.clone();
+        // Port 0 selects any free port.
         settings.listen.set_port(0);
 
+        let no_tasks = Vec::new();
         let sibling =
-            Endpoint::open(world, identity.clone(), settings, validator.clone(), Vec::new())?;
+            Endpoint::open(world, identity.clone(), settings, validator.clone(), no_tasks)?;
         if let Some(cluster) = self.cluster() {
             sibling.set_cluster(cluster);
         }
@@ -297,6 +301,8 @@ impl Endpoint {
 
         let config = configs.endpoint.clone();
         let runtime = QuicRuntime::new(&world.scope);
+        // Pass no server configuration, so that quinn accepts no connections until `serve` sets
+        // one.
         let quinn =
             quinn::Endpoint::new_with_abstract_socket(config, None, socket.clone(), runtime)
                 .map_err(socket_error)?;
@@ -354,7 +360,8 @@ impl Endpoint {
 
     /// Records the members of the metadata cluster. Ignores an empty list.
     ///
-    /// Certificate renewal uses them, so it still works after the configured nodes are gone.
+    /// Certificate renewal contacts these members, so it still works after the nodes named in the
+    /// configuration are removed.
     pub fn set_members(&self, members: &[NodeAddress]) {
         if !members.is_empty() {
             members.clone_into(&mut self.shared.members.lock());
@@ -445,7 +452,7 @@ impl Endpoint {
 
     /// Returns the storage nodes that report a metadata recovery which this node has missed.
     ///
-    /// They refuse to work with this metadata node. Their claim is not verified.
+    /// Those storage nodes refuse to work with this metadata node. Their claim is not verified.
     #[must_use]
     pub fn newer_storage_nodes(&self) -> BTreeSet<NodeId> {
         self.shared.newer_storage.lock().clone()

@@ -269,6 +269,8 @@ impl Exchange {
                 FrameKind::KeepAlive | FrameKind::Progress => {
                     self.send.send_frame(kind, &[]).await?
                 }
+                // A `GrownMessage` is a message in a newer format version. Either kind is the
+                // reply.
                 FrameKind::Message | FrameKind::GrownMessage(_) => {
                     self.send.send_frame(kind, &content).await?;
                     return self.finish().await;
@@ -364,7 +366,8 @@ impl Exchange {
 
     /// Returns a send's `outcome`, or the peer's refusal if that made the send fail.
     ///
-    /// A peer that refuses a request stops reading, which the sender first sees as a write error.
+    /// A peer that refuses a request stops reading, which fails the write and sets `send.stopped`.
+    /// In that case, this waits briefly for the refusal to arrive.
     async fn or_refusal(&mut self, outcome: Result<(), CallError>) -> Result<(), CallError> {
         if !std::mem::take(&mut self.send.stopped) {
             return outcome;

@@ -120,6 +120,7 @@ where
     F: Future<Output = ()> + Send + 'static,
     H: Fn(Echo, Exchange) -> F + Send + Sync + 'static,
 {
+    /// Spawns a detached task that handles the request, or refuses it if it is not an [`Echo`].
     fn dispatch(&self, inbound: InboundRequest) {
         match inbound.decode::<Echo>() {
             Ok(request) => drop(

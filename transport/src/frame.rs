@@ -110,6 +110,7 @@ impl FrameHeader {
             FrameKind::Refusal => 2,
             FrameKind::KeepAlive => 3,
             FrameKind::Progress => 4,
+            // For a message in a newer format, the kind byte also carries the format level.
             FrameKind::GrownMessage(level) => GROWN + level,
         };
 

@@ -145,11 +145,12 @@ mod tests {
         let newer = Hello { oldest: ours.newest + 1, newest: ours.newest + 2, ..hello(Some(1)) };
         assert_eq!(newer.check(&ours, &node("3")), Err(Refusal::UnsupportedVersion));
 
-        // The next release is accepted only while it shares a format level with this one.
+        // The next release, which adds a format level, is accepted while it still supports ours.
         let mut next = hello(Some(1));
         next.build.levels = dfs_core::format::LevelRange::WITH_TRIAL;
         assert_eq!(next.check(&ours, &node("3")), Ok(()));
 
+        // It is refused once it supports only its new level.
         next.build.levels.oldest = next.build.levels.newest;
         assert_eq!(next.check(&ours, &node("3")), Err(Refusal::UnsupportedVersion));
     }
@@ -161,9 +162,12 @@ mod tests {
     #[test]
     fn metadata_from_before_a_recovery_is_refused() {
         let old = ClusterIdentity::from(ClusterId(1));
+        // Simulate a recovery, which starts a new history. Its time and random number are
+        // arbitrary.
         let new = old.history.next([], WallTime(1_800_000_000_000), 7);
         let metadata = PeerIdentity::new(TrustDomain(1), Role::Metadata, "3").unwrap();
 
+        // Checks the peer's hello against ours. Each side is given as its identity and its history.
         let check = |theirs: (&PeerIdentity, History), ours: (&PeerIdentity, History)| {
             let hello = |(identity, history): (&PeerIdentity, History)| Hello {
                 cluster: Some(ClusterIdentity { history, ..old }),

@@ -491,6 +491,7 @@ impl Identity {
 
         let replacement = renewed.0.current.lock().clone();
         *self.0.current.lock() = replacement;
+        // Any report that the issuer is revoked applied to the old certificate, so clear it.
         self.0.is_superseded.send_replace(false);
         Ok(true)
     }

@@ -190,6 +190,7 @@ impl MetadataLeader {
             (search.leader(), search.proxy())
         };
         let Some(NodeAddress { node, address }) = leader else {
+            // No leader is known yet, so ask a metadata node who it is.
             let lookup = self.ask_next_node().await?;
             return if lookup.has_leader {
                 Ok(None)
@@ -198,8 +199,8 @@ impl MetadataLeader {
             };
         };
 
-        // While there is no connection to the leader, another metadata node forwards namespace
-        // requests.
+        // If the leader is not connected and a `proxy` (another metadata node) is known, send
+        // namespace requests through that proxy.
         let direct = (address, Some(node));
         let is_connected =
             || self.endpoint.peers().is_connected(&destination(direct), ConnectionClass::Control);
@@ -278,13 +279,16 @@ impl MetadataLeader {
             .store(countdown.checked_sub(1).unwrap_or(node_count), Ordering::Relaxed);
 
         if countdown == 0 {
-            self.resolve_seeds(node_count > 0).await;
+            let has_known_nodes = node_count > 0;
+            self.resolve_seeds(has_known_nodes).await;
         }
 
         self.search.lock().next_node().ok_or(CallError::Unreachable(UnreachableReason::UnknownHost))
     }
 
-    /// Resolves the configured addresses. Waits for the result only if no node is known yet.
+    /// Resolves `seeds`, the configured addresses of metadata nodes, for the leader search.
+    ///
+    /// Waits for the result only if no node is known yet.
     async fn resolve_seeds(&self, has_known_nodes: bool) {
         let peers = self.endpoint.peers();
         let seeds = self.seeds.clone();
@@ -336,6 +340,7 @@ impl MetadataLeader {
             error => error,
         });
 
+        // A refusal also shows that a metadata node was reached.
         match &outcome {
             Ok(_) | Err(CallError::Refused(_)) => self.reached.store(true, Ordering::Relaxed),
             Err(error) => {
@@ -354,6 +359,8 @@ impl MetadataLeader {
     }
 
     /// Waits before the next attempt, or returns `error` if the request should not be retried.
+    ///
+    /// Given the error, `patience` returns how long the request may be retried in total.
     async fn wait_after(
         &self,
         error: CallError,

@@ -120,7 +120,9 @@ impl Peers {
         request: &R,
         deadline: Instant,
     ) -> impl Future<Output = Result<R::Reply, CallError>> + use<'a, R> {
-        self.call_within(*to, class, EncodedRequest::new(request), None, deadline).map(decode_reply)
+        let silence_timeout = None;
+        self.call_within(*to, class, EncodedRequest::new(request), silence_timeout, deadline)
+            .map(decode_reply)
     }
 
     /// Sends an encoded request, and waits until `deadline` for its reply.
@@ -136,6 +138,7 @@ impl Peers {
     ) -> BoxFuture<'_, Result<ReceivedMessage, CallError>> {
         let limits = WaitLimits { silence, ..deadline.into() };
         Box::pin(async move {
+            // The last argument, a queueing time, is ignored for a request with a deadline.
             self.open_within(to, class, request, limits, Duration::ZERO).await?.into_reply().await
         })
     }
@@ -152,6 +155,7 @@ impl Peers {
         request: &R,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Exchange, CallError>> {
+        // The last argument, a queueing time, is ignored for a request with a deadline.
         self.open_within(*to, class, EncodedRequest::new(request), deadline.into(), Duration::ZERO)
     }
 
@@ -171,6 +175,7 @@ impl Peers {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Exchange, CallError>> {
         let limits = WaitLimits { silence: Some(silence), ..deadline.into() };
+        // The last argument, a queueing time, is ignored for a request with a deadline.
         self.open_within(*to, class, EncodedRequest::new(request), limits, Duration::ZERO)
     }
 
@@ -320,6 +325,7 @@ impl Peers {
             match stream_outcome {
                 Err(_) => return Err(CallError::TimedOut),
                 Ok(Ok(streams)) => return Ok((connection, streams)),
+                // The connection was lost. Drop it, so that the next attempt reconnects.
                 Ok(Err(_)) => slot.forget(&connection),
             }
         }
@@ -343,6 +349,7 @@ impl Peers {
 
     /// Returns the connection pool's entry for a destination and class, creating it if needed.
     fn slot(&self, to: &Destination, class: ConnectionClass) -> Arc<ConnectionSlot> {
+        // The use counter serves as a logical clock for least-recently-used eviction.
         let now = self.slots.uses.fetch_add(1, Ordering::Relaxed);
         let mut map = self.slots.map.lock();
         let key = (*to, class);

@@ -45,9 +45,12 @@ async fn reload_periodically(
     identity: Identity,
     store: Arc<dyn IdentityStore>,
 ) -> Infallible {
-    // React only to changes in the store. The certificate in use may be newer than the stored one,
-    // if saving it failed.
+    // Remember the chain last read from the store, and react only when that changes. The
+    // certificate in use may be newer than the stored one, if saving it failed.
     let mut stored_chain = identity.chain();
+
+    // Warnings, including the last reload's `failure`, are logged when they change, and otherwise
+    // once per `WARNING_INTERVAL`.
     let mut failure = None;
     let mut last_warnings = Vec::new();
     let mut logged_at = Instant::now();
@@ -120,18 +123,24 @@ mod tests {
     #[tokio::test]
     async fn the_end_of_the_authority_is_not_taken_for_the_end_of_a_certificate() {
         let fixture = Fixture::new();
-        let early = fixture.identity(Role::Client, "me");
-        assert!(expiry_warnings(&early, fixture.world.wall_clock.now()).is_empty());
+        let issued_now = fixture.identity(Role::Client, "me");
+        assert!(expiry_warnings(&issued_now, fixture.world.wall_clock.now()).is_empty());
 
         let only_warning = |identity: &Identity, now| {
             <[String; 1]>::try_from(expiry_warnings(identity, now)).unwrap()
         };
-        assert!(only_warning(&early, early.expires())[0].contains("of client me expired at 20"));
+        assert!(
+            only_warning(&issued_now, issued_now.expires())[0]
+                .contains("of client me expired at 20")
+        );
 
         // A certificate issued a second before the authority expires is itself far from expiry.
-        let soon = WallTime(early.authority_expires().0 - 1000);
-        let late = fixture.identity_at(Role::Client, "me", soon);
-        assert!(only_warning(&late, soon)[0].contains("of the authority is valid only until"));
+        let just_before_authority_expiry = WallTime(issued_now.authority_expires().0 - 1000);
+        let issued_late = fixture.identity_at(Role::Client, "me", just_before_authority_expiry);
+        assert!(
+            only_warning(&issued_late, just_before_authority_expiry)[0]
+                .contains("of the authority is valid only until")
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -129,6 +129,7 @@ mod tests {
         assert!(shares.of(&peer(Role::Storage, "1")).is_none());
         assert!(shares.of(&peer(Role::Metadata, "1")).is_none());
 
+        // Once its permits are released, the greedy client can take one again.
         drop(held);
         drop(other);
         drop(take(&greedy).unwrap());

@@ -134,6 +134,7 @@ pub(crate) fn is_trusted(
     } else {
         webpki::KeyUsage::server_auth()
     };
+    // Pass no revocation lists and no extra path check. The peer validator handles revocation.
     leaf.verify_for_usage(SIGNATURES.all, &roots.roots, intermediates, now, usage, None, None)
         .is_ok()
 }
@@ -172,6 +173,7 @@ pub(crate) fn server_config(
             .with_cert_resolver(resolver);
 
     config.alpn_protocols = vec![ALPN.to_vec()];
+    // Disable session resumption, which would skip the check of the client's certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)

@@ -72,6 +72,9 @@ struct WatchedConnection {
 
 impl RevocationList {
     /// Checks that neither the peer nor the issuer of its certificate is revoked.
+    ///
+    /// A revoked issuer is reported as `Superseded`, because the peer can still renew its
+    /// certificate.
     fn check_certificate(
         &self,
         certificate: &PeerCertificate,
@@ -142,7 +145,8 @@ impl PeerValidator {
                     Revoked::Key(key) => list.keys.insert(*key),
                     Revoked::Member(node) => list.removed.insert(*node),
                     Revoked::IssuersBefore(history) => list.histories.insert(*history),
-                    // These entries do not concern certificates.
+                    // These entries do not concern certificates. `false` only matches `insert`'s
+                    // type.
                     Revoked::AccessKey(..) | Revoked::Rights { .. } => false,
                 };
             }
@@ -201,6 +205,8 @@ impl PeerValidator {
             Ok(time_left) if time_left < CHECK_INTERVAL => self.expires_soon.notify_one(),
             Ok(_) => {}
             Err(fault) => {
+                // Tell the waiter in `refused_member` that a removed metadata node tried to
+                // connect.
                 if fault == CertificateFault::Removed {
                     self.refused_member.notify_one();
                 }
@@ -230,6 +236,8 @@ impl PeerValidator {
         let mut until_next_check = CHECK_INTERVAL;
         let mut invalid_connections = Vec::new();
 
+        // Under the lock, forget dropped and invalid connections, and find the earliest expiry
+        // among the others. Close the invalid ones after releasing the lock.
         {
             let ValidatedPeers { list, connections } = &mut *self.peers.lock();
             connections.retain(|entry| match self.time_left(entry, list) {

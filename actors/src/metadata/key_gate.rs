@@ -95,6 +95,8 @@ impl KeyGate {
         key: KeyId,
         signed_after: Option<WallTime>,
     ) -> PresentedKey {
+        // The state machine cannot see the Raft membership, so tell it whether the holder is a
+        // member.
         let is_member = self
             .raft
             .state()
@@ -136,23 +138,25 @@ impl KeyGate {
 
         let key = self.presented(holder_of(&sender.peer), sender.key, sender.signed_after);
         // Box this rare path, so that it does not enlarge the future of every request.
-        let passage =
+        let outcome =
             Box::pin(self.judge(key, waits_for_revocation_lists(sender), may_stay_unlisted))
                 .await?;
 
-        if passage == KeyCheckOutcome::Listed {
+        if outcome == KeyCheckOutcome::Listed {
             let mut passed = self.passed.lock();
             if passed.len() >= PASSED_KEYS_MAX {
                 passed.clear();
             }
             passed.insert(sender.key, sender.peer.clone());
         }
-        Ok(passage)
+        Ok(outcome)
     }
 
     /// Asks the state machine whether it accepts a key, and records the key's first use.
     ///
     /// With `needs_lists`, it also fails until the revocation lists are restored after a recovery.
+    /// With `may_stay_unlisted`, an acceptable new key passes even if the Raft log cannot be
+    /// written.
     async fn judge(
         &self,
         presented: PresentedKey,
@@ -206,6 +210,7 @@ impl KeyGate {
                 state.level.has(Behaviour::KeyAdmission) && state.leader.is_some()
             });
             let Ok(leader) = ready.await.map(|state| state.leader) else {
+                // The Raft engine has stopped, so the node is about to exit.
                 return std::future::pending().await;
             };
 
@@ -227,7 +232,13 @@ impl KeyGate {
                     .await
                 {
                     Ok(KeyVerdict::Listed) => true,
-                    _ if self.raft.is_leader() => self.judge(own_key, false, false).await.is_ok(),
+                    _ if self.raft.is_leader() => {
+                        let needs_lists = false;
+                        let may_stay_unlisted = false;
+                        self.judge(own_key, needs_lists, may_stay_unlisted).await.is_ok()
+                    }
+                    // Any request makes the leader list the sender's key, and `ShowTime` is a cheap
+                    // one.
                     _ => {
                         let peers = self.endpoint.peers();
                         let deadline = Instant::now() + OWN_KEY_PAUSE;

@@ -88,6 +88,8 @@ async fn finish_pass(
         raft.check_leadership()?;
         raft.check_history()?;
 
+        // Read the next page. `take` resets `pass`, so the scan starts over after the last page or
+        // a failed read.
         let mut cursor = std::mem::take(pass);
         let now = raft.cluster_time();
         let wall_time = wall_clock.now();

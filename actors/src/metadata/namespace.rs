@@ -169,6 +169,7 @@ impl NamespaceServer {
         let caller = caller_of(&inbound);
         let raft = &self.raft;
         let client = &caller;
+        // For the audit log, look up the user who owns the request's access key.
         if audit::is_enabled() {
             inbound.key_user =
                 inbound.exchange.keep_alive_while(Box::pin(raft.key_user(client))).await;
@@ -187,11 +188,11 @@ impl NamespaceServer {
 
             self.revocations.check(&inbound.peer, inbound.key).await?;
             // The leader checks a forwarded request when it arrives there.
-            let passage = match inbound.method {
+            let key_check = match inbound.method {
                 ForwardRequest::METHOD => KeyCheckOutcome::Unchecked,
                 _ => self.keys.check(&sender, is_diagnostic).await?,
             };
-            self.check_observer(inbound.method, client).await.map(|()| passage)
+            self.check_observer(inbound.method, client).await.map(|()| key_check)
         };
 
         let client = &match inbound.exchange.keep_alive_while(admission).await {

@@ -279,6 +279,7 @@ impl WatcherState {
             now,
         );
 
+        // Describes one node for the scheduler, and records its count of disk errors along the way.
         let facts = |record: &NodeRecord| {
             let load = tracker.load(record.node);
             if let Some(load) = &load {
@@ -355,6 +356,8 @@ impl Actor for NodeWatcher {
         state: &mut WatcherState,
     ) -> Result<(), ActorProcessingErr> {
         let now = state.started.elapsed();
+        // The health tracker exists only on the leader. A follower answers queries with empty
+        // results.
         let mut tracker = state.leadership.as_mut().map(|leadership| &mut leadership.tracker);
         if let Some(gap) = tracker.as_mut().and_then(|tracker| tracker.advance(now)) {
             tracing::warn!(
@@ -479,6 +482,7 @@ async fn follow_leadership(raft: RaftHandle, me: ActorRef<WatcherMessage>) -> &'
                     let _ = me.send_message(WatcherMessage::LostLeadership);
                 }
             }
+            // This node still leads in the same term.
             Some((known_term, sent_settings)) if *known_term == term => {
                 if let Some(settings) = settings.filter(|settings| settings != sent_settings) {
                     tracing::info!(?settings, "the settings of the cluster have changed");
@@ -486,6 +490,7 @@ async fn follow_leadership(raft: RaftHandle, me: ActorRef<WatcherMessage>) -> &'
                     let _ = me.send_message(WatcherMessage::SettingsChanged(settings));
                 }
             }
+            // This node has just been elected.
             _ => {
                 // This read waits until the new leader has applied everything that earlier leaders
                 // committed.

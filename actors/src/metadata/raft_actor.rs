@@ -133,6 +133,7 @@ async fn learn_cluster(raft: RaftHandle, endpoint: Endpoint) {
 async fn tick(raft: RaftHandle) -> Infallible {
     loop {
         sleep(TICK_INTERVAL).await;
+        // Only a leader whose metadata is not outdated may write.
         if !raft.is_leader() || raft.check_history().is_err() {
             continue;
         }

@@ -292,7 +292,7 @@ struct BusyPeriod {
 }
 
 impl RepairProgress {
-    /// Returns true if this leader has received heartbeats for long enough to detect dead nodes.
+    /// Returns true if this leader has listened to heartbeats for long enough to detect dead nodes.
     fn has_listened(&self) -> bool {
         self.observation.as_ref().is_some_and(|observation| observation.listened)
     }
@@ -310,7 +310,10 @@ impl RepairProgress {
         }
     }
 
-    /// Estimates how long repair will take at the rate of the current busy period.
+    /// Estimates how long repair will take, from its average speed since it was last idle.
+    ///
+    /// `backlog_bytes` is the amount that is known to need copying. Returns `None` until something
+    /// has been copied.
     fn time_remaining(
         &self,
         nodes: &KnownNodes,
@@ -362,6 +365,7 @@ impl RepairState {
         // Drop the orders that timed out, or whose nodes died or restarted.
         progress.orders_failed += progress.leases.expire(&observation.nodes, now) as u64;
 
+        // Pass the nodes' state to the scans, the order outbox, rebalancing and erasure coding.
         progress.schedule.observe(&observation.nodes);
         let hosts = observation
             .nodes
@@ -402,7 +406,9 @@ impl RepairState {
         self.progress.announcer.observe(summary, now, &self.arguments.events);
     }
 
-    /// Starts reading the next round's groups, unless a read is running or nothing is due.
+    /// Starts a task that reads the chunk groups for the next round of repair planning.
+    ///
+    /// Does nothing on a follower, while such a task is running, or if no group is due.
     fn read(&mut self, me: &ActorRef<RepairMessage>) {
         let now = self.now();
         let progress = &mut self.progress;
@@ -411,10 +417,13 @@ impl RepairState {
         }
 
         let may_plan = progress.leases.begin_round();
+        // Publish that repair is idle: the deletion of freed blobs waits for that.
         if !progress.leases.copies_may_run(now) {
             *self.arguments.handle.no_copies_at.lock() = Some(Instant::now());
         }
 
+        // A round reads the backlog's due groups, one page of the scan for missing replicas, and
+        // the pages for rebalancing and erasure coding.
         let due = if may_plan { progress.backlog.due(now, REPAIR_PAGE_MAX) } else { Vec::new() };
         let page = progress.schedule.next(now);
         let scans = progress.background_scans();
@@ -437,6 +446,7 @@ impl RepairState {
         let now = self.now();
         let progress = &mut self.progress;
         progress.reading = None;
+        // Stop if this node no longer leads, or if the read failed.
         let (Some(observation), Some(contents)) = (&progress.observation, round.found) else {
             return;
         };
@@ -510,6 +520,7 @@ impl RepairState {
             progress.outbox.put(node, Order { mark: round.mark, task, token: None }, now);
         }
 
+        // Track since when repair has been busy, for the estimate of its remaining time.
         if progress.leases.copies() == 0 {
             progress.busy_period = None;
         } else {
@@ -606,6 +617,7 @@ impl RepairState {
     /// Returns no nodes, which prevents all deletions, while repair is copying to `node` or this
     /// leader is too new to detect dead nodes.
     fn alive_without_copies_to(&self, node: NodeId) -> OtherNodes {
+        // `takes` counts the copies that the node is receiving.
         let is_target = self.progress.leases.busy(node).takes > 0;
         let Some(observation) = &self.progress.observation else { return OtherNodes::default() };
         if is_target || !observation.listened {
@@ -630,12 +642,14 @@ impl RepairState {
             progress.copies_made += u64::from(copied_bytes.is_some());
             progress.bytes_made += copied_bytes.unwrap_or(0);
 
-            // Nodes also report damage on their own. Such a receipt is not a failed order.
+            // A node that reports damage on its own uses `OrderMark::NONE`. Such a receipt is not a
+            // failed order.
             let was_ordered = receipt.mark != OrderMark::NONE;
             progress.orders_failed +=
                 u64::from(was_ordered && !matches!(receipt.outcome, OrderOutcome::Done { .. }));
 
             let group = (receipt.chunk.blob.number, receipt.chunk.index.group().data());
+            // `Disagrees` means that a computed shard did not match its recorded checksum.
             if receipt.outcome == OrderOutcome::Disagrees {
                 progress.converter.handle_disagreement(group, node);
                 tracing::error!(
@@ -644,6 +658,7 @@ impl RepairState {
                     "a node has computed other bytes for a member of a stripe; check its memory"
                 );
             }
+            // Check the group again at once, because it may need further repair.
             progress.backlog.hurry(group, now);
         }
 
@@ -773,6 +788,7 @@ impl Actor for RepairScheduler {
             }
             RepairMessage::Recorded(node, receipts) => state.recorded(node, &receipts, &me),
             RepairMessage::Encoded(node, group, checksums) => {
+                // Accept the checksums only if this node's order to encode the group is still open.
                 if state.progress.leases.settle_encoding(group, node) {
                     state.progress.converter.handle_encoded(group, node, checksums);
                     state.advance_coding(&me);

@@ -65,6 +65,7 @@ impl RevocationFollower {
             // Box this rare path, so that it does not enlarge the future of every request.
             let entries =
                 Box::pin(self.raft.read_local(move |view| meta::revocations(view, first))).await?;
+            // The revocation count is ahead of the state that was read. Let the caller retry.
             if entries.is_empty() {
                 return Err(Refusal::Unavailable);
             }
@@ -91,6 +92,7 @@ impl RevocationFollower {
                 continue;
             }
 
+            // Completes when this node has applied a new revocation or a membership change.
             let local_change = async {
                 while states.changed().await.is_ok() {
                     let is_behind = self.passed.load(Ordering::Acquire) < self.raft.revocations();

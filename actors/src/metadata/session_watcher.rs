@@ -99,7 +99,8 @@ impl SessionHandle {
             _ => raft.write_for(caller, EndSession { session }).await?,
         };
 
-        // The label is returned only if the session had locked or held any files.
+        // The write returns the session's label only if the session had locked or held any files.
+        // Other sessions end without an event.
         if let Some(label) = label {
             let by = if *caller == Caller::Cluster { None } else { Some(caller.name().to_owned()) };
             events.add(Decision::SessionEnded { session, label, by });

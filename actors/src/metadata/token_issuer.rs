@@ -61,6 +61,7 @@ impl TokenIssuer {
         let nodes = self.addresses(nodes);
         let domains: Vec<_> =
             nodes.iter().map(|address| self.nodes.domains(address.node)).collect();
+        // Clients only compare failure domains, so replace the ids with small numbers.
         let domains = Domains::renumbered(&domains);
 
         // The tokens are derived from the placement, so build it without them first.

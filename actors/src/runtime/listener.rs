@@ -172,7 +172,9 @@ impl Route {
         }
     }
 
-    /// Limits each client to `per_client` concurrent requests. A gateway may use most permits.
+    /// Limits each client to `per_client` concurrent requests.
+    ///
+    /// An S3 gateway serves many clients, so it may use most of the route's permits.
     #[must_use]
     pub fn shared(self, per_client: usize) -> Route {
         Route { shares: ClientShares::new(per_client).with_gateways(self.permits_max), ..self }
@@ -287,6 +289,8 @@ fn unwrap_forwarded(inbound: &mut InboundRequest) -> Result<(), Refusal> {
         return Err(Refusal::Malformed);
     }
 
+    // Replace the forwarding node's identity with the client's, and then the request with the inner
+    // one.
     let client = PeerIdentity::new(inbound.peer.domain, role, &client);
     inbound.peer = client.map_err(|_| Refusal::Malformed)?;
     inbound.key = key;

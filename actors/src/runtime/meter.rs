@@ -185,6 +185,8 @@ mod tests {
             ("other", (ExchangeOutcome::Failed, 3))
         );
 
+        // The meter also reports how many of a pool's permits are held, and how many requests wait
+        // for an actor.
         let permits = Arc::new(Semaphore::new(5));
         let _held = permits.clone().try_acquire_many_owned(2).unwrap();
         meter.watch_pool("things", &permits, 5);

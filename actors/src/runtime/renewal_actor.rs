@@ -61,6 +61,7 @@ impl Actor for RenewalActor {
 impl RenewalArguments {
     /// Renews the certificate whenever necessary. A metadata node first tries to sign it itself.
     async fn keep_valid(self) -> Infallible {
+        // A storage node has no Raft engine, and always asks the leader.
         let Some(raft) = &self.raft else { return self.renewer.keep_valid().await };
 
         loop {
@@ -79,8 +80,8 @@ impl RenewalArguments {
         let identity = self.endpoint.credentials();
         let now = self.endpoint.world().wall_clock.now();
 
-        // If the root key signed the certificate, leave the renewal to the leader, which also
-        // records the node's key.
+        // A certificate without an issuer was signed by the root authority. Leave its renewal to
+        // the leader, which also records the node's key.
         let Some((own_issuer, issuer_history)) = identity.issuer().zip(identity.issuer_history())
         else {
             return Ok(());

@@ -305,6 +305,7 @@ fn obsolete(mut names: Vec<String>, keep_count: usize) -> Vec<String> {
     // An old backup is obsolete unless a recovery followed it. Each recovery changes the history
     // number, with which the names start.
     let history = |name: &str| name.split('-').next().map(str::to_owned);
+    // So pair each old backup with its successor, and compare their history numbers.
     let old_count = names.len().saturating_sub(keep_count);
     names
         .iter()
@@ -317,6 +318,8 @@ fn obsolete(mut names: Vec<String>, keep_count: usize) -> Vec<String> {
 
 impl BackupState {
     /// Starts a backup if one is due. Otherwise checks the last backup's file from time to time.
+    ///
+    /// A backup is due if the last one is older than `interval`, or predates a metadata recovery.
     fn handle_wanted(&mut self, interval: Duration, me: ActorRef<BackupMessage>) {
         if self.task.is_some() {
             return;
@@ -406,6 +409,7 @@ mod tests {
         assert_eq!(obsolete(names(&["0-1", "0-2", "0-3"])), names(&[]));
         assert_eq!(obsolete(names(&["0-4", "0-2", "0-3", "0-1"])), names(&["0-1"]));
 
+        // "0-2" and "5-2" stay too, because each is the last backup of its history.
         let recovered = names(&["0-1", "0-2", "5-1", "5-2", "8-1", "8-2", "8-3", "8-4"]);
         assert_eq!(obsolete(recovered), names(&["0-1", "5-1", "8-1"]));
         assert_eq!(obsolete(vec!["unfinished.tmp".to_owned(); 9]), names(&[]));

@@ -191,9 +191,9 @@ impl HeartbeatArguments {
         loop {
             let registration = match self.register(&leader, &position).await {
                 Ok(registration) => registration,
-                // Another process holds this node's id, but it may have just exited. Keep retrying
-                // unless it has sent a heartbeat since the first refusal, which proves that it is
-                // alive.
+                // Another process holds this node's id, and has been silent for the duration
+                // `silent`. Retry if that silence began before the first refusal, because the
+                // process may have exited.
                 Err(HeartbeatError::Call(CallError::Refused(Refusal::NodeInUse {
                     silent,
                     ..
@@ -253,6 +253,7 @@ impl HeartbeatArguments {
             let sent_at = Instant::now();
             let heartbeat = self.heartbeat(registration, position, is_leaving, &deletion, &probes);
             let outcome = leader.call(&heartbeat, |_| CALL_WITHIN).await;
+            // A recovery changes the cluster's identity, which ends this registration.
             if !is_leaving && self.endpoint.cluster() != Some(registration.cluster) {
                 return Ok(());
             }
@@ -284,9 +285,12 @@ impl HeartbeatArguments {
                     probes.follow(&self.node, &reply.probed);
                     self.take_reply(reply, leader, &mut newest_order, &mut deletion);
 
+                    // The leader has now heard about any pending shutdown, so answer the `Leave`
+                    // messages.
                     for port in leave_ports.drain(..) {
                         let _ = port.send(());
                     }
+                    // Wait a full interval, unless more reports are queued.
                     if self.node.reports.is_empty() {
                         next_heartbeat_at = Instant::now() + interval;
                     }
@@ -469,6 +473,8 @@ impl HeartbeatArguments {
     }
 
     /// Passes the settings and work in a heartbeat reply to the other parts of the node.
+    ///
+    /// `newest_order` is the mark of the newest order accepted so far. Older orders are ignored.
     fn take_reply(
         &self,
         reply: HeartbeatReply,

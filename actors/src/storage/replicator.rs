@@ -112,6 +112,7 @@ impl ReplicatorHandle {
         let deadline = Instant::now() + Duration::from_millis(ORDER_WITHIN_MS);
         let (chunk, epoch, copy) = task.key();
 
+        // Verifications and encodings have no target address, and are never urgent.
         let (checksum, address, is_urgent, work) = match task {
             OrderTask::Copy { checksum, address, is_urgent, .. } => {
                 (checksum, Some(address), is_urgent, CopyWork::Stored)
@@ -250,6 +251,7 @@ impl ReplicatorState {
                     self.report(&copy, Err(CopyError::Target(CallError::TimedOut)));
                 }
             }
+            // The copy succeeded, or failed in a way that a retry cannot fix.
             outcome => {
                 match &outcome {
                     Ok(_) if matches!(copy.work, CopyWork::Encode(_)) => {
@@ -426,6 +428,7 @@ impl Actor for ReplicatorActor {
             ReplicatorMessage::Ended { copy, duration, outcome } => {
                 state.handle_ended(copy, duration, outcome)
             }
+            // This message only triggers `start_copies` below.
             ReplicatorMessage::Due => {}
         }
 

@@ -76,10 +76,10 @@ impl LocalList {
         self.fetched.iter().map(|page| page.entries.len()).sum()
     }
 
-    /// Returns the previously saved pages with revocations that the leader's list lacks.
+    /// Returns the revocation pages with entries that the leader lost in a metadata recovery.
     ///
-    /// A metadata recovery lost those revocations. All other earlier pages are redundant, and are
-    /// dropped.
+    /// It compares the pages that this node had before (`earlier`) with the leader's current list
+    /// (`fetched`). Earlier pages that add nothing to that list are dropped.
     fn lost_pages(&mut self) -> Vec<SignedRevocations> {
         if !self.earlier.is_empty() {
             let current_entries: BTreeSet<_> =
@@ -153,7 +153,9 @@ impl RevocationKeeper {
         }
 
         let mut has_warned = false;
+        // The number of saved entries that was last reported to the leader.
         let mut last_report = None;
+        // The list's length when the signers of its pages were last checked.
         let mut checked_entries = 0;
 
         loop {
@@ -190,6 +192,7 @@ impl RevocationKeeper {
         last_report: &mut Option<u64>,
     ) -> Result<(), CallError> {
         let saved_entries = match &*self.list.lock() {
+            // Older format levels do not have this report.
             list if !list.level.has(Behaviour::KeyAdmission) => return Ok(()),
             // Report zero if the list could not be saved. After a recovery, clients wait for this
             // report, and a full disk must not block them.

@@ -71,8 +71,8 @@ pub fn own_authority(cluster: &ClusterChoice) -> Option<PathBuf> {
 
 /// Returns true if a new key needs an invitation instead of a client file.
 ///
-/// That is the case if the cluster signs certificates itself, and its root key is not on this
-/// machine.
+/// That is the case if the cluster signs certificates itself (so they are renewable), and the CA's
+/// key is not on this machine.
 pub fn needs_invitations(cluster: &ClusterChoice, client: &Client) -> bool {
     client.joining().credentials().is_renewable() && own_authority(cluster).is_none()
 }
@@ -91,6 +91,7 @@ mod tests {
         let world = World::production("test");
         let home = tempfile::tempdir().unwrap();
         let other = tempfile::tempdir().unwrap();
+        // Give each directory its own CA. `home` has the CA of our cluster.
         for directory in [&home, &other] {
             CertificateDirectory::new(directory.path(), NOTES).complete(&world, []).unwrap();
         }
@@ -121,9 +122,11 @@ mod tests {
             FailureKind::LocalFile
         );
 
+        // Preparing writes nothing, and its debug output hides the private key.
         let prepared = prepare(&path, None, "alice").unwrap();
         assert!(!path.exists() && !format!("{prepared:?}").contains("PRIVATE"));
 
+        // Once written, the path is taken, and the CA's directory lists the certificate.
         let issued = prepared.write().unwrap();
         assert_eq!(prepare(&path, None, "alice").unwrap_err().kind, FailureKind::AlreadyExists);
         let certificates = CertificateDirectory::new(home.path(), NOTES).list().unwrap();
@@ -138,6 +141,7 @@ mod tests {
         assert_eq!((file.cluster, &file.addresses), (Some(ClusterId(7)), &own_file.addresses));
         assert_eq!(file.identity().unwrap().key_id().to_string(), issued.key);
 
+        // The file is refused once others can read it.
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
         assert!(file.identity().unwrap_err().to_string().contains("chmod 600"));
     }

@@ -37,8 +37,8 @@ impl ClusterChoice {
 
     /// Returns the cluster's name, if the user selected the cluster by name and not by path.
     ///
-    /// An argument that is a valid name counts as a path only if no cluster has that name, and a
-    /// local file or directory does.
+    /// An argument such as `prod` could be either. It is taken as a path only if no cluster has
+    /// that name and such a local path exists.
     pub fn name(&self) -> Option<ClusterName> {
         let argument = self.given()?;
         let name: ClusterName = argument.to_str()?.parse().ok()?;
@@ -59,6 +59,7 @@ impl ClusterChoice {
         let path = self.local_path()?;
         let is_given_or_local = self.given().is_some() || path.join(FILE_NAME).exists();
 
+        // `default_path` is the client file that joining a cluster writes.
         match own_client_file::default_path() {
             Ok(client_file) if !is_given_or_local && client_file.exists() => Ok(client_file),
             _ => Ok(path),

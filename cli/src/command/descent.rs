@@ -29,6 +29,8 @@ impl DescentArgs {
     }
 
     /// Finds the credentials that `ancestor` created, directly or indirectly. Changes nothing.
+    ///
+    /// Those created after the time in `--made-since` are selected for revocation.
     pub async fn prepare(
         self,
         client: &Client,
@@ -37,8 +39,8 @@ impl DescentArgs {
         let since = match self.made_since {
             None => None,
             Some(moment) => {
-                // Use the leader's clock, because the leader recorded when each credential was
-                // made.
+                // Ask for the leader's time with an empty probe, because the leader's clock stamped
+                // each credential.
                 let now = client.joining().probe(Vec::new()).await?.time;
                 let age_ms = whole_milliseconds(moment.age(now, "--made-since")?);
                 Some(WallTime(now.0.saturating_sub(age_ms)))
@@ -49,9 +51,10 @@ impl DescentArgs {
     }
 }
 
-/// Revokes the selected credentials that a removed key, user or host created.
+/// Revokes the descendants in `prepared`: credentials that a removed key, user or host created.
 ///
-/// Prints the outcome for each. Also warns about old keys whose creator was never recorded.
+/// Prints the outcome for each. Also warns about valid keys that have no creation record (`made`),
+/// because they could be descendants too.
 pub async fn finish(client: &Client, prepared: PreparedDescent) -> Result<(), Failure> {
     let has_unknown_maker = |info: &&CredentialInfo| {
         let is_user_key =

@@ -50,8 +50,13 @@ mod tests {
     fn every_kind_has_its_own_exit_code_and_is_in_the_help() {
         // Each row holds an exit code, a kind of failure and a help text. `Interrupted` is the last
         // kind.
-        assert!(CODES.iter().map(|row| row.1 as u8).eq(0..=FailureKind::Interrupted as u8));
-        assert!(CODES.iter().all(|row| help().contains(&format!(" {}  ", row.0))));
-        assert_eq!(CODES.map(|row| code(row.1)), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 130]);
+        assert!(
+            CODES.iter().map(|&(_, kind, _)| kind as u8).eq(0..=FailureKind::Interrupted as u8)
+        );
+        assert!(CODES.iter().all(|(exit_code, _, _)| help().contains(&format!(" {exit_code}  "))));
+        assert_eq!(
+            CODES.map(|(_, kind, _)| code(kind)),
+            [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 130]
+        );
     }
 }

@@ -15,7 +15,7 @@ pub fn directory_name() -> impl TypedValueParser<Value = FileName> {
 
 /// Parses a prefix of names.
 ///
-/// It must not be empty, because an unset shell variable would then select everything.
+/// Rejects an empty prefix, so that an unset shell variable cannot select everything.
 pub fn name_prefix() -> impl TypedValueParser<Value = NameBytes> {
     OsStringValueParser::new().try_map(|prefix| {
         if prefix.is_empty() { Err("a prefix must not be empty") } else { Ok(prefix.into()) }

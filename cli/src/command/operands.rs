@@ -23,6 +23,7 @@ pub async fn for_each<T>(
             FailureKind::OutputClosed | FailureKind::Unavailable | FailureKind::Interrupted => {
                 return Err(failure);
             }
+            // A single argument needs no summary, so return its own failure.
             _ if arguments.len() == 1 => return Err(failure),
             kind => failure_kinds.push(kind),
         }

@@ -39,6 +39,7 @@ impl OwnFileArgs {
 
 /// Prints where a new client file was written, and how to use it.
 pub fn report(path: &Path, identity: &Identity) {
+    // A local test cluster takes precedence over the default client file.
     let has_local_cluster = local_cluster().is_ok_and(|local| local.join(FILE_NAME).exists());
     let is_default = default_path().is_ok_and(|default| default == path) && !has_local_cluster;
     let usage = if is_default {

@@ -8,7 +8,7 @@ use std::ffi::OsString;
 
 /// Maximum number of pieces into which an invitation may be broken.
 const PIECES_MAX: usize = 128;
-/// Shorter text is not redacted: an invitation is longer, and its start holds no secret.
+/// Minimum length of a text that is redacted. Every complete invitation is longer.
 const LENGTH_MIN: usize = 256;
 /// Minimum length of an invitation's fragment that is redacted.
 ///
@@ -22,6 +22,8 @@ fn starts_invitation(text: &str) -> bool {
 }
 
 /// Joins consecutive arguments that together form an invitation into one argument.
+///
+/// An invitation is a long token, which mail programs and terminals may break into pieces.
 pub fn join_pieces(mut arguments: Vec<OsString>) -> Vec<OsString> {
     let Some(first) =
         arguments.iter().position(|argument| starts_invitation(&argument.to_string_lossy()))
@@ -51,6 +53,8 @@ pub fn hide(text: &str) -> String {
 
 /// Redacts from `text` the pieces of an invitation that is in `command_line`.
 fn redact(command_line: &str, text: &str) -> String {
+    // Line breaks may have split the invitation, so treat each long word from its start on as a
+    // piece of it.
     let words = command_line
         .split(|letter: char| !letter.is_ascii_alphanumeric() && !"-_".contains(letter));
     let words = words
@@ -58,6 +62,7 @@ fn redact(command_line: &str, text: &str) -> String {
         .filter(|word| word.len() >= SECRET_LENGTH_MIN);
     let pieces: Vec<&str> = words.take(PIECES_MAX).collect();
 
+    // Such a short text is no invitation, but perhaps a file name with the same prefix.
     if pieces.concat().len() < LENGTH_MIN {
         return text.to_owned();
     }
@@ -77,6 +82,7 @@ mod tests {
     #[test]
     fn a_name_that_only_begins_like_an_invitation_stays() {
         let name = "dfs1-backup-of-the-second-disk";
+        // `redact` takes the command line, and the message from which to remove secrets.
         assert_eq!(redact(&format!("rm {name}"), name), name);
         assert_eq!(join_pieces(vec![name.into(), "b".into()]), [name, "b"]);
 

@@ -31,6 +31,7 @@ impl NameArgs {
 
 /// Parses a path in a cluster, with an optional `CLUSTER:` prefix.
 pub fn remote_path() -> impl TypedValueParser<Value = RemotePath> {
+    // The closure says whether a prefix is the name of a known cluster.
     OsStringValueParser::new()
         .try_map(|text| RemotePath::parse(text.as_bytes(), |name| name.path().is_ok()))
 }

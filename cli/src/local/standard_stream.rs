@@ -23,11 +23,13 @@ static IS_OUTPUT_CLOSED: AtomicBool = AtomicBool::new(false);
 #[used]
 static BEFORE_MAIN: extern "C" fn() = record_closed_streams;
 
+/// Records whether the process was started with standard input or output closed.
 extern "C" fn record_closed_streams() {
     IS_INPUT_CLOSED.store(fcntl_getfd(stdin()).is_err(), Ordering::Relaxed);
     IS_OUTPUT_CLOSED.store(fcntl_getfd(stdout()).is_err(), Ordering::Relaxed);
 }
 
+/// Fails with `EBADF` if `is_closed` says that a standard stream was closed at startup.
 fn check_open(is_closed: &AtomicBool) -> io::Result<()> {
     if is_closed.load(Ordering::Relaxed) { Err(Errno::BADF.into()) } else { Ok(()) }
 }
@@ -47,6 +49,7 @@ impl io::Write for StandardOutput {
         Ok(rustix::io::write(stdout(), bytes)?)
     }
 
+    /// Fails if standard output was closed at startup. There is no buffer to flush.
     fn flush(&mut self) -> io::Result<()> {
         check_open(&IS_OUTPUT_CLOSED)
     }

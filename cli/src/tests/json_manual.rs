@@ -97,6 +97,7 @@ fn example_listing() -> ListReport {
     ListReport { entries: entries.iter().map(EntryReport::from).collect(), more: false }
 }
 
+/// Returns the sections of docs/JSON.md: each names commands and the report types that they print.
 fn sections() -> Vec<Section> {
     vec![
         Section::new("upload, download")

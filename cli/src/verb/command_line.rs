@@ -74,6 +74,7 @@ fn without_bad_tips(mut error: clap::Error) -> clap::Error {
     // Remove clap's tip to put `--` before an unknown option, which would turn it into a file name.
     error.remove(ContextKind::Suggested);
 
+    // If the unknown word is the name of a configured cluster, suggest `--cluster`.
     if let Ok(cluster) = input.trim_end_matches(':').parse::<ClusterName>()
         && cluster.path().is_ok()
     {
@@ -227,11 +228,14 @@ mod tests {
             error.to_string().contains("tip:")
         };
 
+        // A typo or an abbreviation gets a suggestion.
         assert_eq!(
             ["dfs-cli stauts", "dfs-cli sync a b --exlude c", "dfs-cli sync a b --dry"]
                 .map(has_tip),
             [true; 3]
         );
+
+        // A word that only resembles another command or option gets none.
         assert_eq!(
             ["dfs-cli rb", "dfs-cli sync a b --include c", "dfs-cli mv a b --dry-run"].map(has_tip),
             [false; 3]

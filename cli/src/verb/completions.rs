@@ -67,6 +67,8 @@ fn script(shell: &str) -> std::io::Result<Vec<u8>> {
     if let Some((_, own_script)) = SCRIPTS.iter().find(|(name, _)| *name == shell) {
         script.extend_from_slice(own_script.as_bytes());
     } else if let Some(completer) = Shells::builtins().completer(shell) {
+        // `PROGRAM` is the script's name, the command to complete, and the program that completes
+        // it.
         completer.write_registration(VARIABLE, PROGRAM, PROGRAM, PROGRAM, &mut script)?;
     }
     Ok(script)
@@ -90,7 +92,9 @@ mod tests {
         let mut command = candidate::with_completers(CommandLine::command());
         for verb in CommandLine::command().get_subcommands().filter(|verb| !verb.is_hide_set()) {
             let words = vec![PROGRAM.into(), verb.get_name().into()];
-            let candidates = clap_complete::engine::complete(&mut command, words, 1, None).unwrap();
+            let cursor_word = 1;
+            let candidates =
+                clap_complete::engine::complete(&mut command, words, cursor_word, None).unwrap();
             assert!(
                 candidates.iter().any(|candidate| candidate.get_value() == verb.get_name()),
                 "{verb}"

@@ -72,6 +72,7 @@ struct KeyedPartArgs {
 }
 
 impl KeyedPartArgs {
+    /// Opens the Kubernetes Secret that contains this component's client file.
     fn secret(&self, world: &World) -> Result<Secret, Failure> {
         Secret::new(world, self.secret.clone(), self.state_dir.clone())
     }
@@ -81,26 +82,29 @@ impl CsiArgs {
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
             CsiVerb::Setup(arguments) => arguments.run(),
-            CsiVerb::Controller(part) => run_component(async |world, interrupt| {
-                until_signal(interrupt, Controller::serve(&part.socket, part.secret(world)?)).await
+            CsiVerb::Controller(options) => run_component(async |world, interrupt| {
+                until_signal(interrupt, Controller::serve(&options.socket, options.secret(world)?))
+                    .await
             }),
             CsiVerb::Node { socket, mounter, name } => run_component(async |world, interrupt| {
                 until_signal(interrupt, NodePlugin::serve(world, &socket, name, mounter)).await
             }),
-            CsiVerb::Mounter { part, volumes_dir } => run_component(async |world, interrupt| {
-                let program = std::env::current_exe()
-                    .map_err(|cause| Failure::local_file("find", "dfs-cli".as_ref(), &cause))?;
-                let mounter = Mounter::new(part.secret(world)?, program, volumes_dir)?;
-                until_signal(interrupt, mounter.serve(&part.socket)).await?;
+            CsiVerb::Mounter { part: options, volumes_dir } => {
+                run_component(async |world, interrupt| {
+                    let program = std::env::current_exe()
+                        .map_err(|cause| Failure::local_file("find", "dfs-cli".as_ref(), &cause))?;
+                    let mounter = Mounter::new(options.secret(world)?, program, volumes_dir)?;
+                    until_signal(interrupt, mounter.serve(&options.socket)).await?;
 
-                // After the first signal, wait until the mounts have flushed their writes to the
-                // cluster. A second signal ends the wait.
-                until_signal(interrupt, async {
-                    mounter.wait_until_written_back().await;
-                    Ok(())
+                    // After the first signal, wait until the mounts have flushed their writes to
+                    // the cluster. A second signal ends the wait.
+                    until_signal(interrupt, async {
+                        mounter.wait_until_written_back().await;
+                        Ok(())
+                    })
+                    .await
                 })
-                .await
-            }),
+            }
         }
     }
 }

@@ -61,6 +61,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
 
 /// Changes the program's help text to list its commands in [`GROUPS`].
 pub fn grouped(program: Command) -> Command {
+    // These are text styles: `{header}` turns one on, and `{header:#}` turns it off.
     let header = *program.get_styles().get_header();
     let literal = *program.get_styles().get_literal();
     let width =
@@ -101,6 +102,8 @@ mod tests {
             let groups = GROUPS.iter().filter(|(_, verbs)| verbs.contains(&name)).count();
             assert_eq!(groups, 1, "{name} must be in one of the GROUPS");
 
+            // A command's line is indented by two spaces, so its name is the third piece of the
+            // split.
             let line = help
                 .lines()
                 .find(|line| line.split([' ', ',']).nth(2) == Some(name) && line.starts_with("  "));

@@ -19,8 +19,11 @@ use dfs_machine::network;
 const PROTECTED: [&str; 3] = ["/usr", "/etc", "/boot"];
 
 /// Prints a machine's nodes and ports, and how to start its service.
+///
+/// `file` is the machine's configuration.
 fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failure> {
-    let is_packaged = directory.root() == std::path::Path::new(DEFAULT);
+    // The packaged systemd unit uses the default directory.
+    let runs_under_systemd = directory.root() == std::path::Path::new(DEFAULT);
 
     for node in &file.nodes {
         let Some(data) = directory.data_of(node) else {
@@ -35,7 +38,7 @@ fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failur
         };
 
         note(format_args!("  {:<11} {}  {}", node.name, file.address_of(node), data.display()));
-        if is_packaged
+        if runs_under_systemd
             && let Some(protected) = PROTECTED.iter().find(|protected| data.starts_with(protected))
         {
             note(format_args!(
@@ -51,7 +54,7 @@ fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failur
     ));
     if directory.service_lock().is_held()? {
         note("the service is running, and starts new nodes by itself");
-    } else if is_packaged {
+    } else if runs_under_systemd {
         note("now start the service: systemctl enable --now dfs");
     } else {
         note(format_args!(

@@ -92,6 +92,7 @@ mod tests {
         };
         assert!(read("dfs-cli.1").contains("Exit codes"));
 
+        // Checks that each subcommand's page has examples and the right roff title (`.TH`).
         fn check(command: &Command, name: &str, read: &dyn Fn(&str) -> String) {
             for verb in command.get_subcommands() {
                 let name = format!("{name}-{}", verb.get_name());

@@ -147,7 +147,8 @@ mod tests {
         unknown.leadership.members.clear();
         assert!(!unknown.hint().contains("recover"), "{}", unknown.hint());
 
-        // The node that does not respond may still have all metadata.
+        // Now node 1 is down, node 2 is intact and node 3 is wiped. Node 1 may still have its
+        // metadata, so the hint is to start it.
         wiped.members[0] = no_report("metadata-1");
         wiped.members[1] = report("metadata-2");
         assert!(wiped.hint().ends_with("start the others"), "{}", wiped.hint());

@@ -59,6 +59,8 @@ impl JsonLines {
         self.write(&mut StandardOutput, report);
     }
 
+    /// Writes `report` as one line of JSON, unless an earlier write failed. Remembers the first
+    /// error.
     fn write(&mut self, output: &mut impl Write, report: &impl Serialize) {
         if self.failure.is_none() {
             let result = output.write_all((json::line(report) + "\n").as_bytes());

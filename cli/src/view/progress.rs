@@ -110,6 +110,7 @@ impl ProgressDisplay {
         }
 
         let state = self.state.lock();
+        // Count only the bytes that this run transferred.
         let bytes = state.bytes - state.resumed_bytes();
         note(format_args!(
             "{past_verb} {}: {}",
@@ -360,6 +361,8 @@ impl FileProgress for SharedFileProgress<'_> {
     fn end(&self, size: u64) {
         let mut state = self.shared.0.state.lock();
         state.files.get_or_insert_default().done += 1;
+        // Count the bytes that were never transferred as skipped, so that the bar still reaches
+        // 100 %.
         let skipped_bytes = size.saturating_sub(self.bytes.load(Ordering::Relaxed));
         state.skipped_bytes = state.skipped_bytes.saturating_add(skipped_bytes);
 
@@ -373,6 +376,7 @@ impl FileProgress for SharedFileProgress<'_> {
 }
 
 impl Progress for SharedFileProgress<'_> {
+    /// Ignores the file's size, because the shared display gets the total of all files separately.
     fn started(&self, _: Option<u64>) {}
 
     fn advanced(&self, bytes: u64) {
@@ -393,6 +397,7 @@ impl Progress for SharedFileProgress<'_> {
         total.bytes += stored_chunks.bytes;
     }
 
+    /// Handles a previously uploaded chunk that no longer matches the local file.
     fn differed(&self, _: ChunkIndex, length: u32) {
         // The chunk is uploaded again, so it no longer counts as resumed.
         self.resumed_bytes.fetch_sub(u64::from(length), Ordering::Relaxed);
@@ -408,10 +413,12 @@ mod tests {
 
     #[test]
     fn skipped_and_failed_files_count_as_done() {
-        let progress = SharedProgress::new("uploading", "a", true);
+        let is_quiet = true;
+        let progress = SharedProgress::new("uploading", "a", is_quiet);
         let sent = progress.file();
         let skipped = progress.file();
 
+        // One file of 1 KiB is sent completely. Another, of 2 KiB, ends without sending a byte.
         sent.advanced(1024);
         sent.end(1024);
         skipped.end(2048);

@@ -48,9 +48,11 @@ impl<const N: usize> Table<N> {
     }
 }
 
-/// Formats a heading and rows like a [`Table`]. Library crates take this as a callback.
+/// Formats a heading and rows as a table that fits the terminal. Library crates take this as a
+/// callback.
 pub fn lay_out(heading: &[&'static str], rows: &[Vec<String>]) -> String {
-    fit(heading, rows, true, Stream::Output.columns())
+    let shows_heading = true;
+    fit(heading, rows, shows_heading, Stream::Output.columns())
 }
 
 /// Formats a table whose lines are at most `line_width` wide.
@@ -63,6 +65,7 @@ fn fit(
     shows_heading: bool,
     line_width: usize,
 ) -> String {
+    // A leading `>` in a column's name marks a right-aligned column of numbers.
     let heading =
         names.iter().map(|name| name.trim_start_matches('>').to_owned()).collect::<Vec<_>>();
     let columns = (0..names.len()).map(|index| {
@@ -108,6 +111,7 @@ impl Column {
 
 /// Distributes the columns over as few tables as possible. Each begins with the first column.
 fn split(columns: impl Iterator<Item = Column>, line_width: usize) -> Vec<Vec<Column>> {
+    // Each column needs its minimum width and a gap of one space.
     let used_width =
         |table: &[Column]| table.iter().map(|column| column.width_min() + 1).sum::<usize>();
 
@@ -132,12 +136,14 @@ fn split(columns: impl Iterator<Item = Column>, line_width: usize) -> Vec<Vec<Co
 
 /// Narrows the widest text columns until the table fits. Returns the gap between columns.
 fn narrow(columns: &mut [Column], line_width: usize) -> usize {
+    // Use a gap of two spaces if it fits, and of one otherwise.
     let gap_count = columns.len() - 1;
     let content_width_min: usize = columns.iter().map(Column::width_min).sum();
     let gap = if content_width_min + 2 * gap_count <= line_width { 2 } else { 1 };
 
     let content_width: usize = columns.iter().map(|column| column.width).sum();
     let excess = (content_width + gap * gap_count).saturating_sub(line_width);
+    // Take one character at a time from the widest text column. Keep two, for one wide character.
     for _ in 0..excess {
         let text_columns =
             columns.iter_mut().filter(|column| !column.is_number && column.width > 2);
@@ -244,6 +250,7 @@ mod tests {
         let mut table = Table::new([">ID", ">SIZE", "NAME"]);
         table.row([&7, &"1.5 MiB", &"photos/2026/summer/写真/cat.jpg"]);
 
+        // At a width of 36 the name wraps. At 30 it moves to a second table, which repeats the ID.
         assert_eq!(
             table.fitted(36),
             "ID     SIZE  NAME\n 7  1.5 MiB  photos/2026/summer/\n             写真/cat.jpg\n"

@@ -12,7 +12,8 @@ pub use console::measure_text_width as width;
 
 /// True if output adapts to the terminal.
 ///
-/// It stays false in unit tests, whose results must not depend on the terminal in which they run.
+/// The flag stays false in unit tests, whose results must not depend on the terminal in which they
+/// run.
 static ADAPTS_OUTPUT: AtomicBool = AtomicBool::new(false);
 
 /// Makes all later output adapt to the terminal's width and colour support.
@@ -50,6 +51,7 @@ impl Stream {
         let stream =
             if self == Stream::Output { rustix::stdio::stdout() } else { rustix::stdio::stderr() };
         let size = rustix::termios::tcgetwinsize(stream).ok().filter(|size| size.ws_col > 0)?;
+        // Unit tests leave this flag off, so that their output does not depend on the terminal.
         if !ADAPTS_OUTPUT.load(Ordering::Relaxed) {
             return None;
         }

@@ -91,6 +91,7 @@ impl TransferTotals {
             Ok(Transferred { outcome: Outcome::Unchanged, .. }) => self.unchanged += 1,
             Ok(Transferred { outcome: Outcome::SkippedLink, .. }) => self.skipped_links += 1,
             Ok(Transferred { outcome: Outcome::SkippedDevice, .. }) => self.skipped_devices += 1,
+            // A hard link transfers no bytes.
             Ok(Transferred { outcome: Outcome::Linked, .. }) => self.done += 1,
             Ok(transferred) => {
                 self.done += 1;
@@ -127,6 +128,7 @@ impl TransferTotals {
         progress.clear();
         let had_nothing_to_do = self.is_empty() && fatal_error.is_none();
         if self.done > 0 || had_nothing_to_do {
+            // `finish` appends the directory's name, as in `uploaded 7 files below photos`.
             progress.finish(&format!(
                 "{} {} below",
                 self.past_verb,
@@ -231,6 +233,8 @@ impl Observer for TreeView<'_> {
                 ..
             }) => {}
             Event::Done(PathResult { path, id, bytes, result }) => {
+                // `path` is relative to the tree's root. Derive the name in the cluster and the
+                // local path.
                 let full_name = NameBytes::concat(&[&self.prefix, path]);
                 let path = self.root.map(|root| root.join(OsStr::from_bytes(path.without_slash())));
                 let name = FileName::new(full_name.without_slash()).ok();
@@ -276,7 +280,8 @@ mod tests {
 
     /// Returns the totals of one copied file, one unchanged file, and a failure of each kind.
     fn totals(kinds: &[FailureKind]) -> TransferTotals {
-        let mut totals = TransferTotals::new("uploaded", false);
+        let as_json = false;
+        let mut totals = TransferTotals::new("uploaded", as_json);
         let mut add = |result: Result<Transferred, Failure>| {
             totals.add(&FileResult {
                 name: None,
@@ -297,7 +302,8 @@ mod tests {
 
     #[test]
     fn the_exit_code_is_that_of_the_failures_if_they_are_alike() {
-        let progress = SharedProgress::new("downloading", "a", true);
+        let is_quiet = true;
+        let progress = SharedProgress::new("downloading", "a", is_quiet);
         // `totals` has two successful files, plus one failed file for each element of `kinds`.
         let verdict = |kinds: &[FailureKind]| totals(kinds).conclude(&progress, None);
         assert_eq!(verdict(&[]), Ok(()));
@@ -312,10 +318,14 @@ mod tests {
             FailureKind::Other
         );
 
+        // An error that stops the whole transfer takes precedence over the failures of single
+        // files.
         let stopped = totals(&[FailureKind::Integrity])
             .conclude(&progress, Some(Failure::new(FailureKind::Unavailable, "gone")));
         assert_eq!(stopped.unwrap_err().kind, FailureKind::Unavailable);
-        assert!(TransferTotals::new("uploaded", false).is_empty() && !totals(&[]).is_empty());
+
+        let as_json = false;
+        assert!(TransferTotals::new("uploaded", as_json).is_empty() && !totals(&[]).is_empty());
     }
 
     #[test]

@@ -65,6 +65,8 @@ impl Users<'_> {
             ..UserSettings::default()
         };
 
+        // Try the request with full settings first, where the quota belongs to the user. Fall back
+        // to the older request only if that drops no setting.
         let user = AddUser { name: name.to_owned(), home: home_with(Quota::default()) };
         match self.0.ask_once(&SetUpUser { user, settings }, subject).await {
             Err(error) if error.needs_upgrade() && settings == level_1_settings => {
@@ -184,6 +186,7 @@ impl Grants<'_> {
                 .revoke(FileTarget::Inode(grant.directory), principal.clone(), Rights::ALL)
                 .await
             {
+                // Skip a directory that was deleted.
                 Ok(_) | Err(ClientError::NotFound { .. }) => {}
                 Err(error) => return Err(error),
             }
@@ -234,8 +237,9 @@ impl Grants<'_> {
 impl Client {
     /// Returns the directory to record as a user's home.
     ///
-    /// Version 0.1.0 did not record homes. So without `explicit_home`, this looks for the default
-    /// home directory, unless the user already has a recorded home.
+    /// Returns `explicit_home` if given. Otherwise looks for the default home directory, because
+    /// version 0.1.0 did not record homes. Returns `None` if the user already has a recorded home,
+    /// or the default one does not exist.
     ///
     /// # Errors
     /// `explicit_home` does not exist.

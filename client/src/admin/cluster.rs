@@ -164,7 +164,7 @@ impl Admin<'_> {
 
     /// Asks all responding metadata nodes to describe themselves, concurrently.
     ///
-    /// The leader does not know their versions and certificates.
+    /// Only the nodes themselves know their versions and certificates; the leader does not.
     pub async fn describe_members(self, members: &[MetadataNodeInfo]) -> MemberDescriptions {
         let addresses =
             members.iter().filter(|member| member.responds()).map(|member| member.address);
@@ -196,6 +196,7 @@ impl Admin<'_> {
             if !page.more {
                 return Ok(nodes);
             }
+            // Fail if the page made no progress, because the loop would never end.
             if last <= after {
                 return Err(ClientError::InvalidReply(
                     "a page of nodes does not follow the previous one",
@@ -309,6 +310,7 @@ impl Admin<'_> {
         without: Option<NodeId>,
         mut at_risk: impl FnMut(FileAtRisk),
     ) -> Result<ChunkTotals, ClientError> {
+        // Report only the files that the returned totals include.
         let report_if_counted = |file, is_counted| {
             if is_counted {
                 at_risk(file);
@@ -373,6 +375,7 @@ impl Admin<'_> {
         limit: usize,
     ) -> Result<Vec<ReceiptRecord>, ClientError> {
         let mut receipts = Vec::new();
+        // Page backwards through the receipt numbers, starting above the newest one.
         let mut next = Some(u64::MAX);
         while let Some(before) = next
             && receipts.len() < limit
@@ -396,6 +399,7 @@ impl Admin<'_> {
         while let Some(range) = ranges.pop() {
             let page = self.0.leader.ask(&range, Subject::Cluster).await?;
             worst = worst.into_iter().chain(page.worst).min_by_key(ChunkExplanation::rank);
+            // If the reply covered only a part of the range, queue the rest.
             ranges.extend(page.next.map(|first| ExplainChunks { first, ..range }));
         }
 

@@ -64,6 +64,7 @@ impl Joining<'_> {
         let expires =
             Identity::from_parts(self.credentials().root(), certificate.clone(), key)?.expires();
 
+        // Give the invitee the cluster's DNS names first, and then the members' current addresses.
         let leadership = self.0.leader.who_leads().await?;
         let host_names = self
             .0
@@ -120,6 +121,7 @@ impl Joining<'_> {
         };
 
         let reply = self.0.leader.ask(&request, Subject::Cluster).await?;
+        // Expect one certificate for each node, and one for `holder`.
         let is_complete = reply.certificates.len() == nodes.len() + 1;
         if is_complete {
             Ok(reply)
@@ -143,6 +145,7 @@ impl Joining<'_> {
     /// # Errors
     /// The cluster signs no certificates, or refuses this key.
     pub async fn renew(&self) -> Result<(), RenewalError> {
+        // `upkeep` holds the certificate renewer. A client without one cannot renew.
         let Some(upkeep) = &self.0.upkeep else {
             return Err(RenewalError::Call(CallError::Refused(JoinRefusal::NoIssuer.into())));
         };
@@ -167,6 +170,7 @@ impl Joining<'_> {
         loop {
             let after = holders.last().map(|(key, _)| *key);
             let page = self.0.leader.ask(&ListHolders { after }, Subject::Cluster).await?;
+            // Stop at a page that is empty or makes no progress.
             if page.last().is_none_or(|(key, _)| Some(*key) <= after) {
                 return Ok(holders);
             }

@@ -146,7 +146,10 @@ impl MirrorError {
         }
     }
 
-    /// Returns true if the target refuses the source snapshot's names or size, so retries fail too.
+    /// Returns true if the target refuses the names or size of the snapshot being copied (the
+    /// goal).
+    ///
+    /// Retries with the same snapshot then fail too.
     fn is_caused_by_goal(&self) -> bool {
         let Some(error) = self.local() else { return false };
 
@@ -312,6 +315,7 @@ impl Mirrors {
             }
         };
 
+        // If the directory was a source until now, its former mirrors lose their read access.
         if let Some(MirrorRole::Source(source_role)) = old_role {
             self.revoke_readers(source_role).await?;
         }
@@ -343,7 +347,10 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Creates the directory if necessary, and gives it the role of a target. Returns its user.
+    /// Makes the directory a mirror target, and creates it if necessary.
+    ///
+    /// `place` identifies the source's cluster and directory. Returns the name of the new user that
+    /// runs the mirror.
     async fn become_target(
         &self,
         source: &Mirrors,
@@ -380,6 +387,7 @@ impl Mirrors {
             Ok(()) | Err(MirrorError::Local(ClientError::Refused(Refusal::UnknownUser { .. }))) => {
             }
             Err(error) => {
+                // If local changes are the reason, list them in the error.
                 if error.refusal() == Some(&MirrorRefusal::Diverged)
                     && let Some(snapshot) = common_snapshot
                 {
@@ -430,6 +438,7 @@ impl Mirrors {
     pub async fn promote(&self, is_forced: bool) -> Result<Option<MirrorGoal>, MirrorError> {
         let mut target = self.show().await?.target().cloned();
         if is_forced && let Some(target) = &mut target {
+            // Roll back to the last complete round (`checkpoint`), and read the resulting state.
             target.checkpoint.ok_or(MirrorRefusal::NoCheckpoint)?;
             self.stop_round().await?;
             *target = self.role().await?;
@@ -449,6 +458,7 @@ impl Mirrors {
     pub async fn remove(&self) -> Result<(), MirrorError> {
         match self.show().await?.mirror.ok_or(MirrorRefusal::NotTarget)?.role {
             MirrorRole::Target(target) => {
+                // A rollback needs the snapshot of a complete round (`checkpoint`).
                 if target.checkpoint.is_some() {
                     self.stop_round().await?;
                 }
@@ -456,6 +466,7 @@ impl Mirrors {
                 self.change(MirrorChange::Remove).await?;
                 self.remove_user(&target.user).await;
             }
+            // A demoted (read-only) source must first be promoted by force.
             MirrorRole::Source(source) if source.is_demoted => {
                 return Err(MirrorRefusal::NeedsForce.into());
             }

@@ -54,6 +54,7 @@ impl ReferenceListing {
             let request =
                 ListReferences { kind, names: self.names.clone(), after: self.after.clone() };
             let mut page = match self.tree.client.leader.ask(&request, Subject::Cluster).await {
+                // End the listing if the leader is too old for this request, or denies access.
                 Err(ClientError::Refused(
                     refusal @ (Refusal::UnknownMethod | Refusal::AccessDenied { .. }),
                 )) => {
@@ -72,6 +73,8 @@ impl ReferenceListing {
                 ));
             }
 
+            // A reference to recently overwritten bytes can appear on several pages. Drop the
+            // repeats.
             if kind == ReferenceKind::Displaced {
                 page.references.retain(|item| self.displaced.insert(item.reference.id));
             }
@@ -126,8 +129,10 @@ impl AppliedReplication {
         differs: bool,
         result: Result<(), ClientError>,
     ) -> Result<(), ClientError> {
+        // Find why the count stayed unchanged. `None` means success.
         let reason = match result {
             Ok(()) => None,
+            // The reference was deleted meanwhile, so it is not counted.
             Err(ClientError::NotFound { .. } | ClientError::Refused(Refusal::NotFound)) => {
                 return Ok(());
             }
@@ -174,11 +179,14 @@ impl Tree {
         }
     }
 
-    /// Returns all blobs of a reference, or `None` if it is gone.
+    /// Returns the blobs that a reference, such as a trash item, keeps alive.
+    ///
+    /// Returns `None` if the reference no longer exists.
     pub async fn kept_blobs(
         &self,
         item: &ListedReference,
     ) -> Result<Option<Vec<KeptBlob>>, ClientError> {
+        // The listing may already include the reference's only blob.
         if let Some(blob) = item.blob {
             return Ok(Some(vec![blob]));
         }
@@ -230,7 +238,8 @@ impl Tree {
         let totals = Mutex::new(AppliedReplication::default());
         let inherit = async |name: FileName| {
             let result = self.set_replication(name, None).await.map(|_| on_file());
-            totals.lock().add(ReferenceKind::File, true, result)
+            let differs = true;
+            totals.lock().add(ReferenceKind::File, differs, result)
         };
         files.try_for_each_concurrent(CHANGES_IN_FLIGHT_MAX, inherit).await?;
 
@@ -255,6 +264,9 @@ impl Tree {
     }
 
     /// Sets the replica count of all references with these names, and adds them to `totals`.
+    ///
+    /// `copies` is the new setting, or `None` to inherit it. `expected` is the resulting count, if
+    /// known.
     async fn set_reference_copies(
         &self,
         names: ReferenceNames,
@@ -276,6 +288,8 @@ impl Tree {
                 let result = self.ask_once(request, Subject::Cluster).await;
                 return totals.lock().add(kind, differs, result.map(drop));
             }
+
+            // The count of an open upload, or of a deleted file that is still open, cannot change.
             if differs {
                 *totals.lock().unchanged.entry((kind, KeptCopies::InUse)).or_default() += 1;
             }

@@ -95,7 +95,8 @@ impl Tree {
         replace: Replace,
     ) -> Result<FileInfo, ClientError> {
         // Take the name's latest file from the trash, or else an older S3 version.
-        let mut trash = TrashListing::new(self, name.into(), true);
+        let whole_name = true;
+        let mut trash = TrashListing::new(self, name.into(), whole_name);
         let (file, reason) = loop {
             match trash.next().await? {
                 Some(DeletedFile { entry: ListEntry::File(file), reason, .. }) => {
@@ -143,6 +144,7 @@ impl Tree {
         to: FileName,
         replace: Replace,
     ) -> Result<FileInfo, ClientError> {
+        // An overwritten version must be copied, because its inode now holds newer bytes.
         if reason != RemovalReason::Overwritten {
             match self.link(file.inode, to.clone(), replace == Replace::Any).await {
                 Ok(ListEntry::File(linked_file)) => return Ok(linked_file),
@@ -176,7 +178,8 @@ impl Tree {
 
         // Only the trash reports when a file was written. So check the replaced file there, and
         // undo the replacement if it is too old.
-        let item = TrashListing::new(self, (&name).into(), true).next().await?;
+        let whole_name = true;
+        let item = TrashListing::new(self, (&name).into(), whole_name).next().await?;
         if let Some(DeletedFile {
             entry: ListEntry::File(replaced_file), number, written_ms, ..
         }) = item
@@ -228,7 +231,9 @@ impl Tree {
     /// The old directory cannot be linked if snapshots contain it and their root directory has
     /// moved since. A new directory with the same attributes is created then.
     async fn link_directory(&self, directory: &DirectoryInfo) -> Result<InodeId, ClientError> {
-        match self.link(directory.inode, directory.name.clone(), false).await {
+        let may_replace = false;
+        match self.link(directory.inode, directory.name.clone(), may_replace).await {
+            // The link would cross the boundary of a directory with snapshots.
             Err(ClientError::Refused(Refusal::CrossesMark)) => {
                 let substitute =
                     self.make_directory(directory.name.clone(), directory.attributes).await?;
@@ -249,7 +254,8 @@ impl Tree {
     /// Newly created directories would lack the owners and permissions that may protect the name.
     async fn restore_parents(&self, name: &[u8]) -> Result<(), ClientError> {
         for slash in (0..name.len()).filter(|index| name[*index] == b'/') {
-            let item = TrashListing::new(self, name[..=slash].into(), true).next().await?;
+            let whole_name = true;
+            let item = TrashListing::new(self, name[..=slash].into(), whole_name).next().await?;
             if let Some(DeletedFile { entry: ListEntry::Directory(directory), .. }) = item {
                 match self.link_directory(&directory).await {
                     // The name is in use again, or another client has restored the directory.
@@ -300,6 +306,7 @@ struct TrashListing<'a> {
 }
 
 impl<'a> TrashListing<'a> {
+    /// Lists the names that begin with `prefix`, or only that exact name if `whole_name` is true.
     fn new(tree: &'a Tree, prefix: NameBytes, whole_name: bool) -> TrashListing<'a> {
         let limit = if whole_name {
             NAME_PAGE_ITEMS
@@ -314,7 +321,9 @@ impl<'a> TrashListing<'a> {
         }
     }
 
-    /// Returns the time from `start` to the request for the current page, which its ages include.
+    /// Returns the time from `start` until the current page was requested.
+    ///
+    /// The items in the page are this much older than they were at `start`.
     fn aging_since(&self, start: Instant) -> Duration {
         self.requested_at.saturating_duration_since(start)
     }
@@ -385,6 +394,8 @@ impl Selection {
         scope: RestoreScope,
         start: Instant,
     ) -> Result<(Option<Selection>, Vec<EarlierOperation>), ClientError> {
+        // `first_number` is the number of the oldest item within the age limit. `operations`
+        // tallies all other items by the operation that removed them.
         let mut operations = BTreeMap::new();
         let mut first_number = None::<u64>;
 
@@ -449,7 +460,8 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
     ) -> Result<(), ClientError> {
         let tree = self.tree;
         let start = Instant::now();
-        let list = || TrashListing::new(tree, prefix.clone(), false);
+        let whole_name = false;
+        let list = || TrashListing::new(tree, prefix.clone(), whole_name);
 
         // Find the leader first. That can take seconds, which would skew the ages in the reply to
         // the first listing.
@@ -466,6 +478,7 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
         'names: while self.report.stopped.is_none() {
             let mut item = match trash.next_in(scope).await {
                 Ok(Some(item)) => item,
+                // The listing has ended or failed.
                 result => {
                     self.report.stopped = result.err();
                     break;
@@ -497,6 +510,7 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                     }
                 }
 
+                // Skip contents that were written only after that time.
                 let is_too_new = item
                     .written_ms
                     .is_some_and(|ms| Duration::from_millis(ms) < age + trash.aging_since(start));
@@ -547,6 +561,7 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
             self.count(&entry, result.map(|()| true));
         }
 
+        // Reset the directories' times last, because restoring their entries changed them.
         if self.report.stopped.is_some() {
             Ok(())
         } else {
@@ -563,6 +578,7 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
         let inode = match tree.link_directory(directory).await {
             Ok(inode) => inode,
             Err(error) if is_name_in_use(&error) => match tree.find(name.clone()).await? {
+                // `is_kept` marks a directory that was created explicitly.
                 Some(ListEntry::Directory(current_directory)) if current_directory.is_kept => {
                     return Ok(false);
                 }

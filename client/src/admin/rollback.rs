@@ -205,6 +205,8 @@ impl Snapshots {
                 differences = self.plan_rollback(request).await?;
             }
 
+            // Find the inodes that are unsafe to reuse. A modified one may have hard links outside
+            // the restored part, and a removed one may get its old name back.
             if request.part.is_some() {
                 run.shared_inodes = inodes_of(&differences, &DifferenceKind::Modified);
             }
@@ -216,6 +218,7 @@ impl Snapshots {
         Ok(run.report)
     }
 
+    /// Returns the path of the directory that has the snapshots. It is empty for the root.
     fn prefix(&self) -> &[u8] {
         self.directory.as_ref().map_or(&[], FileName::as_bytes)
     }
@@ -319,6 +322,8 @@ impl RollbackRun {
         request: &RollbackRequest,
         destination: &FileName,
     ) -> Result<(), ClientError> {
+        // The empty name stands for the root of the copy: first in the snapshot, then in the
+        // current tree.
         if self.find_past(b"").await?.is_none() {
             return Err(match request.part {
                 Some(_) => {
@@ -345,6 +350,8 @@ impl RollbackRun {
         // Move children before their parents, so that the remaining paths stay valid.
         for Difference { name, kind, inode } in differences.iter().rev() {
             let DifferenceKind::Renamed(old_name) = kind else { continue };
+            // Skip renames that leave or enter `part`, the path being restored. Also skip files,
+            // whose names have no trailing slash.
             let Some(from) = relative_to(name.without_slash(), part) else { continue };
             let Some(to) = relative_to(old_name.without_slash(), part) else { continue };
             if !name.ends_with(b"/") || from == to {
@@ -370,7 +377,9 @@ impl RollbackRun {
         Ok(has_moved)
     }
 
-    /// Returns the names in `part` that must be restored to undo `differences`.
+    /// Returns the names below the path `part` that must be restored to undo `differences`.
+    ///
+    /// A name maps to true if everything below it must be restored too.
     fn affected_names(&self, differences: &[Difference], part: &[u8]) -> PendingNames {
         let mut names = PendingNames::new();
 
@@ -420,7 +429,8 @@ impl RollbackRun {
 
             let quota_failures =
                 self.report.failed.iter().filter(|(_, error)| error.kind() == ErrorKind::Quota);
-            names = quota_failures.map(|(name, _)| (name.to_vec(), true)).collect();
+            let is_recursive = true;
+            names = quota_failures.map(|(name, _)| (name.to_vec(), is_recursive)).collect();
             if names.is_empty() || names.len() >= previous_failures {
                 break;
             }
@@ -452,7 +462,8 @@ impl RollbackRun {
         progress: &impl Fn(),
     ) -> Result<(), ClientError> {
         while !names.is_empty() {
-            // Look up the whole batch concurrently.
+            // Look up the whole batch concurrently, in the snapshot (`past`) and in the current
+            // tree (`live`).
             let batch: Vec<_> =
                 std::iter::from_fn(|| names.pop_first()).take(CHANGES_IN_FLIGHT_MAX).collect();
             let look_up = async |(name, _): &(Vec<u8>, bool)| tokio::try_join!(biased; self.find_past(name), self.find_live(name));
@@ -514,6 +525,8 @@ impl RollbackRun {
                     }
                 }
 
+                // Create a missing directory. If the snapshot's directory was created explicitly
+                // (`is_kept`), make the current one permanent too.
                 if live.is_none() || past.is_kept {
                     self.make_directory(name, &past, live).await?;
                 }
@@ -545,7 +558,8 @@ impl RollbackRun {
         name: &[u8],
     ) -> Result<(), ClientError> {
         for entry in self.entries(&join(root, name)).await? {
-            pending.insert(join(name, base_of(&entry)), true);
+            let is_recursive = true;
+            pending.insert(join(name, base_of(&entry)), is_recursive);
         }
         Ok(())
     }
@@ -618,11 +632,12 @@ impl RollbackRun {
                     Box::pin(self.remove(child)).await?;
                 }
 
+                let when_empty = false;
                 match self.tree.usage(FileTarget::Inode(inode)).await {
                     // Keep a directory that has grants, a quota or snapshots. Only these report
                     // `unnamed` usage.
                     Ok(reply) if reply.usage.unnamed.is_some() && !self.is_exact() => return Ok(()),
-                    _ => self.tree.remove_directory(name, false, Some(inode)).await,
+                    _ => self.tree.remove_directory(name, when_empty, Some(inode)).await,
                 }
             }
         };
@@ -654,7 +669,8 @@ impl RollbackRun {
         if let Some(inode) = link_target
             && step.live.as_ref().is_none_or(|live| live.inode != inode)
         {
-            match self.tree.link(inode, step.name.clone(), true).await {
+            let may_replace = true;
+            match self.tree.link(inode, step.name.clone(), may_replace).await {
                 Ok(ListEntry::File(file)) => {
                     step.live = Some(file);
                     has_new_link = true;
@@ -684,10 +700,12 @@ impl RollbackRun {
 
     /// Restores a file's contents and attributes, in the live inode if possible.
     async fn restore_file(&self, step: FileStep) -> Result<RestoredFile, ClientError> {
+        // `past` is the file in the snapshot, and `live` the file that has its name now.
         let FileStep { name, past, live } = step;
         let live = live.filter(|live| self.may_reuse(live, &past));
         let is_up_to_date = live.as_ref().is_some_and(|live| has_same_bytes(live, &past));
 
+        // Keep the current file, or rewrite it in place. If neither works, replace it with a copy.
         let reused_file = match live {
             Some(live) if is_up_to_date => Some(live),
             Some(live) if live.attributes.file_type == FileType::Regular => {
@@ -815,6 +833,7 @@ fn is_directory(entry: &ListEntry) -> bool {
     matches!(entry, ListEntry::Directory(_))
 }
 
+/// Returns the last component of an entry's path.
 fn base_of(entry: &ListEntry) -> &[u8] {
     let (ListEntry::File(FileInfo { name, .. }) | ListEntry::Directory(DirectoryInfo { name, .. })) =
         entry;

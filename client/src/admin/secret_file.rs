@@ -28,6 +28,7 @@ mod tests {
         let text = encode(&secret);
         assert_eq!(decode(text.trim()), Some(secret));
 
+        // The bad texts are empty, one digit short, too long, and not hexadecimal.
         for bad in ["", &text[1..64], &text.trim().repeat(2), &text.trim().replace('8', "g")] {
             assert_eq!(decode(bad), None, "{bad}");
         }

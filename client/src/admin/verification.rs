@@ -129,6 +129,7 @@ struct Owner {
 
 impl Owner {
     /// Returns how many replicas each chunk should have, or 0 if that is unknown.
+    // The blobs of a file with several blobs can have different replica counts.
     fn expected_replicas(self) -> u8 {
         if self.is_single_blob { self.copies } else { 0 }
     }
@@ -162,6 +163,7 @@ impl<'a> VerificationRun<'a> {
         }
     }
 
+    /// Checks all replicas of a file, and adds the outcome to the results.
     async fn check_file(&self, file: &FileInfo) -> Result<(), ClientError> {
         match self.check_revision(file).await {
             Ok(problems) => self.results.add_reference(
@@ -193,6 +195,7 @@ impl<'a> VerificationRun<'a> {
             result?;
         }
 
+        // An older leader cannot list references, so the report covers only named files.
         if listing.is_unsupported() {
             self.results.set_partial();
         }
@@ -211,6 +214,8 @@ impl<'a> VerificationRun<'a> {
             return Ok(());
         };
 
+        // `is_single_blob` makes the check expect `copies` replicas of each chunk. That does not
+        // apply to open uploads, or to data that an operator has given up as lost.
         let is_single_blob =
             item.blob.is_some() && reference.role != ReferenceRole::Upload && !is_given_up;
         let owner = Owner {
@@ -303,6 +308,8 @@ impl<'a> VerificationRun<'a> {
             return self.check_blob(owner, blob).await;
         }
 
+        // `check` runs only if the cell has no result yet. Concurrent callers wait for the first
+        // one.
         let cell = self.cache_entry(blob.number);
         let mut is_cached = true;
         let check = || {
@@ -404,6 +411,8 @@ impl<'a> VerificationRun<'a> {
             }
         }
 
+        // For data that an operator has given up as lost, do not report the lost chunks as
+        // problems.
         let length =
             |slot| blob.chunk_size.chunk_length(blob.size, u64::from(group.group.chunk(slot).0));
         let summary = if owner.is_given_up {
@@ -424,7 +433,11 @@ impl<'a> VerificationRun<'a> {
         data: &GroupLocations,
         parity: &GroupLocations,
     ) -> Result<CheckedGroup, ClientError> {
-        let (data_holders, parity_holders) = tokio::join!(biased; self.check_holders(blob, page, data), self.check_holders(blob, page, parity));
+        let (data_holders, parity_holders) = tokio::join!(
+            biased;
+            self.check_holders(blob, page, data),
+            self.check_holders(blob, page, parity),
+        );
         let data = GroupReplies { locations: data, holders: data_holders };
         let parity = GroupReplies { locations: parity, holders: parity_holders };
 
@@ -446,6 +459,7 @@ impl<'a> VerificationRun<'a> {
         Ok(summary)
     }
 
+    /// Asks all storage nodes that hold chunks of a group to check them, concurrently.
     async fn check_holders(
         &self,
         blob: KeptBlob,
@@ -464,6 +478,7 @@ impl<'a> VerificationRun<'a> {
         group: &GroupLocations,
         holder: &GroupHolder,
     ) -> CheckedHolder {
+        // Find the node's address and read token, and its replicas as (slot in the group, epoch).
         let access = page
             .addresses
             .iter()
@@ -475,6 +490,7 @@ impl<'a> VerificationRun<'a> {
             .filter_map(|slot| Some((slot, group.chunks.get(slot as usize)?.epoch)))
             .collect();
 
+        // Split the replicas into batches, to limit how much the node reads for one request.
         let chunk_bytes = blob.chunk_size.bytes();
         let batch_size = (COPY_CHECK_BYTES_MAX / chunk_bytes).max(1) as usize;
         let mut states = Vec::new();

@@ -67,6 +67,7 @@ impl Client {
             cluster.as_ref(),
             ClientSettings::default(),
         )?;
+        // Send one request, so that an unreachable cluster is reported now.
         client.context.leader.who_leads().await?;
         Ok(client)
     }
@@ -470,10 +471,11 @@ impl Client {
 
         // Merge only after an overwrite, or if the file has too many extents (`crowded`). An append
         // wastes no space itself, so it is not delayed by a merge that only frees space.
+        let is_background = false;
         let should_merge = overwrites || !outcome.crowded.is_empty();
         if should_merge
             && let Some(mut merge) = FileMerge::after(&outcome)
-            && let Err(error) = Box::pin(merge.run(&self.context, false)).await
+            && let Err(error) = Box::pin(merge.run(&self.context, is_background)).await
         {
             tracing::warn!(
                 name = %outcome.file.name,

@@ -227,6 +227,8 @@ impl ClusterFile {
     }
 
     fn read_identity(&self) -> Result<Identity, IdentityError> {
+        // If the cluster file itself contains the private key, other users must not be able to read
+        // it.
         if matches!(self.key, Pem::Text(_)) {
             check_private(&self.path)?;
         }
@@ -251,6 +253,7 @@ impl ClusterFileStore {
     /// Replaces the file's IP addresses with the current members'. Host names stay.
     pub(crate) fn save_members(&self, members: &[NodeAddress]) -> Result<(), StoreError> {
         ClusterFile::update(&self.path, |file| {
+            // Leave the file alone if it now belongs to another cluster.
             if file.cluster == self.cluster {
                 file.addresses.retain(|address| matches!(address, HostAddress::Name { .. }));
                 file.addresses.extend(members.iter().map(|member| HostAddress::Ip(member.address)));
@@ -306,6 +309,8 @@ mod tests {
 
     #[test]
     fn paths_are_relative_to_the_file() {
+        // `GOOD` is a cluster file with two addresses, a relative certificate path and an absolute
+        // key path.
         let file = find_in(GOOD).unwrap();
         assert_eq!(file.addresses.len(), 2);
         assert!(matches!(file.certificate, Pem::File(path) if path.ends_with("certs/client.pem")));
@@ -347,6 +352,7 @@ mod tests {
         let text = GOOD.replace(r#""127.0.0.1:7400", "metadata.example.com:7400""#, "");
         assert!(matches!(find_in(&text), Err(ClusterFileError::NoAddresses { .. })));
 
+        // An address without a port is malformed.
         let text = GOOD.replace("127.0.0.1:7400", "localhost");
         assert!(matches!(find_in(&text), Err(ClusterFileError::Malformed { .. })));
     }

@@ -104,6 +104,7 @@ impl ClientContext {
         chunk_size: ChunkSize,
     ) -> usize {
         let chunks = preference.unwrap_or_else(|| {
+            // Keep more bytes in flight on a long path, in proportion to its round-trip time.
             let extra_bytes =
                 DISTANT_BYTES_PER_SECOND * self.peers.shortest_round_trip().as_secs_f64();
             PARALLEL_DEFAULT + extra_bytes as usize / chunk_size.bytes() as usize
@@ -144,6 +145,7 @@ impl ClientContext {
     where
         Once<R>: Request,
     {
+        // `of` attaches the idempotency key to the request.
         self.leader.ask_change(&self.new_key().await?.of(request.clone()), subject).await
     }
 }

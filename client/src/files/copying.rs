@@ -90,6 +90,7 @@ async fn copy_directory(
     to: &FileName,
     replace: Replace,
 ) -> Result<CopiedFiles, ClientError> {
+    // Refuse to copy a directory into itself.
     if to.prefix().starts_with(&from.prefix()) {
         return Err(ClientError::Refused(Refusal::NameConflict));
     }
@@ -135,6 +136,7 @@ async fn copy_directory(
         totals.record(result)?;
     }
 
+    // Adding entries changed these directories' mtimes, so set them again.
     tree.set_directory_times(&nonempty_directories).await?;
     Ok(totals)
 }

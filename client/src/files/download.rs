@@ -127,6 +127,7 @@ impl LocationCache {
         let first = chunk.group();
         let cell = self.cells.entry((blob, first, last)).or_insert_with(|| {
             self.groups += (last.0 - first.0 + 1).min(LOCATE_PAGE_MAX as u32);
+            // The first entry starts with the locations that came with the file's lookup, if any.
             Arc::new(OnceCell::new_with(self.initial.take()))
         });
         LocationPage { number: chunk.0 / CHUNKS_PER_PAGE, blob, first, cell: Arc::clone(cell) }
@@ -285,6 +286,7 @@ impl FileReader {
         Ok(content)
     }
 
+    /// Takes up to `max` of the next bytes. Returns `None` at the end of the download.
     fn poll_piece(
         &mut self,
         cx: &mut Context<'_>,
@@ -300,9 +302,10 @@ impl FileReader {
         Poll::Ready(Ok(Some(piece)))
     }
 
-    /// Receives the next piece if the last one is used up, unless the download has ended.
+    /// Refills `rest`, the unread part of the current piece, if it is empty and more bytes remain.
     fn poll_rest(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
         if self.rest.length() == 0 {
+            // Free the finished piece's memory first: the download may need it for the next piece.
             self.memory = None;
             if self.remaining > 0 {
                 let (content, memory) =
@@ -367,6 +370,7 @@ async fn read_revision(
     request: &DownloadRequest,
     delivery: &mut Delivery,
 ) -> Result<(), ClientError> {
+    // The file's lookup may have returned the chunk locations already, if the file is one blob.
     let mut locations = match file.info.blob {
         Some(blob) => Locations::of_only_group(file.info.inode, blob, locations)?,
         None => None,
@@ -374,6 +378,7 @@ async fn read_revision(
     let mut budget = None::<(ChunkSize, MemoryBudget)>;
 
     loop {
+        // Fetch the page of extents that begins with the first undelivered byte.
         let remaining_spans: Vec<FileSpan> =
             skip(spans, delivery.bytes).filter(|span| span.length > 0).collect();
         let Some(first) = remaining_spans.first() else { return Ok(()) };
@@ -437,6 +442,7 @@ async fn read_spans(
     let read_bytes = client.receiving.pacer.as_ref().map_or(CHUNK_BYTES_MAX, Pacer::read_bytes);
     let segments: Vec<Segment> = spans.iter().flat_map(|span| segments(extents, *span)).collect();
 
+    // The caches let neighbouring extents share location lookups and fetched blocks.
     let mut reads = FuturesOrdered::new();
     let mut location_cache =
         LocationCache { cells: BTreeMap::new(), groups: 0, initial: locations };
@@ -570,6 +576,7 @@ async fn locate_page(
     page: &LocationPage,
     last: GroupIndex,
 ) -> Result<Locations, ClientError> {
+    // Stop at the end of the page or after `last`, whichever comes first.
     let page_groups = CHUNKS_PER_PAGE / CHUNKS_PER_GROUP;
     let end = (page.number + 1).saturating_mul(page_groups).min(last.0 + 1);
     Locations::of(client, inode, page.blob, page.first, end - page.first.0).await

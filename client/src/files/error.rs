@@ -409,6 +409,7 @@ impl Subject<'_> {
             Subject::Commit(Commit {
                 target: CommitTarget::Object(object), base: None, ..
             }) => Some(FileTarget::Path(object.key.path())),
+            // Any other commit can miss only its base, the revision that it copies from.
             Subject::Commit(commit) => commit.base.map(FileTarget::Revision),
             Subject::Cluster | Subject::Upload(_) | Subject::NewName(_) => None,
         }
@@ -437,6 +438,7 @@ impl Subject<'_> {
             Subject::Commit(Commit { target: CommitTarget::Part(part), .. }) => {
                 part.upload.key.name.clone()
             }
+            // These requests write to no name, so return a placeholder.
             Subject::Commit(_) | Subject::Cluster | Subject::File(_) => {
                 FileName::of_nameless(InodeId(0))
             }

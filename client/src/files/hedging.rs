@@ -109,6 +109,7 @@ impl HedgePolicy {
         recent.budget = (recent.budget + EXTRA_READS_PERMILLE * ONE_READ / 1000)
             .min(EXTRA_READS_BURST * ONE_READ);
 
+        // Derive the stall limit from the 95th percentile of the times to the first byte.
         let stall =
             percentile(&recent.first_byte, 95).map_or(STALL_UNKNOWN, |time| time * STALL_FACTOR);
         let stall = stall.clamp(
@@ -116,6 +117,7 @@ impl HedgePolicy {
             Duration::from_millis(READ_STILL_MAX_MS),
         );
 
+        // Derive the transfer limit from the median throughput.
         let median = percentile(&recent.per_mebibyte, 50);
         let time_per_mebibyte = median.unwrap_or(MEBIBYTE_UNKNOWN).max(MEBIBYTE_MIN);
         let transfer = (time_per_mebibyte * TRANSFER_FACTOR).mul_f64(f64::from(bytes) / MEBIBYTE);
@@ -213,6 +215,7 @@ mod tests {
         record_reads(&policy, 7, 400, 4, 1 << 20);
         assert_eq!(policy.begin_read(0).stall, STALL_UNKNOWN, "too few samples");
         record_reads(&policy, 64, 100, 50, 1 << 20);
+        // For 2 MiB: a stall limit of 2 * 100 ms, and a total of 200 + 4 * 2 * 50 ms.
         assert_eq!(policy.begin_read(2 << 20), measured_limits(200, 600));
 
         // Old slow reads are dropped, and a few slow reads do not change the limits.
@@ -254,6 +257,7 @@ mod tests {
     #[test]
     fn hedged_reads_are_a_share_of_all_reads_and_a_burst() {
         let policy = HedgePolicy::default();
+        // `spent` empties the budget, and returns how many hedged reads it allowed.
         let spent = |policy: &HedgePolicy| (0..100).take_while(|_| policy.spend()).count();
         assert_eq!(spent(&policy), 8);
 

@@ -169,8 +169,9 @@ impl LeaderClient {
 
     /// Sends a change that the leader must refuse if it arrives late.
     ///
-    /// After such a refusal, sends the change again with the leader's current time. That tells the
-    /// leader that the S3 client still waits, so the caller must check this before each poll.
+    /// `seen` is a recent time from the leader's clock, by which the leader judges the delay. After
+    /// a refusal, the change is resent with a fresh time. The caller must therefore stop polling
+    /// this future once the S3 client has disconnected.
     async fn call_awaited(
         &self,
         signed: ServeSigned,
@@ -227,6 +228,8 @@ impl LeaderClient {
     /// Returns the cached cluster time, if it is younger than `age_max` and still valid.
     fn cached_time(&self, age_max: Duration) -> Option<ClusterTime> {
         let reading = (*self.time.last.lock())?;
+        // A recovery changes the cluster's identity and advances its time, which invalidates the
+        // reading.
         let is_valid =
             reading.cluster == self.endpoint.cluster() && reading.requested_at.elapsed() < age_max;
         is_valid.then_some(reading.time)
@@ -253,6 +256,7 @@ impl LeaderClient {
             return Ok(is_on);
         }
 
+        // Ask in this client's own name, not on behalf of an S3 user.
         let unsigned_client = LeaderClient { signer: None, waiter: None, ..self.clone() };
         let is_on = match unsigned_client.ask(&ShowSettings {}, Subject::Cluster).await {
             Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
@@ -299,7 +303,8 @@ impl LeaderClient {
     fn error(&self, cause: CallError, subject: Subject<'_>, stopwatch: &Stopwatch) -> ClientError {
         use Refusal::{Internal, NotLeader, Stopping, Unavailable};
         match cause {
-            // The excluded refusals mean that no leader is working, so they count as no response.
+            // Pass an ordinary refusal on. The four listed ones mean that no leader is working, and
+            // are handled below like a missing response.
             CallError::Refused(refusal)
                 if !matches!(refusal, NotLeader { .. } | Unavailable | Stopping | Internal) =>
             {

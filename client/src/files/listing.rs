@@ -132,6 +132,7 @@ pub(crate) async fn page<R: Request<Reply = EntryPage>>(
 ) -> Result<EntryPage, ClientError> {
     loop {
         let page = client.leader.ask(&request, Subject::Cluster).await?;
+        // `passed` is the name at which the leader stopped without returning an entry, if any.
         match page.passed.0 {
             None => return Ok(page),
             Some(PassedName::TooLong(_)) => return Err(ClientError::Refused(Refusal::NameTooLong)),

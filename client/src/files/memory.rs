@@ -47,10 +47,12 @@ impl TransferMemory {
         TransferMemory { free: Arc::new(Semaphore::new(blocks as usize)), blocks }
     }
 
+    /// Waits for `bytes` bytes of memory. A request above the limit takes all the memory instead.
     async fn take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.free).acquire_many_owned(blocks(bytes).min(self.blocks)).await.ok()
     }
 
+    /// Reserves `bytes` bytes if they are free now. A request above the limit needs all the memory.
     fn try_take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.free).try_acquire_many_owned(blocks(bytes).min(self.blocks)).ok()
     }
@@ -141,6 +143,7 @@ mod tests {
         assert_eq!(permits.len() * (16 << 20), CLIENT_IN_FLIGHT_BYTES);
         assert!(transfers[2].try_take(1).is_none());
 
+        // Freeing one chunk's memory lets the third transfer proceed.
         permits.pop();
         assert!(transfers[2].try_take(16 << 20).is_some());
     }

@@ -84,6 +84,7 @@ impl Objects<'_> {
         let mut results = Vec::with_capacity(objects.len());
 
         while results.len() < objects.len() {
+            // Each batch has its own idempotency key, but all share one operation id.
             let batch = first_batch(&objects[results.len()..]);
             let key = RequestKey { operation, ..self.0.new_key().await? };
             let request = key.of(DeleteObjects { objects: batch.to_vec(), bypasses_governance });
@@ -168,6 +169,7 @@ mod tests {
 
     #[test]
     fn a_batch_of_deletions_is_limited_by_number_and_by_size() {
+        // Returns how many of 1000 deletions of this key fit into the first batch.
         let batch = |key: &str| {
             let key = ObjectKey::new(InodeId(2), key).unwrap();
             first_batch(&vec![

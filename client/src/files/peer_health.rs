@@ -179,6 +179,8 @@ impl PeerHealth {
     pub(crate) fn ranks(&self) -> BTreeMap<NodeId, PeerRank> {
         let now = self.started.elapsed();
         let records = self.records.lock();
+        // Get each node's recent times to the first byte and to the first MiB. A node is slow
+        // relative to the quickest one.
         let first_byte = records.first_byte.recent(now);
         let mebibyte = records.mebibyte.recent(now);
         let quickest = |latencies: &BTreeMap<_, Duration>| {
@@ -233,6 +235,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn failures_expire_and_success_clears_them() {
         let health = PeerHealth::new();
+        // Node 1 fails now, and nodes 2 and 3 five seconds later. A successful write clears node 3.
         health.record_failure(ONE);
         advance(5 * SECOND).await;
         health.record_failure(TWO);
@@ -242,6 +245,7 @@ mod tests {
         assert_eq!(health.failed(), [TWO, ONE]);
         assert_eq!(rank(&health, ONE), PeerRank::Failed);
 
+        // A failure expires after `RECENT`, so node 1's expires first.
         advance(RECENT - 5 * SECOND).await;
         assert_eq!(health.failed(), [TWO]);
         advance(RECENT).await;
@@ -270,7 +274,8 @@ mod tests {
         assert_eq!(rank(&health, ONE), PeerRank::Good);
 
         health.record_overtaken(ONE);
-        read(&health, ONE, 1);
+        let read_ms = 1;
+        read(&health, ONE, read_ms);
         assert_eq!(rank(&health, ONE), PeerRank::Good);
     }
 
@@ -297,6 +302,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn nodes_with_small_differences_or_that_are_all_slow_are_good() {
+        // Each array has the read latencies of three nodes, in milliseconds.
         for latencies in [[30, 2, 40], [900, 700, 800]] {
             let health = PeerHealth::new();
             for _ in 0..SAMPLES_MIN {
@@ -323,11 +329,14 @@ mod tests {
             }
         };
 
+        // Times are in milliseconds. Nodes 2 and 3 take longer than node 1, but only because their
+        // reads are large.
         read(ONE, 2, 0, 4096);
         read(TWO, 2, 100, 1 << 20);
         read(NodeId(3), 3, 90, 1 << 20);
         assert!(health.ranks().is_empty());
 
+        // Node 4 is slow among the small reads, and node 5 among the large ones.
         read(NodeId(4), 200, 0, 4096);
         read(NodeId(5), 2, 900, 1 << 20);
         assert_eq!(
@@ -347,6 +356,8 @@ mod tests {
         health.record_write(NodeId(1), SECOND);
         let after_write = Instant::now();
 
+        // After exactly twice node 1's time, node 2 is not yet behind. One millisecond later, it
+        // is.
         advance(SECOND).await;
         assert!(
             !health.others_are_quicker(NodeId(2), start.elapsed()),
@@ -361,6 +372,7 @@ mod tests {
             !health.others_are_quicker(NodeId(1), start.elapsed()),
             "a node is not compared with itself"
         );
+        // Node 1's write does not count against a stall that began after it.
         assert!(!health.others_are_quicker(NodeId(2), after_write.elapsed()), "that was before");
     }
 }

@@ -86,6 +86,7 @@ impl Run {
         self.files_this_second.max(self.files_last_second)
     }
 
+    /// Drops the spare blobs that were requested at least `KEPT_TIME` ago. The oldest come first.
     fn drop_expired_blobs(&mut self, now: Instant) {
         while self
             .blobs
@@ -113,6 +114,7 @@ impl Stock {
     ///
     /// Spare blobs are requested only for a *run*: a fast series of files of the same kind.
     fn supply(&mut self, kind: &FileKind, now: Instant) -> Supply {
+        // Forget the runs that have gone idle.
         self.runs.retain(|run| now < run.counted_since + 2 * KEPT_TIME);
         if self.paused_until > Some(now) {
             return Supply::Single;
@@ -150,6 +152,8 @@ impl PreparedStock {
     ///
     /// Otherwise the next files might also upload their bytes in vain.
     pub(crate) fn handle_refused(&self, error: &ClientError) {
+        // This refusal means that the blob had the wrong replica count for its file. New spares
+        // might too, so stop requesting them for a while.
         if matches!(error, ClientError::Refused(Refusal::PreparedForOtherTarget)) {
             self.pause()
         } else {
@@ -174,6 +178,7 @@ impl ClientContext {
     ) -> Result<(PreparedBlob, BlobOrigin), ClientError> {
         let kind = FileKind { signer: self.leader.signer.clone(), chunk_size: request.chunk_size };
         let requested_at = Instant::now();
+        // Spare blobs suit only very small files with the default replica count.
         let may_use_stock = request.size <= EAGER_CHUNK_BYTES_MAX && request.replication.is_none();
         let supply = if may_use_stock {
             self.prepared.0.lock().supply(&kind, requested_at)
@@ -196,6 +201,8 @@ impl ClientContext {
                     Err(ClientError::Refused(Refusal::UnknownMethod)) => self.prepared.pause(),
                     Err(error) => return Err(error),
                     Ok(mut blobs) => {
+                        // The last blob is for this file. Cache the others as spares for similar
+                        // files.
                         let own_blob =
                             blobs.pop().ok_or(ClientError::InvalidReply("it has no blob"))?;
                         if let Some(run) =
@@ -229,6 +236,7 @@ mod tests {
         let mut stock = Stock::default();
         let kind = FileKind { signer: None, chunk_size: ChunkSize::default() };
         let began = Instant::now();
+        // Writes a file at `ms` milliseconds. `Single` means that it requests no spare blobs.
         let mut supply = |ms: u64| stock.supply(&kind, began + Duration::from_millis(ms));
 
         // Five files per second are too few, and so is a burst below `RUN_FILES_MIN`.

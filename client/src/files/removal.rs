@@ -81,6 +81,7 @@ async fn delete_all(
     let mut directories = ListedDirectories::default();
 
     while removal.stopped.is_none() && !is_listing_done {
+        // Collect files into a batch. Hold each directory back until all its contents are listed.
         match listing.next_entry().await {
             Ok(Some(entry @ ListEntry::File(_))) => {
                 batch_bytes += entry.text().len();
@@ -197,7 +198,8 @@ async fn delete(
     if let [ListEntry::Directory(info)] = &batch[..] {
         // If another client has added an entry meanwhile, the directory stays until it is empty
         // again.
-        return match tree.remove_directory(info.name.clone(), true, Some(info.inode)).await {
+        let when_empty = true;
+        return match tree.remove_directory(info.name.clone(), when_empty, Some(info.inode)).await {
             Err(ClientError::NotFound { .. }) => (Ok(vec![false]), batch),
             outcome => (outcome.map(|()| vec![true]), batch),
         };

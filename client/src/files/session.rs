@@ -51,11 +51,14 @@ impl OwnSessions {
         self.0.lock().get(&session).copied()
     }
 
+    /// Counts a failed change, which prevents resuming the session if it has expired.
     pub(crate) fn record_failure(&self, session: SessionId) {
         self.0.lock().entry(session).and_modify(|failures| *failures += 1);
     }
 
     /// Resets the session's number of failed changes, if it still equals `expected`.
+    ///
+    /// A different number means that another change failed meanwhile, which must not be forgotten.
     fn clear_failures(&self, session: SessionId, expected: u64) {
         if let Some(failures) = self.0.lock().get_mut(&session)
             && *failures == expected
@@ -99,6 +102,7 @@ impl ClientContext {
                         drop(self.leader.ask(&EndSession { session }, Subject::Cluster).await)
                     }
                     Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                    // The leader refused, so the session has ended for good.
                     Err(_) => {}
                 }
             }
@@ -115,7 +119,8 @@ impl Sessions<'_> {
         let label = label[..label.floor_char_boundary(SESSION_LABEL_BYTES_MAX)].to_owned();
         let id = self.0.ask_once(&OpenSession { label }, Subject::Cluster).await?;
 
-        self.0.sessions.0.lock().insert(id, 0);
+        let failed_changes = 0;
+        self.0.sessions.0.lock().insert(id, failed_changes);
         Ok(Session { client: Arc::clone(self.0), id, slots: Default::default() })
     }
 

@@ -142,6 +142,7 @@ impl Tree {
 }
 
 impl Snapshots {
+    /// Returns the directory in the form that requests use.
     pub(crate) fn target(&self) -> FileTarget {
         self.directory.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into)
     }

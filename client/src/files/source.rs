@@ -259,6 +259,7 @@ impl Source for FileSource {
     }
 
     async fn read(&mut self, max: usize) -> io::Result<Bytes> {
+        // A pseudo file has no reliable size, so simply read it to its end.
         if self.size.is_none() {
             return self.reader.read(max).await;
         }
@@ -278,6 +279,8 @@ impl Source for FileSource {
             return Err(self.changed_error());
         }
 
+        // Keep a checksum of everything read, with which `check_at_end` detects changes to the
+        // file.
         self.crc = crc32c_append(self.crc, &bytes);
         self.position = span.offset + bytes.len() as u64;
         self.unread[0] = (self.position..span.end()).into();
@@ -386,6 +389,7 @@ impl PipeSource<File> {
     async fn has_size(&mut self, metadata: &Metadata) -> io::Result<bool> {
         let size = metadata.len();
         let bytes_read = self.read_ahead().await? as u64;
+        // A nonempty file may have grown meanwhile, so extra bytes do not make its size suspect.
         if bytes_read == size || (bytes_read > size && size > 0) {
             return Ok(true);
         }
@@ -501,6 +505,8 @@ mod tests {
             let mut source = FileSource::open(&world.scope, file.path()).await.unwrap();
             source.read(100).await.unwrap();
 
+            // Wait for the file system's clock to tick, so that the ctime changes. Resetting the
+            // mtime alone is harmless, but a changed first byte must fail the read.
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             if changes_content {
                 std::fs::write(file.path(), [&[8][..], &[7; 999]].concat()).unwrap();

@@ -110,6 +110,7 @@ pub(crate) fn has_zeros(copy: &mut impl LocalCopy, mut length: u64) -> io::Resul
     let mut piece = Vec::new();
 
     while length > 0 {
+        // Skip a hole without reading it, and then check the bytes after it.
         length -= copy.skip_hole(length)?;
 
         let piece_length = length.min(ZEROS_BYTES);
@@ -157,6 +158,7 @@ mod tests {
         };
 
         assert_eq!([zeros(0, (1 << 20) + 2), zeros(0, (1 << 20) + 3)], [true, false]);
+        // From 1.5 MiB on, half a MiB reaches exactly the end of the file.
         assert_eq!([zeros(3 << 19, 1 << 19), zeros(3 << 19, (1 << 19) + 1)], [true, false]);
     }
 }

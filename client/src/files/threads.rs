@@ -88,6 +88,8 @@ impl ExtraThread {
     /// Starts a thread with a QUIC endpoint of its own, and a clone of `client` that uses it.
     fn start(client: &ClientContext, number: usize) -> io::Result<ExtraThread> {
         let thread = client.world.scope.thread(&format!("transfers-{number}"))?;
+        // `enter` runs a closure with the new thread's scope, so that the endpoint's tasks run
+        // there.
         let world = World { scope: thread.enter(Clone::clone), ..client.world.clone() };
         let endpoint =
             thread.enter(|_| client.endpoint.sibling(&world)).map_err(io::Error::other)?;
@@ -120,6 +122,7 @@ impl Threads {
             }
         }
 
+        // The first entry is the client's own thread.
         let candidates = self.loads.iter_mut().take(if should_spread { usize::MAX } else { 1 });
         candidates
             .min_by_key(|load| (load.transfers.value(), load.bytes))
@@ -168,6 +171,7 @@ impl ClientContext {
             return transfer(self).await;
         }
 
+        // `_running` counts this transfer in the chosen thread's load until the function returns.
         let (extra_thread, _running) = {
             let mut threads = self.threads.0.lock();
             let load = threads.choose(self);
@@ -187,6 +191,7 @@ impl ClientContext {
             }
         }?;
 
+        // Update the count of fast transfers, which decides whether extra threads are used.
         let is_fast =
             f64::from(bytes) >= FAST_BYTES_PER_SECOND * started_at.elapsed().as_secs_f64();
         let count = &mut self.threads.0.lock().fast_transfers;

@@ -72,6 +72,7 @@ impl Tree {
         let session = self.session;
 
         let call = async {
+            // Wrap the request in an idempotency key with this tree's operation and session.
             let key = client.new_key().await?;
             let request =
                 RequestKey { operation: self.operation.unwrap_or(key.operation), session, ..key }

@@ -38,6 +38,7 @@ impl Upkeep {
         }
         let renewer = Arc::new(Renewer::new(endpoint, seeds.to_vec())?);
 
+        // The task is restartable, so it takes a closure that can start it again.
         let start = {
             let renewer = renewer.clone();
             let endpoint = endpoint.clone();

@@ -95,6 +95,7 @@ impl<'a, S: Source> Stager<'a, S> {
         request: StageRequest<'a>,
     ) -> Stager<'a, S> {
         let declared_size = source.size();
+        // Start with a small memory budget. It grows once the upload's parallelism is known.
         let budget = MemoryBudget::new(request.chunk_size(), 1 + READ_AHEAD_CHUNKS);
         let budget = budget.within(request.memory.as_ref());
         let chunker =
@@ -102,7 +103,7 @@ impl<'a, S: Source> Stager<'a, S> {
         Stager { client, request, declared_size, chunker: Some(chunker), small: None, opened: None }
     }
 
-    /// Returns true if [`Stager::stage`] can be called again after it has succeeded.
+    /// Returns true if the source can be uploaded again, because its only chunk is still in memory.
     pub(crate) fn can_stage_again(&self) -> bool {
         self.small.is_some()
     }
@@ -118,6 +119,7 @@ impl<'a, S: Source> Stager<'a, S> {
     /// If its commit fails, a second call sends the same bytes as a regular upload.
     pub(crate) async fn stage(&mut self) -> Result<StagedUpload, ClientError> {
         let mut chunker = self.chunker.take().expect("a large source is staged once");
+        // `small` is set only in a second call, after the shortcut's commit has failed.
         if let Some(first_chunk) = self.small.take() {
             return Box::pin(self.send(chunker, first_chunk)).await;
         }
@@ -145,6 +147,7 @@ impl<'a, S: Source> Stager<'a, S> {
                 Box::pin(small_file::stage(self.client, &self.request, &first_chunk, patience))
                     .await?
             {
+                // Keep the chunk, in case it must be uploaded again.
                 self.chunker = Some(chunker);
                 self.small = Some(first_chunk);
                 return Ok(upload);
@@ -199,6 +202,7 @@ impl<'a, S: Source> Stager<'a, S> {
     fn should_abort(&self, error: &ClientError) -> bool {
         let StageRequest { source_time, resume, .. } = &self.request;
         let chunk_size = self.request.chunk_size();
+        // Resuming needs the source's mtime, and a known size of more than one chunk.
         let is_resumable =
             source_time.is_some() && self.declared_size > Some(chunk_size.bytes().into());
 
@@ -257,6 +261,8 @@ impl<'a, S: Source> Stager<'a, S> {
             Arc::clone(&resume_state),
         );
 
+        // The leader may have chosen storage nodes for the first group of chunks along with the
+        // upload.
         let first_targets =
             first_group.as_ref().and_then(|group| group.primary_and_replicas(ChunkIndex(0)));
         let primary = first_targets.map(|(primary, _)| primary.node);
@@ -379,6 +385,7 @@ impl<'a> OpenedUpload<'a> {
 
         let resumed = match client.leader.ask(&resume, Subject::Upload(&request.target)).await? {
             FoundUpload::Resumed(resumed) => resumed,
+            // An interrupted upload has this name, but another size, mtime or options.
             FoundUpload::Other(difference) => {
                 request.progress.restarted(difference);
                 return Ok(None);
@@ -463,6 +470,8 @@ impl<'a> RunningUpload<'a> {
                 return Ok(());
             }
 
+            // Wait for a placement reply, a finished write, the source's next chunk, or the end of
+            // a backoff.
             tokio::select! {
                 biased;
                 placement = await_if_some(&mut self.placing) => {

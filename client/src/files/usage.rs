@@ -29,6 +29,7 @@ impl Tree {
     ) -> Result<UsagePage, ClientError> {
         let page: UsagePage =
             self.client.leader.ask(&ListUsage { directory, after }, Subject::Cluster).await?;
+        // Reject a page that makes no progress, because the caller would loop forever.
         if page.more && page.directories.last().map(|(_, usage)| usage.inode) <= after {
             return Err(ClientError::InvalidReply(
                 "a page of directories does not follow the previous one",
@@ -59,6 +60,7 @@ impl Tree {
     pub async fn quota_page(&self, after: Option<InodeId>) -> Result<QuotaPage, ClientError> {
         let page: QuotaPage =
             self.client.leader.ask(&ListQuotas { after }, Subject::Cluster).await?;
+        // Reject a page that makes no progress, because the caller would loop forever.
         if page.next.is_some() && page.next <= after {
             return Err(ClientError::InvalidReply(
                 "a page of quotas does not follow the previous one",

@@ -260,12 +260,14 @@ impl<'a> FileWriter<'a> {
     ) -> Result<Committed, ClientError> {
         let client = self.client;
         let pause = Duration::from_millis(COMMIT_PAUSE_MS);
+        // The lowest number of chunks awaiting repair that any refusal has reported so far.
         let mut fewest_pending = u64::MAX;
         // Add up the pauses instead of reading a clock, so that a suspension of this process does
         // not count.
         let mut stalled_for = Duration::ZERO;
 
         loop {
+            // Wrap the commit in an idempotency key, so that at most one attempt takes effect.
             let now = client.leader.time().await?;
             let time = self.time.unwrap_or_else(|| client.world.wall_clock.now().into());
             let key = RequestKey {

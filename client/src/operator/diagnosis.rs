@@ -141,6 +141,7 @@ impl Diagnosis {
         Diagnosis::new(problems.map(|problem| reported::explain(problem, summary)).collect())
     }
 
+    /// Sorts the problems with the worst first, and takes the verdict from that one.
     fn new(mut problems: Vec<Problem>) -> Diagnosis {
         problems.sort_by_key(|problem| Reverse(problem.cause.kind().impact()));
         Diagnosis { verdict: problems.first().map_or(Verdict::Healthy, Problem::verdict), problems }

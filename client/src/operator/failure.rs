@@ -169,18 +169,21 @@ mod tests {
 
     #[test]
     fn a_failure_is_two_lines_at_most() {
+        // Advice of several lines is joined into one line.
         let failure = Failure::new(FailureKind::NotFound, "no such file: a").hint("look\nhere");
         assert_eq!(
             (failure.message.as_str(), failure.hint.as_deref()),
             ("no such file: a", Some("look; here"))
         );
 
+        // Extra lines of a message become the advice.
         let failure = Failure::new(FailureKind::NotFound, "no such file: a\n see `list`\n  or ask");
         assert_eq!(
             (failure.message.as_str(), failure.hint.as_deref()),
             ("no such file: a", Some("see `list`; or ask"))
         );
 
+        // The message omits the operating system's error number (2 is ENOENT).
         let cause = io::Error::from_raw_os_error(2);
         let failure = Failure::local_file("read", Path::new("/x"), &cause);
         assert_eq!(failure.to_string(), "cannot read /x: no such file or directory");

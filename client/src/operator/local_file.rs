@@ -95,6 +95,7 @@ pub fn is_stream(path: &Path) -> bool {
             return true;
         }
 
+        // An error means that the path is not a link, so its own file type decides.
         match path.read_link() {
             Ok(target) => path = directory.join(target),
             Err(_) => {
@@ -233,18 +234,19 @@ mod tests {
     #[test]
     fn streams_are_recognised_through_links() {
         let directory = tempfile::tempdir().unwrap();
+        // Creates the symbolic link `name` in the directory, and returns the link's path.
         let link = |name: &str, to: &Path| {
             std::os::unix::fs::symlink(to, directory.path().join(name)).unwrap();
             directory.path().join(name)
         };
         let file = directory.path().join("file");
-        let none = directory.path().join("none");
+        let missing_file = directory.path().join("none");
         std::fs::write(&file, "x").unwrap();
 
         // A descriptor under `/proc` is a stream even if it refers to a regular file, as a
         // redirected standard output does.
-        let open = File::open(&file).unwrap();
-        let descriptor = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&open));
+        let open_file = File::open(&file).unwrap();
+        let descriptor = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&open_file));
         let first = link("first", Path::new(&descriptor));
         for stream in
             [Path::new("/dev/null"), Path::new(&descriptor), &first, &link("second", &first)]
@@ -255,14 +257,15 @@ mod tests {
         open_stream(Path::new(&descriptor)).unwrap().write_all(b"y").unwrap();
         assert_eq!(std::fs::read(&file).unwrap(), b"xy", "what a log already contains is kept");
 
-        let circle = link("circle", &directory.path().join("circle"));
+        // Regular files, directories, missing paths and broken links are not streams.
+        let link_loop = link("circle", &directory.path().join("circle"));
         for other in [
             &file,
-            &none,
+            &missing_file,
             directory.path(),
             &link("third", &file),
-            &link("dangling", &none),
-            &circle,
+            &link("dangling", &missing_file),
+            &link_loop,
         ] {
             assert!(!is_stream(other), "{}", other.display());
         }

@@ -61,6 +61,7 @@ mod tests {
 
     #[test]
     fn rates_are_written_as_for_rsync_and_rclone() {
+        // Returns the parsed limit in bytes per second, or 0 for no limit.
         let rate =
             |text: &str| text.parse::<RateLimit>().map(|limit| limit.0.map_or(0, NonZeroU64::get));
         for (text, bytes) in [

@@ -52,6 +52,8 @@ pub async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure>
     };
     let others = under_replicated_lines(&others);
 
+    // Given the chunk ranges of all extents, `explain` returns the least healthy chunk, or `None`
+    // if there are no chunks.
     let ranges =
         client.tree().extents(info.revision()).await?.iter().map(words::chunk_range).collect();
     let Some(worst) = client.admin().explain(ranges).await? else {
@@ -82,6 +84,8 @@ async fn other_references(
     let mut references = Vec::new();
 
     while let Some(entry) = listing.next().await? {
+        // Find the entry's least healthy chunk. Skip an entry that is empty, or that the user may
+        // not read.
         let blobs = if entry.may_read { client.tree().kept_blobs(&entry).await? } else { None };
         let ranges = blobs.iter().flatten().filter_map(all_chunks).collect();
         let Some(worst) = client.admin().explain(ranges).await? else { continue };
@@ -120,6 +124,8 @@ fn redundancy_text(explanation: &ChunkExplanation) -> String {
         );
     };
 
+    // The margin is the number of further failures that the stripe survives. It is `None` once too
+    // many shards are lost.
     let stage = stripe.stage.word();
     match stripe.margin {
         Some(margin) => format!("{chunk} is in a stripe ({stage}), and {}", margin_text(margin)),
@@ -165,6 +171,7 @@ pub async fn chunk(
     let blob = explanation.chunk.blob.number;
     let storage_nodes = client.admin().nodes().await?.storage;
 
+    // A receipt is the cluster's record of one change to a chunk's replicas.
     let filter = ReceiptFilter::Chunk(blob, explanation.chunk.index);
     let mut receipts = receipts(client, filter, explanation.stripe.is_some()).await?;
     if receipts.is_empty() {
@@ -213,6 +220,8 @@ fn node_table(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> Vec<
     let mut rows = Vec::new();
     for &(verdict, id) in explanation.nodes.iter().take(NODES_MAX) {
         let Some(node) = nodes.iter().find(|node| node.address.node == id) else { continue };
+        // A node without this chunk may hold another shard of its stripe, which is the more useful
+        // thing to say.
         let has_other_shard =
             matches!(verdict, NodeVerdict::Free | NodeVerdict::SameDomain) && has_shard(id);
         rows.push(NodeRow {
@@ -257,12 +266,16 @@ pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure>
     let totals = client.admin().count_copies(Some(name.id), drop).await?;
     let ChunkTotals { chunks, under_replicated, unavailable, .. } = totals;
 
+    // Fetch the event log from its start, and keep the events about this node.
     let all_events = client.admin().events(0).await?;
     let node_events =
         all_events.iter().filter(|(_, event)| event.decision.storage_node() == Some(name.id));
     let events: Vec<String> =
         node_events.map(|(number, event)| event_line(*number, event)).collect();
 
+    // Receipts are records of replica changes. A node's receipts cover many chunks, so none is
+    // known to be a shard.
+    let is_shard = false;
     Ok(WhyReport::Node {
         node: vec![format!("{name} in {} is {state}", words::place(&info))],
         disk: disk_line(&info).into_iter().collect(),
@@ -272,7 +285,7 @@ pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure>
         )],
         next: vec![next_for_node(&info, name, totals)],
         events: events[events.len().saturating_sub(HISTORY_MAX)..].to_vec(),
-        receipts: receipts(client, ReceiptFilter::Node(name.id), false).await?,
+        receipts: receipts(client, ReceiptFilter::Node(name.id), is_shard).await?,
     })
 }
 
@@ -294,7 +307,7 @@ fn disk_line(info: &StorageNodeInfo) -> Option<String> {
 
 /// Returns the recommended next step for a storage node.
 ///
-/// `totals` counts the replicas that the node's chunks have on other nodes.
+/// `totals` counts the chunks that would be under-replicated or unavailable without this node.
 fn next_for_node(info: &StorageNodeInfo, name: NodeName, totals: ChunkTotals) -> String {
     if let Some(HostDisk { host, disk }) = failed_disk(info) {
         if totals.unavailable > 0 {
@@ -362,6 +375,8 @@ async fn receipts(
 }
 
 /// Describes one change to a chunk's replicas, and its reason.
+///
+/// `is_shard` is true if the chunk is known to belong to an erasure-coded stripe.
 fn receipt_text(receipt: &ReceiptRecord, is_shard: bool) -> String {
     let index = receipt.chunk.index;
     let source = NodeName::storage(receipt.source);
@@ -386,6 +401,7 @@ fn receipt_text(receipt: &ReceiptRecord, is_shard: bool) -> String {
         }
     };
 
+    // A replica was made. `replaced` is the node whose replica it stands in for, if any.
     let old_node = replaced.map_or("a node".to_owned(), |node| NodeName::storage(node).to_string());
     let cause = match reason {
         CopyReason::Found => return format!("{chunk} was found on {source} and read back"),

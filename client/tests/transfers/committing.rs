@@ -38,6 +38,7 @@ impl FileChange for StubbornAppend<'_> {
         error
     }
 
+    /// Plans an append of four bytes, whatever the file's current revision is.
     async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
         Ok(Commit {
             mode: CommitMode::Append,
@@ -45,6 +46,7 @@ impl FileChange for StubbornAppend<'_> {
         })
     }
 
+    /// Uploads the bytes to append, or reuses the previous upload if it was not discarded.
     async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
         if self.staged.is_none() {
             let request = StageRequest::new(UploadTarget::Inode(self.file.inode));
@@ -59,6 +61,7 @@ impl FileChange for StubbornAppend<'_> {
         Ok(())
     }
 
+    /// Accepts every conflict, so that the writer retries the same append.
     async fn rebase(&mut self, _: ClientError) -> Result<(), ClientError> {
         Ok(())
     }
@@ -86,6 +89,7 @@ impl<F: Future<Output = ()> + Send> Source for After<F> {
 #[tokio::test]
 async fn an_empty_source_is_staged_without_a_request() {
     let cluster = Cluster::start();
+    // Without a leader, any request would fail.
     cluster.metadata.elect(None);
 
     let request = StageRequest::new(UploadTarget::Create(named("file").into()));
@@ -107,7 +111,8 @@ async fn all_commits_of_a_write_are_one_request_with_its_operation_and_time() {
         Refusal::TooManyExtents { span: (0..1).into() },
         Refusal::CopiesPending { chunks: 1 },
     ];
-    cluster.metadata.refuse_commits(refusals, false);
+    let executes_duplicate = false;
+    cluster.metadata.refuse_commits(refusals, executes_duplicate);
 
     let mut append = StubbornAppend::new(&client, &file);
     let time = FileTime::from(WallTime(9));
@@ -140,7 +145,8 @@ async fn a_write_ends_at_its_time_limit() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let file = client.put("log", &b"some "[..]).await.unwrap();
-    cluster.metadata.refuse_commits(vec![Refusal::CopiesLost; 1000], false);
+    let executes_duplicate = false;
+    cluster.metadata.refuse_commits(vec![Refusal::CopiesLost; 1000], executes_duplicate);
 
     let writer = client.writer().with_time_limit(Duration::from_millis(200));
     let error = writer.write(&mut StubbornAppend::new(&client, &file)).await.unwrap_err();
@@ -154,11 +160,13 @@ async fn a_lost_upload_is_sent_again_only_if_its_source_is_still_in_memory() {
     let cluster = Cluster::start();
     let client = cluster.client();
 
-    cluster.metadata.refuse_commits([Refusal::TokenExpired], false);
+    // Both refusals call for a new upload. The client still has the bytes of only the small file.
+    let executes_duplicate = false;
+    cluster.metadata.refuse_commits([Refusal::TokenExpired], executes_duplicate);
     upload(&client, "small", 10).await.unwrap();
     assert_eq!(download(&client, "small").await.unwrap(), content(10));
 
-    cluster.metadata.refuse_commits([Refusal::CopiesLost], false);
+    cluster.metadata.refuse_commits([Refusal::CopiesLost], executes_duplicate);
     assert!(upload(&client, "large", 2 * CHUNK).await.unwrap_err().needs_new_upload());
 }
 
@@ -186,6 +194,7 @@ async fn an_unchanged_or_removed_file_is_replaced_and_a_changed_one_is_not() {
     let first = client.upload(content(1), unchanged()).await.unwrap();
     assert_ne!(client.upload(content(2), unchanged()).await.unwrap().inode, first.inode);
 
+    // An `After` source runs its event once the upload has started, before it delivers any bytes.
     let append = async { drop(client.append("file", &b"x"[..]).await.unwrap()) };
     let source = After { event: Some(append), bytes: content(5) };
     let error = client.upload(source, unchanged()).await.unwrap_err();
@@ -209,6 +218,7 @@ async fn overwriting_keeps_the_inode_and_expects_the_revision() {
         (first.inode, b"01ab456\0\0z".to_vec())
     );
 
+    // `second` is now an outdated revision: it can still be read, but not overwritten.
     let error = client.overwrite(&second, 0, &b"late"[..]).await.unwrap_err();
     assert!(matches!(&error, ClientError::Replaced { name } if *name == first.name), "{error}");
 
@@ -257,11 +267,13 @@ async fn a_reader_of_a_purged_file_fails_with_a_clear_error() {
     let file = upload(&client, "old/1", 3).await.unwrap();
     upload(&client, "old/2", 4).await.unwrap();
 
+    // A deleted file stays readable until it is purged from the trash.
     client.tree().delete_all("old/", |_, error| panic!("{error}")).await;
     let read = || client.download(&file, &DownloadRequest::default()).unwrap().read_all();
     assert_eq!(read().await.unwrap(), content(3));
 
-    let purged = client.tree().purge("old/", false).await.unwrap();
+    let is_whole_name = false;
+    let purged = client.tree().purge("old/", is_whole_name).await.unwrap();
     assert_eq!((purged.files, purged.bytes, purged.more), (2, 7, false));
 
     let error = read().await.unwrap_err();

@@ -40,6 +40,7 @@ impl Cluster {
         Cluster::with_storage_nodes(3)
     }
 
+    /// Starts three fake metadata nodes and `count` fake storage nodes on loopback.
     pub fn with_storage_nodes(count: u64) -> Cluster {
         let world = World::production("test");
         let authority = Authority::create(&world).unwrap();
@@ -163,6 +164,7 @@ key = "client.key""#;
 
     /// Stops a storage node.
     pub async fn kill(&self, node: NodeId) {
+        // The storage nodes' endpoints come after those of the metadata nodes.
         let position = self.endpoints.len() - self.storage.len() + self.position(node);
         self.storage[self.position(node)].set_fault(Fault::Dead);
         self.endpoints[position].close().await;

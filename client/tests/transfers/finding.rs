@@ -89,6 +89,7 @@ async fn a_cluster_whose_addresses_have_all_changed_is_found_through_its_host_na
         ClientSettings { connect_timeout: Duration::from_secs(1), ..ClientSettings::default() };
     let client = cluster.client_in(&world, [host], settings);
 
+    // The host name first does not resolve, then resolves to a dead address, and then to a node.
     let error = client.tree().stat(named("file")).await.unwrap_err().to_string();
     assert_eq!(
         error,
@@ -218,7 +219,9 @@ async fn a_deleted_file_is_gone_and_an_unknown_one_is_told_as_such() {
         assert!(error.to_string().contains("no such file: file"), "{error}");
     }
 
-    client.tree().purge("file", true).await.unwrap();
+    // After a purge from the trash, the file's chunks cannot be located either.
+    let is_whole_name = true;
+    client.tree().purge("file", is_whole_name).await.unwrap();
     let error = client
         .tree()
         .locate_page(info.inode, info.blob.unwrap(), dfs_core::id::GroupIndex(0))
@@ -226,6 +229,7 @@ async fn a_deleted_file_is_gone_and_an_unknown_one_is_told_as_such() {
         .unwrap_err();
     assert!(matches!(error, ClientError::NotFound { .. }), "{error}");
 
+    // The fake cluster does not implement `status`.
     let error = client.admin().status().await.unwrap_err();
     assert!(matches!(error, ClientError::Refused(Refusal::UnknownMethod)), "{error}");
 }

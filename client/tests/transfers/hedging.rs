@@ -42,6 +42,7 @@ async fn no_read_waits_for_a_second_because_of_one_bad_node() {
     }
 }
 
+/// A read outlasts its one-second timeouts if the busy nodes send keep-alives meanwhile.
 #[tokio::test]
 async fn where_all_nodes_are_busy_and_say_so_a_read_waits_for_its_turn() {
     let cluster = Cluster::start();

@@ -84,7 +84,8 @@ async fn a_copy_that_cannot_be_read_counts_as_not_there_and_a_revision_that_is_g
     assert_eq!(client.verified_prefix(&info, copy).await.unwrap(), 2 * CHUNK as u64);
 
     client.tree().delete(named("file"), None).await.unwrap();
-    client.tree().purge("file", true).await.unwrap();
+    let is_whole_name = true;
+    client.tree().purge("file", is_whole_name).await.unwrap();
     let error =
         client.verified_prefix(&info, Cursor::new(content(LENGTH).to_vec())).await.unwrap_err();
     assert!(matches!(error, ClientError::NotFound { .. }), "{error}");

@@ -97,7 +97,7 @@ impl Metadata {
         self.state.lock().answers_to_lose = count;
     }
 
-    /// Returns the number of requests that changed the state.
+    /// Returns the number of Raft log entries that a real cluster would have: one for each change.
     pub fn entries(&self) -> u32 {
         self.state.lock().entries
     }
@@ -172,6 +172,7 @@ impl Metadata {
         }
 
         state.check_target(&request.target)?;
+        // Count the Raft log entry that a real cluster would write.
         state.entries += 1;
         state.uploads_opened += 1;
 
@@ -218,6 +219,8 @@ impl Metadata {
     }
 
     /// Records the request's chunk reports, and places the group under the requested epoch.
+    ///
+    /// Each change adds one to `entries`, the number of simulated Raft log entries.
     fn allocate(&self, request: AllocateGroup) -> Result<GroupPlacement, Refusal> {
         let mut state = self.state.lock();
         let blob = state.open(request.blob, request.nonce)?;
@@ -329,6 +332,7 @@ impl Metadata {
         drop(state);
 
         let Some(refusal) = refusal else { return self.once(request, State::commit) };
+        // Simulate a delayed duplicate that succeeds although the client sees a refusal.
         if has_duplicate {
             self.once(request, State::commit).unwrap();
         }
@@ -373,6 +377,7 @@ impl State {
         self.blobs.get_mut(&blob).filter(|blob| blob.has_nonce(nonce)).ok_or(Refusal::UploadGone)
     }
 
+    /// Records the commit's uploaded chunks, applies it to the namespace and closes its upload.
     fn commit(&mut self, key: RequestKey, commit: Commit) -> Result<Committed, Refusal> {
         let extent = match &commit.upload {
             Some(upload) => Some(self.record_upload(upload)?),
@@ -401,6 +406,7 @@ impl State {
         };
 
         match upload {
+            // A blob of one chunk has no open upload, so its record is created only now.
             UploadedBytes::Small(small) | UploadedBytes::Ahead(small) => {
                 let placement = small.prepared.placement.clone();
                 let number = placement.blob.number;
@@ -432,6 +438,7 @@ impl State {
 }
 
 impl Blob {
+    /// Returns true if the blob's upload is still open and belongs to the client with this nonce.
     fn has_nonce(&self, nonce: UploadNonce) -> bool {
         self.create.as_ref().is_some_and(|create| create.nonce == nonce)
     }
@@ -470,6 +477,7 @@ impl Blob {
         let mut chunks_by_node: BTreeMap<NodeId, ChunkMask> = BTreeMap::new();
         let mut chunks = Vec::new();
         for slot in 0..CHUNKS_PER_GROUP {
+            // The blob's last group can end early.
             let Some(chunk) = self.chunks.get(&group.chunk(slot)) else { break };
             chunks.push(ChunkLocation { epoch: chunk.epoch, checksum: chunk.checksum });
             for node in &chunk.holders {
@@ -507,6 +515,7 @@ struct Member {
 }
 
 impl Dispatch for Member {
+    /// Routes a request to the fake metadata state. All but `WhoLeads` require this node to lead.
     fn dispatch(&self, inbound: InboundRequest) {
         let metadata = Arc::clone(&self.metadata);
         let node = self.node;
@@ -647,6 +656,7 @@ async fn answer<R: Request>(
         Err(refusal) => Err(refusal),
     };
 
+    // Only the replies to requests that need the leader can be lost.
     let mut is_reply_lost = false;
     if required_leader.is_some() && may_serve {
         let mut state = metadata.state.lock();

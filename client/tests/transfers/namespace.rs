@@ -118,7 +118,9 @@ impl Namespace {
         }
     }
 
+    /// Returns one page of the trash, sorted by name and then newest first.
     pub fn list_deleted(&mut self, request: &ListDeleted) -> Result<DeletedPage, Refusal> {
+        // Count down to the refusal that a test has injected.
         match self.trash_pages_until_refusal.take() {
             Some(0) => return Err(Refusal::Malformed),
             pages => self.trash_pages_until_refusal = pages.map(|pages| pages - 1),
@@ -197,6 +199,7 @@ impl Namespace {
             }
             (None, _) => return Err(Refusal::UnknownMethod),
         };
+        // A merge leaves the content unchanged, so it keeps the commit number.
         if commit.mode != CommitMode::Merge {
             file.commit = CommitNumber(self.next_number());
         }
@@ -215,6 +218,7 @@ impl Namespace {
         Ok(Committed { file, previous, crowded: Vec::new(), object: None })
     }
 
+    /// Moves a file to the trash. Fails if its inode is not the one that the request expects.
     pub fn delete(&mut self, key: RequestKey, request: DeleteFile) -> Result<FileInfo, Refusal> {
         let file = self.stat(&FileTarget::Path(request.path))?;
         if request.expected.is_some_and(|expected| expected != file.inode) {
@@ -315,6 +319,8 @@ impl Namespace {
         Ok(Purged { files: 1, bytes: file.size, more: true })
     }
 
+    /// Returns an unused number for an inode, a commit or a trash item, above the root's inode
+    /// number.
     fn next_number(&mut self) -> u64 {
         self.counter += 1;
         InodeId::ROOT.0 + self.counter
@@ -383,7 +389,8 @@ impl Namespace {
         });
     }
 
-    /// Updates a file and its directory after a name was added or removed.
+    /// Adds `change` (1 or -1) to a file's link count and its parent's entry count. Sets the
+    /// parent's mtime.
     fn count_link(&mut self, name: &FileName, inode: InodeId, time: FileTime, change: i32) {
         if let Some(ListEntry::File(file)) = self.inodes.get_mut(&inode) {
             file.links = file.links.saturating_add_signed(change);
@@ -409,6 +416,7 @@ fn is_named(item: &DeletedFile, prefix: &[u8], whole_name: bool) -> bool {
 
 /// Returns the extents of a file after `new` was written over them.
 fn overwrite(extents: &[Extent], new: Extent) -> Vec<Extent> {
+    // Clips the old extents to `span`. An extent's `from` is its offset in its blob.
     let within = |span: FileSpan| {
         extents.iter().filter_map(move |old| {
             let FileSpan { offset, length } =

@@ -150,6 +150,8 @@ async fn an_early_start_delivers_the_first_block_before_others_are_read() {
 
         let end = (first + 1).next_multiple_of(BLOCK).min(LENGTH);
         assert!(reader.next().await.unwrap().unwrap() == whole[first..end], "{first}");
+        // Check this only in the first round. Later, the record also has the previous round's
+        // reads.
         if first == 0 {
             assert_eq!(blocks_read(&cluster), [0]);
         }

@@ -40,6 +40,7 @@ async fn a_replica_that_lost_a_chunk_is_replaced() {
     let client = cluster.client();
     upload(&client, "file", LENGTH).await.unwrap();
 
+    // Wipe two of the three storage nodes.
     cluster.storage[0].forget();
     cluster.storage[2].forget();
     assert_eq!(download(&client, "file").await.unwrap(), content(LENGTH));
@@ -68,6 +69,7 @@ async fn a_chunk_without_any_good_replica_is_an_error_that_names_it() {
     let client = cluster.client();
     let info = upload(&client, "file", 3 * 65536).await.unwrap();
 
+    // Node 1 loses its chunks. Nodes 2 and 3 corrupt them, and node 3 also forges the checksums.
     cluster.storage[0].forget();
     cluster.set_fault(NodeId(2), Fault::Rotten);
     cluster.set_fault(NodeId(3), Fault::Lying);
@@ -84,11 +86,11 @@ async fn a_chunk_without_any_good_replica_is_an_error_that_names_it() {
 #[tokio::test]
 async fn hanging_replicas_everywhere_are_a_bounded_wait_and_an_error() {
     let cluster = Cluster::start();
-    let tenth = Duration::from_millis(100);
+    let tenth_of_a_second = Duration::from_millis(100);
     let settings = ClientSettings {
-        read_patience: tenth,
-        stall_timeout: 3 * tenth,
-        read_timeout: 5 * tenth,
+        read_patience: tenth_of_a_second,
+        stall_timeout: 3 * tenth_of_a_second,
+        read_timeout: 5 * tenth_of_a_second,
         ..ClientSettings::default()
     };
 
@@ -123,6 +125,7 @@ async fn a_slow_caller_is_not_overrun() {
     while let Some(piece) = reader.next().await.unwrap() {
         tokio::time::sleep(Duration::from_millis(5)).await;
         bytes.extend_from_slice(&piece);
+        // The read-ahead is the chunks requested minus the 64 KiB chunks consumed.
         read_ahead_max = read_ahead_max.max(reads(&cluster) - bytes.len() as u64 / 65536);
     }
 

@@ -19,7 +19,8 @@ async fn create_tree(client: &Client) {
     }
 
     let file = upload(client, "p/app.db", 10).await.unwrap();
-    client.tree().link(file.inode, named("p/sub/link"), false).await.unwrap();
+    let replaces = false;
+    client.tree().link(file.inode, named("p/sub/link"), replaces).await.unwrap();
 }
 
 async fn entries(client: &Client, prefix: &str) -> Vec<ListEntry> {
@@ -148,6 +149,7 @@ async fn files_return_into_a_directory_that_was_created_again() {
     delete(&client, "p/").await;
     let new_directory = client.tree().make_directory(named("p"), WallTime(2)).await.unwrap();
 
+    // Both files and `p/sub/` are restored. The new `p/` stays in place of the deleted one.
     let restoration = restore(&client, RestoreScope::LastOperation).await;
     assert_eq!((restoration.files, restoration.directories, restoration.blocked), (2, 1, 0));
     assert_eq!(entries(&client, "p/").await[0].inode(), new_directory.inode);
@@ -163,6 +165,7 @@ async fn a_replaced_file_is_restored_with_its_inode() {
     client.tree().copy(named("other"), named("file"), Replace::Any).await.unwrap();
     assert_eq!(download(&client, "file").await.unwrap(), b"new");
 
+    // The name is in use, so restoring the old file works only if it may replace the new one.
     client.tree().restore(&named("file"), named("file"), Replace::Never).await.unwrap_err();
     assert_eq!(
         client.tree().restore(&named("file"), named("file"), Replace::Any).await.unwrap().inode,

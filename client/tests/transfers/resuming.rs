@@ -16,6 +16,7 @@ const CHUNK: usize = 65536;
 const CHUNKS: usize = 40;
 const SIZE: usize = CHUNKS * CHUNK - 5;
 
+/// Returns a request to upload `file` with this resume policy and progress observer.
 fn resuming(resume: Resume, progress: &dyn Progress) -> UploadRequest<'_> {
     UploadRequest { resume, progress, ..request("file") }
 }
@@ -212,6 +213,7 @@ async fn another_run_takes_over_and_the_first_fails() {
 
     let progress = RecordedProgress::default();
     let first_run = first.upload(content(SIZE), resuming(Resume::SameTime, &progress));
+    // Resume the same upload from another client, once 18 of its 40 chunks are stored.
     let second_run = async {
         while progress.advanced.load(Ordering::Relaxed) < 18 * CHUNK as u64 {
             tokio::time::sleep(std::time::Duration::from_millis(1)).await;
@@ -298,6 +300,7 @@ async fn a_resumed_upload_sends_again_what_differs_and_nothing_else() {
         );
         assert_eq!(*progress.differed.lock(), [ChunkIndex(3), ChunkIndex(9)]);
 
+        // The client sends the chunks that were missing, and the two that differ.
         let already_stored = progress.already_stored.lock().unwrap();
         let expected_bytes = SIZE - already_stored.chunks as usize * CHUNK + 2 * CHUNK;
         assert_eq!(received(&cluster) - bytes_before, expected_bytes as u64);
@@ -331,6 +334,7 @@ async fn every_lost_answer_of_a_resumed_upload_ends_in_success_once() {
 async fn a_name_that_was_taken_meanwhile_is_refused_before_anything_is_sent() {
     let cluster = Cluster::start();
     let client = cluster.client();
+    // Leave one upload of the file unfinished, and then create the file with another upload.
     upload_half(&cluster).await;
     client.upload(content(SIZE), resuming(Resume::Never, &())).await.unwrap();
 

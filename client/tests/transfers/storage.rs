@@ -244,6 +244,7 @@ async fn write(
     let mut holders: Vec<NodeId> = storage.store(&request, &bytes, &sums).into_iter().collect();
     let mut checksum = sums.checksum();
     match storage.fault() {
+        // These two faults skip the replication, and send a wrong acknowledgement.
         Fault::AcknowledgesOneCopy => {}
         Fault::AcknowledgesOtherBytes => {
             checksum.0[0] ^= 1;

@@ -122,10 +122,11 @@ mod x86 {
         [digest(states[0]), digest(states[1])]
     }
 
-    /// Reads sixteen big-endian words.
+    /// Loads a 64-byte message block as sixteen big-endian 32-bit words, four per vector.
     #[inline]
     #[target_feature(enable = "sha,sse4.1")]
     fn load(message: &[u8; 64]) -> [__m128i; 4] {
+        // Each vector is built from two 8-byte halves. The `swap` mask reverses each word's bytes.
         let halves = message.as_chunks().0;
         let swap = _mm_set_epi64x(0x0c0d_0e0f_0809_0a0b, 0x0405_0607_0001_0203);
         let words = |at: usize| {
@@ -143,6 +144,9 @@ mod x86 {
     fn compress(before: [State; 2], mut words: [[__m128i; 4]; 2]) -> [State; 2] {
         let mut states = before;
 
+        // Each step runs four rounds on each state, and then computes the next four words of its
+        // message schedule. `words` holds the latest sixteen, as a ring buffer.
+        //
         // Unroll the loop with a macro. The compiler does not unroll one of this size, and would
         // move all words to other registers in each step.
         macro_rules! steps {
@@ -167,6 +171,7 @@ mod x86 {
     /// Unpacks the final state into a digest.
     #[target_feature(enable = "sha,sse4.1")]
     fn digest((abef, cdgh): State) -> Digest {
+        // `a` to `h` are SHA-256's eight state words. Extract them in pairs, in alphabetical order.
         let ab = _mm_extract_epi64::<1>(abef);
         let cd = _mm_extract_epi64::<1>(cdgh);
         let pairs = [ab, cd, _mm_extract_epi64::<0>(abef), _mm_extract_epi64::<0>(cdgh)]

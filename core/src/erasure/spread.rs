@@ -44,6 +44,9 @@ pub fn margin(shards: &[Vec<Holder>], chunk: usize) -> Option<Margin> {
                 lost_shards.iter().flat_map(|shard| &shards[*shard]).map(id).collect();
             ids.len() as u32
         };
+
+        // Try every pair of other shards. Without parity there is none, so only the chunk's own
+        // replicas count.
         let pairs = others().flat_map(|first| {
             others().filter(move |second| *second > first).map(move |second| (first, second))
         });
@@ -53,6 +56,7 @@ pub fn margin(shards: &[Vec<Holder>], chunk: usize) -> Option<Margin> {
             .unwrap_or_else(|| count(&[chunk]))
     };
 
+    // The chunk survives one failure fewer than it takes to lose it.
     Some(Margin {
         disks: failures_to_lose(|holder| holder.node.0).checked_sub(1)?,
         hosts: failures_to_lose(|holder| DomainKind::Host.of(holder.domains)).checked_sub(1)?,
@@ -97,9 +101,9 @@ impl SpreadLimit {
     ///
     /// `staying` are the nodes that stay in the cluster, including dead ones.
     ///
-    /// The limits for zones and racks apply only if the nodes can hold a stripe within them, so
-    /// that the first disk in a second zone or rack does not stop repair. If they cannot, there is
-    /// a [`SpreadShortage`], and no further group is coded.
+    /// A zone or rack limit is dropped if the nodes cannot hold a stripe within it. Otherwise,
+    /// adding the first disk of a second zone or rack would block repair. In that case the cluster
+    /// has a [`SpreadShortage`], and codes no further groups.
     pub fn of(staying: impl Iterator<Item = Domains> + Clone) -> SpreadLimit {
         let SpreadLimit([zone, rack, host]) = SpreadLimit::for_new_stripes(staying.clone());
         let unlimited = SHARDS as u32;
@@ -114,7 +118,8 @@ impl SpreadLimit {
 
     /// Returns the limit that lets a stripe survive the loss of one failure domain.
     ///
-    /// Zones and racks are limited only if the cluster has several.
+    /// A domain may hold as many shards as there are parity shards. If the `staying` nodes all
+    /// share one zone or rack, that zone or rack may hold the whole stripe.
     fn for_new_stripes(staying: impl Iterator<Item = Domains> + Clone) -> SpreadLimit {
         let first = staying.clone().next();
         SpreadLimit(DomainKind::ALL.map(|kind| {
@@ -129,7 +134,7 @@ impl SpreadLimit {
         }))
     }
 
-    /// Returns the same limit, but with one shard on each host.
+    /// Keeps the limits per zone and per rack, but allows only one shard per host.
     #[must_use]
     pub fn one_per_host(self) -> SpreadLimit {
         SpreadLimit([self.0[0], self.0[1], 1])
@@ -173,6 +178,7 @@ impl SpreadLimit {
     /// each shard.
     #[must_use]
     pub fn assign(self, shards: &[Vec<Holder>]) -> Vec<Option<Holder>> {
+        // Count the shards that these disks could hold at best, so that the search can stop early.
         let mut disks: Vec<&Holder> = shards.iter().flatten().collect();
         disks.sort_by_key(|holder| holder.node);
         disks.dedup();
@@ -227,6 +233,7 @@ impl AssignmentSearch<'_> {
         }
 
         let Some(holders) = remaining_shards.first() else {
+            // Every shard is decided, and the check above shows that this beats the best so far.
             self.best.clone_from(&self.current);
             return;
         };
@@ -259,6 +266,7 @@ impl SpreadShortage {
         // met.
         let full_limit = SpreadLimit::for_new_stripes(nodes.iter().copied());
         for kind in DomainKind::ALL.into_iter().rev() {
+            // Leave the kinds of domain that are larger than `kind` unlimited.
             let limit = SpreadLimit(std::array::from_fn(|index| {
                 if index < kind as usize { u32::MAX } else { full_limit.0[index] }
             }));

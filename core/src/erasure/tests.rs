@@ -63,6 +63,7 @@ fn any_four_shards_give_what_the_formula_says() {
         let (stripe, shards) = shards_by_formula(bytes);
         let sums = Vec::from_iter(shards.iter().map(|bytes| ChunkSums::of(bytes)));
 
+        // `target` is the shard to rebuild. `other` is missing too, and may be the same shard.
         for (target, other) in
             stripe.shards().flat_map(|target| stripe.shards().map(move |other| (target, other)))
         {
@@ -151,6 +152,7 @@ fn a_blob_is_coded_only_if_that_saves_a_fifth() {
 /// With a chunk size chosen to fit the file, coded files take about 1.5 times their size on disk.
 #[test]
 fn fitting_chunks_take_little_more_than_one_and_a_half() {
+    // Returns the bytes on disk per byte of data. A file that cannot be coded has 3 replicas.
     let ratio = |sizes: &[u64], chunk_size: fn(u64) -> ChunkSize| {
         let on_disk = sizes
             .iter()
@@ -162,6 +164,7 @@ fn fitting_chunks_take_little_more_than_one_and_a_half() {
     for sizes in [&[5 << 20][..], &[8 << 20], &[(100 << 20) + 1], &[(1 << 30) + 1], &files] {
         assert!(ratio(sizes, |bytes| fitting_chunk_size(Some(bytes))) <= 1.55, "{}", sizes[0]);
     }
+    // The overhead grows if the file's size is unknown (`None`), or with the default chunk size.
     assert!(ratio(&files, |_| fitting_chunk_size(None)) <= 1.7);
     assert!(ratio(&files, |_| ChunkSize::default()) > 1.75);
 }
@@ -223,11 +226,13 @@ proptest! {
     /// The computed number of survivable disk and host failures matches an exhaustive search.
     #[test]
     fn the_margin_is_what_any_failure_leaves(shards in stripes()) {
-        // Find how many failures shard 0 always survives. `failed` has one bit for each disk or
-        // host.
+        // Returns how many failures shard 0 always survives. `id` maps a holder to its disk or its
+        // host, and `failed` is a bit set of those ids.
         let survived = |id: fn(&Holder) -> u64| {
             let is_lost = |failed: &u32| {
                 let is_gone = |holders: &&Vec<Holder>| holders.iter().all(|holder| failed >> id(holder) & 1 == 1);
+                // Shard 0 is lost if it is gone and cannot be rebuilt: there is no parity, or more
+                // than two shards are gone.
                 is_gone(&&shards[0]) && (shards.len() == 1 || shards.iter().filter(is_gone).count() > 2)
             };
             (0..1 << DISKS).filter(is_lost).map(u32::count_ones).min()?.checked_sub(1)

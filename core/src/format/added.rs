@@ -47,8 +47,9 @@ impl Drop for Restore {
 
 /// Runs `code`, during which encoding and decoding include all fields up to `level`.
 ///
-/// Returns its result, and the lowest level that gives the same bytes.
+/// Returns its result, and the highest level of any field that it actually encoded or decoded.
 pub fn at_level<T>(level: FormatLevel, code: impl FnOnce() -> T) -> (T, FormatLevel) {
+    // The guard restores the thread's previous levels on return.
     let _outer = Restore(LEVELS.replace(Levels { allowed: level, used: FormatLevel::FIRST }));
     (code(), LEVELS.get().used)
 }
@@ -64,6 +65,8 @@ fn is_present(level: FormatLevel) -> bool {
 
 impl<const LEVEL: u16, T: Serialize> Serialize for Added<LEVEL, T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        // Text formats always include the field. The binary format omits it below format level
+        // `LEVEL`.
         if serializer.is_human_readable() || is_present(FormatLevel(LEVEL)) {
             self.0.serialize(serializer)
         } else {
@@ -74,6 +77,7 @@ impl<const LEVEL: u16, T: Serialize> Serialize for Added<LEVEL, T> {
 
 impl<'de, const LEVEL: u16, T: Deserialize<'de> + Default> Deserialize<'de> for Added<LEVEL, T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        // Below format level `LEVEL`, the binary format omits the field, so it gets its default.
         if deserializer.is_human_readable() || is_present(FormatLevel(LEVEL)) {
             T::deserialize(deserializer).map(Added)
         } else {
@@ -145,6 +149,7 @@ mod tests {
     /// Encoding at a format level includes only the fields added up to it, even in nested values.
     #[test]
     fn each_level_has_the_fields_up_to_it_also_inside_of_other_values() {
+        // The three fields of `Grown` exist from levels 1, 2 and 4, and hold those numbers.
         let page = (vec![Grown(1, Added(2), Added(4)); 2], 9_u8);
         // Each case is (requested level, lowest level with the same bytes, bytes of one `Grown`).
         // The encoding of `page` is the vector's length, both items, and the 9.

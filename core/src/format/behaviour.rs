@@ -13,9 +13,9 @@ pub enum Behaviour {
     ///
     /// At lower levels, the leader records them in a later log entry.
     EventsInApply,
-    /// An index maps each older version and each part to its bucket and key.
+    /// An index maps each noncurrent object version and multipart part to its bucket and key.
     IndexesReferences,
-    /// Removing a version lowers a blob's replication to what its other references need.
+    /// Removing an object version lowers its blob's replication to what the remaining users need.
     ///
     /// An operator can also abandon a reference whose data is lost.
     FollowsReferences,

@@ -22,6 +22,9 @@ pub enum RefusalCause {
 
 impl Refusal {
     /// Classifies the refusal: the request's fault, a transient condition, or a cluster problem.
+    ///
+    /// These are `Request`, `Passing` and `Cluster`. The last lists the problems that may be the
+    /// cause.
     #[must_use]
     pub fn cause(&self) -> RefusalCause {
         match self {
@@ -211,7 +214,7 @@ impl JoinRefusal {
 }
 
 impl WaitReason {
-    /// Returns the problems that can cause this wait, or none if it ends by itself.
+    /// Returns the problems that can make a repair wait for this reason; none if it is transient.
     ///
     /// The cluster reports one of them for as long as chunks wait.
     #[must_use]
@@ -241,7 +244,7 @@ impl WaitReason {
 }
 
 impl FreeingWait {
-    /// Returns the problems that can cause this wait, or none if it ends by itself.
+    /// Returns the problems that can cause this delay in freeing space; none if it is transient.
     ///
     /// The cluster reports one of them if the wait persists.
     #[must_use]

@@ -64,6 +64,7 @@ pub struct LiveDisk {
 /// Returns the problems that live storage nodes report about their disks.
 #[must_use]
 pub fn disk_problems(disks: &[LiveDisk]) -> Vec<Problem> {
+    // `check` builds one problem that lists all affected nodes, if there are any.
     let check = |is_affected: fn(&LiveDisk) -> bool, problem| {
         problem_with_nodes(
             disks.iter().filter(|disk| is_affected(disk)).map(|disk| disk.node),
@@ -102,6 +103,8 @@ pub fn member_problems(
             members.iter().filter(is_behind).map(|member| member.address.node),
             Problem::MetadataNodesBehind,
         ),
+        // With too few members, any failure loses the majority. With enough, check whether one host
+        // runs too many of them.
         match members.len() as u64 {
             count @ ..MACHINES_MIN => Some(Problem::FewMetadataNodes(count)),
             MACHINES_MIN.. => indispensable_host(members, storage).map(Problem::MajorityOnOneHost),
@@ -128,6 +131,7 @@ fn indispensable_host(members: &[MetadataNodeInfo], storage: &[(IpAddr, &str)]) 
     let critical_host =
         member_hosts.iter().map(|(_, host)| host).find(|host| !keeps_majority_without(host))?;
 
+    // Count all hosts in the cluster, to see whether the metadata nodes could be spread better.
     let storage_addresses: BTreeSet<IpAddr> = storage.iter().map(|(address, _)| *address).collect();
     let storage_hosts = storage_addresses.into_iter().map(|address| host_at(address, storage));
     let all_hosts: BTreeSet<String> =
@@ -166,8 +170,8 @@ pub fn joining_problems(
 
 /// Reports why clients are still refused after a metadata recovery.
 ///
-/// Storage nodes may not have returned their revocation lists yet, or keys may be waiting for an
-/// administrator to admit them.
+/// `waits.lists` are the storage nodes that have not returned their revocation lists yet.
+/// `waits.keys` counts the keys that wait for an administrator to admit them.
 pub fn admission_problems(waits: AdmissionWaits) -> Vec<Problem> {
     let problems = [
         problem_with_nodes(waits.lists.into_iter(), Problem::RevocationsAwaited),
@@ -186,6 +190,8 @@ pub fn write_problems(
 ) -> Vec<Problem> {
     // Check whether the operator lowered the number of failure domains that a write must reach.
     let is_lowered = settings.write_domains_max < write_quorum(REPLICATION_MAX).into();
+
+    // With fewer hosts than the quorum has replicas, some of those replicas must share a host.
     let has_few_hosts = (1..quorum.copies.into()).contains(&hosts);
 
     let problems = [
@@ -265,6 +271,7 @@ impl ClusterSummary {
 
         let degraded =
             self.storage_troubled.iter().filter(|node| node.is_degraded() && !*node.is_explained);
+        // A full node is still listed if it is also unreachable.
         degraded.filter(move |node| node.unreachable.is_some() || !is_full(node.address.node))
     }
 
@@ -291,8 +298,8 @@ impl ClusterSummary {
         let under_replicated_chunks =
             repair.chunks_below.saturating_sub(repair.chunks_unavailable + last_replica_chunks);
 
-        // If no chunk lacks replicas or is confined to one host, any waiting work must belong to a
-        // drain.
+        // `held_back` has the reasons why copies are waiting. If no chunk needs repair, those
+        // copies must belong to a drain.
         let only_drains_wait = repair.chunks_below == 0 && !self.has(ProblemKind::ChunksOnOneHost);
         let stuck_reason = repair
             .held_back
@@ -303,6 +310,7 @@ impl ClusterSummary {
             if only_drains_wait && is_draining { stuck_reason.copied() } else { None };
 
         let problems = [
+            // `swept` is set once the leader has finished its search for missing replicas.
             (repair.swept.is_none() && !self.has(ProblemKind::CopiesUnchecked))
                 .then_some(Problem::CopiesUnchecked),
             problem_with_count(repair.chunks_unavailable, Problem::ChunksUnavailable),
@@ -347,7 +355,8 @@ impl ClusterSummary {
     /// Returns the problems of backups and disk space.
     fn space_problems(&self) -> Vec<Problem> {
         let is_new_cluster = self.backup_age_ms.is_none() && self.cluster_time.0 < BACKUP_LATE_MS;
-        // Without live storage nodes, nothing is known about their backups.
+        // Storage nodes hold the metadata backups, so report a missing backup only if some are
+        // alive.
         let lacks_backup = self.backups == 0 && self.storage_alive > 0 && !is_new_cluster;
 
         let free_bytes = u128::from(self.usable.free_bytes);

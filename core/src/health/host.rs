@@ -110,6 +110,9 @@ impl ObservedHosts<'_> {
     }
 
     /// Returns the outage of the host with these disks, or `None` if the host is up.
+    ///
+    /// A host is down if its storage nodes, its metadata nodes and the service that supervises them
+    /// (`machine`) are all silent.
     fn outage(&self, disks: &[&StorageNodeInfo]) -> Option<HostOutage> {
         let host = &disks[0].location.host;
         let machine = self.machine_of(disks[0]);
@@ -132,6 +135,7 @@ impl ObservedHosts<'_> {
             .collect();
         let is_on_host = |member: &&MetadataNodeInfo| match &*member.host {
             Some(member_machine) => Some(member_machine) == machine,
+            // The member has no known machine, so find its host by IP address.
             None => member_host(member.address, &hosts) == *host,
         };
         let members = || self.metadata.iter().filter(is_on_host);

@@ -12,13 +12,13 @@ const LATE_AFTER: Duration = Duration::from_secs(5 * 60);
 /// What is wrong with a mirror. Later variants are worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum MirrorFault {
-    /// Its last complete snapshot is too old.
+    /// The mirror's last complete snapshot is too old.
     Late,
-    /// Its last attempt failed.
+    /// The mirror's last attempt to synchronise failed.
     Fails,
     /// The last verification found differences.
     Differs,
-    /// It is read-only after a recovery.
+    /// The mirrored directory is read-only after a metadata recovery.
     Unconfirmed,
 }
 
@@ -44,7 +44,7 @@ impl MirrorStatus {
 
         let target = self.target()?;
         let activity = self.activity.as_ref();
-        // The first round is never late, as long as a process is working on it.
+        // The initial full copy has no deadline while it is running.
         let is_first_round_running =
             target.checkpoint.is_none() && activity.is_some_and(|activity| activity.work.is_some());
         let lag_max = target.pace.interval.saturating_mul(2).saturating_add(LATE_AFTER);

@@ -93,12 +93,14 @@ fn every_refusal_that_can_last_belongs_to_a_problem() {
 
     for refusal in variants::<Refusal>().into_iter().chain(buckets).chain(joins) {
         match refusal.cause() {
+            // The request itself is wrong, so a retry cannot help.
             RefusalCause::Request => {
                 assert!(
                     !refusal.is_retryable(),
                     "{refusal:?} is retried, so the request is not wrong"
                 )
             }
+            // A brief, transient refusal needs no health problem.
             RefusalCause::Passing => {}
             RefusalCause::Cluster(kinds) => {
                 assert!(!kinds.is_empty(), "{refusal:?} names no problem")
@@ -123,6 +125,7 @@ fn every_wait_that_can_last_belongs_to_a_problem() {
 
         // A chunk waits because it lacks replicas, or because a replica is on a draining node.
         for is_drain in [false, true] {
+            // Build a summary in which the repair of one chunk waits for `reason`.
             let is_lost = reason.problems() == [ProblemKind::ChunksUnavailable];
             let mut summary = healthy_summary();
             summary.repair.held_back.insert(reason, 1);
@@ -141,6 +144,7 @@ fn every_wait_that_can_last_belongs_to_a_problem() {
         }
     }
 
+    // Only the wait for running repair copies needs no health problem.
     for wait in variants::<FreeingWait>() {
         assert_eq!(wait.problems().is_empty(), wait == FreeingWait::RepairCopies, "{wait:?}");
     }
@@ -209,6 +213,8 @@ fn a_client_of_the_first_release_can_decode_all_problems_and_gets_the_same_verdi
             "{problem:?}"
         );
 
+        // Both clients must agree on whether the cluster is critical, except for problems that
+        // clients detect themselves.
         let is_found_by_client = problem.kind().finder() == Finder::Client
             || matches!(problem, Problem::CertificateExpires(..) | Problem::AuthorityExpires(_));
         let is_critical =
@@ -222,6 +228,7 @@ fn a_client_of_the_first_release_can_decode_all_problems_and_gets_the_same_verdi
 
 #[test]
 fn only_a_new_cluster_is_healthy_without_a_recent_backup() {
+    // Returns the problems of a cluster that is `minutes` old. An age of `None` means no backup.
     let problems = |minutes: u64, backup_age_ms| {
         let cluster_time = ClusterTime(minutes * 60_000);
         ClusterSummary { backups: 0, backup_age_ms, cluster_time, ..healthy_summary() }
@@ -280,6 +287,8 @@ fn storage(places: &[(u8, &str)]) -> Vec<StorageNodeInfo> {
 
 #[test]
 fn a_majority_on_one_host_is_a_problem_if_there_are_enough_hosts() {
+    // `machines` lists the machine of each metadata node, and `storage` lists the (machine, host
+    // name) of each storage node.
     let problems = |machines: &[u8], storage: &[(u8, &str)]| {
         let storage: Vec<(IpAddr, &str)> =
             storage.iter().map(|(machine, host)| (at(1, *machine).address.ip(), *host)).collect();
@@ -302,13 +311,17 @@ fn a_majority_on_one_host_is_a_problem_if_there_are_enough_hosts() {
     assert_eq!(problems(&[1], &three), [Problem::FewMetadataNodes(1)]);
 }
 
+/// Taking a host down is a risk unless a working majority of metadata nodes with free space
+/// remains.
+///
+/// Metadata nodes 1, 2 and 3 run on the hosts oak, elm and ash.
 #[test]
-// Metadata nodes 1, 2 and 3 run on the hosts oak, elm and ash.
 fn a_maintenance_must_leave_a_majority_that_works_and_has_space() {
     let mut members = members(&[1, 2, 3]);
     let mut storage = storage(&[(1, "oak"), (2, "elm"), (2, "elm"), (3, "ash")]);
     let elm = members_on_hosts(&members, &storage, Some("elm"), |_| false);
     assert_eq!(elm, BTreeSet::from([NodeId(2)]));
+    // Taking down only one of elm's two storage nodes does not affect its metadata node.
     assert_eq!(
         members_on_hosts(&members, &storage, None, |node| node.address.node == NodeId(2)),
         BTreeSet::new()

@@ -59,6 +59,9 @@ impl HostAbsences {
     /// second.
     pub fn update(&mut self, mut disks: Vec<DiskPresence>, delay: Duration, now: Duration) {
         disks.sort_by_key(|disk| disk.host);
+
+        // Rebuild the state host by host, which drops hosts that have left the cluster. `awaited`
+        // gets each missing disk whose host has some of its delay left.
         let mut previous_hosts = std::mem::take(self).hosts;
 
         for disks in disks.chunk_by(|one, other| one.host == other.host) {
@@ -98,6 +101,7 @@ impl Absences {
             );
         }
 
+        // Forget old absences. If the host is not absent now, there is nothing more to update.
         self.ended.retain(|absence| now < absence.end + ABSENCE_MEMORY);
         let Some(CurrentAbsence { since, missing }) = &mut self.current else { return delay };
 
@@ -110,6 +114,7 @@ impl Absences {
             self.ended.iter().map(|absence| absence.end - absence.start).sum();
         let remaining_delay = delay.saturating_sub(earlier_downtime + now.saturating_sub(*since));
 
+        // The absence ends once the host is back, and no disk is still being waited for.
         if !is_offline && (missing.is_empty() || remaining_delay.is_zero()) {
             self.ended.push(*since..now);
             self.current = None;
@@ -181,7 +186,8 @@ mod tests {
 
     /// Repair waits for a single silent disk only if its host announced a shutdown.
     ///
-    /// The helpers return each disk's remaining wait in minutes.
+    /// `at` and `with` report one host's disks at the given minute (0). They return how many
+    /// minutes repair still waits for each disk.
     #[test]
     fn one_silent_disk_is_awaited_only_after_an_announcement() {
         assert_eq!(at(&mut HostAbsences::default(), 0, [Suspect, Alive]), [None; 2]);
@@ -195,6 +201,8 @@ mod tests {
         // The helpers take the minute and each disk's health, and return what is left of a
         // 10-minute wait.
         let absences = &mut HostAbsences::default();
+        // Disk 0 was dead before the host fell silent. A minute later, disk 1 is reported as
+        // failed.
         assert_eq!(at(absences, 0, [Dead, Suspect, Suspect]), [None, Some(10), Some(10)]);
         let failed =
             |disk: DiskPresence| DiskPresence { has_failed: disk.node == NodeId(1), ..disk };

@@ -20,7 +20,7 @@ pub const PART_BYTES_MIN: u64 = 5 * 1024 * 1024;
 pub const MULTIPART_IDLE_DAYS: u32 = 7;
 /// Maximum number of parts that one log entry frees, and of multipart uploads that it aborts.
 pub const FREED_PARTS_PER_ENTRY_MAX: usize = 256;
-/// Number of older versions and parts from format level 1 that one log entry indexes.
+/// Number of old object versions and multipart parts that one log entry indexes after an upgrade.
 ///
 /// An entry may exceed this to finish the parts of one upload.
 pub const INDEXED_REFERENCES_PER_ENTRY: usize = 512;

@@ -22,12 +22,12 @@ pub const REPAIR_BACKLOG_VERIFIES_MAX: usize = REPAIR_BACKLOG_MAX / 4;
 /// Number of groups with unreadable chunks that the repair backlog never evicts.
 pub const REPAIR_BACKLOG_UNREADABLE_MIN: usize = DEGRADED_BLOBS_MAX;
 
-/// Gap between health checks from which the leader concludes that it was paused itself.
+/// If two health checks are further apart than this, the leader assumes that it was paused itself.
 ///
 /// It may have missed heartbeats, so the gap does not count as the nodes' silence. If the setting
 /// `suspect_after_ms` is shorter, it applies instead.
 pub const LEADER_HELD_UP_MS: u64 = 5_000;
-/// Lower limit when a short `suspect_after_ms` replaces [`LEADER_HELD_UP_MS`].
+/// Lower bound for the gap between health checks that the leader treats as its own pause.
 ///
 /// It must exceed the regular interval of one second between health checks.
 pub const LEADER_HELD_UP_MIN_MS: u64 = 2_000;
@@ -71,7 +71,7 @@ pub const ORDER_AVOID_MS: u64 = 60_000;
 pub const PENDING_COPY_LEASE_MS: u64 = 30_000;
 /// Time that repair waits for a host before creating a temporary replica, in milliseconds.
 ///
-/// A temporary replica shares a host with another replica. The delay is longer than a reboot.
+/// A temporary ("stand-in") replica shares a host with another. The delay is longer than a reboot.
 pub const STAND_IN_DELAY_MS: u64 = 30 * 60 * 1000;
 /// Time without progress after which repair completes an open upload's replicas.
 ///
@@ -102,7 +102,8 @@ pub const ENCODINGS_PER_NODE_MAX: usize = 2;
 pub const ENCODING_LEASE_MS: u64 = 3 * 60 * 1000;
 /// Maximum age of backups of the metadata while erasure coding waits for one, in milliseconds.
 pub const CODING_BACKUP_AGE_MS: u64 = 5 * 60 * 1000;
-/// Time for which a client that cannot read coded data delays coding, in milliseconds.
+/// Erasure coding is held back this long after a client too old to read it is seen, in
+/// milliseconds.
 pub const OLD_CLIENT_KEPT_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 /// Maximum number of recorded clients that cannot read coded data.
 pub const OLD_CLIENTS_MAX: usize = 64;

@@ -22,11 +22,12 @@ fn load(available_bytes: u64) -> StorageLoad {
 /// The heartbeat's free space is set to `incarnation`, so tests can see which heartbeat was
 /// accepted.
 fn heartbeat(tracker: &mut HealthTracker, node: u64, incarnation: u64, at: u64) {
+    let is_leaving = false;
     tracker.record_heartbeat(
         NodeId(node),
         Incarnation(incarnation),
         load(incarnation),
-        false,
+        is_leaving,
         seconds(at),
     );
 }
@@ -54,6 +55,7 @@ fn a_silent_node_becomes_suspect_and_then_dead() {
 #[test]
 fn a_pause_of_the_leader_is_not_counted_as_silence() {
     let mut tracker = tracker();
+    // Node 1 sends a heartbeat each second. `advance` returns the length of a leader pause, if any.
     for at in 1..=40 {
         heartbeat(&mut tracker, 1, 1, at);
         assert_eq!(tracker.advance(seconds(at)), None);
@@ -160,8 +162,9 @@ fn live_nodes_are_candidates_and_unknown_ones_only_under_a_new_leader() {
     let mut tracker = tracker();
     let busy = StorageLoad { writes: 4, ..load(7) };
     let full = StorageLoad { refuses_chunks: true, ..load(7) };
-    tracker.record_heartbeat(NodeId(1), Incarnation(1), busy, false, seconds(3));
-    tracker.record_heartbeat(NodeId(2), Incarnation(1), full, false, seconds(3));
+    let is_leaving = false;
+    tracker.record_heartbeat(NodeId(1), Incarnation(1), busy, is_leaving, seconds(3));
+    tracker.record_heartbeat(NodeId(2), Incarnation(1), full, is_leaving, seconds(3));
 
     let registered = || (1..=3).map(|node| (NodeId(node), Domains::default()));
     let alive = PlacementCandidate {
@@ -183,6 +186,7 @@ fn live_nodes_are_candidates_and_unknown_ones_only_under_a_new_leader() {
 
     assert_eq!(tracker.candidates(registered(), seconds(5)), [alive, unknown]);
     assert_eq!(tracker.candidates(registered(), seconds(11)), [alive]);
+    // By now node 1 has been silent for more than 10 s, and is suspect.
     assert_eq!(tracker.candidates(registered(), seconds(14)), []);
 }
 
@@ -193,6 +197,7 @@ fn a_candidate_that_several_nodes_report_as_slow_is_slow_unless_it_is_leaving() 
         heartbeat(&mut tracker, node, 1, 3);
     }
     let times = PeerTimes { copy_ms: 300, round_trip_ms: 1 };
+    // Returns whether nodes 1 and 3 count as slow.
     let slow = |tracker: &HealthTracker| -> Vec<bool> {
         tracker
             .candidates([NodeId(1), NodeId(3)].map(|node| (node, Domains::default())), seconds(4))
@@ -201,6 +206,7 @@ fn a_candidate_that_several_nodes_report_as_slow_is_slow_unless_it_is_leaving() 
             .collect()
     };
 
+    // Node 3 counts as slow only after the second node has reported it.
     for reporter in [1, 2] {
         assert_eq!(slow(&tracker), [false, false]);
         let report = vec![SlowPeer { node: NodeId(3), times, usual: times }];
@@ -222,6 +228,7 @@ fn every_change_of_health_is_recorded_with_its_cause() {
         |tracker: &mut HealthTracker, at: u64| tracker.update([NODE], seconds(at), time(at));
     assert_eq!(update(&mut tracker, 1), [], "nothing is known yet");
 
+    // Node 1 sends a heartbeat as incarnation 3 at second 2, and then falls silent.
     heartbeat(&mut tracker, 1, 3, 2);
     let change = |at, from, to, cause| HealthChange { at: time(at), from, to, cause };
     let by_heartbeat = HealthCause::Heartbeat { incarnation: Incarnation(3) };
@@ -247,6 +254,8 @@ fn every_change_of_health_is_recorded_with_its_cause() {
 #[test]
 fn the_history_of_a_node_is_bounded() {
     let mut tracker = tracker();
+    // Each 20 s round adds two changes: a heartbeat makes the node alive, and 15 s of silence make
+    // it suspect.
     for round in 0..40 {
         heartbeat(&mut tracker, 1, 1, round * 20);
         tracker.update([NODE], seconds(round * 20), ClusterTime(round));
@@ -264,6 +273,7 @@ fn the_history_of_a_node_is_bounded() {
 #[test]
 fn a_leaving_node_gets_no_work_and_is_dead_only_after_the_window() {
     let mut tracker = tracker();
+    // Node 1 runs as incarnation 2 at second 40. It counts as dead after 30 s of silence.
     heartbeat(&mut tracker, 1, 2, 40);
 
     // The next two heartbeats announce that the node is leaving.
@@ -277,6 +287,7 @@ fn a_leaving_node_gets_no_work_and_is_dead_only_after_the_window() {
     let changes = tracker.update([NODE], seconds(41), ClusterTime(1));
     assert_eq!(changes[0].1.cause, HealthCause::Leaving);
 
+    // The node restarts as incarnation 3 at second 71.
     heartbeat(&mut tracker, 1, 3, 71);
     assert_eq!(health(&tracker, [71]), [Health::Alive]);
 }
@@ -300,6 +311,7 @@ fn shorter_windows_count_once_every_live_node_must_know_its_new_interval() {
     };
     tracker.change_settings(shorter, START);
 
+    // The node never sends a heartbeat. Until second 10, the default timeout of 10 s applies.
     for at in 1..10 {
         assert_eq!(tracker.advance(seconds(at)), None);
     }
@@ -308,6 +320,7 @@ fn shorter_windows_count_once_every_live_node_must_know_its_new_interval() {
         [Health::Unknown, Health::Unknown, Health::Unknown, Health::Suspect]
     );
 
+    // From now on, the same silence is judged by the new timeouts of 6 s and 9 s.
     tracker.advance(seconds(10));
     assert_eq!(health(&tracker, [5, 6, 9]), [Health::Unknown, Health::Suspect, Health::Dead]);
 }

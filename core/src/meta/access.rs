@@ -101,6 +101,7 @@ impl<'v> Access<'v> {
             return Err(Refusal::UserDisabled { user }.into());
         }
 
+        // A "signed" request is one that came through an S3 gateway.
         let is_signed = matches!(caller, Caller::Signed { .. });
         Ok(Access::with(view, requester.signed(is_signed)))
     }
@@ -264,16 +265,19 @@ impl<'v> Access<'v> {
     /// The rights come from the file's current location. An old version can outlive its file, in
     /// which case they come from its last location.
     fn on_revision(&self, revision: Revision) -> Result<Permit, StateError> {
+        // A revision in a snapshot has its own rules.
         if let Some(file) = PastFile::of_revision(self.view, revision)? {
             let rights = file.rights(self.view, &self.requester)?;
             return Ok(Permit { rights, shows_name: rights.has(Right::List) });
         }
 
+        // If the file still exists, a caller without rights on it has none on its old versions.
         let file_permit = self.on_inode(revision.inode)?;
         if file_permit.is_some_and(|permit| permit.rights.is_empty()) {
             return Ok(Permit::NONE);
         }
 
+        // Unless the revision is an old version, the file's own permit applies.
         let current_commit = inodes::get(self.view, revision.inode)?
             .and_then(|record| Some(record.version()?.commit));
         let is_current = current_commit == Some(revision.commit);
@@ -334,6 +338,7 @@ impl<'v> Access<'v> {
     fn denial(&self, start: InodeId, name: &[u8], right: Right) -> Result<Refusal, MetadataError> {
         let name = NameBytes::from(name);
         let permit = self.permit(&FileTarget::Inode(start))?;
+        // A path that starts at the root is already complete, and reveals nothing new.
         if start == InodeId::ROOT {
             return Ok(self.requester.lacks(right, name.without_slash().into()));
         }

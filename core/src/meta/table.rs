@@ -47,11 +47,13 @@ pub trait Record: Serialize + DeserializeOwned {
         let later_version = Self::LATER.iter().rfind(|(_, since)| *since <= level);
         let (version, level) =
             later_version.copied().unwrap_or((Self::VERSION, FormatLevel::FIRST));
+        // Write the version byte, then only the fields that exist at that version's level.
         at_level(level, || encoding::encode_after(&[version], self)).0
     }
 
     /// Decodes a record. Returns `None` if it is damaged, or has an unknown version.
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        // The first byte is the version. Its format level determines which fields follow.
         let (version, bytes) = bytes.split_first()?;
         let mut versions =
             [(Self::VERSION, FormatLevel::FIRST)].into_iter().chain(Self::LATER.iter().copied());

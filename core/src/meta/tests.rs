@@ -255,6 +255,7 @@ impl Machine {
         self.state.write(state.into_changes());
     }
 
+    /// Returns the sender of the next requests: a gateway's signer, the admin or an ordinary user.
     fn caller(&self) -> Caller {
         match self.signer.clone() {
             Some(signer) => Caller::Signed { gateway: "gateway/1".to_owned(), signer },
@@ -271,6 +272,7 @@ impl Machine {
     /// Builds the log entry for a command, with the current time and user.
     pub fn entry(&self, command: impl Into<Proposal>) -> Entry {
         let mut entry = Entry::new(ClusterTime(self.now), self.leadership, self.caller(), command);
+        // Entries carry a wall time only at format levels where the state machine records events.
         *entry.wall_time =
             self.level.has(Behaviour::EventsInApply).then_some(WallTime(START.0 + self.now));
         entry

@@ -328,7 +328,8 @@ mod tests {
 
     #[test]
     fn the_name_in_an_event_is_short() {
-        // An empty path is shown as `/`, and a truncated one has `...` appended.
+        // Returns the displayed length of a path of `bytes` bytes. An empty path is shown as `/`,
+        // and a truncated one has `...` appended.
         let length = |bytes| EventPlace::new(InodeId(7), &vec![b'x'; bytes]).to_string().len();
         assert_eq!(
             [0, EVENT_NAME_BYTES_MAX, 9999].map(length),

@@ -35,6 +35,7 @@ impl AccessKeyId {
         const BITS_PER_DIGIT: u32 = 5;
         const DIGITS: u32 = 17;
 
+        // Each character after the prefix encodes the next five bits of `random`.
         let digit = |place: u32| {
             char::from(BASE32_ALPHABET[(random >> (BITS_PER_DIGIT * place)) as usize % 32])
         };

@@ -61,7 +61,7 @@ pub fn is_acl(attribute: &str) -> bool {
     attribute == ACCESS_ACL || attribute == DEFAULT_ACL
 }
 
-/// Returns the mode that stat(2) shows.
+/// Returns the mode that stat(2) shows. An access ACL overrides the stored permission bits.
 #[must_use]
 pub fn posix_mode(attributes: &FileAttributes, extended: &ExtendedAttributes) -> Option<FileMode> {
     match Acl::stored(extended, ACCESS_ACL) {
@@ -93,6 +93,7 @@ impl Acl {
 
         let mut acl = Acl::default();
         let mut tags = Vec::new();
+        // An entry has a 2-byte tag, 2 bytes of permissions and a 4-byte id, all little-endian.
         for &[tag, tag_high, permissions, permissions_high, ref id @ ..] in entries {
             let tag = u16::from_le_bytes([tag, tag_high]);
             let id = u32::from_le_bytes(*id);
@@ -116,6 +117,7 @@ impl Acl {
         // Comparing the tags with the canonical sequence detects missing, repeated and misordered
         // tags.
         let is_canonical = acl.entries().map(|entry| entry.tag).eq(tags);
+        // An ACL with named users or groups must have a mask.
         let lacks_mask = acl.mask.is_none() && acl.named().next().is_some();
         (is_canonical && !lacks_mask).then_some(acl)
     }
@@ -158,7 +160,7 @@ impl Acl {
         self.users.iter().chain(&self.groups).map(|(_, permissions)| *permissions)
     }
 
-    /// Returns the nine bits of the mode that stat(2) shows.
+    /// Returns the nine mode bits that stat(2) shows. The mask, if any, gives the group bits.
     #[must_use]
     pub fn permissions(&self) -> u16 {
         self.owner << 6 | self.mask.unwrap_or(self.group) << 3 | self.other
@@ -169,8 +171,9 @@ impl Acl {
     pub fn safe_permissions(&self) -> u16 {
         let mask = self.mask.unwrap_or(RWX);
 
-        // A named user may be in the owning group or not, so its permissions limit both the group
-        // bits and the other bits.
+        // A mode cannot name users or groups. A named user falls under its group bits or its other
+        // bits, so intersect both with that user's permissions. A named group limits only the other
+        // bits.
         let group = self
             .users
             .iter()
@@ -182,6 +185,7 @@ impl Acl {
     /// Returns the list after chmod(2).
     #[must_use]
     pub fn with_mode(mut self, mode: FileMode) -> Acl {
+        // Extracts one rwx triple from the mode.
         let bits = |shift: u32| (u32::from(mode) >> shift & 7) as u16;
         self.owner = bits(6);
         self.other = bits(0);
@@ -251,6 +255,7 @@ mod tests {
 
     /// Generates ACLs with a mask, up to two named users and up to two named groups.
     fn lists() -> impl Strategy<Value = Acl> {
+        // Named entries have ids from 1 to 3. The range `0..8` covers all combinations of rwx.
         let named =
             || proptest::collection::btree_map(1..4_u32, 0..8_u16, 0..3).prop_map(Vec::from_iter);
         (0..8_u16, named(), 0..8_u16, named(), 0..8_u16, 0..8_u16).prop_map(
@@ -265,9 +270,10 @@ mod tests {
         )
     }
 
-    /// The access check of acl(5), for a user who is not the owner.
+    /// Returns true if the ACL grants all rwx bits in `access` to a user who is not the owner.
     ///
-    /// The owning group has the id zero.
+    /// As in acl(5), the user's own entry decides first, then the entries of the user's `groups`,
+    /// and finally the entry for others. The owning group has the id zero.
     fn allows(acl: &Acl, user: u32, groups: &[u32], access: u16) -> bool {
         let mask = acl.mask.unwrap_or(7);
         if let Some((_, permissions)) = acl.users.iter().find(|(id, _)| *id == user) {

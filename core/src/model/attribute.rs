@@ -243,6 +243,7 @@ mod tests {
     #[test]
     fn a_write_clears_set_id_bits_of_the_present_mode_unless_a_chmod_follows() {
         let write = AttributeChange { clears_set_id: true, ..AttributeChange::default() };
+        // Applies `change` to a file with this mode, and returns the resulting mode.
         let after = |change: AttributeChange, mode: u32| {
             change
                 .apply(FileAttributes { mode: Some(mode.into()), ..FileTime(0).into() })
@@ -250,11 +251,14 @@ mod tests {
                 .map(u32::from)
         };
 
+        // A write clears set-user-ID (0o4000). It clears set-group-ID (0o2000) only if the group
+        // may execute the file, and never the sticky bit (0o1000).
         assert_eq!(
             [0o6755, 0o6745, 0o1777, 0o600].map(|mode| after(write, mode)),
             [0o755, 0o2745, 0o1777, 0o600].map(Some)
         );
 
+        // If a write and a chmod are combined, the later one decides about set-user-ID.
         let chmod = AttributeChange { mode: Some(0o4711.into()), ..AttributeChange::default() };
         assert_eq!(
             [write.then(chmod), chmod.then(write)].map(|change| after(change, 0)),

@@ -29,6 +29,7 @@ pub struct InvalidBucketName;
 impl TryFrom<String> for BucketName {
     type Error = InvalidBucketName;
 
+    /// Accepts a lower-case DNS name of valid length that does not look like an IPv4 address.
     fn try_from(text: String) -> Result<BucketName, InvalidBucketName> {
         let is_allowed =
             |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';

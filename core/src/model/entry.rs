@@ -110,6 +110,8 @@ impl DirectoryInfo {
 
 impl ListEntry {
     /// Returns the entry's inode id and snapshot number, if the entry is in a snapshot.
+    ///
+    /// Snapshots share their numbering with commits, so the pair is returned as a `Revision`.
     #[must_use]
     pub fn in_snapshot(&self) -> Option<Revision> {
         match self {

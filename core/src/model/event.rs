@@ -407,7 +407,7 @@ pub enum StartKind {
 }
 
 impl Decision {
-    /// Returns the path that the event mentions, so that it can be hidden from unauthorized users.
+    /// Returns the event's file or directory (`place`), so that its path can be hidden from users.
     pub fn place_mut(&mut self) -> Option<&mut EventPlace> {
         match self {
             Decision::GrantChanged { change: ChangedGrant { place, .. }, .. }
@@ -426,8 +426,9 @@ impl Decision {
 
     /// Merges `next` into this decision if it repeats the same action on more files.
     ///
-    /// Returns true if it was merged. Without merging, a bulk change would push all other events
-    /// out of the log.
+    /// Returns true if it was merged. The merged event names only the first file, and counts the
+    /// rest in `others` or `files`. Without merging, a bulk change would push all other events out
+    /// of the log.
     pub fn absorb(&mut self, next: &Decision) -> bool {
         match (self, next) {
             (

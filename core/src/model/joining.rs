@@ -119,7 +119,7 @@ pub struct KeyHolder {
 }
 
 impl KeyHolder {
-    /// Returns the name of the holder, if it is a node or gateway.
+    /// Returns the name of the node or gateway that holds the key; `None` for a user or host.
     #[must_use]
     pub fn node(&self) -> Option<NodeName> {
         // Only the roles of nodes and gateways form a valid node name, so parsing fails for others.

@@ -390,16 +390,18 @@ impl NewTarget {
 }
 
 impl TargetRole {
-    /// Checks that the tree equals a snapshot of the source, and returns that checkpoint.
+    /// Returns the mirror's checkpoint: the last source snapshot that it copied completely.
     ///
     /// # Errors
-    /// A round is open, or none is complete.
+    /// Fails if there is no checkpoint yet, or if a round of copying is changing the tree now.
     pub fn check_complete(&self) -> Result<MirrorCheckpoint, MirrorRefusal> {
         let checkpoint = self.checkpoint.ok_or(MirrorRefusal::NoCheckpoint)?;
         if self.round.is_none() { Ok(checkpoint) } else { Err(MirrorRefusal::RoundOpen) }
     }
 
     /// Returns the last copied snapshot, if the next round can copy incrementally from it.
+    ///
+    /// A resync clears `is_common`, so that the next round compares both trees in full.
     #[must_use]
     pub fn base(&self) -> Option<MirrorCheckpoint> {
         self.checkpoint.filter(|checkpoint| checkpoint.is_common)
@@ -415,7 +417,8 @@ impl TargetRole {
 
     /// Decides whether the mirror resumes an interrupted round, rolls it back, or starts anew.
     ///
-    /// `source_has` returns true if the source still has the given snapshot.
+    /// A round copies one source snapshot, its `goal`. `source_has` returns true if the source
+    /// still has the given snapshot.
     #[must_use]
     pub fn next_start(&self, source_has: impl Fn(SnapshotId) -> bool) -> RoundStart {
         match &self.round {
@@ -433,15 +436,16 @@ impl TargetRole {
     #[must_use]
     pub fn is_restoring(&self) -> bool {
         let (Some(round), Some(checkpoint)) = (&self.round, &self.checkpoint) else { return false };
+        // A rollback is a round whose `goal`, the snapshot to copy, is that of the last checkpoint.
         round.goal.id == checkpoint.goal.id
     }
 }
 
 impl MirrorGoal {
-    /// Returns the name of the directory in the root that holds a round's temporary entries.
+    /// Returns the name of the directory for temporary files while a mirror copies this snapshot.
     ///
-    /// It cannot clash with a name in the snapshot, because the id is unknown until the snapshot is
-    /// taken.
+    /// No file in the snapshot can have this name, because it contains the id that the snapshot got
+    /// when it was taken.
     #[must_use]
     pub fn work_directory(&self) -> String {
         format!(".mirror-{}", self.id)

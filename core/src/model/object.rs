@@ -51,11 +51,14 @@ pub fn depends_on_bytes(attribute: &str) -> bool {
     ];
     const PREFIXES: [&str; 7] = ["blake", "crc", "md5", "sha1", "sha2", "sha3", "sha5"];
 
-    let is_known = |word: &str| {
+    let is_content_word = |word: &str| {
         WORDS.contains(&word) || PREFIXES.iter().any(|prefix| word.starts_with(prefix))
     };
     match attribute.strip_prefix(METADATA_ATTRIBUTE) {
-        Some(name) => name.starts_with("x-amz-") || name.split(['-', '_', '.']).any(is_known),
+        Some(name) => {
+            name.starts_with("x-amz-") || name.split(['-', '_', '.']).any(is_content_word)
+        }
+        // Of the HTTP headers, only the encoding depends on the contents.
         None => attribute.strip_prefix(HEADER_ATTRIBUTE) == Some("content-encoding"),
     }
 }
@@ -524,9 +527,9 @@ mod tests {
 
     #[test]
     fn ids_come_back_from_their_text() {
-        let of_parts = Etag { parts: Some(10_000), ..Etag::EMPTY };
+        let multipart_etag = Etag { parts: Some(10_000), ..Etag::EMPTY };
         assert_eq!(Etag::EMPTY.to_string(), "d41d8cd98f00b204e9800998ecf8427e");
-        assert_eq!(of_parts.to_string().parse(), Ok(of_parts));
+        assert_eq!(multipart_etag.to_string().parse(), Ok(multipart_etag));
 
         for version in [ObjectVersion::Null, ObjectVersion::Id(CommitNumber(u64::MAX))] {
             assert_eq!(version.to_string().parse(), Ok(version));

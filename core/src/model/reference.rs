@@ -104,8 +104,9 @@ impl ReferenceKind {
 
     /// Returns true if [`SetReferenceCopies`] can change the replication factor of this kind.
     ///
-    /// The exceptions: overwritten (`Displaced`) bytes use their file's factor, a deleted but open
-    /// (`Held`) file has no directory to inherit one from, and an upload's client chooses its own.
+    /// Three kinds are excluded. Overwritten bytes (`Displaced`) use their file's factor. A deleted
+    /// but open file (`Held`) has no directory to inherit a factor from. An upload uses the factor
+    /// that its client chose.
     #[must_use]
     pub fn follows_replication(self) -> bool {
         match self {
@@ -194,6 +195,7 @@ impl ReferenceId {
     pub fn inode(self) -> Option<InodeId> {
         match self {
             ReferenceId::Version(inode, _) | ReferenceId::Displaced(inode, _) => Some(inode),
+            // Clients see a file in a snapshot under a different id than the live file.
             ReferenceId::Snapshot(inode, _) => Some(inode.in_snapshots()),
             ReferenceId::Upload(_) => None,
         }
@@ -278,7 +280,7 @@ mod tests {
 
     #[test]
     fn the_list_has_every_kind() {
-        // Find all variants by decoding every one-byte enum tag.
+        // Find all variants by decoding the enum tags below 127, which are one-byte varints.
         let kinds: Vec<ReferenceKind> =
             (0..u8::MAX / 2).filter_map(|number| decode(&[number]).ok()).collect();
         assert_eq!(kinds, ReferenceKind::ALL);

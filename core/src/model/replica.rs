@@ -113,7 +113,9 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    /// Creates the receipt for a damaged replica that the node found on its own.
+    /// Creates a storage node's report of a damaged replica that it found on its own.
+    ///
+    /// The leader gave no order, so the report has no fencing token (`mark`) and no `copy` details.
     #[must_use]
     pub fn of_damage(chunk: ChunkId, epoch: Epoch) -> Receipt {
         Receipt {
@@ -126,6 +128,8 @@ impl Receipt {
     }
 
     /// Creates the receipt for a replica that was reported as damaged, but later read intact.
+    ///
+    /// `read_back` is the checksum of the bytes that were read.
     #[must_use]
     pub fn of_intact(chunk: ChunkId, epoch: Epoch, read_back: Digest) -> Receipt {
         Receipt { outcome: OrderOutcome::Done { read_back }, ..Receipt::of_damage(chunk, epoch) }

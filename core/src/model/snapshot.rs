@@ -253,7 +253,8 @@ impl SnapshotInfo {
         let is_plain = name.starts_with(|first: char| first.is_ascii_alphanumeric())
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-:".contains(&byte));
 
-        // Names in the formats that schedules and mirrors use are reserved.
+        // Names in the formats that schedules and mirrors use are reserved. A schedule uses
+        // timestamps, which are recognized by replacing every digit with zero.
         let is_scheduled = name.replace(|character: char| character.is_ascii_digit(), "0")
             == "0000-00-00_00.00.00";
         let is_mirrored =
@@ -267,6 +268,7 @@ impl SnapshotInfo {
     }
 }
 
+/// Converts milliseconds since 1970 to a UTC date. An out-of-range time becomes the Unix epoch.
 fn utc(time: WallTime) -> OffsetDateTime {
     OffsetDateTime::from_unix_timestamp((time.0 / 1000).cast_signed())
         .unwrap_or(OffsetDateTime::UNIX_EPOCH)

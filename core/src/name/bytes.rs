@@ -65,6 +65,7 @@ fn escape_at(text: &[u8]) -> Option<u8> {
 }
 
 impl fmt::Display for NameBytes {
+    /// Writes the name, with control characters and invalid UTF-8 escaped as `\xNN`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let escape = |text: &mut String, bytes: &[u8]| {
             bytes.iter().try_for_each(|byte| write!(text, "\\x{byte:02x}"))
@@ -157,6 +158,8 @@ mod tests {
 
     #[test]
     fn only_what_is_unsafe_or_ambiguous_is_escaped() {
+        // Each row has a name and its displayed form. A backslash is escaped only if `x` and two
+        // hexadecimal digits follow it.
         for (bytes, text) in [
             ("café/b…".as_bytes(), "café/b…"),
             (b"caf\xe9", r"caf\xe9"),

@@ -50,6 +50,7 @@ fn assert_about(actual: u64, expected: u64) {
 #[test]
 fn equal_nodes_are_chosen_equally_often() {
     let candidates: Vec<_> = (1..=6).map(|node| candidate(node, 100)).collect();
+    // Each of 10,000 placements takes three of the six nodes.
     let tally = tally(&candidates, 3, 10_000);
     assert_eq!(tally.len(), 6);
     for count in tally.values() {
@@ -80,6 +81,7 @@ fn a_node_without_a_recent_heartbeat_is_chosen_only_if_others_are_too_few() {
     let candidates = [unknown(1), candidate(2, 1), unknown(3), candidate(4, 1)];
 
     for seed in 0..100 {
+        // Three replicas need one of the silent nodes, which comes last. Two replicas need none.
         let nodes = choose(&candidates, 3, 2, &[], seed).unwrap();
         assert!(
             nodes[..2].contains(&NodeId(2)) && nodes[..2].contains(&NodeId(4)) && nodes.len() == 3
@@ -96,17 +98,22 @@ fn a_node_without_a_recent_heartbeat_is_chosen_only_if_others_are_too_few() {
 #[test]
 fn an_excluded_node_is_taken_only_for_the_quorum() {
     let candidates: Vec<_> = (1..=3).map(|node| candidate(node, 10)).collect();
+    let replication = 3;
+    let quorum_size = 2;
     for seed in 0..100 {
-        let nodes = choose(&candidates, 3, 2, &[NodeId(1)], seed).unwrap();
+        let nodes = choose(&candidates, replication, quorum_size, &[NodeId(1)], seed).unwrap();
         assert!(nodes.len() == 2 && !nodes.contains(&NodeId(1)), "two are enough: {nodes:?}");
 
-        let nodes = choose(&candidates, 3, 2, &[NodeId(1), NodeId(2)], seed).unwrap();
+        let nodes =
+            choose(&candidates, replication, quorum_size, &[NodeId(1), NodeId(2)], seed).unwrap();
         assert!(nodes.len() == 2 && nodes[0] == NodeId(3), "the others come first: {nodes:?}");
     }
 }
 
 #[test]
 fn too_few_candidates_are_refused() {
+    // `choose` takes the candidates, the replica count, the quorum size, the excluded nodes and a
+    // seed.
     assert_eq!(
         choose(&[candidate(1, 1)], 3, 2, &[], 0),
         Err(Refusal::TooFewNodes { needed: 2, available: 1 })
@@ -123,7 +130,8 @@ fn a_placement_spans_the_hosts_of_the_quorum_or_is_refused() {
     };
     let all_nodes = [1, 2, 3, 4].map(on_host);
 
-    // Returns the number of chosen nodes, and the number of their hosts.
+    // Places three replicas in a cluster of `hosts` hosts. Returns the number of chosen nodes, and
+    // the number of their hosts.
     let hosts = |candidates: &[PlacementCandidate], hosts: usize, excluded: &[u64], seed| {
         let goal =
             PlacementGoal { replication: 3, quorum: WriteQuorum::within(3, [1, 1, hosts]), hosts };
@@ -161,6 +169,7 @@ proptest! {
     ) {
         let mut candidates = Vec::new();
         for (node, (zone, rack, host, fresh)) in (0..).zip(places) {
+            // Number the racks and hosts uniquely: there are 3 zones, 6 racks and 12 hosts.
             let domains = Domains([zone, zone * 2 + rack, zone * 4 + rack * 2 + host]);
             candidates.push(PlacementCandidate { domains, fresh, ..candidate(node, 9) });
         }
@@ -240,6 +249,7 @@ fn small_chunks_share_a_primary_for_a_short_time_and_healthy_nodes_take_turns() 
     let slow = PlacementCandidate { slow: true, ..candidate(4, 100) };
     let silent = PlacementCandidate { fresh: false, ..candidate(5, 100) };
     let candidates = [candidate(1, 100), candidate(2, 100), candidate(3, 100), slow, silent];
+    // Returns the nodes in their order at the time `now`, with the primary first.
     let order = |nodes: [u64; 5], now| {
         let mut nodes = nodes.map(NodeId);
         share_primary(&mut nodes, &candidates, ClusterTime(now));

@@ -59,7 +59,11 @@ pub struct GroupNeeds {
 }
 
 impl GroupNeeds {
-    /// Returns true if the group has missing replicas, or replicas to check.
+    /// Returns true if the group belongs in the repair backlog.
+    ///
+    /// That is the case if a chunk is under-replicated (`chunks_below`), needs a replica on another
+    /// node (`fewest_live`), has unverified replicas, or belongs to a deleted file and has no
+    /// replica left.
     #[must_use]
     pub fn is_needy(&self) -> bool {
         self.chunks_below > 0
@@ -87,7 +91,7 @@ impl GroupNeeds {
         }
     }
 
-    /// Records that a chunk with this many live replicas needs a new one.
+    /// Updates `fewest_live`, the lowest replica count among the chunks that need a new replica.
     fn lower_fewest_live(&mut self, live_replicas: u32) {
         self.fewest_live =
             Some(self.fewest_live.map_or(live_replicas, |fewest| fewest.min(live_replicas)));
@@ -134,6 +138,8 @@ pub fn assess(group: &GroupFacts, nodes: &KnownNodes) -> GroupNeeds {
         let redundancy = group.live_redundancy(chunk, nodes);
         let live_replicas = redundancy.copies;
         let missing_replicas = redundancy.missing();
+        // An unreadable chunk of a deleted file is not reported as degraded. Keep its group in the
+        // backlog anyway, because a node with a replica may return.
         if live_replicas == 0 && removed {
             needs.removed_without_copy = true;
             continue;
@@ -162,8 +168,9 @@ fn assess_replicas(
     nodes: &KnownNodes,
     needs: &mut GroupNeeds,
 ) {
-    // A chunk needs a new replica if all its replicas share a host, or if too few are on nodes that
-    // are neither dead nor draining.
+    // A chunk needs a new replica if it is confined to one host, or if too few replicas stay on
+    // nodes that are neither dead nor draining. `fewest_live` sets the urgency; a confined chunk is
+    // as urgent as one with `CONFINED_LIKE_LIVE` replicas.
     if chunk.is_confined(group.replication, nodes) {
         needs.chunks_confined += 1;
         needs.lower_fewest_live(CONFINED_LIKE_LIVE);
@@ -189,15 +196,18 @@ fn assess_stripes(group: &GroupFacts, nodes: &KnownNodes, needs: &mut GroupNeeds
     let Some(CodingFacts { coding, stripes, .. }) = group.coding() else { return };
 
     for stripe in stripes {
-        needs.unverified |= stripe.needs_checks(coding.stage, group.replication, nodes);
+        needs.unverified |= stripe.needs_verify_or_delete(coding.stage, group.replication, nodes);
         // New parity stays unverified until a second host has confirmed its checksums.
         needs.unverified |= coding.stage == CodingStage::Building && !coding.is_agreed();
+
+        // During a conversion, `assess_replicas` handles the data as replicated chunks.
         if coding.stage != CodingStage::Coded {
             continue;
         }
 
-        // A readable stripe needs repair unless its shards are spread widely enough over nodes that
-        // are neither dead nor draining. Zero equivalent replicas means unreadable.
+        // A stripe needs repair if it is readable, but its shards on live, non-draining nodes fall
+        // short of the minimum spread. `equivalent_replicas` is the number of disk failures that
+        // would lose data, or zero if the stripe is unreadable already.
         let limit = least_limit(nodes);
         let equivalent_replicas = stripe.min_equivalent_replicas(nodes);
         if equivalent_replicas > 0 && !limit.is_met(&stripe.holders(&staying(nodes))) {
@@ -333,6 +343,7 @@ impl RepairBacklog {
         // Some slots are reserved for unreadable groups, so that `status` can report them.
         let has_reserved_slot =
             newcomer.is_unreadable() && self.unreadable < REPAIR_BACKLOG_UNREADABLE_MIN;
+        // Groups that only need verification have a lower limit of their own.
         let exceeds_verify_limit = newcomer.rank() == Urgency::Unverified
             && self.unverified >= REPAIR_BACKLOG_VERIFIES_MAX;
         if exceeds_verify_limit && !has_reserved_slot {
@@ -458,6 +469,7 @@ impl RepairBacklog {
         let mut blobs: Vec<DegradedBlob> = Vec::new();
         for (id, entry) in self.groups.iter().filter(|(_, entry)| entry.needs.chunks_below > 0) {
             let GroupNeeds { removed, lacking, .. } = entry.needs;
+            // A group id is (blob number, group index).
             match blobs.last_mut() {
                 Some(blob) if blob.first_group.0 == id.0 => blob.lacking += lacking,
                 _ => blobs.push(DegradedBlob { first_group: *id, is_removed: removed, lacking }),
@@ -487,6 +499,9 @@ impl RepairBacklog {
     }
 
     /// Returns true if repair work is queueing up, so that rebalancing should wait.
+    ///
+    /// That is the case if groups that await verification fill half of their slots, or if any chunk
+    /// waits for busy nodes.
     #[must_use]
     pub fn is_busy(&self) -> bool {
         self.unverified >= REPAIR_BACKLOG_VERIFIES_MAX / 2

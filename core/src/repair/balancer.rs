@@ -204,7 +204,9 @@ impl Balancer {
         self.observed_at = now;
         self.pages_left = PAGES_MAX;
 
-        // End the wave once heartbeats reflect its moves, and then measure the disk usage again.
+        // `wave` is the current batch of moves, and `settled_at` is when heartbeats should reflect
+        // it. Postpone that time while copies run. Once it has passed, measure the disk usage
+        // (`fills`) again.
         if leases.copied_chunks().any(|chunk| self.wave.contains_key(&chunk)) {
             self.settled_at = now + SETTLE;
         }
@@ -230,7 +232,7 @@ impl Balancer {
         }
     }
 
-    /// Returns false if the nodes' domains and disk usage rule out any useful move.
+    /// Returns true if moving replicas might improve their spread or even out disk usage.
     fn may_need_moves(&self) -> bool {
         // Replicas can be misplaced only if there are several zones (or racks, or hosts), and some
         // nodes share one.
@@ -238,7 +240,8 @@ impl Balancer {
         let can_be_misplaced =
             Domains::count(&domains).iter().any(|count| (2..domains.len()).contains(count));
 
-        // Find the node that would be emptiest after receiving the smallest worthwhile amount.
+        // Disk usage is uneven if some node can give `min_bytes`, the smallest worthwhile amount,
+        // to the node that would be emptiest after receiving them.
         let fills = || self.fills.values().copied();
         let min_bytes = self.settings.rebalance_min_mib << 20;
         let emptiest = fills().min_by_key(|fill| {
@@ -250,7 +253,8 @@ impl Balancer {
                 .is_some_and(|emptiest| fills().any(|fill| fill.can_give(emptiest, min_bytes)))
     }
 
-    /// Returns the groups to read for [`Balancer::plan`], or `None` if no page is due.
+    /// Returns the next page of chunk groups to search for moves, or `None` if the search must
+    /// wait.
     #[must_use]
     pub fn next_page(&self) -> Option<GroupScan> {
         let search = self.search.as_ref()?;
@@ -261,7 +265,7 @@ impl Balancer {
         Some(GroupScan { range: ScanRange::All, after: search.after.clone(), number: 0 })
     }
 
-    /// Returns true if some node has bandwidth left, and the current batch of moves is not full.
+    /// Returns true if some node has bandwidth left, and `wave`, the batch of moves, is not full.
     fn may_move(&self) -> bool {
         self.budgets.values().any(|budget| *budget > 0) && self.wave.len() < WAVE_MOVES_MAX
     }
@@ -352,8 +356,9 @@ impl Balancer {
                 now + SEARCH_PAUSE.max(now.saturating_sub(search.began) * PAUSE_SHARE);
             self.moving_since = None;
         } else if self.wave.is_empty() {
-            // Replicas or nodes changed during the search, so repeat it now. If moves are still in
-            // progress, `observe` repeats it once they are done.
+            // The search is stale, because replicas or nodes changed meanwhile. No moves are in
+            // progress (`wave`), so repeat it now. Otherwise `observe` repeats it once they are
+            // done.
             self.search = Some(Search { began: now, ..Search::default() });
         }
     }
@@ -383,7 +388,8 @@ impl Balancer {
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
     ) -> Result<(NodeId, OrderTask), WaitReason> {
-        // Each shard must have exactly one replica, and none may be moving already.
+        // Move a shard only if every shard has exactly one replica, and none is in `wave`, the
+        // current batch of moves.
         for shard in &stripe.shards {
             self.check_may_move(shard, 1, view, leases)?;
         }
@@ -393,9 +399,10 @@ impl Balancer {
 
         let least = least_limit(view.nodes);
         let strictest = strictest_limit(view.nodes);
-        // All shards must fit within the minimum spread limit, and no fewer than before within the
-        // strictest one. Deletion applies the strictest limit, so it would otherwise remove the new
-        // replica, and the move would repeat forever.
+        // `shards_on` counts how many shards fit on the given nodes within a spread rule. After the
+        // move, all must fit within `least`, the minimum spread, and at least as many as before
+        // within `strictest`, the widest possible one. Otherwise the deletion of surplus replicas,
+        // which applies `strictest`, would undo the move.
         let is_safe = |before: &[Domains], after: &[Domains]| {
             least.shards_on(after.iter().copied()) == after.len()
                 && strictest.shards_on(after.iter().copied())
@@ -438,7 +445,7 @@ impl Balancer {
         // receives replicas.
         let workload = leases.busy(to);
         let is_below_limit =
-            has_capacity(2 * workload.takes, 2 * workload.taken_bytes, chunk.length);
+            has_capacity(2 * workload.takes, 2 * workload.incoming_bytes, chunk.length);
         if !is_below_limit || self.deleting.contains_key(&to) || !self.has_budget(to) {
             return Err(WaitReason::TargetsBusy);
         }
@@ -493,6 +500,7 @@ impl Balancer {
             .unzip();
 
         // Find the best target for each replica, and keep the moves that are useful and safe.
+        // `overlap` measures the failure domains shared with the other replicas; lower is better.
         let moves = holders.iter().enumerate().filter_map(|(index, from)| {
             let others = location::others(&domains, index);
             let holder_fill = *self.fills.get(from)?;
@@ -566,7 +574,8 @@ impl Balancer {
 
         for chunk in group.chunks.iter().filter(|chunk| group.has_surplus(chunk, view.nodes)) {
             let mut holders: Vec<_> = chunk.in_service(view.nodes).collect();
-            // If the surplus comes from a move, the current batch of moves is not finished yet.
+            // If the surplus comes from the current batch of moves (`wave`), postpone the batch's
+            // end (`settled_at`) until heartbeats reflect the deletion.
             let moved_from = self.wave.get(&chunk.chunk).copied();
             if moved_from.is_some() {
                 self.settled_at = view.now + SETTLE;
@@ -620,9 +629,10 @@ impl Balancer {
                     }
                 }
             }
+            // During a conversion, the stripe still needs all its replicas.
             CodingStage::Building | CodingStage::Leaving => {}
             CodingStage::Coded => {
-                // If a shard is being moved, the current batch of moves is not finished yet.
+                // If a shard is in the current batch of moves (`wave`), postpone the batch's end.
                 if stripe.shards.iter().any(|shard| self.wave.contains_key(&shard.chunk)) {
                     self.settled_at = view.now + SETTLE;
                 }
@@ -641,14 +651,15 @@ impl Balancer {
 
     /// Chooses the node that keeps each shard, or returns `None` if nothing may be deleted yet.
     fn holders_to_keep(&self, stripe: &StripeFacts, view: &ClusterView<'_>) -> Option<Vec<Holder>> {
-        // After a move, wait until all replicas are verified, so that the better one can stay.
+        // Extra replicas come from a recent conversion or from a move. After a move, wait until all
+        // replicas are verified, so that the better one can stay.
         let mut holders = stripe.verified_holders(view.nodes);
         if !is_newly_coded(stripe) && holders != stripe.holders(&in_service(view.nodes)) {
             return None;
         }
 
-        // Sort each shard's holders by preference. Avoid the domains of the shards that have only
-        // one holder.
+        // Sort each shard's holders, best first: reachable, then outside the domains of the shards
+        // that have only one holder, then not the source of a move, then emptiest.
         let fixed_domains: Vec<Domains> = holders
             .iter()
             .filter(|candidates| candidates.len() == 1)
@@ -734,6 +745,8 @@ impl Balancer {
     }
 
     /// Returns the progress of rebalancing.
+    ///
+    /// `wave` holds the moves in progress, and `ordered` has the totals of all moves so far.
     #[must_use]
     pub fn summary(&self) -> BalanceSummary {
         let state = if self.settings.rebalance_mib_per_s == 0 {

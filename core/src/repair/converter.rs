@@ -124,12 +124,15 @@ impl Converter {
             self.next_search = now;
         }
 
-        // Find the newest sample that the backup covers. Parity from before it is backed up.
+        // `samples` maps log indexes to times, and a parity's epoch is derived from its creation
+        // time. So the newest sample within the backup gives the epoch below which all parity is
+        // backed up.
         let has_backup = |sample: &&CodingProgress| Some(sample.applied) <= backed_up;
         let backup_epoch =
             self.samples.iter().rfind(has_backup).map(|sample| parity_epoch(sample.time));
         self.backed_up_before = self.backed_up_before.max(backup_epoch);
 
+        // Check whether the cluster has enough disks for a stripe, and enough with free space.
         if settings.is_coding() {
             let domains: Vec<_> =
                 nodes.values().filter(|node| node.mode.stays()).map(|node| node.domains).collect();
@@ -140,6 +143,7 @@ impl Converter {
 
         self.pages_left = PAGES_MAX;
         self.now = now;
+        // Stop reporting nodes whose last checksum mismatch is old.
         self.disputants.retain(|_, time| now < *time + DISPUTE_KEPT);
 
         // With erasure coding off, the remaining work is to convert coded groups back.
@@ -156,6 +160,9 @@ impl Converter {
     }
 
     /// Records the latest state of the metadata, and periodically keeps it as a sample.
+    ///
+    /// The samples later show how old a blob is. About `MARKS_PER_AGE` are taken per
+    /// `erasure_after_ms`, and the newest `MARKS_MAX` are kept.
     pub fn note(&mut self, state: CodingProgress) {
         let interval_ms = (self.settings.erasure_after_ms / MARKS_PER_AGE)
             .clamp(MARK_INTERVAL_MS_MIN, MARK_INTERVAL_MS_MAX);
@@ -167,7 +174,8 @@ impl Converter {
         self.latest = state;
     }
 
-    /// Returns true if more groups may be encoded now.
+    /// Returns true if erasure coding is on, no old client prevents it (`may_code`), and disks have
+    /// space.
     fn may_begin(&self) -> bool {
         self.settings.is_coding() && self.latest.may_code && self.has_space
     }
@@ -183,6 +191,8 @@ impl Converter {
     /// Returns true if new parity is waiting for a metadata backup, which should then run sooner.
     #[must_use]
     pub fn awaits_backup(&self) -> bool {
+        // `newest_parity` is the epoch of the newest parity under construction. Backups cover only
+        // the epochs below `backed_up_before`.
         self.latest.may_code
             && self.latest.totals.building_bytes > 0
             && self.newest_parity >= self.backed_up_before
@@ -214,6 +224,9 @@ impl Converter {
     }
 
     /// Records that `node` computed a shard of `group` that does not match the recorded checksum.
+    ///
+    /// The node joins the `disputants`, which are reported as a problem. The group waits in the
+    /// bounded set `disputed` until `review` looks up the node that first encoded it.
     pub fn handle_disagreement(&mut self, group: GroupId, node: NodeId) {
         self.disputants.insert(node, self.now);
         self.disputed.insert(group);
@@ -222,7 +235,7 @@ impl Converter {
         }
     }
 
-    /// Returns the groups to read for [`Converter::plan`], or `None` if no page is due.
+    /// Returns the next page of chunk groups to search for conversions, or `None` if none is due.
     #[must_use]
     pub fn next_page(&self) -> Option<GroupScan> {
         let search = self.search.as_ref()?;
@@ -334,12 +347,16 @@ impl Converter {
             |stripe: &StripeFacts| strictest_limit(nodes).is_met(&stripe.verified_holders(nodes));
         let is_replicated = |stripe: &StripeFacts| {
             stripe.has_copies(group.replication, nodes, |copy| copy.verified)
-                && !stripe.needs_checks(coding.stage, group.replication, nodes)
+                && !stripe.needs_verify_or_delete(coding.stage, group.replication, nodes)
         };
+
+        // The data may rely on parity once a metadata backup records the parity, no old client
+        // prevents coding, and two hosts have computed the same parity (`is_agreed`).
         let is_backed_up = Some(coding.epoch) < self.backed_up_before;
         let may_complete = is_backed_up && self.latest.may_code && coding.is_agreed();
 
         let step = match coding.stage {
+            // Abandon the conversion if coding was turned off or too few disks remain.
             CodingStage::Building if !self.settings.is_coding() || !self.has_disks => {
                 CodingStep::Leave
             }
@@ -373,7 +390,7 @@ impl Converter {
     }
 }
 
-/// Returns true if users can read the group's file, and no replica is missing or surplus.
+/// Returns true if users can read the group's file, and each chunk has exactly its replicas.
 fn is_healthy(group: &GroupFacts, view: &ClusterView<'_>) -> bool {
     group.purpose == FileStatus::Visible
         && group
@@ -392,6 +409,7 @@ fn charge_replication(
     view: &ClusterView<'_>,
     balancer: &mut Balancer,
 ) -> bool {
+    // Each data chunk has one replica now, and needs the other `replication - 1`.
     let bytes = shape.bytes() * u64::from(group.replication - 1);
     let replicas = group.chunks.iter().flat_map(|chunk| chunk.in_service(view.nodes));
     let mut holders = replicas.map(|(copy, _)| copy.node).peekable();
@@ -442,6 +460,7 @@ fn order_encoding(
     let bytes = shape.parity_bytes() + shape.bytes() / 4;
     let node = candidates.into_iter().find(|node| balancer.spend(*node, bytes))?;
 
+    // The order and its lease are identified by the group's first parity chunk.
     let chunk =
         ChunkId { blob: group.chunks.first()?.chunk.blob, index: group.group.parity().chunk(0) };
     leases.grant_encoding(chunk, node, view.nodes.get(&node)?.incarnation, view.now);

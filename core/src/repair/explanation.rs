@@ -70,6 +70,9 @@ pub struct ExplainedStripe {
 
 impl ChunkExplanation {
     /// Returns a value that is lower for chunks in a worse state.
+    ///
+    /// Chunks that wait for repair sort first, then those with fewer live replicas, then misplaced
+    /// ones.
     #[must_use]
     pub fn rank(&self) -> impl Ord + use<> {
         (self.waits.is_none(), self.live.min(self.replication.into()), !self.is_misplaced)
@@ -103,6 +106,7 @@ pub fn explain(
     }
     let waits = match dry_run.held_back.first() {
         Some(wait) => Some(wait.why),
+        // Replicas are missing and the planner held nothing back, so they are about to be made.
         None if group.worth(chunk, &staying(view.nodes)).missing() > 0 => {
             Some(WaitReason::UnderWay)
         }
@@ -205,7 +209,10 @@ fn node_verdict(
         _ if leases.of_chunk(chunk.chunk, chunk.epoch).any(|(target, _)| target == node) => {
             NodeVerdict::Receives
         }
+        // The recorded replica is neither valid nor reported bad, so its data directory was
+        // replaced.
         Some(_) => NodeVerdict::StoreLost,
+        // The node has no replica. Tell whether it could take one.
         None if facts.health != Health::Alive || !facts.mode.stays() || !facts.is_reachable => {
             NodeVerdict::Unusable
         }

@@ -44,7 +44,7 @@ pub struct OrderLeases {
     ///
     /// That happens if a node is silent or received an order twice, or if an earlier leader ordered
     /// the copy.
-    unknown_until: Duration,
+    unleased_copies_until: Duration,
 }
 
 /// A storage node's process at the time when an order was planned.
@@ -103,7 +103,7 @@ pub struct NodeWorkload {
     /// Number of replicas that the node is receiving.
     pub takes: usize,
     /// Total size of the replicas that the node is receiving, in bytes.
-    pub taken_bytes: u64,
+    pub incoming_bytes: u64,
     /// Number of replicas that the node is verifying.
     pub verifies: usize,
     /// Total size of the replicas that the node is verifying, in bytes.
@@ -122,16 +122,16 @@ impl OrderLeases {
         self.copies.keys().map(|(chunk, _)| *chunk)
     }
 
-    /// Records that an earlier leader may have issued copy orders.
+    /// Assumes for a while that copies ordered by an earlier leader are still running.
     pub fn expect_unknown_copies(&mut self, now: Duration) {
         // Wait for two lease periods, because a lease restarts when its order is sent again.
-        self.unknown_until = self.unknown_until.max(now + 2 * LEASE);
+        self.unleased_copies_until = self.unleased_copies_until.max(now + 2 * LEASE);
     }
 
     /// Returns true if repair copies may be running, with or without a lease.
     #[must_use]
     pub fn copies_may_run(&self, now: Duration) -> bool {
-        !self.copies.is_empty() || now < self.unknown_until
+        !self.copies.is_empty() || now < self.unleased_copies_until
     }
 
     /// Returns the number of verify orders in progress.
@@ -226,6 +226,7 @@ impl OrderLeases {
             until: now + LEASE,
             settled: false,
         };
+        // Replace any earlier lease for this chunk and target, and add to both nodes' workloads.
         self.end_copy(chunk, target);
 
         let sender = self.busy.entry(source.node).or_default();
@@ -234,7 +235,7 @@ impl OrderLeases {
 
         let receiver = self.busy.entry(target).or_default();
         receiver.takes += 1;
-        receiver.taken_bytes += bytes;
+        receiver.incoming_bytes += bytes;
 
         self.copies.insert((chunk, target), lease);
     }
@@ -311,7 +312,7 @@ impl OrderLeases {
 
     /// Renews the lease of an order that is being sent to `node`.
     ///
-    /// Returns false if the order must not be sent, because its lease has ended or its result has
+    /// Returns true if the order should be sent, and false if its lease has ended or its result has
     /// arrived.
     pub fn hand_out(&mut self, node: NodeId, task: &OrderTask, now: Duration) -> bool {
         if !self.wants(node, task) {
@@ -342,12 +343,12 @@ impl OrderLeases {
         for copy in copying {
             match self.copies.get_mut(copy).filter(|lease| lease.source.node == source) {
                 Some(lease) => lease.until = now + LEASE,
-                None => self.unknown_until = self.unknown_until.max(now + LEASE),
+                None => self.unleased_copies_until = self.unleased_copies_until.max(now + LEASE),
             }
         }
     }
 
-    /// Returns true if the order still counts as in progress and its result has not arrived yet.
+    /// Returns true if `node` holds a lease for the order, and no result has `settled` it yet.
     #[must_use]
     pub fn wants(&self, node: NodeId, task: &OrderTask) -> bool {
         match task {
@@ -382,6 +383,8 @@ impl OrderLeases {
             | OrderOutcome::Disagrees => {
                 self.avoided.insert((chunk, node), now + AVOID);
             }
+            // The copy did not arrive, so either node may be at fault. Avoid the target, and use
+            // the sender (`doubted`) only as a last resort.
             OrderOutcome::TargetFailed => {
                 self.avoided.extend(copy.map(|copy| ((chunk, copy.target), now + AVOID)));
                 self.doubted.insert((chunk, node), now + AVOID);
@@ -399,6 +402,8 @@ impl OrderLeases {
             return None;
         };
 
+        // Mark the copy's lease as finished. Ignore a duplicate receipt, or one from another
+        // sender.
         let lease = self
             .copies
             .get_mut(&(chunk, copy.target))
@@ -423,7 +428,7 @@ impl OrderLeases {
         self.avoided.retain(|_, until| now < *until);
         self.doubted.retain(|_, until| now < *until);
 
-        // If a copy timed out, prefer another sender for the retry.
+        // If a copy timed out, add its sender to `doubted`, so that the retry prefers another one.
         let timeouts = self.copies.iter().filter(|(_, lease)| !lease.settled && now >= lease.until);
         self.doubted
             .extend(timeouts.map(|((chunk, _), lease)| ((*chunk, lease.source.node), now + AVOID)));
@@ -445,6 +450,7 @@ impl OrderLeases {
         self.encodings.retain(|_, lease| {
             now < lease.until && is_running(lease.encoder.node, lease.encoder.incarnation)
         });
+        // A `settled` lease has its result, so it has not failed. `begin_round` ends it.
         self.end(
             |target, lease| !lease.settled && copy_has_failed(target, lease),
             |node, lease| !lease.settled && verify_has_failed(node, lease),
@@ -475,7 +481,7 @@ impl OrderLeases {
     fn end_copy(&mut self, chunk: ChunkId, target: NodeId) {
         let Some(lease) = self.copies.remove(&(chunk, target)) else { return };
         // The copy may still be running until the lease would have expired.
-        self.unknown_until = self.unknown_until.max(lease.until);
+        self.unleased_copies_until = self.unleased_copies_until.max(lease.until);
 
         self.reduce_workload(lease.source.node, |workload| {
             workload.sends -= 1;
@@ -483,10 +489,11 @@ impl OrderLeases {
         });
         self.reduce_workload(target, |workload| {
             workload.takes -= 1;
-            workload.taken_bytes -= lease.bytes;
+            workload.incoming_bytes -= lease.bytes;
         });
     }
 
+    /// Removes the lease of a verify order, and subtracts it from the node's workload.
     fn end_verify(&mut self, chunk: ChunkId, node: NodeId) {
         let Some(lease) = self.verifies.remove(&(chunk, node)) else { return };
         self.reduce_workload(node, |workload| {

@@ -41,7 +41,7 @@ struct QueuedOrder {
     /// When the order can be sent next.
     due: Duration,
     /// How often the order was sent.
-    hand_outs: u32,
+    times_sent: u32,
 }
 
 impl OrderOutbox {
@@ -54,7 +54,7 @@ impl OrderOutbox {
 
         // The new order replaces an earlier one for the same work.
         queue.orders.retain(|entry| entry.task.key() != task.key());
-        queue.orders.push(QueuedOrder { task, due: now, hand_outs: 0 });
+        queue.orders.push(QueuedOrder { task, due: now, times_sent: 0 });
     }
 
     /// Returns the number of orders that wait for a node.
@@ -80,6 +80,8 @@ impl OrderOutbox {
                 // Keep the order for a later heartbeat, unless it is obsolete.
                 return leases.wants(node, &entry.task);
             }
+            // Renew the order's lease. Drop the order if the lease has ended or the result has
+            // arrived.
             if !leases.hand_out(node, &entry.task, now) {
                 return false;
             }
@@ -87,8 +89,8 @@ impl OrderOutbox {
             // The reply may be lost, so keep the order and resend it a limited number of times.
             orders.push(Order { mark: queue.mark, task: entry.task.clone(), token: None });
             entry.due = now + RESEND_DELAY;
-            entry.hand_outs += 1;
-            entry.hand_outs < ORDER_HAND_OUTS_MAX
+            entry.times_sent += 1;
+            entry.times_sent < ORDER_HAND_OUTS_MAX
         });
 
         if queue.orders.is_empty() {

@@ -120,6 +120,7 @@ impl WaitReason {
     /// Returns the closest reason that a client at format level `level` can decode.
     #[must_use]
     pub fn limited_to(self, level: FormatLevel) -> WaitReason {
+        // The first format level has no variant for a rebooting host (`HostAway`).
         if self == WaitReason::HostAway && level == FormatLevel::FIRST {
             WaitReason::Maintenance
         } else {
@@ -293,6 +294,8 @@ fn find_needs<'g>(
             // data chunks.
             let Some(last_shard) = stripe.shards.last() else { continue };
             let live_replicas = group.live_redundancy(last_shard, view.nodes).copies;
+            // Repair the stripe if it is readable. List an unreadable one too, so that it is
+            // reported, unless its file was deleted.
             if live_replicas > 0 || !is_removed {
                 let priority = Priority { live_replicas, is_removed, chunk: last_shard.chunk };
                 needs.push((
@@ -373,12 +376,13 @@ fn chunk_need<'g>(
         u32::from(group.replication).saturating_sub(chunk.count(|copy| copy.stays(view.nodes)));
     let is_removed = group.purpose == FileStatus::Removed;
     // A chunk with all its replicas on one host needs one more, on another host.
-    let only_spreads = missing == 0 && chunk.is_confined(group.replication, view.nodes);
-    let missing = missing.max(only_spreads.into());
+    let only_needs_second_host = missing == 0 && chunk.is_confined(group.replication, view.nodes);
+    let missing = missing.max(only_needs_second_host.into());
     if missing == 0 || (is_removed && live == 0) {
         return None;
     }
 
+    // Count the ordered copies that the metadata does not record yet.
     let has_arrived = |node: NodeId| {
         chunk.copies.iter().any(|copy| copy.node == node && copy.is_live(view.nodes))
     };
@@ -403,7 +407,7 @@ fn chunk_need<'g>(
     // Find the first reason to wait, if there is one.
     let wait = if !view.listened {
         Some(WaitReason::Listening)
-    } else if only_spreads {
+    } else if only_needs_second_host {
         (in_progress > 0).then_some(WaitReason::UnderWay)
     } else if is_active_upload(group.purpose, view.time) && has_quorum && chunk.all_stay(view.nodes)
     {
@@ -428,15 +432,16 @@ fn chunk_need<'g>(
     Some(ChunkNeed {
         group,
         chunk,
-        live: if only_spreads { CONFINED_LIKE_LIVE } else { live },
+        live: if only_needs_second_host { CONFINED_LIKE_LIVE } else { live },
         needs_one: missing == 1,
+        // If there is nothing to order, report all missing replicas as waiting.
         missing: if replicas_to_order == 0 { missing } else { replicas_to_order },
         wait,
         temporary_replicas: TemporaryReplicaRule {
             replication: group.replication,
             hosts,
             waited,
-            only_spreads,
+            only_needs_second_host,
         },
     })
 }
@@ -453,10 +458,10 @@ fn is_active_upload(purpose: FileStatus, time: ClusterTime) -> bool {
     }
 }
 
-/// Returns true if the chunk has lost no replica, and its primary may still be sending the rest.
+/// Returns true if the chunk's primary, which received the upload, may still be replicating it.
 ///
-/// This is assumed for [`PENDING_COPY_LEASE_MS`] after `since`, when the replicas were first found
-/// missing.
+/// This is assumed if all recorded replicas are intact, for [`PENDING_COPY_LEASE_MS`] after
+/// `since`, when the others were first found missing.
 fn is_left_to_primary(chunk: &ChunkFacts, since: Duration, view: &ClusterView<'_>) -> bool {
     chunk.all_stay(view.nodes)
         && view.now.saturating_sub(since) < Duration::from_millis(PENDING_COPY_LEASE_MS)
@@ -481,7 +486,8 @@ fn next_copy(
     };
 
     let target = choose_target(chunk, temporary_replicas, view, leases)?;
-    let (replaces, reason) = if temporary_replicas.only_spreads {
+    // A replica that only adds a second host replaces none. The balancer deletes the surplus later.
+    let (replaces, reason) = if temporary_replicas.only_needs_second_host {
         (None, CopyReason::Misplaced)
     } else {
         replica_to_replace(chunk, view, leases)
@@ -515,6 +521,8 @@ pub(super) fn order_copy(
     let sender = view.nodes.get(&source).ok_or(WaitReason::NoSource)?;
     let receiver = view.nodes.get(&target).ok_or(WaitReason::NoTarget)?;
 
+    // Record the target's `incarnation` and its counter of deletion permits (`drops`). The new
+    // replica counts only if both are unchanged when the result arrives.
     let copy = CopyOrder {
         target,
         incarnation: receiver.incarnation,
@@ -535,8 +543,8 @@ pub(super) fn order_copy(
 
 /// Chooses the node that sends a replica, among the live holders that are below their limit.
 ///
-/// Prefers a verified replica, then the least busy node. A node whose last copy did not arrive is
-/// used only if there is no other.
+/// Prefers a verified replica, then the least busy node. A *doubted* node, whose last copy did not
+/// arrive, is used only if there is no other.
 pub(super) fn choose_source(
     chunk: &ChunkFacts,
     view: &ClusterView<'_>,
@@ -615,7 +623,8 @@ fn choose_target(
     let is_urgent = chunk.live(view.nodes) < 2;
     let temporary_replicas_wait = temporary_replicas.wait(chunk, &used_domains, view.nodes);
 
-    // Find the best rank, and collect the nodes of that rank that are below their limit.
+    // `best_rank` is the lowest rank so far, and `candidates` has the nodes of that rank that are
+    // not busy. `wait_reason` is the error to return if no node qualifies at all.
     let mut best_rank = None;
     let mut wait_reason = WaitReason::NoTarget;
     let mut candidates = Vec::with_capacity(view.nodes.len());
@@ -631,13 +640,13 @@ fn choose_target(
                 wait_reason = reason;
                 continue;
             }
-            if !has_plenty_of_space(facts, workload.taken_bytes + u64::from(chunk.length)) {
+            if !has_plenty_of_space(facts, workload.incoming_bytes + u64::from(chunk.length)) {
                 wait_reason = WaitReason::HostsTooFull;
                 continue;
             }
         }
 
-        let is_busy = !has_capacity(workload.takes, workload.taken_bytes, chunk.length);
+        let is_busy = !has_capacity(workload.takes, workload.incoming_bytes, chunk.length);
         let overlap = facts.domains.overlap(&used_domains);
         let rank = (!facts.is_reachable, is_temporary_replica, is_urgent && is_busy, overlap);
         if best_rank.is_none_or(|best| rank < best) {
@@ -657,7 +666,7 @@ fn choose_target(
 
 /// Returns true if a node accepts replicas, and has free space for another `length` bytes.
 pub(super) fn can_store(node: &NodeFacts, workload: NodeWorkload, length: u32) -> bool {
-    let available_bytes = node.available_bytes.saturating_sub(workload.taken_bytes);
+    let available_bytes = node.available_bytes.saturating_sub(workload.incoming_bytes);
     node.health == Health::Alive
         && node.takes_chunks
         && node.mode.stays()
@@ -665,6 +674,9 @@ pub(super) fn can_store(node: &NodeFacts, workload: NodeWorkload, length: u32) -
 }
 
 /// Describes a node for placement, taking the replicas that it is receiving into account.
+///
+/// Repair checks the node's health itself, so the candidate always counts as `fresh` and not
+/// `slow`.
 pub(super) fn placement_candidate(
     node: NodeId,
     facts: &NodeFacts,
@@ -672,7 +684,7 @@ pub(super) fn placement_candidate(
 ) -> PlacementCandidate {
     PlacementCandidate {
         node,
-        available_bytes: facts.available_bytes.saturating_sub(workload.taken_bytes),
+        available_bytes: facts.available_bytes.saturating_sub(workload.incoming_bytes),
         writes: facts.writes.saturating_add(u32::try_from(workload.takes).unwrap_or(u32::MAX)),
         fresh: true,
         slow: false,
@@ -710,6 +722,8 @@ pub(super) fn replica_to_replace(
     match candidates.min_by_key(|copy| {
         (is_expected_back(copy), copy.is_live(view.nodes), !copy.counts, copy.node)
     }) {
+        // Every candidate is draining or lost. A live one is therefore draining, a valid one
+        // (`counts`) is on a dead node, and any other is gone from its node's disk.
         Some(copy) if copy.is_live(view.nodes) => (Some(copy.node), CopyReason::Drain),
         Some(copy) if copy.counts => (Some(copy.node), CopyReason::NodeDead),
         Some(copy) => (Some(copy.node), CopyReason::StoreLost),
@@ -726,12 +740,15 @@ pub(super) fn verify(
 ) {
     for copy in &chunk.copies {
         let node = copy.node;
+        // Check valid replicas that are unverified, and give a replica reported as bad one more
+        // check.
         let is_unchecked = (copy.counts && !copy.verified) || copy.bad == Some(BadCopy::Unchecked);
         if !is_unchecked || !can_read(node, chunk, view, leases) {
             continue;
         }
         let Some(facts) = view.nodes.get(&node) else { continue };
 
+        // A node may always run a few verifications, whatever their size.
         let workload = leases.busy(node);
         let is_below_limit = workload.verifies < REPAIR_VERIFIES_PER_NODE_MIN
             || has_capacity(workload.verifies, workload.verified_bytes, chunk.length);

@@ -72,9 +72,9 @@ pub struct ScanSchedule {
     /// True if the current search has found a chunk with all its replicas on one host.
     found_confined: bool,
     /// True if the previous scan of all groups found a file with a replication factor of one.
-    found_single_in_last_audit: bool,
+    unreplicated_in_last_audit: bool,
     /// True if the running scan of all groups has found a file with a replication factor of one.
-    found_single_in_this_audit: bool,
+    unreplicated_in_this_audit: bool,
 }
 
 /// The progress of one scan. A scan starts over when it reaches its end.
@@ -102,6 +102,8 @@ impl ScanRange {
 }
 
 impl Default for ScanSchedule {
+    /// Starts the permanent scans: for missing replicas, pending checks, replaced disks and the
+    /// audit.
     fn default() -> ScanSchedule {
         let needs = [RecordedNeed::Copies, RecordedNeed::Checks].map(ScanRange::Needing);
         let ranges = needs.into_iter().chain([ScanRange::OnReplacedStores, ScanRange::All]);
@@ -113,8 +115,8 @@ impl Default for ScanSchedule {
             pages: 0,
             layout: HostLayout::default(),
             found_confined: false,
-            found_single_in_last_audit: false,
-            found_single_in_this_audit: false,
+            unreplicated_in_last_audit: false,
+            unreplicated_in_this_audit: false,
         }
     }
 }
@@ -128,6 +130,7 @@ impl ScanSchedule {
         let is_dead_or_draining = |node: &NodeId| {
             nodes.get(node).is_some_and(|node| node.health == Health::Dead || !node.mode.stays())
         };
+        // Keep exactly one scan for each dead or draining node.
         self.scans.retain(
             |range, _| !matches!(range, ScanRange::OnNode(node) if !is_dead_or_draining(node)),
         );
@@ -163,7 +166,7 @@ impl ScanSchedule {
     ///
     /// Call this for each group of a page before [`ScanSchedule::read`].
     pub fn note(&mut self, group: &GroupFacts, needs: &GroupNeeds) {
-        self.found_single_in_this_audit |= group.replication == 1 && group.is_stored();
+        self.unreplicated_in_this_audit |= group.replication == 1 && group.is_stored();
 
         if needs.chunks_confined > 0 {
             // Keep the search running: the backlog may drop the group, and no index would find it
@@ -175,8 +178,9 @@ impl ScanSchedule {
 
     /// Makes the search for chunks with all replicas on one host (confined chunks) due now.
     ///
-    /// After the search's first pass, does nothing while the backlog is full or still has such
-    /// chunks. Returns true if the caller should read the next page without a pause.
+    /// The search is hurried during its first pass (before it has `ended` once), and later whenever
+    /// the backlog has space and no confined chunks left. Returns true in these cases, so that the
+    /// caller reads the next page without a pause.
     pub fn hurry_confined(&mut self, backlog: &RepairBacklog) -> bool {
         let is_idle = backlog.confined() == 0 && !backlog.is_full();
         let Some(search) = self.scans.get_mut(&ScanRange::Confined) else { return false };
@@ -191,13 +195,16 @@ impl ScanSchedule {
     /// Summarises how well chunks are spread over hosts.
     ///
     /// `layout` is the current layout, which may be newer than the last observed one.
+    ///
+    /// A chunk is *confined* if all its replicas are on one host. The count `is_checked` once the
+    /// search for such chunks has finished, and no change of layout calls for another.
     #[must_use]
     pub fn spread(&self, layout: &HostLayout, backlog: &RepairBacklog) -> SpreadSummary {
         SpreadSummary {
             confined: backlog.confined(),
             is_checked: !self.scans.contains_key(&ScanRange::Confined)
                 && !layout.may_have_confined(&self.layout),
-            has_single_copies: self.found_single_in_last_audit || self.found_single_in_this_audit,
+            has_single_copies: self.unreplicated_in_last_audit || self.unreplicated_in_this_audit,
         }
     }
 
@@ -206,6 +213,7 @@ impl ScanSchedule {
     /// The caller then reads the next page without a pause.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
+        // `swept` returns a time only after every such scan has completed a pass.
         self.swept().is_none()
     }
 
@@ -238,6 +246,7 @@ impl ScanSchedule {
         let Some(progress) = self.scans.get_mut(&page.range).filter(is_next) else { return };
 
         self.pages += 1;
+        // The audit of all groups pauses after every page. Other scans pause only between passes.
         let pause_ms = match (page.range, &next) {
             (ScanRange::All, _) => AUDIT_PAUSE_MS,
             (_, None) => SWEEP_PAUSE_MS,
@@ -254,7 +263,7 @@ impl ScanSchedule {
         // none.
         progress.ended = Some(now);
         if page.range == ScanRange::All {
-            self.found_single_in_last_audit = std::mem::take(&mut self.found_single_in_this_audit);
+            self.unreplicated_in_last_audit = std::mem::take(&mut self.unreplicated_in_this_audit);
         } else if page.range == ScanRange::Confined && !std::mem::take(&mut self.found_confined) {
             self.scans.remove(&ScanRange::Confined);
         }

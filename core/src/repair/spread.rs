@@ -68,7 +68,9 @@ impl HostLayout {
         HostLayout { nodes: nodes.collect(), write_domains_max }
     }
 
-    /// Returns true if there are several hosts, and one of them has several nodes.
+    /// Returns true if a chunk could needlessly have all its replicas on one host.
+    ///
+    /// That requires several hosts, one of which has several nodes.
     fn can_confine(&self) -> bool {
         let all_hosts: BTreeSet<_> = self.nodes.values().map(|node| node.host).collect();
         let staying_hosts: BTreeSet<_> =
@@ -83,6 +85,9 @@ impl HostLayout {
             before.nodes.get(node).is_some_and(|old| old.host != new.host)
         };
 
+        // Such chunks need several hosts, one with several nodes (`can_confine`). They can appear
+        // when that first becomes true, when the write quorum's setting changes, or when a node
+        // changes hosts.
         self.can_confine()
             && (!before.can_confine()
                 || self.write_domains_max != before.write_domains_max

@@ -123,7 +123,7 @@ impl ChunkFacts {
 }
 
 impl StripeFacts {
-    /// Returns the holders of each shard.
+    /// Returns for each shard the nodes that have a valid replica and pass the `usable` filter.
     pub(super) fn holders(&self, usable: Usable<'_>) -> Vec<Vec<Holder>> {
         self.shards.iter().map(|shard| shard.holders(|_| true, usable)).collect()
     }
@@ -139,6 +139,8 @@ impl StripeFacts {
     /// Returns the lowest number of disks whose loss makes one of the data chunks unreadable.
     pub(super) fn min_equivalent_replicas(&self, nodes: &KnownNodes) -> u32 {
         let holders = self.holders(&live(nodes));
+        // `margin.disks` is the number of disk failures that the chunk survives. A chunk without a
+        // margin is unreadable already.
         let failures_to_lose = |index| margin(&holders, index).map_or(0, |margin| margin.disks + 1);
         (0..self.data().count()).map(failures_to_lose).min().unwrap_or(0)
     }
@@ -150,7 +152,8 @@ impl StripeFacts {
 
     /// Returns true if every data chunk has enough replicas to do without parity.
     ///
-    /// Only replicas that are in service and pass `filter` count. See [`can_replace_stripe`].
+    /// Only replicas that are in service and pass `filter` count. Their spread over failure domains
+    /// is compared with that of `all_holders`, the nodes of the whole stripe.
     pub(super) fn has_copies(
         &self,
         replication: u8,
@@ -167,16 +170,14 @@ impl StripeFacts {
         })
     }
 
-    /// Returns true if each shard has a disk of its own, and some shards have extra replicas.
-    ///
-    /// Extra replicas may be deleted only if the rest still meet the [`strictest_limit`].
+    /// Returns true if a shard has a second replica, and the stripe already has its minimum spread.
     pub(super) fn has_extra_replicas(&self, nodes: &KnownNodes) -> bool {
         self.shards.iter().any(|shard| shard.in_service(nodes).nth(1).is_some())
             && least_limit(nodes).is_met(&self.holders(&in_service(nodes)))
     }
 
     /// Returns true if replicas must be verified or deleted before the stripe's stage is complete.
-    pub(super) fn needs_checks(
+    pub(super) fn needs_verify_or_delete(
         &self,
         stage: CodingStage,
         replication: u8,
@@ -185,12 +186,13 @@ impl StripeFacts {
         let has_copy = |shard: &ChunkFacts| shard.in_service(nodes).next().is_some();
 
         match stage {
-            // Each shard needs a verified replica, spread widely enough.
+            // Parity is being built. Work remains while the verified replicas lack the required
+            // spread.
             CodingStage::Building => !strictest_limit(nodes).is_met(&self.verified_holders(nodes)),
-            // Extra replicas remain to be deleted.
+            // The stripe relies on parity. Work remains while a shard has extra replicas to delete.
             CodingStage::Coded => self.has_extra_replicas(nodes),
-            // The data is replicated again, but is not all verified, or parity remains to be
-            // deleted.
+            // The stripe is returning to replication. Once the data has all its replicas, work
+            // remains while some are unverified or a parity shard still exists.
             CodingStage::Leaving => {
                 self.has_copies(replication, nodes, |_| true)
                     && (!self.has_copies(replication, nodes, |copy| copy.verified)
@@ -219,6 +221,7 @@ impl GroupFacts {
     pub fn margin(&self, chunk: &ChunkFacts, usable: Usable<'_>) -> Option<Margin> {
         match self.coding().and_then(|facts| facts.stripe_of(chunk.chunk)) {
             Some((stripe, index)) => margin(&stripe.holders(usable), index),
+            // Treat a chunk without parity as a stripe with a single shard, at index 0.
             None => margin(&[chunk.holders(|_| true, usable)], 0),
         }
     }
@@ -244,6 +247,9 @@ impl GroupFacts {
                 .unwrap_or(without_parity);
         }
 
+        // A chunk relies on its replicas while parity is being built, and on its stripe once it is
+        // coded. While it returns to replication (`Leaving`), either is enough, provided that a
+        // stripe is as safe as the replicas would be.
         let is_spread = || facts.limit.is_met(&stripe.holders(usable));
         let is_replicated = without_parity.missing() == 0;
         let is_healthy = match facts.coding.stage {
@@ -319,6 +325,6 @@ pub(super) fn strictest_limit(nodes: &KnownNodes) -> SpreadLimit {
 /// Returns true if six hosts have free space, so that each shard needs a host of its own.
 #[must_use]
 pub fn needs_six_hosts(nodes: &KnownNodes) -> bool {
-    // The two limits differ only in that the strictest one may require a host per shard.
+    // The strictest spread limit differs from the least one only when it requires a host per shard.
     strictest_limit(nodes) != least_limit(nodes)
 }

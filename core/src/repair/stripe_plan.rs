@@ -59,8 +59,9 @@ impl StripeNeed<'_> {
     /// Adds an order or a reason to wait to `plan` for each shard that lacks a disk of its own.
     pub fn plan(&self, view: &ClusterView<'_>, leases: &mut OrderLeases, plan: &mut RepairPlan) {
         let is_building = self.coding.stage == CodingStage::Building;
-        // Aim for one host per shard (the strictest limit) only while the stripe is being built or
-        // has extra replicas. Otherwise the balancer spreads it, within its bandwidth budget.
+        // Aim for the strictest spread limit, ideally one host per shard, only while the stripe is
+        // being built or has extra replicas. Otherwise the balancer spreads it, within its
+        // bandwidth budget.
         let is_spreading = is_building || self.stripe.has_extra_replicas(view.nodes);
         let limit =
             if is_spreading { strictest_limit(view.nodes) } else { least_limit(view.nodes) };
@@ -83,7 +84,9 @@ impl StripeNeed<'_> {
             let is_confirmed = is_confirmed(shard, &self.coding);
 
             let order = match layout.assignments[index].map(|holder| holder.node) {
+                // The shard is in place on its assigned node.
                 Some(node) if is_live_on(node) && is_confirmed => continue,
+                // A new leader does not know yet which nodes are dead.
                 _ if !view.listened => Err(WaitReason::Listening),
                 Some(node) if is_under_way(node) => Err(WaitReason::UnderWay),
                 // This parity shard was found on a disk after a recovery, and no second host has
@@ -103,6 +106,7 @@ impl StripeNeed<'_> {
                     let is_bad = shard.copies.iter().any(|copy| copy.bad.is_some());
                     Err(if is_bad { WaitReason::LastCopyBad } else { WaitReason::NoCopyLeft })
                 }
+                // The shard is readable but has no disk of its own, so find one.
                 None => {
                     let is_move = is_spreading && !live_holders[index].is_empty();
                     self.place_shard(index, is_move, &mut layout, view, leases)
@@ -217,6 +221,7 @@ impl StripeNeed<'_> {
         };
         let is_temporary =
             !candidates.iter().any(|(node, facts, _)| meets_limit(*node, facts.domains));
+        // A temporary replica is only for a coded shard that would otherwise have no holder.
         let may_be_temporary =
             self.coding.stage == CodingStage::Coded && has_no_holder && !needs_own_host;
         if !is_temporary {
@@ -236,12 +241,13 @@ impl StripeNeed<'_> {
                 }
                 let length = u64::from(shard.length);
                 candidates.retain(|(_, facts, workload)| {
-                    has_plenty_of_space(facts, workload.taken_bytes + length)
+                    has_plenty_of_space(facts, workload.incoming_bytes + length)
                 });
             }
         }
 
-        // Choose among the best-ranked nodes that are not too busy.
+        // Prefer reachable nodes, then disks with the fewest shards of this stripe, then the fewest
+        // shared failure domains. Draw among the best nodes that are not too busy.
         let rank = |node: NodeId, facts: &NodeFacts| {
             let shards_on_disk = if is_temporary {
                 layout.holders.iter().flatten().filter(|holder| holder.node == node).count()
@@ -256,7 +262,7 @@ impl StripeNeed<'_> {
             .min()
             .ok_or(WaitReason::HostsTooFull)?;
         let can_receive = |workload: NodeWorkload| {
-            has_capacity(workload.takes, workload.taken_bytes, shard.length)
+            has_capacity(workload.takes, workload.incoming_bytes, shard.length)
         };
         let best_candidates: Vec<_> = candidates
             .into_iter()
@@ -298,6 +304,7 @@ impl StripeNeed<'_> {
                 view,
                 leases,
             ),
+            // Wait for a busy holder, because a copy is cheaper than a rebuild.
             Err(WaitReason::SourcesBusy) if may_copy => Err(WaitReason::SourcesBusy),
             _ => order_rebuild(self.stripe, &self.coding, shard, destination, view, leases),
         }
@@ -306,6 +313,7 @@ impl StripeNeed<'_> {
 
 /// Returns true for a data shard, and for parity that two hosts computed with the same result.
 fn is_confirmed(shard: &ChunkFacts, coding: &Coding) -> bool {
+    // `agreed` has one bit for each parity chunk of the group.
     !shard.is_parity() || coding.agreed.has(shard.chunk.index.slot())
 }
 
@@ -329,6 +337,8 @@ pub(super) fn order_rebuild(
     let rebuilder = choose_rebuilder(shard, coding, target, &sources, view, leases)?;
 
     let receiver = view.nodes.get(&target).ok_or(WaitReason::NoTarget)?;
+    // The new replica counts only if the target's `incarnation` and its counter of deletion permits
+    // (`drops`) are unchanged when the result arrives.
     let copy = CopyOrder {
         target,
         incarnation: receiver.incarnation,
@@ -438,7 +448,8 @@ pub(super) fn verify_stripes(
     let Some(facts) = group.coding() else { return };
 
     for stripe in &facts.stripes {
-        let needs_checks = stripe.needs_checks(facts.coding.stage, group.replication, view.nodes);
+        let needs_verify_or_delete =
+            stripe.needs_verify_or_delete(facts.coding.stage, group.replication, view.nodes);
 
         // Work out which holder will keep each shard, and prefer holders that are already verified.
         let mut holders = stripe.holders(&in_service(view.nodes));
@@ -451,6 +462,8 @@ pub(super) fn verify_stripes(
         for (shard, assignment) in stripe.shards.iter().zip(assignments) {
             let is_assigned =
                 |copy: &CopyFacts| assignment.is_some_and(|holder| holder.node == copy.node);
+            // Decide which replicas may be kept. A stripe that returns to replication (`Leaving`)
+            // keeps its data, and one that is being built keeps the assigned replica of each shard.
             let may_stay = |copy: &CopyFacts| match facts.coding.stage {
                 CodingStage::Leaving => !shard.is_parity(),
                 CodingStage::Building => all_assigned && is_assigned(copy),
@@ -460,7 +473,7 @@ pub(super) fn verify_stripes(
             let copies = shard
                 .copies
                 .iter()
-                .filter(|copy| copy.bad.is_some() || (needs_checks && may_stay(copy)));
+                .filter(|copy| copy.bad.is_some() || (needs_verify_or_delete && may_stay(copy)));
             verify(
                 &ChunkFacts { copies: copies.copied().collect(), ..*shard },
                 view,

@@ -24,7 +24,7 @@ pub(super) struct TemporaryReplicaRule {
     pub waited: Duration,
     /// True if the chunk has enough replicas, and only needs one on another host. A temporary
     /// replica would not help.
-    pub only_spreads: bool,
+    pub only_needs_second_host: bool,
 }
 
 impl TemporaryReplicaRule {
@@ -42,8 +42,9 @@ impl TemporaryReplicaRule {
         used_domains: &[Domains],
         nodes: &KnownNodes,
     ) -> Option<WaitReason> {
-        // A chunk that only needs another host gains nothing from this.
-        if self.only_spreads {
+        // The chunk has enough replicas and only lacks a second host, so another replica on the
+        // same host would not help.
+        if self.only_needs_second_host {
             return Some(WaitReason::NoTarget);
         }
 

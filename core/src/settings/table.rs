@@ -442,6 +442,7 @@ impl ClusterSettings {
 /// reader's defaults. A newer setting is listed only if it differs from its default, so that old
 /// and new builds write the same bytes until then. Its default is therefore part of the format.
 impl From<ClusterSettings> for Vec<(u16, u64)> {
+    /// Lists (key, value) for all settings of the first format level, and for changed newer ones.
     fn from(settings: ClusterSettings) -> Vec<(u16, u64)> {
         let is_listed = |setting: &&ClusterSetting| {
             setting.level == FormatLevel::FIRST || settings.get(setting.key) != setting.default()

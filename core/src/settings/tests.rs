@@ -95,6 +95,7 @@ fn several_changes_are_judged_together() {
     );
     assert_eq!(changed.replication, settings.replication);
 
+    // On its own, the longer heartbeat interval would exceed `suspect_after_ms`.
     assert!(matches!(settings.changed(&slower[..1]), Err(InvalidSettings::TooShort { .. })));
     let too_many = SettingChange { key: SettingKey::Replication, value: 256 + 3 };
     assert_eq!(
@@ -115,9 +116,9 @@ fn a_change_applies_the_longer_time_outs_until_nodes_know_it() {
     ]);
 
     // The old `suspect_after_ms` is the default of 10 s.
-    let lenient = new.as_ref().unwrap().lenient(&old);
-    assert_eq!((lenient.suspect_after_ms, lenient.dead_after_ms), (10_000, 60_000));
-    assert_eq!(lenient.heartbeat_interval_ms, 1_000);
+    let transitional = new.as_ref().unwrap().lenient(&old);
+    assert_eq!((transitional.suspect_after_ms, transitional.dead_after_ms), (10_000, 60_000));
+    assert_eq!(transitional.heartbeat_interval_ms, 1_000);
 }
 
 #[test]

@@ -66,6 +66,7 @@ impl Controller {
         let _guard = self.running.try_lock(&volume.directory)?;
         let client = self.secret.client()?;
 
+        // Each attempt builds the volume in a temporary "draft" directory, which it then renames.
         if client.tree().find(volume.directory.clone()).await?.is_none() {
             volume.delete_drafts(&client).await?;
             if let Err(status) = volume.build(&client, &self.secret.world).await {
@@ -80,7 +81,8 @@ impl Controller {
 
         // An earlier call may have created the volume, so check that it matches this request.
         let info = volume.find(&client).await?;
-        let bytes = client
+        // The volume's size is its quota, or 0 if it has none.
+        let quota_bytes = client
             .tree()
             .usage(FileTarget::Inode(info.inode))
             .await?
@@ -89,8 +91,8 @@ impl Controller {
             .bytes
             .map_or(0, signed);
         let range = request.capacity_range.unwrap_or_default();
-        let exceeds_limit = range.limit_bytes > 0 && bytes > range.limit_bytes;
-        if bytes < range.required_bytes || exceeds_limit {
+        let exceeds_limit = range.limit_bytes > 0 && quota_bytes > range.limit_bytes;
+        if quota_bytes < range.required_bytes || exceeds_limit {
             return Err(Code::ALREADY_EXISTS
                 .because(format_args!("{} exists with another size", volume.directory)));
         }
@@ -105,7 +107,11 @@ impl Controller {
         tracing::info!(volume = %id, "created a volume");
         let content_source = request.volume_content_source;
         Ok(CreatedVolume {
-            volume: Volume { capacity_bytes: bytes, volume_id: id.to_string(), content_source },
+            volume: Volume {
+                capacity_bytes: quota_bytes,
+                volume_id: id.to_string(),
+                content_source,
+            },
         })
     }
 }
@@ -174,6 +180,7 @@ impl NewVolume {
             ContentSource { snapshot: Some(source), .. } => {
                 (source.id.clone(), Some(SnapshotId::parse(&source.id)?))
             }
+            // A volume is cloned from a temporary snapshot, whose name is the same on each retry.
             ContentSource { volume: Some(source), .. } => {
                 let name = format!("{TEMPORARY_PREFIX}{}", digest(directory.as_bytes()));
                 (source.id.clone(), Some(SnapshotId { volume: VolumeId::parse(&source.id)?, name }))
@@ -196,6 +203,9 @@ impl NewVolume {
     async fn build(&self, client: &Client, world: &World) -> Result<(), Status> {
         let tree = client.tree();
         let attributes = FileAttributes::from(world.wall_clock.now());
+
+        // Put `draft` inside a randomly named `container`. A competing attempt renames the
+        // container before it deletes the draft.
         let container_name =
             [&self.draft_prefix()[..], world.entropy.number().to_string().as_bytes()].concat();
         let container = tree
@@ -218,6 +228,7 @@ impl NewVolume {
             }
         }
 
+        // Record the source, so that a retried call can recognise the volume as its own.
         let source_attribute = ExtendedChange {
             name: SOURCE_ATTRIBUTE.to_owned(),
             value: Some(self.source_id.clone().into()),
@@ -257,6 +268,7 @@ impl NewVolume {
         };
 
         source.volume.open(client).await?;
+        // A clone of a volume uses a temporary snapshot, which must be taken first.
         let info = if is_temporary(&source.name) {
             take_snapshot(client, source).await?
         } else {
@@ -275,7 +287,8 @@ impl NewVolume {
         // unchanged.
         let request =
             RollbackRequest { snapshot: source.name.clone(), part: None, to: Some(draft.clone()) };
-        let report = source.volume.snapshots(client).roll_back(&request, &|| ()).await?;
+        let ignore_progress = || ();
+        let report = source.volume.snapshots(client).roll_back(&request, &ignore_progress).await?;
         if let Some((_, error)) = report.failed.into_iter().next() {
             return Err(error.into());
         }
@@ -324,8 +337,8 @@ impl NewVolume {
                 draft.name
             } else {
                 match client.tree().move_name(draft.name, new_name.clone()).await {
-                    // Ignore a missing draft: a delayed request from a killed attempt may have
-                    // renamed it.
+                    // Fail on any error but `NotFound`, which means that a delayed request from a
+                    // killed attempt has already renamed the draft.
                     Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
                     _ => new_name,
                 }

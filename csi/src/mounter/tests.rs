@@ -54,6 +54,7 @@ async fn a_panic_of_a_task_restarts_only_its_actor() {
             assert_eq!(mounter.actors.restarts(), restarts + 1);
         }
 
+        // The restarted listener and mount-table watcher both work.
         grpc::call(socket, &Probe {}).await.unwrap();
         mounter.mount_table.subscribe().changed().await.unwrap();
     })

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// Number of divisions of the time axis.
 ///
-/// Each is a whole number of minutes, and gets longer as the history grows.
+/// Each division is a whole number of minutes, and gets longer as the history grows.
 const TIME_PARTS: u64 = 3;
 
 /// What the values of a chart measure.
@@ -33,6 +33,7 @@ impl Unit {
     pub fn show(self, value: u64) -> String {
         match (self, value) {
             (Unit::BytesPerSecond, _) => format!("{}/s", ByteCount(value)),
+            // Truncate to one decimal place below 10 ms, and from 1 s on.
             (Unit::Microseconds, 0..10_000) => format!("{} ms", (value / 100) as f64 / 10.0),
             (Unit::Microseconds, 10_000..1_000_000) => format!("{} ms", value / 1000),
             (Unit::Microseconds, _) => format!("{} s", (value / 100_000) as f64 / 10.0),
@@ -48,6 +49,7 @@ impl Unit {
             Unit::Microseconds => 1000,
         };
 
+        // Try each factor with each unit (KiB, MiB, … or ms, s, …), in ascending order.
         let powers = std::iter::successors(Some(base), |power: &u64| power.checked_mul(base));
         let mut candidates =
             powers.flat_map(|power| ROUND_FACTORS.map(|factor| power.saturating_mul(factor)));
@@ -122,6 +124,7 @@ fn paths(series: &Series, window: Duration, axis_end: u64) -> SeriesPaths {
     let to_coordinates = |&(age, value): &(Duration, Option<u64>)| {
         let x = 1000.0 * (1.0 - age.div_duration_f64(window));
         let y = 1000.0 * (1.0 - value? as f64 / axis_end as f64);
+        // A negative `x` means that the point is older than the window.
         if x >= 0.0 { Some((x, y)) } else { None }
     };
     let coordinates: Vec<Option<(f64, f64)>> = series.points.iter().map(to_coordinates).collect();
@@ -173,6 +176,8 @@ mod tests {
         };
         let window = Duration::from_secs(100);
         let axis_end = 4;
+        // Coordinates run from 0 to 1000, with y pointing down. The second `M` starts a new line
+        // after the gap.
         assert_eq!(paths(&series, window, axis_end).line, "M0.0 1000L250.0 0h0M1000.0 500h0");
     }
 }

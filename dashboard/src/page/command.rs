@@ -22,6 +22,7 @@ pub fn actions<'a>(actions: impl IntoIterator<Item = (&'a str, String)>) -> Mark
 ///
 /// The message must not contain file names, because a crafted name could then suggest a command.
 pub fn advice(message: &str) -> Markup {
+    // After splitting at backticks, the parts with even indexes are plain text.
     html! {
         @for (index, part) in capitalised(message).split('`').enumerate() {
             @if index % 2 == 0 { (part) }
@@ -50,7 +51,7 @@ pub fn option(key: &str, name: &[u8]) -> String {
 /// Quotes bytes for the shell: POSIX.1-2024, sections 2.2.2 and 2.2.4.
 pub fn quoted(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_./@:+,".contains(byte);
-    // Characters that fail this test are escaped: they may be invisible, or change the text's
+    // Only these characters appear unescaped. Others may be invisible, or change the text's
     // direction.
     let is_visible =
         |letter: char| letter == ' ' || letter.is_ascii_graphic() || letter.is_alphanumeric();
@@ -60,6 +61,7 @@ pub fn quoted(bytes: &[u8]) -> String {
         Ok(text) if text.chars().all(is_visible) && !text.contains(['\'', '\\']) => {
             format!("'{text}'")
         }
+        // Fall back to `$'…'` with octal escapes.
         _ => {
             let mut text = String::new();
             for byte in bytes {

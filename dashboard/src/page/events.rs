@@ -17,6 +17,8 @@ pub fn page(context: Context<'_>, before: Option<u64>) -> Markup {
     let mut older_events =
         newest_first.filter(|(number, _)| before.is_none_or(|before| *number < before));
     let page_events: Vec<_> = older_events.by_ref().take(ROWS_MAX).collect();
+    // The next page starts with the first event that was left out. `before` is exclusive, so add
+    // one.
     let next_page =
         older_events.next().map(|(number, _)| Route::Events { before: Some(number + 1) });
 

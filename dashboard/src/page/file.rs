@@ -74,6 +74,7 @@ fn count_live_replicas(context: Context<'_>, chunk: &MappedChunk, replication: u
         return chunk.holders.iter().filter(|node| is_live(context, **node)).count();
     };
 
+    // Returns true if `node` has the shard `index`, which may be a data or a parity chunk.
     let is_held = |index: ChunkIndex, node: NodeId| {
         group
             .holders_beside(index)
@@ -120,7 +121,8 @@ fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
     let tone = |replicas| Tone::of_copies(replicas, file.replication);
     let replicas_min = chunks.iter().map(live_replicas).min().unwrap_or_default();
 
-    // Widths and heights are percentages of the row.
+    // `cell` draws one chunk's rectangle, with a tooltip. Widths and heights are percentages of the
+    // row.
     let width = 100.0 / chunks.len().max(COLUMNS_MIN) as f64;
     let cell = |column: usize, class: &str, height: usize| {
         let chunk = &chunks[column];
@@ -195,6 +197,7 @@ fn explanation(context: Context<'_>, chunk: &ChunkExplanation) -> Markup {
 
     let state = html! { "Chunk " (chunk.chunk) " has " (chunk.live) " of " (chunk.replication) " live copies" };
     let mut summary = vec![("State", state)];
+    // `waits` is the reason why the chunk's repair is delayed.
     if let Some(reason) = chunk.waits {
         summary.push(("Waits", html! { (advice(&reason.to_string())) }));
     }

@@ -47,6 +47,7 @@ pub fn heading(context: Context<'_>, route: &Route) -> Markup {
         _ => Route::ROOT,
     };
 
+    // `files_below` counts the files that are below their replication factor.
     let files_at_risk =
         context.observation.report.as_ref().map_or(0, |report| report.summary.repair.files_below);
     let at_risk = if files_at_risk > 0 {
@@ -61,6 +62,7 @@ pub fn heading(context: Context<'_>, route: &Route) -> Markup {
         ("Trash", Route::TRASH),
         ("Snapshots", Route::SnapshotRoots),
     ];
+    // Only users who may monitor the cluster (observers) get the link to the files at risk.
     let is_shown = |link: &Route| context.observation.is_observer || *link != Route::AtRisk;
 
     html! {
@@ -119,6 +121,8 @@ pub fn directory(route: &Route, page: &EntryPage) -> Markup {
         }
     };
 
+    // Link to the first page unless this is the first, and to the next page if there are more
+    // entries.
     let page_after = |after| Route::Directory { name: subject(route).cloned(), after };
     let first_page = Some(page_after(None)).filter(|first| first != route);
     let next_page = match page.entries.last() {
@@ -244,6 +248,7 @@ fn restoring_command(item: &DeletedFile) -> String {
         (ListEntry::Directory(directory), _) => {
             format!("--recursive {}", option("name", directory.name.as_bytes()))
         }
+        // The file has no name left, so its inode number identifies it.
         (ListEntry::File(file), RemovalReason::Deleted) if file.links == 0 => {
             format!("--id {}", file.inode)
         }

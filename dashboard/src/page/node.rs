@@ -27,6 +27,8 @@ pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -
     };
 
     let observation = context.observation;
+    // Look up the leader's view of the node, as a storage node or as a metadata node (a Raft
+    // member).
     let storage = if name.role == Role::Storage { observation.storage_node(name.id) } else { None };
     let member =
         if name.role == Role::Metadata { observation.metadata_node(name.id) } else { None };
@@ -161,7 +163,8 @@ fn supervision_tree(node: &NodeDescription) -> Markup {
     }
 }
 
-/// Renders the commands that are useful in the node's current state.
+/// Renders the commands that are useful in the node's current state. `storage` is `None` for a
+/// metadata node.
 fn commands(name: NodeName, storage: Option<&StorageNodeInfo>) -> Markup {
     let show = ("Show it in the terminal", format!("dfs-cli nodes {name}"));
     let Some(node) = storage else {

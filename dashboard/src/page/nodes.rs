@@ -33,6 +33,8 @@ pub fn page(context: Context<'_>) -> Markup {
 /// Renders the table of metadata nodes. Without a leader, uses only their own reports.
 pub fn members(context: Context<'_>) -> Markup {
     let observation = context.observation;
+    // In each row, `info` is the leader's view of the node, and `description` is the node's own
+    // report. Either may be missing.
     let rows = html! {
         @for member in &observation.members {
             @let info = if observation.has_leader { observation.metadata_node(member.name.id) } else { None };
@@ -90,6 +92,8 @@ fn unknown() -> Markup {
 }
 
 /// Renders a metadata node's Raft role, or its problem if it has a critical one.
+///
+/// `differs` means that the node's metadata has diverged from that of the other nodes.
 pub fn member_badge(node: &MetadataNodeInfo) -> Markup {
     if !node.responds() {
         Tone::Critical.badge("no response")
@@ -102,7 +106,7 @@ pub fn member_badge(node: &MetadataNodeInfo) -> Markup {
     }
 }
 
-/// Renders how many log entries a member is behind the most advanced member.
+/// Renders how far a metadata node's replicated log index (`matched`) is behind the highest one.
 pub fn lag(context: Context<'_>, node: &MetadataNodeInfo) -> Markup {
     let members = context.observation.report.iter().flat_map(|report| &report.nodes.metadata);
     let highest_index = members.filter_map(|member| member.matched).max();
@@ -152,6 +156,7 @@ fn storage_nodes(nodes: &[StorageNodeInfo], now: WallTime) -> Markup {
         ("Version", "optional"),
     ];
 
+    // Above a long table, link to the unhealthy nodes, so that they are easy to find.
     let body = html! {
         @if nodes.len() > LONG_TABLE_ROWS && !unhealthy_nodes.is_empty() {
             p.troubled {
@@ -177,8 +182,10 @@ fn alive(nodes: &[&StorageNodeInfo]) -> String {
     )
 }
 
+/// Renders a storage node's table row: its name, state, location, disk usage, certificate and
+/// version.
 fn storage_row(node: &StorageNodeInfo, now: WallTime) -> Markup {
-    // The load is unknown until the node reports it.
+    // Renders a value from the node's usage report (`load`), or a dash if it has not reported yet.
     let of_load =
         |show: &dyn Fn(&StorageLoad) -> Markup| node.load.as_ref().map_or_else(unknown, show);
 
@@ -206,6 +213,7 @@ pub fn storage_tone(node: &StorageNodeInfo) -> Tone {
         || node.load.is_some_and(|load| load.refuses_chunks);
     match (node.health, node.mode) {
         (Health::Unknown, _) | (_, NodeMode::Removed) => Tone::Muted,
+        // A planned absence is only a notice, even if the node is dead.
         (_, NodeMode::Maintenance { .. } | NodeMode::Draining) => Tone::Notice,
         (Health::Dead, _) => Tone::Critical,
         (Health::Alive, _) if !is_impaired => Tone::Good,

@@ -124,6 +124,7 @@ fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Markup {
         }
     };
 
+    // `domains` has the numbers of zones, racks and hosts.
     let [zones, _, hosts] = summary.domains.map(|number| number as u64);
     let storage_note =
         html! { "On " (counted(hosts, "host", "hosts")) " in " (counted(zones, "zone", "zones")) };
@@ -166,6 +167,8 @@ struct TransferKind {
 
 /// Renders the throughput and latency charts for clients and for repair.
 fn charts(context: Context<'_>) -> Markup {
+    // Draws one chart with a line for each kind of transfer. The unit selects throughput or
+    // latency.
     let draw = |title: &str, unit: Unit, kinds: &[TransferKind]| {
         let value = |rate: TransferRate| match unit {
             Unit::BytesPerSecond => Some(rate.bytes_per_second as u64),

@@ -23,8 +23,9 @@ pub fn copies(summary: &ClusterSummary) -> Markup {
         }
     };
 
-    // The first row counts the chunks that are not known to lack replicas. Label them as fully
-    // replicated only if the leader has finished scanning all chunks.
+    // The first row counts all chunks except the known under-replicated ones (`lacking`). Label
+    // them as fully replicated only if the leader has finished a scan (`swept`), and has counted
+    // all that it found (`!more`).
     let other_chunks = total_chunks.saturating_sub(repair.lacking.total());
     let is_search_complete = repair.swept.is_some() && !repair.more;
     let first_row = if is_search_complete {
@@ -34,6 +35,8 @@ pub fn copies(summary: &ClusterSummary) -> Markup {
     };
 
     let mut rows = vec![first_row];
+    // `lacking` counts chunks by their number of live replicas. Add a row for each number below the
+    // replication factor, and for any other number that occurs.
     for (replicas, chunks) in repair.lacking.0.into_iter().enumerate().rev() {
         if chunks > 0 || replicas < usize::from(summary.replication) {
             let label = if replicas == 0 {
@@ -90,6 +93,7 @@ pub fn progress(report: &LeaderReport) -> Markup {
     let repair = &summary.repair;
     let mut rows = vec![("State", state_badge(report))];
 
+    // `chunks_below` and `files_below` count the under-replicated chunks and files.
     if repair.chunks_below > 0 {
         let backlog = html! {
             @if repair.more { "more than " }
@@ -99,6 +103,7 @@ pub fn progress(report: &LeaderReport) -> Markup {
         rows.push(("Missing", backlog));
     }
 
+    // Add a row for each reason why repair is stuck.
     for (reason, chunks) in repair.held_back.iter().filter(|(reason, _)| reason.is_stuck()) {
         let explanation = html! {
             (counted(*chunks, "chunk", "chunks")) ": " (reason) ". "

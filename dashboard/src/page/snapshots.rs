@@ -16,7 +16,8 @@ use std::cmp::Reverse;
 /// Maximum number of directories on the page.
 const ROOTS_MAX: usize = 200;
 
-/// Renders the directories whose snapshots use the most space.
+/// Renders the directories with snapshots, sorted by the bytes that only snapshots keep
+/// (`kept_bytes`).
 pub fn roots(context: Context<'_>, roots: &[RootInfo]) -> Markup {
     if roots.is_empty() {
         let suggestion = html! { "Take one each day with " (command("dfs-cli snapshot schedule DIRECTORY --daily 7")) };

@@ -32,6 +32,7 @@ const NOW: WallTime = WallTime(1_800_000_000_000);
 /// Returns an unhealthy cluster that uses `name` for every zone, rack, host, disk and file.
 fn observation(storage_nodes: u64, name: &str) -> Observation {
     let location = Location { zone: name.to_owned(), rack: name.to_owned(), host: name.to_owned() };
+    // Nodes with even numbers are dead. Node 2 also has a failing disk, and node 3 is draining.
     let storage = (1..=storage_nodes).map(|node| StorageNodeInfo {
         location: location.clone(),
         disk: Some(HostDisk {
@@ -248,6 +249,7 @@ fn no_name_of_a_file_or_zone_becomes_markup() {
             "the content security policy forbids inline styles: {route}"
         );
 
+        // Every page shows the escaped name, except that of the metadata node.
         let has_names = route != Route::Node("metadata-2".parse().unwrap());
         assert_eq!(html.contains("&lt;script&gt;alert(1)"), has_names, "{route}");
     }
@@ -255,6 +257,7 @@ fn no_name_of_a_file_or_zone_becomes_markup() {
 
 #[test]
 fn hosts_are_shown_with_their_disks_and_gateways_and_the_overview_says_when_the_cluster_is_full() {
+    // The host `h4` has three storage nodes. Below, "ull in " matches "full in" in either case.
     let observation = observation(3, "h4");
     let html =
         [Route::Overview, Route::Nodes].map(|route| html_of(&observation, &route, None)).concat();
@@ -294,6 +297,7 @@ fn without_a_leader_every_page_shows_its_last_data_with_their_age() {
             "{route}"
         );
 
+        // If no leader has ever reported, there are no old figures to show.
         let html = html_of(&Observation { report: None, ..outage.clone() }, &route, None);
         assert!(html.contains("Only a leader knows"), "{html}");
     }

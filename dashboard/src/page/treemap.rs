@@ -24,6 +24,7 @@ pub fn tiles(weights: &[u64], mut free: Tile) -> Vec<Tile> {
         // Lay a row along the shorter side. Add tiles to it as long as that makes them more square.
         let is_column = free.width >= free.height;
         let side = free.width.min(free.height).max(f64::EPSILON);
+        // Returns true if adding one tile to a row of `count` tiles leaves it at least as square.
         let improves = |count: &usize| {
             worst_ratio(&rest[..=*count], side) <= worst_ratio(&rest[..*count], side)
         };
@@ -54,6 +55,8 @@ pub fn tiles(weights: &[u64], mut free: Tile) -> Vec<Tile> {
 
 /// Returns the worst aspect ratio among tiles with these areas, in a row of length `side`.
 fn worst_ratio(row: &[f64], side: f64) -> f64 {
+    // A tile's length is `area / thickness`, so its aspect ratio is `thickness² / area` or the
+    // inverse.
     let thickness_squared = (row.iter().sum::<f64>() / side).powi(2);
     row.iter()
         .map(|area| (thickness_squared / area).max(area / thickness_squared))
@@ -71,6 +74,7 @@ mod tests {
         let layout = tiles(&weights, Tile { x: 0.0, y: 0.0, width: 6.0, height: 4.0 });
         assert_eq!(layout[1], Tile { x: 0.0, y: 2.0, width: 3.0, height: 2.0 });
 
+        // The weights add up to the rectangle's area, so each tile's area equals its weight.
         for (Tile { x, y, width, height }, weight) in layout.into_iter().zip(weights) {
             assert!(
                 (width * height - weight as f64).abs() < 1e-9

@@ -65,6 +65,7 @@ pub fn page(map: &UsageMap) -> Markup {
     }
 }
 
+/// Returns the last component of a directory's path.
 fn base(directory: &FileName) -> NameBytes {
     directory.base().into()
 }
@@ -115,9 +116,10 @@ fn picture(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
         largest.iter().map(|(directory, usage)| (Some(directory), usage.stored_bytes)).collect();
 
     // Add one unnamed part for all remaining bytes, keeping the parts in descending order.
-    let rest =
-        parts.iter().fold(total.stored_bytes, |rest, (_, bytes)| rest.saturating_sub(*bytes));
-    parts.insert(parts.partition_point(|(_, bytes)| *bytes >= rest), (None, rest));
+    let other_bytes = parts
+        .iter()
+        .fold(total.stored_bytes, |other_bytes, (_, bytes)| other_bytes.saturating_sub(*bytes));
+    parts.insert(parts.partition_point(|(_, bytes)| *bytes >= other_bytes), (None, other_bytes));
     parts.retain(|(_, bytes)| *bytes > 0);
 
     let weights: Vec<u64> = parts.iter().map(|(_, bytes)| *bytes).collect();

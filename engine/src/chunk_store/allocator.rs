@@ -53,7 +53,8 @@ impl Allocator {
         now: Instant,
     ) -> Allocator {
         let space = Space::new(settings.reserve_bytes);
-        space.refresh(now, &*disk, 0);
+        let preallocated_bytes = 0;
+        space.refresh(now, &*disk, preallocated_bytes);
 
         Allocator {
             disk,
@@ -155,7 +156,8 @@ impl Allocator {
         let usable_bytes = self.disk.space()?.available_bytes.saturating_sub(LEFT_FREE_BYTES);
         let growth = shortfall.min(usable_bytes);
         if growth > 0 {
-            self.disk.open(SPARE_PATH, true)?.allocate(current_bytes, growth)?;
+            let create_if_missing = true;
+            self.disk.open(SPARE_PATH, create_if_missing)?.allocate(current_bytes, growth)?;
             self.space.set_spare_shortfall(shortfall - growth);
         }
         Ok(())
@@ -178,12 +180,14 @@ fn release_until_free(disk: &dyn Disk, bytes: u64) -> io::Result<()> {
         return Ok(());
     }
 
-    disk.open(SPARE_PATH, false)?.set_length(spare_bytes.saturating_sub(shortfall))
+    let create_if_missing = false;
+    disk.open(SPARE_PATH, create_if_missing)?.set_length(spare_bytes.saturating_sub(shortfall))
 }
 
-/// Returns the length of `SPARE`, or zero if the file does not exist.
+/// Returns the length of the space-reserving file `SPARE`, or zero if it does not exist.
 fn spare_length(disk: &dyn Disk) -> io::Result<u64> {
-    match disk.open(SPARE_PATH, false) {
+    let create_if_missing = false;
+    match disk.open(SPARE_PATH, create_if_missing) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
         file => file?.length(),
     }

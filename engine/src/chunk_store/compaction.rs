@@ -53,14 +53,15 @@ pub async fn compact(workers: Weak<WriteWorkers>) -> Infallible {
 
         // Find out once whether the file system can punch holes into files.
         if !has_probed {
-            let job_records = stored.clone();
+            let stored_for_job = stored.clone();
             let probe = scope_blocking(&stored.scope, move || {
-                job_records.segments.probe_holes().map_err(unreadable)
+                stored_for_job.segments.probe_holes().map_err(unreadable)
             });
             has_probed = probe.await.is_ok();
         }
 
-        // Compact only if it cannot (`keeps_holes`), because deleted records then still use space.
+        // `keeps_holes` means that the file system cannot free parts of a file. Only then do
+        // deleted records still use space, and need compaction.
         if stored.segments.keeps_holes()
             && let Err(error) = compact_next(&workers, &mut stuck).await
         {
@@ -78,17 +79,19 @@ pub async fn compact_next(
     stuck: &mut StuckSegments,
 ) -> Result<bool, StoreError> {
     let stored = &workers.stored;
-    let job_records = stored.clone();
+    let stored_for_job = stored.clone();
     let stuck_segments = stuck.clone();
-    let find = move || least_used_segment(&job_records, &stuck_segments);
+    let find = move || least_used_segment(&stored_for_job, &stuck_segments);
     let Some(Candidate { used_bytes, number }) = scope_blocking(&stored.scope, find).await? else {
         return Ok(false);
     };
 
-    // Mark the segment as stuck, so that it is not picked again unless its used bytes change.
+    // Assume that the segment is stuck, so that it is not picked again unless its used bytes
+    // change. A lack of space or a failed move undoes this below, to allow a retry.
     stuck.insert(number, used_bytes);
-    let job_records = stored.clone();
-    let records = scope_blocking(&stored.scope, move || records_in(&job_records, number)).await?;
+    let stored_for_job = stored.clone();
+    let records =
+        scope_blocking(&stored.scope, move || records_in(&stored_for_job, number)).await?;
     let movable_bytes: u64 =
         records.iter().map(|record| record.location.layout.record_length).sum();
 
@@ -98,7 +101,8 @@ pub async fn compact_next(
     }
 
     // All records must fit at once, because the old file is removed only after the last has moved.
-    if !stored.allocator.space.has_space(movable_bytes, true) {
+    let is_move = true;
+    if !stored.allocator.space.has_space(movable_bytes, is_move) {
         stuck.remove(&number);
         return Err(StoreError::Full);
     }
@@ -135,26 +139,28 @@ async fn move_record(
     let IndexedRecord { key, location } = *record;
     let Some(claim) = stored.claims.claim(key) else { return Err(StoreError::WriteInProgress) };
 
-    let job_records = stored.clone();
+    // On a blocking thread, open the original and reserve space for the copy.
+    let stored_for_job = stored.clone();
     let workers = workers.clone();
     let now = Instant::now();
     let open = move || {
-        let reader = ChunkReader::open(job_records.clone(), key)?;
+        let reader = ChunkReader::open(stored_for_job.clone(), key)?;
 
         // The record may have been deleted, replaced or found damaged since the scan.
-        let current_location = job_records
+        let current_location = stored_for_job
             .index
             .get(&key)
-            .map_err(|error| job_records.health.fail(&error, "read the index"))?;
+            .map_err(|error| stored_for_job.health.fail(&error, "read the index"))?;
         if current_location != Some(location) {
             return Err(StoreError::Missing);
         }
-        if job_records.damaged.contains(&key, &location) {
+        if stored_for_job.damaged.contains(&key, &location) {
             return Err(StoreError::Damaged);
         }
 
         let length = location.layout.payload_length;
-        let writer = ChunkWriter::reserve(&workers, claim, length, current_location, true, now)?;
+        let is_move = true;
+        let writer = ChunkWriter::reserve(&workers, claim, length, current_location, is_move, now)?;
         Ok((reader, writer))
     };
     let (reader, mut writer) = scope_blocking(&stored.scope, open).await?;
@@ -186,7 +192,8 @@ fn least_used_segment(
     stored: &StoredRecords,
     stuck: &StuckSegments,
 ) -> Result<Option<Candidate>, StoreError> {
-    let first_unsettled = stored.settled().segment;
+    // All writes before the `settled` position have finished.
+    let first_active_segment = stored.settled().segment;
     let uses = stored
         .index
         .segment_uses()
@@ -194,7 +201,7 @@ fn least_used_segment(
 
     let mut candidates = Vec::new();
     for (&number, usage) in &uses {
-        if number >= first_unsettled || stuck.get(&number) == Some(&usage.bytes) {
+        if number >= first_active_segment || stuck.get(&number) == Some(&usage.bytes) {
             continue;
         }
 
@@ -237,6 +244,7 @@ fn records_in(stored: &StoredRecords, number: u32) -> Result<Vec<IndexedRecord>,
                 }
             }
             ScanItem::End { .. } => return Ok(records),
+            // Skip broken records, and records that are marked as invalid.
             ScanItem::Broken(..) | ScanItem::Dead(_) => {}
         }
     }

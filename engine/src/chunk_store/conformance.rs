@@ -93,7 +93,8 @@ pub async fn run(mut make: impl FnMut(InitialData) -> Place) {
     held_chunks_of_a_group_are_listed(&store).await;
     a_store_belongs_to_one_cluster(&store).await;
 
-    // A reopened store has the same identity and chunks.
+    // A reopened store has the same identity and chunks. The steps above joined cluster 5, and
+    // stored one chunk for each of the `SIZES`.
     let id = store.id();
     let load = store.load();
     let assert_unchanged = |store: ChunkStore| async move {
@@ -198,6 +199,7 @@ pub async fn put(
         }
     };
 
+    // Use odd piece sizes, so that the pieces do not line up with the store's blocks.
     let bytes = Bytes::copy_from_slice(bytes);
     let mut offset = 0;
     while offset < bytes.len() {
@@ -236,6 +238,8 @@ async fn close(store: ChunkStore) {
     store.close().await;
     assert_eq!(store.read(chunk(0), Epoch(1)).await.err(), Some(StoreError::Stopping));
     assert_eq!(store.begin_write(chunk(0), Epoch(7), 1).await.err(), Some(StoreError::Stopping));
+
+    // Closing a second time must be harmless.
     store.close().await;
 
     // A busy background task keeps the index open until it notices that the store was dropped.
@@ -327,6 +331,7 @@ async fn a_chunk_has_one_writer_at_a_time(store: &ChunkStore) {
     );
     assert_eq!(store.load().writes, 1);
 
+    // Once the first writer is dropped, the chunk can be written.
     drop(first);
     put(store, chunk(24), Epoch(1), &[7; 10]).await.unwrap();
 }
@@ -335,6 +340,7 @@ async fn an_abandoned_write_leaves_nothing(store: &ChunkStore) {
     let count_before = store.load().chunk_count;
     let bytes = content(28, 600_000);
 
+    // Begin to write chunk 28, and drop the writer unsealed after none, some or all of the payload.
     for written_bytes in [0, 1000, 300_000, 600_000] {
         let mut writer = writer(store, chunk(28), 600_000).await;
         writer.write(Bytes::copy_from_slice(&bytes[..written_bytes])).await.unwrap();
@@ -373,6 +379,7 @@ async fn what_does_not_fit_is_refused(store: &ChunkStore) {
         Err(StoreError::WrongLength)
     );
 
+    // The length is right, but the block checksums are missing.
     let mut other_sums = writer(store, chunk(32), 1000).await;
     other_sums.write(payload.clone()).await.unwrap();
     assert_eq!(
@@ -387,6 +394,8 @@ async fn what_does_not_fit_is_refused(store: &ChunkStore) {
 /// Sixteen chunks of different sizes are written concurrently, and each reads back intact.
 async fn writers_do_not_mix(store: &ChunkStore) {
     let scope = Scope::current().unwrap_or_else(|| store.stored.scope.clone());
+
+    // Chunk numbers 40 to 55 are still unused. Each chunk is about 30 KB larger than the last.
     let tasks: Vec<_> = (40..56)
         .map(|number| {
             let store = store.clone();
@@ -431,6 +440,7 @@ async fn reads_return_the_requested_range(store: &ChunkStore) {
         assert_eq!(reader.read(from, end).await.unwrap(), expected, "{from} to {end}");
     }
 
+    // The end of a read is rounded up to a whole block, and a read beyond the chunk is empty.
     assert_eq!(
         reader.read(BLOCK_BYTES, BLOCK_BYTES + 1).await.unwrap().len(),
         BLOCK_BYTES as usize,
@@ -455,10 +465,12 @@ async fn held_chunks_of_a_group_are_listed(store: &ChunkStore) {
     let unsealed = writer(store, ChunkId { blob, index: ChunkIndex(9) }, 10).await;
     assert_eq!(store.held(blob, GroupIndex(0), Epoch(1)).await.unwrap(), expected);
 
+    // The whole blob id must match, including its random part.
     let guessed_blob = BlobId { random: blob.random + 1, ..blob };
     assert_eq!(store.held(guessed_blob, GroupIndex(0), Epoch(1)).await.unwrap(), []);
     drop(unsealed);
 
+    // Other groups and epochs of the blob are empty.
     for (group, epoch) in [(1, 1), (0, 2), (u32::MAX, 1)] {
         assert_eq!(store.held(blob, GroupIndex(group), Epoch(epoch)).await.unwrap(), []);
     }

@@ -44,7 +44,8 @@ impl DamagedRecords {
 
     /// Adds a damaged record to the list and reports it. Returns true if the record was added.
     ///
-    /// Does nothing if the record is already listed, or the list is full.
+    /// `sequence` distinguishes this record from a later replacement with the same key. Does
+    /// nothing if the record is already listed, or the list is full.
     pub fn add(&self, key: RecordKey, sequence: u64) -> bool {
         let mut records = self.records.lock();
         let has_space = records.len() < REMEMBERED_MAX || records.contains_key(&key);
@@ -87,15 +88,23 @@ mod tests {
     use crate::chunk_store::conformance::chunk;
     use dfs_core::id::Epoch;
 
+    /// Adding damaged records while their reports are being sent loses no report and does not
+    /// deadlock.
     #[test]
     fn one_thread_finds_damage_while_another_sends_the_reports() {
         const RECORDS: u32 = 20_000;
         let damaged = DamagedRecords::new(ReportOutbox::default());
+
+        // The sender skips the report of a record that is no longer listed as damaged.
         let is_obsolete = |report: &Report| match *report {
             Report::Damaged { chunk, epoch } => !damaged.contains_key(&RecordKey { chunk, epoch }),
             _ => false,
         };
-        let add = |number| damaged.add(RecordKey { chunk: chunk(0), epoch: Epoch(number) }, 1);
+
+        // Each number yields a distinct record, because it serves as the epoch.
+        let sequence = 1;
+        let add =
+            |number| damaged.add(RecordKey { chunk: chunk(0), epoch: Epoch(number) }, sequence);
 
         std::thread::scope(|threads| {
             let finder = threads.spawn(|| assert!((0..RECORDS).all(add)));

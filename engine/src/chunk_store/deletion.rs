@@ -130,6 +130,9 @@ impl ClaimedRecords {
         if stored.health.is_failed() {
             return Err(StoreError::Failed);
         }
+
+        // `open_holes` lists the records that were deleted earlier, but whose space could not be
+        // freed.
         let records = &self.records;
         if records.is_empty() && stored.open_holes.lock().is_empty() {
             return Ok(DeletionCounts::default());
@@ -158,7 +161,8 @@ impl ClaimedRecords {
             holes.extend(records);
         }
 
-        // Free the new holes, along with any that earlier deletions failed to free.
+        // Free the space of all holes. `close_holes` puts any that it cannot free back into
+        // `open_holes`.
         stored.close_holes(holes)?;
         let open_holes: BTreeSet<Position> =
             stored.open_holes.lock().iter().map(|hole| hole.location.position).collect();

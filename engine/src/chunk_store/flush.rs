@@ -112,6 +112,8 @@ impl WriteWorkers {
         self.sealed.add(sealed, async move |batch| {
             let outcomes =
                 workers.flushes.clone().run(move || workers.write_and_flush(batch)).await;
+            // If the worker was killed, there are no outcomes, and the writers see their channels
+            // close.
             for (sealed, outcome) in outcomes.into_iter().flatten() {
                 sealed.complete(outcome);
             }
@@ -137,6 +139,7 @@ impl WriteWorkers {
         let mut written_records = Vec::new();
         for (mut sealed, result) in batch.into_iter().zip(write_results) {
             if result.is_ok() {
+                // Keep the record's disk space, which dropping the region would otherwise free.
                 sealed.region.keep();
                 written_records.push(sealed);
             } else {
@@ -159,8 +162,8 @@ impl WriteWorkers {
             self.sync(batch).map_err(|error| self.stored.health.fail(&error, "make chunks durable"))
         };
         if sync_result.is_err() {
-            // Otherwise a restart could find the records in the page cache, and take them as
-            // durable.
+            // Mark the records as invalid. Otherwise a restarted process could find them in the
+            // page cache, and mistake them for durable ones.
             for sealed in batch {
                 sealed.invalidate();
             }
@@ -197,12 +200,14 @@ impl WriteWorkers {
             .map_err(|error| self.stored.health.fail(&error, "enter chunks into the index"))?;
         *self.stored.totals.lock() = totals;
 
+        // A new record supersedes any damaged one, and its bytes count towards the next checkpoint.
         for sealed in batch {
             self.stored.damaged.remove(&sealed.header.key);
         }
         let bytes = batch.iter().map(|sealed| sealed.header.layout.record_length).sum();
         self.stored.unsaved_bytes.fetch_add(bytes, Ordering::AcqRel);
 
+        // Free the disk space of the replaced records.
         if old_records.is_empty() { Ok(()) } else { self.stored.close_holes(old_records) }
     }
 
@@ -223,7 +228,7 @@ impl WriteWorkers {
 impl Sealed {
     /// Returns true if the final buffers of two records can be written with one system call.
     ///
-    /// They must be adjacent in the same segment, and both too small for direct IO.
+    /// The buffers must be adjacent in the same segment, and both too small for direct IO.
     fn shares_write_with(&self, next: &Sealed) -> bool {
         self.region.segment.number == next.region.segment.number
             && self.last.offset + self.last.buffer.len() as u64 == next.last.offset

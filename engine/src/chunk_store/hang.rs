@@ -26,7 +26,10 @@ struct WatchedJobs {
 }
 
 impl WatchedJobs {
-    /// Samples the progress of the jobs, and returns true if they hang.
+    /// Samples the progress of the disk jobs, and returns true if they hang.
+    ///
+    /// Jobs hang if some are pending, but the count of `ended` jobs has not changed for
+    /// [`DISK_HANGS_AFTER_MS`].
     fn check(&mut self) -> bool {
         let ended = self.unfinished.ended();
         let is_stuck = self.unfinished.value() > 0 && ended == self.ended;

@@ -18,8 +18,8 @@ pub fn close_holes(
     owner: Owner,
     mut holes: Vec<IndexedRecord>,
 ) -> io::Result<Vec<IndexedRecord>> {
-    let mut open_holes = Vec::new();
-    let mut closed_holes = Vec::new();
+    let mut unfreed_holes = Vec::new();
+    let mut freed_holes = Vec::new();
     let mut changed_segments = BTreeMap::new();
 
     // Free each run of adjacent holes with one call. Chunks that were written together are often
@@ -46,10 +46,10 @@ pub fn close_holes(
                     ?position,
                     "cannot free the space of deleted chunks; trying again later"
                 );
-                open_holes.extend(run);
+                unfreed_holes.extend(run);
             }
             // A missing segment file has no space left to free.
-            _ => closed_holes.extend(run),
+            _ => freed_holes.extend(run),
         }
     }
 
@@ -57,10 +57,10 @@ pub fn close_holes(
     for segment in changed_segments.values() {
         segment.file.sync_data()?;
     }
-    if !closed_holes.is_empty() {
-        index.forget(&closed_holes).map_err(io::Error::other)?;
+    if !freed_holes.is_empty() {
+        index.forget(&freed_holes).map_err(io::Error::other)?;
     }
-    Ok(open_holes)
+    Ok(unfreed_holes)
 }
 
 /// Returns the position after a record.

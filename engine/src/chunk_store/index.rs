@@ -49,7 +49,8 @@ const DAMAGED_PATH: &str = "INDEX-DAMAGED";
 
 /// Durably creates the marker file that says that the index is damaged.
 pub fn note_index_damage(disk: &dyn Disk) -> io::Result<()> {
-    disk.open(DAMAGED_PATH, true)?;
+    let create_if_missing = true;
+    disk.open(DAMAGED_PATH, create_if_missing)?;
     disk.sync_directory("")
 }
 
@@ -57,7 +58,8 @@ pub fn note_index_damage(disk: &dyn Disk) -> io::Result<()> {
 ///
 /// The caller then replaces the index, and calls [`forget_index_damage`].
 pub fn is_index_damaged(disk: &dyn Disk) -> io::Result<bool> {
-    match disk.open(DAMAGED_PATH, false) {
+    let create_if_missing = false;
+    match disk.open(DAMAGED_PATH, create_if_missing) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         result => result.map(|_| true),
     }
@@ -263,6 +265,7 @@ impl ChunkIndex {
         put_totals(&mut batch, totals);
         self.pairs.commit(batch, Durability::Buffered)?;
 
+        // Update the in-memory cache of the newest records.
         if let Some(mut newest) = self.newest.as_ref().map(Mutex::lock) {
             for (key, location) in records {
                 newest.insert(key, location);
@@ -295,6 +298,7 @@ impl ChunkIndex {
         put_totals(&mut batch, totals);
         self.pairs.commit(batch, Durability::Synced)?;
 
+        // Update the in-memory cache of the newest records.
         if let Some(mut newest) = self.newest.as_ref().map(Mutex::lock) {
             for record in records {
                 newest.remove(&record.key);
@@ -322,8 +326,10 @@ impl ChunkIndex {
         self.pairs.commit(batch, Durability::Buffered)
     }
 
-    /// Returns this store's position in the cluster's list of blobs to delete, or zero if none is
-    /// saved.
+    /// Returns how far this store has processed the cluster's numbered list of freed (deleted)
+    /// blobs.
+    ///
+    /// Returns zero if no position is saved.
     pub fn freed(&self) -> Result<u64, KeyValueError> {
         match self.pairs.get(&FREED_KEY)? {
             None => Ok(0),
@@ -332,8 +338,9 @@ impl ChunkIndex {
         }
     }
 
-    /// Saves that this store has processed the cluster's list of blobs to delete up to entry
-    /// `before`.
+    /// Saves this store's position in the cluster's numbered list of freed (deleted) blobs.
+    ///
+    /// The store has processed all entries with a number below `before`.
     ///
     /// A power failure can restore an earlier number.
     pub fn save_freed(&self, before: u64) -> Result<(), KeyValueError> {
@@ -377,6 +384,8 @@ impl ChunkIndex {
     /// format version.
     pub fn checkpoint(&self) -> Result<Option<Position>, KeyValueError> {
         let Some(value) = self.pairs.get(&CHECKPOINT_KEY)? else { return Ok(None) };
+
+        // The value holds the format version, the store id, the segment number and the offset.
         let is_valid = value.len() == CHECKPOINT_BYTES
             && u32_at(&value, 0) == FORMAT_VERSION
             && u128_at(&value, 4) == self.store.0;
@@ -409,6 +418,7 @@ impl ChunkIndex {
     /// The checkpoint has the lowest key and is deleted first, so a crash cannot leave a partial
     /// index that looks complete.
     pub fn clear(&self) -> Result<(), KeyValueError> {
+        // Recovery runs before the cache `newest` is enabled, so no cached entry can become stale.
         assert!(self.newest.is_none(), "only recovery clears the index");
 
         for page in key_value::pages(&*self.pairs, Bound::Unbounded, Bound::Unbounded) {

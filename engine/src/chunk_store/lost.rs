@@ -24,9 +24,11 @@ impl ShortSegments {
     ///
     /// Reads the index's records only if a file is shorter than it once was. Blocks the thread.
     pub fn find(disk: &dyn Disk, index: &ChunkIndex) -> Result<ShortSegments, StoreError> {
+        // Find the files that are shorter than the index expects. A missing file has length zero.
         let mut short_segments = ShortSegments::default();
         for (number, usage) in index.segment_uses()? {
-            let length = match disk.open(&segment::path(number), false) {
+            let create_if_missing = false;
+            let length = match disk.open(&segment::path(number), create_if_missing) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
                 file => file.and_then(|file| file.length()),
             };
@@ -41,6 +43,7 @@ impl ShortSegments {
             }
         }
 
+        // Report the segments that have lost records, and correct the index for the others.
         let lost_counts = short_segments.count_lost(index)?;
         for (number, length) in &short_segments.0 {
             match lost_counts.get(number) {

@@ -89,6 +89,7 @@ impl ChunkStore {
         while !deletion.is_done() {
             let start = Instant::now();
             let stored = self.stored.clone();
+            // The cursor `deletion` moves to a blocking thread, and comes back with the next batch.
             let find = move || deletion.next(&stored).map(|records| (deletion, records));
             let (rest, records) = scope_blocking(&self.stored.scope, find).await?;
             counts += self.delete_claimed(records).await?;
@@ -303,7 +304,7 @@ impl ChunkStore {
         self.workers.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
     }
 
-    /// Returns this store's position in the cluster's numbered list of blobs to delete.
+    /// Returns this store's position in the cluster's numbered list of freed (deleted) blobs.
     ///
     /// The store has deleted the blobs of all earlier entries. The position can move back after a
     /// power failure, or when the index is rebuilt.
@@ -314,8 +315,9 @@ impl ChunkStore {
         self.look_up(|stored| stored.index.freed()).await
     }
 
-    /// Saves that this store has processed the cluster's list of blobs to delete up to entry
-    /// `before`.
+    /// Saves this store's position in the cluster's numbered list of freed (deleted) blobs.
+    ///
+    /// The store has processed all entries with a number below `before`.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].

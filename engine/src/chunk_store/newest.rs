@@ -78,6 +78,7 @@ mod tests {
         }
         newest.remove(&key(15));
 
+        // Keys 11 to 13 are cache misses, 14 is cached, and the removed 15 is known to be absent.
         let expected = [None, None, None, Some(Some(location)), Some(None)];
         assert_eq!([11, 12, 13, 14, 15].map(|number| newest.get(&key(number))), expected);
         assert_eq!(newest.records.len(), RECORDS_MAX - 1);

@@ -82,6 +82,7 @@ impl ChunkReader {
             match Record::open(&stored, key, location) {
                 Ok(record) => break record,
                 Err(error) => {
+                    // The error is real only if the index still points to the same location.
                     let current_location = look_up()?;
                     if current_location == location {
                         stored.remember_if_damaged(error, key, &location);
@@ -108,6 +109,7 @@ impl ChunkReader {
             return None;
         }
 
+        // Give up unless the segment file is already open, and the bytes are in the page cache.
         let segment = stored.segments.get_open(location.position.segment)?;
         let (offset, mut bytes) = Record::first_read(&location);
         if !segment.file.read_cached(offset, &mut bytes) {
@@ -171,7 +173,7 @@ impl ChunkReader {
         let stored = self.stored.clone();
         let remember =
             move || stored.remember_if_damaged(StoreError::Damaged, record.key, &record.location);
-        // A store that is stopping does not report damaged records.
+        // Ignore the error: it means that the store is stopping, and sends no more reports.
         let _ = self.stored.scope.blocking(remember).await;
     }
 }

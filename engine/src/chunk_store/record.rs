@@ -98,7 +98,7 @@ pub struct Position {
 pub struct Owner {
     /// The id of the chunk store.
     pub store: StoreId,
-    /// The store's secret random number. It prevents user data from imitating a record.
+    /// The store mark: a secret random number that prevents user data from imitating a record.
     pub mark: u128,
 }
 
@@ -251,6 +251,7 @@ impl Header {
     pub fn unknown_version(bytes: &[u8], owner: &Owner) -> Option<u16> {
         let bytes = bytes.get(..HEADER_BYTES).filter(|bytes| bytes[..8] == HEADER_MAGIC)?;
         let version = u16::from_le_bytes([bytes[8], bytes[9]]);
+        // Every version has the store's id at byte 16 and its secret random `mark` at byte 32.
         let is_own = u128_at(bytes, 16) == owner.store.0 && u128_at(bytes, 32) == owner.mark;
 
         if version != VERSION && is_own && header_crc_matches(bytes) { Some(version) } else { None }
@@ -327,7 +328,8 @@ impl Trailer {
             return None;
         }
 
-        // The byte offsets of the fields are listed at the top of this module.
+        // The trailer starts with the magic, the payload length (at byte 8) and the block count (at
+        // byte 12). It ends with a CRC of everything before.
         let (content, crc) = bytes.split_at(bytes.len() - 4);
         let is_valid = content[..8] == TRAILER_MAGIC
             && crc32c(content) == u32_at(crc, 0)
@@ -337,6 +339,7 @@ impl Trailer {
             return None;
         }
 
+        // From byte 80, it has a 4-byte CRC for each block, and then a 32-byte digest for each.
         let (crcs, digests) = content[80..].split_at(4 * blocks);
         let sums = ChunkSums {
             length: payload_length,

@@ -108,6 +108,7 @@ impl StoredRecords {
     ) -> Result<Vec<HeldChunk>, StoreError> {
         let mut chunks = Vec::new();
         for slot in 0..CHUNKS_PER_GROUP {
+            // A group whose chunk indexes would overflow cannot contain any chunks.
             let Some(first_index) = group.0.checked_mul(CHUNKS_PER_GROUP) else { break };
             let index = ChunkIndex(first_index + slot);
             let key = RecordKey { chunk: ChunkId { blob, index }, epoch };
@@ -144,7 +145,8 @@ impl StoredRecords {
         }
     }
 
-    /// Marks the record at `location` as damaged, and counts it unless it was already marked.
+    /// Marks the record at `location` as damaged. If that is news, increments `reads.damaged`, the
+    /// number of damaged chunks that reads have found.
     pub fn add_damaged(&self, key: RecordKey, location: &Location) {
         let is_new = self.damaged.add(key, location.sequence);
         self.reads.damaged.fetch_add(u64::from(is_new), Ordering::Relaxed);
@@ -168,8 +170,10 @@ impl StoredRecords {
         self.may_have_empty_segments.store(true, Ordering::Release);
     }
 
-    /// Returns the position before which all writes have finished, the latest safe index
-    /// checkpoint.
+    /// Returns the position before which all writes have finished.
+    ///
+    /// This is the start of the first region that is still being written, or else the end of the
+    /// last segment. An index checkpoint may advance this far.
     pub fn settled(&self) -> Position {
         let tail = self.allocator.tail.lock();
         let end = tail.position();
@@ -208,11 +212,11 @@ impl StoredRecords {
         })
     }
 
-    /// Removes the empty segments whose number is below `checkpoint`.
+    /// Removes the empty segments whose number is below `checkpoint_segment`.
     ///
     /// The checkpoint must be durable, so that recovery does not expect these files after a power
     /// failure. Must run on the flush worker.
-    fn remove_empty_segments(&self, checkpoint: u32) -> Result<(), KeyValueError> {
+    fn remove_empty_segments(&self, checkpoint_segment: u32) -> Result<(), KeyValueError> {
         if !self.may_have_empty_segments.swap(false, Ordering::AcqRel) {
             return Ok(());
         }
@@ -237,7 +241,7 @@ impl StoredRecords {
             Vec::new()
         });
         for number in numbers.into_iter().filter(|number| !used_segments.contains(number)) {
-            if number >= checkpoint {
+            if number >= checkpoint_segment {
                 // Recovery may still expect this segment. Remove it after a later checkpoint.
                 self.may_have_empty_segments.store(true, Ordering::Release);
             } else if let Err(error) = self.segments.remove(number) {

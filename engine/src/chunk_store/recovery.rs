@@ -175,11 +175,11 @@ pub fn recover(
 fn load_identity(
     disk: &dyn Disk,
     new_owner: Owner,
-    is_empty: bool,
+    has_no_segments: bool,
 ) -> Result<Identity, StoreError> {
     match Identity::load(disk) {
         Ok(Some(identity)) => Ok(identity),
-        Ok(None) if is_empty => {
+        Ok(None) if has_no_segments => {
             let identity = Identity { owner: new_owner, membership: None };
             identity.save(disk)?;
             Ok(identity)
@@ -230,7 +230,8 @@ fn checkpoint_fits(
         return Ok(false);
     }
 
-    let length = disk.open(&segment::path(checkpoint.segment), false)?.length()?;
+    let create = false;
+    let length = disk.open(&segment::path(checkpoint.segment), create)?.length()?;
     Ok(length.next_multiple_of(PAGE_BYTES) >= checkpoint.offset)
 }
 
@@ -246,7 +247,8 @@ fn segment_error(position: Position, error: &io::Error) -> StoreError {
     }
 }
 
-/// A part of a segment that the disk cannot read, and that may contain records.
+/// A part of a segment that the scan skipped because the disk cannot read it. It may contain
+/// records.
 struct SkippedRange {
     segment: u32,
     range: Range<u64>,
@@ -358,7 +360,8 @@ impl Recovery<'_> {
     ) -> Result<(), StoreError> {
         let path = segment::path(segment.number);
 
-        // Keep unreadable ranges, because the disk may be able to read them later.
+        // The disk may be able to read the skipped ranges later. `index.keep` counts their bytes as
+        // used, so that the segment is not removed as empty.
         for range in scan.skipped() {
             check_disk(disk, Position { segment: segment.number, offset: range.start })?;
             let bytes = range.end - range.start;
@@ -422,6 +425,7 @@ impl Recovery<'_> {
                         self.add_record(key, location)?
                     }
                     ScanItem::Broken(_, Defect::Unreadable) => self.keep(header, is_indexed)?,
+                    // Discard the record only if the rescan skipped no unreadable page.
                     _ if rescan.skipped().is_empty() => self.discard(header),
                     _ => self.keep(header, is_indexed)?,
                 }
@@ -450,7 +454,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Reports every indexed record that overlaps an unreadable range as damaged.
+    /// Marks an indexed record as damaged if it overlaps a range in `skipped`, which the disk could
+    /// not read.
     fn report_skipped(&self) -> Result<(), StoreError> {
         if self.skipped.is_empty() {
             return Ok(());
@@ -487,6 +492,8 @@ impl Recovery<'_> {
             Some(other) if other.position >= location.position => return Ok(()),
             Some(other) => {
                 self.totals.subtract(&other.layout);
+                // An older record that is still in the batch has no index entry to replace, so it
+                // only needs its space freed.
                 let is_indexed = !self.batch.contains_key(&key);
                 let obsolete_records =
                     if is_indexed { &mut self.replaced } else { &mut self.unusable };
@@ -519,10 +526,12 @@ impl Recovery<'_> {
 
 /// Fails if the whole disk has become unreadable, rather than just the sector at `position`.
 fn check_disk(disk: &dyn Disk, position: Position) -> Result<(), StoreError> {
+    // The store's identity file serves as the probe: if it is readable, the disk still works.
     if identity::is_readable(disk) { Ok(()) } else { Err(segment_error(position, &unreadable())) }
 }
 
-/// Draws a random id and a random secret number for a new store.
+/// Generates the identity of a new store: a random id, and a secret `mark` that keeps user data
+/// from imitating the store's records.
 pub fn draw_owner(entropy: &dfs_transport::world::Entropy) -> Owner {
     Owner { store: StoreId(entropy.wide_number()), mark: entropy.wide_number() }
 }

@@ -160,6 +160,7 @@ impl<'s> Scan<'s> {
         let condition =
             if header.state == State::Live { self.check(&header)? } else { Condition::Dead };
         self.at.offset += header.layout.record_length;
+        // `used` is the end of the data found so far. The file may end in the middle of a record.
         self.used = self.at.offset.min(self.length);
         Ok(ExaminedItem::Region(header, condition))
     }
@@ -223,6 +224,7 @@ impl<'s> Scan<'s> {
 
         add_page(&mut self.skipped, start);
         self.at.offset += PAGE_BYTES;
+        // The page may contain data, so count it as used. Recovery truncates the file at `used`.
         self.used = self.at.offset.min(self.length);
         Ok(())
     }
@@ -293,8 +295,9 @@ impl<'s> Scan<'s> {
         })
     }
 
-    /// Reads the trailer and the payload of a record, and returns whether the record is complete
-    /// and undamaged.
+    /// Reads the trailer and the payload of a record, and verifies the CRC of each block.
+    ///
+    /// The record is `Whole` if all CRCs match, and `Unsealed` if it has no valid trailer.
     fn check(&mut self, header: &Header) -> io::Result<Condition> {
         let layout = &header.layout;
         let mut bytes = vec![0; layout.trailer_bytes()];

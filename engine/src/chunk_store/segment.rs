@@ -45,7 +45,7 @@ impl Segment {
 pub struct Segments {
     disk: Arc<dyn Disk>,
     open: Mutex<OpenSegments>,
-    /// True once the file system has shown that it cannot free parts of a file.
+    /// True if the file system cannot punch holes, so deleted records keep their disk space.
     keeps_holes: AtomicBool,
 }
 
@@ -84,8 +84,9 @@ impl Segments {
             return Ok(segment);
         }
 
-        let file = self.disk.open(&path(number), false)?;
-        Ok(self.keep(Segment { number, file, name_is_durable: AtomicBool::new(true) }))
+        let create = false;
+        let file = self.disk.open(&path(number), create)?;
+        Ok(self.add_to_cache(Segment { number, file, name_is_durable: AtomicBool::new(true) }))
     }
 
     /// Returns the segment file with this number if it is open. Does not block.
@@ -96,8 +97,9 @@ impl Segments {
     /// Creates a segment file. Its directory entry is not durable until [`Segments::sync_names`] is
     /// called.
     pub fn create(&self, number: u32) -> io::Result<Arc<Segment>> {
-        let file = self.disk.open(&path(number), true)?;
-        Ok(self.keep(Segment { number, file, name_is_durable: AtomicBool::new(false) }))
+        let create = true;
+        let file = self.disk.open(&path(number), create)?;
+        Ok(self.add_to_cache(Segment { number, file, name_is_durable: AtomicBool::new(false) }))
     }
 
     /// Removes a segment file that is no longer needed. A power failure can bring it back.
@@ -114,6 +116,7 @@ impl Segments {
     /// free parts of a file.
     pub fn deallocate(&self, segment: &Segment, range: Range<u64>) -> io::Result<bool> {
         let is_free = segment.file.deallocate(range.start, range.end - range.start)?;
+        // `keeps_holes` remembers that deleted records keep their space on this file system.
         self.keeps_holes.fetch_or(!is_free, Ordering::Relaxed);
         Ok(is_free)
     }
@@ -140,7 +143,8 @@ impl Segments {
         Ok(())
     }
 
-    /// Returns true if the file system has shown that it cannot free parts of a file.
+    /// Returns true if deleted records ("holes") keep their disk space, because the file system
+    /// cannot free parts of a file.
     pub fn keeps_holes(&self) -> bool {
         self.keeps_holes.load(Ordering::Relaxed)
     }
@@ -164,7 +168,7 @@ impl Segments {
     /// Adds an open segment to the cache, evicting the least recently used one if necessary.
     ///
     /// If another thread has opened the same segment meanwhile, returns that thread's handle.
-    fn keep(&self, segment: Segment) -> Arc<Segment> {
+    fn add_to_cache(&self, segment: Segment) -> Arc<Segment> {
         let mut cache = self.open.lock();
         if let Some(cached_segment) = cache.touch(segment.number) {
             return cached_segment;

@@ -125,6 +125,9 @@ impl Space {
     }
 
     /// Returns how many bytes new chunks must leave free on a file system of this `capacity`.
+    ///
+    /// This is the configured or default reserve, plus `spare_shortfall`: the bytes by which the
+    /// emergency space file still has to grow.
     fn reserve(&self, capacity: u64) -> u64 {
         let reserve =
             self.reserve_bytes.unwrap_or_else(|| RESERVE_BYTES_MIN.max(capacity / RESERVE_PART));

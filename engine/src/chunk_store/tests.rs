@@ -88,6 +88,7 @@ async fn a_new_chunk_gets_its_region_without_another_thread() {
     // Try many times, because some writes need a thread to query the free space.
     for number in (0..200).step_by(2) {
         put(&store, chunk(number), Epoch(1), &[1; 100]).await.unwrap();
+        // A chunk that is already stored is reported as `Held`. The next chunk is new.
         assert!(matches!(
             store.begin_write(chunk(number), Epoch(1), 100).await,
             Ok(BeginWrite::Held { .. })
@@ -122,6 +123,7 @@ async fn a_new_small_chunk_is_read_without_another_thread_unless_it_is_damaged()
         assert_eq!(get(&store, chunk(0), Epoch(1)).now_or_never(), Some(Ok(vec![1; 4000])));
     }
 
+    // Corrupt a byte of the chunk's payload.
     file.write_at(2000, &[IoSlice::new(&[2])]).unwrap();
     assert_eq!(get(&store, chunk(0), Epoch(1)).await, Err(StoreError::Damaged));
     assert!(store.is_damaged(chunk(0), Epoch(1)));
@@ -194,7 +196,10 @@ async fn a_start_reads_little_of_what_was_saved() {
     store.workers.flushes.run(move || stored.save_checkpoint()).await.unwrap().unwrap();
 
     drop(store);
-    machine.crash(1);
+    let crash_seed = 1;
+    machine.crash(crash_seed);
+
+    // Reset the counter, so that it counts only the reads of the recovery.
     machine.take_bytes_read();
     let store = conformance::open(machine.place(&world)).await;
     assert!(machine.take_bytes_read() < 3 << 20, "only what was allocated and not used is read");

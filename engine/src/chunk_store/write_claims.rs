@@ -51,6 +51,7 @@ impl WriteClaims {
     #[must_use]
     pub fn block(&self, blob: BlobId) -> Option<BlockedBlob> {
         let mut entries = self.0.lock();
+        // Keys are sorted by blob, so check the first claim at or after the blob's lowest key.
         let first_key =
             RecordKey { chunk: ChunkId { blob, index: ChunkIndex(0) }, epoch: Epoch(0) };
         let has_writer =

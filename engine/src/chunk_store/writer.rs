@@ -58,6 +58,7 @@ impl ChunkWriter {
     ) -> Result<BeginWrite, StoreError> {
         let stored = &workers.stored;
         let key = claim.key();
+        // This guard lets the hang detector notice if the call gets stuck on the disk.
         let _unfinished = workers.starting_writes.enter();
 
         // We already hold the exclusive claim to this key, so any earlier writer has finished and
@@ -75,7 +76,8 @@ impl ChunkWriter {
             }
         }
 
-        ChunkWriter::reserve(workers, claim, length, old_location, false, now)
+        let is_move = false;
+        ChunkWriter::reserve(workers, claim, length, old_location, is_move, now)
             .map(BeginWrite::Write)
     }
 
@@ -119,7 +121,9 @@ impl ChunkWriter {
             return Err(claim);
         }
 
-        Ok(ChunkWriter::reserve_in(workers, tail, claim, length, None, false))
+        let replaces = None;
+        let is_move = false;
+        Ok(ChunkWriter::reserve_in(workers, tail, claim, length, replaces, is_move))
     }
 
     /// Reserves a region at the end of the last segment (`tail`), and returns a writer for it.
@@ -215,8 +219,10 @@ impl ChunkWriter {
         Ok(())
     }
 
-    /// Hands a full buffer to the write worker, after waiting for the previous write and for a
-    /// permit.
+    /// Hands a full `piece` of the record to the write worker.
+    ///
+    /// First waits for the previous write, and for a permit that limits the store's concurrent
+    /// writes. Both waits fail if the disk hangs.
     async fn post(&mut self, piece: Piece) -> Result<(), StoreError> {
         // Mark the writer as failed while it waits, because cancelling this call loses the piece.
         self.failure = Some(StoreError::Stopping);
@@ -305,10 +311,11 @@ impl ChunkWriter {
         error
     }
 
-    /// Waits for the current write job, if there is one.
+    /// Waits for the pending write, if there is one. Fails if the write fails or the disk hangs.
     async fn wait_for_write(&mut self) -> Result<(), StoreError> {
         let Some(receiver) = &mut self.pending_write else { return Ok(()) };
         let outcome = self.workers.stored.health.unless_hanging(receiver).await;
+        // A closed channel means that the worker dropped the job because the store is stopping.
         let outcome = outcome.and_then(|outcome| outcome.unwrap_or(Err(StoreError::Stopping)));
 
         self.pending_write = None;

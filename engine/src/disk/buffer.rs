@@ -56,8 +56,8 @@ impl DiskBuffer {
             return DiskBuffer { memory: Memory::Pooled(bytes), used: 0..length };
         }
 
-        // No pooled buffer is available. Over-allocate, so that the buffer can start at an aligned
-        // address.
+        // The pool is empty, or its buffers are too small. Over-allocate, so that the buffer can
+        // start at an aligned address.
         let allocation = vec![0; length + DIRECT_ALIGNMENT];
         let start = allocation.as_ptr().align_offset(DIRECT_ALIGNMENT);
         DiskBuffer { memory: Memory::Own(allocation), used: start..start + length }

@@ -103,6 +103,7 @@ pub fn open_to_read(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
 
 impl Disk for DirectoryDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
+        // This also validates the path, so it is needed even when the file is created.
         let full_path = self.path(path)?;
         let file = if create {
             self.create(path)?
@@ -139,8 +140,8 @@ impl Disk for DirectoryDisk {
     fn space(&self) -> io::Result<DiskSpace> {
         let space = rustix::fs::statvfs(&self.root)?;
 
-        // File systems without a table of inodes report a total of zero, and never count as out of
-        // inodes.
+        // Report no free space if the file system is almost out of inodes. `f_files`, the total
+        // number of inodes, is zero on file systems that have no such limit.
         let lacks_inodes = space.f_files > 0 && space.f_favail < FREE_INODES_MIN;
         Ok(DiskSpace {
             capacity_bytes: space.f_blocks.saturating_mul(space.f_frsize),
@@ -225,7 +226,8 @@ impl DiskFile for DirectoryFile {
     fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
         let length = buffer.len();
         let buffers = &mut [IoSliceMut::new(buffer)];
-        // A read that updates the access time could block on the file system's journal.
+        // Read only if access time updates are off, because they can block on the file system's
+        // journal.
         !self.updates_access_time
             && rustix::io::preadv2(&self.file, buffers, offset, ReadWriteFlags::NOWAIT)
                 == Ok(length)
@@ -335,6 +337,7 @@ mod tests {
         std::fs::rename(&disk.root, directory.path().join("unmounted")).unwrap();
         std::fs::create_dir(&disk.root).unwrap();
 
+        // Both calls create a file, which must end up in the original directory.
         disk.open("file", true).unwrap();
         disk.lock().unwrap();
         assert_eq!(std::fs::read_dir(&disk.root).unwrap().count(), 0);
@@ -344,9 +347,11 @@ mod tests {
     fn pieces_of_any_number_and_size_are_written_in_order() {
         let (_directory, disk) = disk();
         let file = disk.open("file", true).unwrap();
+        // Use more pieces than one system call accepts, with 0 to 6 bytes each.
         let pieces: Vec<Vec<u8>> = (0..3000_usize).map(|i| vec![i as u8; i % 7]).collect();
         let slices: Vec<_> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
 
+        // Write them at offset 5. The two empty writes must change nothing.
         file.write_at(5, &slices).unwrap();
         file.write_at(0, &[]).unwrap();
         file.write_at(0, &[IoSlice::new(&[])]).unwrap();
@@ -400,6 +405,7 @@ mod tests {
 
         file.allocate(0, 100_000).unwrap();
         assert_eq!(file.length().unwrap(), 100_000);
+        // Allocating a smaller range does not shrink the file.
         file.allocate(0, 10).unwrap();
         assert_eq!(file.length().unwrap(), 100_000);
 
@@ -410,6 +416,7 @@ mod tests {
         assert!(space.available_bytes > 0 && space.available_bytes <= space.capacity_bytes);
     }
 
+    /// Punches a hole into the middle MiB of a 3 MiB file of sevens.
     #[test]
     fn deallocated_space_is_free_and_contains_zeros() {
         use std::os::unix::fs::MetadataExt;
@@ -425,10 +432,11 @@ mod tests {
         let mut bytes = vec![1; 3 << 20];
         assert_eq!(file.read_at(0, &mut bytes).unwrap(), 3 << 20);
 
-        // Some file systems cannot free parts of a file.
+        // Check the hole only if space was freed, because some file systems cannot punch holes.
         if allocated() < before {
             let expected = [[7; 1 << 20], [0; 1 << 20], [7; 1 << 20]].concat();
             assert!(bytes == expected && before - allocated() >= 1 << 20);
+            // Punching a hole far beyond the end succeeds, and does not extend the file.
             assert!(file.deallocate(1 << 40, 4096).unwrap(), "nothing is there");
             assert_eq!(file.length().unwrap(), 3 << 20);
         }
@@ -448,6 +456,7 @@ mod tests {
     fn names_are_listed_in_order() {
         let (_directory, disk) = disk();
         disk.create_directory("inner/most").unwrap();
+        // Creating an existing directory succeeds.
         disk.create_directory("inner/most").unwrap();
         for name in ["inner/b", "inner/a"] {
             disk.open(name, true).unwrap();

@@ -107,6 +107,7 @@ fn get(
 }
 
 impl KeyValueView for CachedStore {
+    /// Reads `key` as of the last finished commit, from the cache if possible.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError> {
         let commit = self.cache.read().ended;
         get(&self.cache, &*self.store, commit, key)
@@ -161,6 +162,8 @@ impl KeyValue for CachedStore {
     }
 
     fn snapshot(&self) -> Arc<dyn KeyValueView> {
+        // Read the number of the last finished commit first, so that the snapshot is sure to
+        // include that commit.
         let commit = self.cache.read().ended;
         Arc::new(CachedSnapshot { view: self.store.snapshot(), cache: self.cache.clone(), commit })
     }
@@ -221,6 +224,7 @@ mod tests {
     fn a_value_is_read_from_the_store_once_also_if_it_changes() {
         let stores = MemoryStores::default();
         let store = CachedStore::new(stores.open("s").unwrap());
+        // Reading key 1 puts it into the cache.
         assert_eq!(number(&store, 1), None);
 
         // From now on, any read from the underlying store panics.
@@ -233,11 +237,14 @@ mod tests {
     fn the_values_of_a_failed_commit_never_show() {
         let stores = MemoryStores::default();
         let store = CachedStore::new(stores.open("s").unwrap());
+        // Reading key 1 caches it as missing.
         assert_eq!(number(&store, 1), None);
 
+        // Setting key 1 to 7 fails in the underlying store.
         stores.store("s").broken.store(true, Ordering::SeqCst);
         set(&store, &[1], Some(7)).unwrap_err();
 
+        // A later successful commit, of another key, must not make the 7 visible.
         stores.store("s").broken.store(false, Ordering::SeqCst);
         set(&store, &[2], Some(8)).unwrap();
         assert_eq!(number(&store, 1), None);
@@ -248,21 +255,22 @@ mod tests {
     fn a_snapshot_during_commits_has_whole_batches_and_all_that_have_ended() {
         let directory = tempfile::tempdir().unwrap();
         let store = CachedStore::new(FjallStores::new(directory.path()).open("s").unwrap());
-        let ended = AtomicU64::new(0);
-        let last = 5000;
+        let committed_value = AtomicU64::new(0);
+        let last_value = 5000;
 
         std::thread::scope(|threads| {
+            // The writer sets keys 1 and 2 to the same rising value, in one batch each time.
             threads.spawn(|| {
-                for value in 1..=last {
+                for value in 1..=last_value {
                     set(&store, &[1, 2], Some(value)).unwrap();
-                    ended.store(value, Ordering::SeqCst);
+                    committed_value.store(value, Ordering::SeqCst);
                     // Evict key 1, key 2 or neither in turn, so that reads mix cache hits and
                     // misses.
                     store.cache.write().values.remove(&vec![1 + (value % 3) as u8]);
                 }
             });
-            while let before = ended.load(Ordering::SeqCst)
-                && before < last
+            while let before = committed_value.load(Ordering::SeqCst)
+                && before < last_value
             {
                 let snapshot = store.snapshot();
                 let one = number(&*snapshot, 1);
@@ -276,6 +284,8 @@ mod tests {
     }
 
     proptest! {
+        /// Each step writes a key and takes a snapshot with and without the cache. It then compares
+        /// reads from a random pair of snapshots, and from the two stores.
         #[test]
         fn old_and_new_snapshots_read_what_they_would_without_the_cache(
             steps in prop::collection::vec((0..3_u8, prop::option::of(0..99_u64), 0..3_u8, any::<usize>()), 1..40),

@@ -86,7 +86,7 @@ fn ranges(store: &dyn KeyValue) {
     );
     delete(store, b"d");
 
-    let keys = |start, end, limit| -> Vec<Vec<u8>> {
+    let scan_keys = |start, end, limit| -> Vec<Vec<u8>> {
         store
             .scan(start, end, limit)
             .expect("a store is readable")
@@ -94,18 +94,19 @@ fn ranges(store: &dyn KeyValue) {
             .map(|(key, _)| key)
             .collect()
     };
-    let all: Vec<&[u8]> = vec![b"a", b"b", b"c", b"c\0", b"\xff"];
+    let all_keys: Vec<&[u8]> = vec![b"a", b"b", b"c", b"c\0", b"\xff"];
 
-    assert_eq!(keys(Unbounded, Unbounded, 10), all);
-    assert_eq!(keys(Unbounded, Unbounded, 2), all[..2]);
-    assert_eq!(keys(Unbounded, Unbounded, 0), all[..0]);
+    // The arguments are the start, the end and the maximum number of keys.
+    assert_eq!(scan_keys(Unbounded, Unbounded, 10), all_keys);
+    assert_eq!(scan_keys(Unbounded, Unbounded, 2), all_keys[..2]);
+    assert_eq!(scan_keys(Unbounded, Unbounded, 0), all_keys[..0]);
 
-    assert_eq!(keys(Included(b"b"), Included(b"c"), 10), all[1..3]);
-    assert_eq!(keys(Excluded(b"b"), Excluded(b"c\0"), 10), all[2..3]);
-    assert_eq!(keys(Included(b"bb"), Unbounded, 10), all[2..]);
-    assert_eq!(keys(Included(b"c"), Excluded(b"b"), 10), all[..0]);
-    assert_eq!(keys(Excluded(b"c"), Excluded(b"c"), 10), all[..0]);
-    assert_eq!(keys(Included(b"c"), Included(b"c"), 10), all[2..3]);
+    assert_eq!(scan_keys(Included(b"b"), Included(b"c"), 10), all_keys[1..3]);
+    assert_eq!(scan_keys(Excluded(b"b"), Excluded(b"c\0"), 10), all_keys[2..3]);
+    assert_eq!(scan_keys(Included(b"bb"), Unbounded, 10), all_keys[2..]);
+    assert_eq!(scan_keys(Included(b"c"), Excluded(b"b"), 10), all_keys[..0]);
+    assert_eq!(scan_keys(Excluded(b"c"), Excluded(b"c"), 10), all_keys[..0]);
+    assert_eq!(scan_keys(Included(b"c"), Included(b"c"), 10), all_keys[2..3]);
 }
 
 /// Checks that `last` returns the highest key within the bounds.

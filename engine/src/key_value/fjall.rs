@@ -151,6 +151,7 @@ impl KeyValueStores for FjallStores {
             return Ok(());
         }
 
+        // Only one store is kept aside, so delete any earlier one. `sweep` lists the directory.
         for older_store in self.sweep()?.iter().filter(|name| name.ends_with(SET_ASIDE_SUFFIX)) {
             fs::remove_dir_all(self.root.join(older_store))?;
         }
@@ -176,7 +177,8 @@ struct FjallStore {
     keyspace: Keyspace,
 }
 
-/// A journal that fjall no longer writes. It is used to detect lost batches.
+/// A journal that has filled up, so that fjall no longer writes it. It is used to detect lost
+/// batches.
 ///
 /// When fjall opens a store, it cuts each journal after the last complete batch. This is correct
 /// for the current journal, whose last write may be unfinished. But if a batch is missing at the
@@ -447,6 +449,7 @@ impl From<::fjall::Error> for KeyValueError {
 fn is_damage(error: &io::Error) -> bool {
     use io::ErrorKind as Kind;
     match error.raw_os_error() {
+        // An error without an errno comes from a library, usually from decoding a file.
         Some(number) => {
             number == Errno::IO.raw_os_error()
                 || matches!(
@@ -480,6 +483,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let fjall = Arc::new(FjallStore::open(directory.path(), ByteCount(0)).unwrap());
         let store = CachedStore::new(fjall.clone());
+        // Sets each of the `keys` to 100 bytes of `value`.
         let write = |keys: Range<u16>, value: u8| {
             let changes =
                 keys.map(|key| Change::Put(key.to_be_bytes().into(), vec![value; 100])).collect();
@@ -492,6 +496,7 @@ mod tests {
         write(3000..3100, 0);
         let snapshot = store.snapshot();
 
+        // Overwrite all keys, and then read only the snapshot's first page.
         write(0..3200, 1);
         let mut pages = snapshot.into_pages();
         let mut pairs = pages.next().unwrap().unwrap();
@@ -508,6 +513,8 @@ mod tests {
             version_count < 20,
             "fjall keeps {version_count} versions of the tree, each with its write buffers"
         );
+
+        // The snapshot still returns its original 3100 keys with their original values.
         pairs.extend(pages.flat_map(Result::unwrap));
         assert!(
             pairs.into_iter().eq((0..3100_u16).map(|key| (key.to_be_bytes().into(), vec![0; 100])))
@@ -572,6 +579,8 @@ mod tests {
             batch.put(number.to_be_bytes(), vec![7; 1024 * 1024]);
             let open = store.get_or_insert_with(|| stores.open("s").unwrap());
             open.commit(batch, Durability::Buffered).unwrap();
+
+            // Once a full journal appears, close the store and check that it is still there.
             FullJournal::find(&path).unwrap().pop()?;
             store = None;
             FullJournal::find(&path).unwrap().pop()
@@ -608,9 +617,11 @@ mod tests {
         let stores = FjallStores::new(directory.path());
         drop(stores.open("kept").unwrap());
         drop(stores.open("gone").unwrap());
+        // Simulate a crash after the first step of a removal, which renames the directory.
         fs::rename(directory.path().join("gone.kv"), directory.path().join("gone.kv-removed"))
             .unwrap();
 
+        // Listing the stores deletes the leftover directory.
         assert_eq!(stores.names().unwrap(), ["kept"]);
         assert!(!directory.path().join("gone.kv-removed").exists());
     }

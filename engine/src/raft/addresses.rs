@@ -72,6 +72,8 @@ impl MemberAddresses {
         let addresses = self.0.lock();
         let best = addresses.own.get(&member).copied().unwrap_or(listed);
 
+        // The fallbacks are the addresses that the node announced under other member ids, the
+        // listed address, and the address that other nodes reported for it.
         let same_node = addresses.own.iter().filter(|(other, _)| other.node == member.node);
         let mut fallbacks: BTreeSet<SocketAddr> = same_node.map(|(_, address)| *address).collect();
         fallbacks.insert(listed);
@@ -85,8 +87,8 @@ impl MemberAddresses {
     pub(super) fn learn(&self, introduction: &Introduction) {
         let mut addresses = self.0.lock();
 
-        // Ignore the address of a starting or outdated process. It may run on a copy of the
-        // member's log, and must not displace the original.
+        // Record the sender's own address, unless it is starting or its log is outdated. Such a
+        // process may run on a copy of the member's log, and must not displace the original.
         if !matches!(introduction.participation, Participation::Starting | Participation::Outdated)
         {
             addresses.own.insert(introduction.member, introduction.address);

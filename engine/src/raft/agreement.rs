@@ -62,6 +62,7 @@ impl KnownDigests {
     /// Returns true if two nodes differ, and no majority shows which of them is wrong.
     pub(super) fn is_undecided(&self, voter_count: usize) -> bool {
         let digests = self.0.lock();
+        // Leave out the outliers, which a majority has already shown to be wrong.
         let outliers = outliers(&digests, voter_count);
         let trusted_checkpoints: Vec<&Checkpoints> = digests
             .iter()
@@ -94,6 +95,7 @@ fn outliers(digests: &BTreeMap<NodeId, Checkpoints>, voter_count: usize) -> BTre
             digests.values().filter(|checkpoints| checkpoints.get(index) == Some(digest)).count();
         votes * 2 > voter_count
     };
+    // A node's checkpoint is outvoted if a majority has another digest for that log index.
     let is_outvoted = |(index, own_digest): (&u64, &u64)| {
         let mut digests_at_index =
             digests.values().filter_map(|checkpoints| checkpoints.get(index));

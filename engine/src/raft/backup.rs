@@ -45,7 +45,8 @@ pub(super) async fn read_page(
     let snapshot_index = snapshot.as_ref().map(|(index, _)| *index);
     let snapshot_bytes = snapshot.as_ref().map_or(0, |(_, file)| file.length - file.header);
 
-    // A new backup covers the current snapshot and all applied entries after it.
+    // A new backup covers the current snapshot and the applied entries after it, which have the
+    // indexes `next..end`.
     let next = snapshot_index.map_or(0, |index| index + 1);
     let (applied_index, level) = local.network.machine.applied_level();
     let end = next.max(applied_index + 1);
@@ -79,6 +80,8 @@ async fn snapshot_page(
     file: SnapshotFile,
     position: BackupPosition,
 ) -> Result<BackupPage, Refusal> {
+    // `position.offset` counts from the end of the file's header, which backups omit because it
+    // contains a secret.
     let result = local
         .network
         .scope
@@ -112,7 +115,8 @@ async fn entries_page(
         Refusal::BackupGone
     })?;
 
-    // Entries are missing if the log was purged meanwhile.
+    // The entries must be consecutive from `position.next`. Some are missing if the log was purged
+    // meanwhile.
     let is_complete =
         (position.next..).zip(&entries).all(|(index, entry)| entry.log_id.index == index);
     if entries.is_empty() || !is_complete {
@@ -157,6 +161,7 @@ impl Backup {
         let footer_offset = file.length.checked_sub(FOOTER_BYTES).ok_or(CodecError::Damaged)?;
         let footer = file.read_part(footer_offset, FOOTER_BYTES as usize)?;
 
+        // The last 16 bytes are the snapshot's length and the magic, 8 bytes each.
         let (snapshot_bytes, magic) = footer
             .last_chunk::<16>()
             .and_then(|tail| tail.split_first_chunk())
@@ -166,6 +171,7 @@ impl Backup {
             return Err(CodecError::Damaged.into());
         }
 
+        // The footer starts with a frame that holds the format level.
         let Frame { kind, payload: level, .. } = file.frame_at(footer_offset)?;
         if kind != LEVEL {
             return Err(CodecError::Damaged.into());
@@ -179,10 +185,11 @@ impl Backup {
         if self.snapshot_bytes == 0 {
             return None;
         }
+        // The snapshot is the first part of the backup file, and is stored without a header.
         Some(SnapshotFile { file: self.file.file.clone(), length: self.snapshot_bytes, header: 0 })
     }
 
-    /// Returns the position of the first log entries in the file, for [`Backup::entries_at`].
+    /// Returns the file offset of the first log entries, which directly follow the snapshot.
     pub(super) fn first_entries(&self) -> u64 {
         self.snapshot_bytes
     }
@@ -253,6 +260,7 @@ pub fn verify(file: Arc<dyn DiskFile>, levels: LevelRange) -> io::Result<BackupC
         offset = next_offset;
     }
 
+    // A backup with neither a snapshot nor an entry is invalid.
     let last = next_index.checked_sub(1).ok_or(CodecError::Damaged)?;
     Ok(BackupContent { last, members })
 }

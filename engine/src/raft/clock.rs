@@ -80,6 +80,7 @@ mod tests {
         tokio::time::advance(Duration::from_millis(10)).await;
         assert_eq!(clock.read(1, ClusterTime(500)), ClusterTime(510));
 
+        // In a new term, the clock restarts from the replicated time.
         tokio::time::advance(Duration::from_secs(60)).await;
         assert_eq!(
             clock.read(4, ClusterTime(505)),

@@ -110,17 +110,19 @@ impl Elections {
         Elections { entropy, state: Mutex::new(state) }
     }
 
-    /// Restarts the timer, because this member heard from a leader or is the leader.
+    /// Restarts the election timer, because this member heard from a leader or is the leader.
     pub(super) fn heard_leader(&self) {
         let mut state = self.state.lock();
         state.last_event = TimerEvent::Leader;
         state.last_event_at = Instant::now();
         state.attempts = 0;
         state.leader_heard_at = state.last_event_at;
+        // Stop favouring the candidate with the longest log, which matters only until there is a
+        // leader.
         state.preferred = None;
     }
 
-    /// Starts the timer when this member begins to take part in Raft.
+    /// Starts the election timer when this member begins to take part in Raft.
     pub(super) fn begin(&self) {
         self.state.lock().last_event_at = Instant::now();
     }
@@ -134,10 +136,11 @@ impl Elections {
         let now = Instant::now();
         state.required = state.required.max(committed);
 
-        let current = state.preferred.filter(|log| log.expires_at > now);
-        let candidate =
+        // Keep the longer of the two preferred logs, ignoring one that has expired.
+        let old_preference = state.preferred.filter(|log| log.expires_at > now);
+        let new_preference =
             preferred.map(|last| PreferredLog { last, expires_at: now + PREFER_LONGEST_LOG_FOR });
-        state.preferred = current.max(candidate);
+        state.preferred = old_preference.max(new_preference);
     }
 
     /// Returns true if a candidate whose log ends with `last` is up to date enough to get a vote.
@@ -175,7 +178,8 @@ impl Elections {
 
     /// Returns when the election timer expires.
     ///
-    /// `lease` is how long members reject candidates after they hear from a leader.
+    /// `flush_time` is the duration of a log flush: slow disks get longer timeouts. `lease` is how
+    /// long members reject candidates after they hear from a leader.
     fn deadline(&self, flush_time: Duration, lease: Duration) -> Instant {
         let state = self.state.lock();
         let wait = match state.last_event {
@@ -210,6 +214,7 @@ impl Elections {
                     metrics.membership_config.voter_ids().any(|id| id == member),
                 )
             };
+            // The leader needs no election, so it only restarts its timer.
             if is_leader {
                 self.heard_leader();
                 continue;
@@ -222,6 +227,7 @@ impl Elections {
                 continue;
             }
 
+            // Do not stand if this member's own log lacks entries that it requires of candidates.
             if !self.accepts(log.extent().and_then(|log| log.last)) {
                 if self.silence() > EXPLAIN_AFTER {
                     tracing::warn!(
@@ -234,7 +240,8 @@ impl Elections {
             }
 
             self.record_attempt();
-            if raft.trigger().elect(true).await.is_err() {
+            let with_pre_vote = true;
+            if raft.trigger().elect(with_pre_vote).await.is_err() {
                 return;
             }
         }
@@ -262,14 +269,23 @@ mod tests {
     fn the_timeout_follows_the_disk_and_doubles_without_a_result() {
         // Arguments: the flush time in ms, the number of failed elections, and the jitter (0 is the
         // least, 1000 the most). A jitter of 500 adds a third to the timeout.
-        let ms = |flush, elections, random| {
+        let timeout_ms = |flush, elections, random| {
             timeout(Duration::from_millis(flush), elections, random).as_millis()
         };
 
-        assert_eq!([ms(1, 0, 0), ms(1, 0, 500), ms(1, 0, 1000)], [350, 400, 450]);
-        assert_eq!([1, 2, 3, 4].map(|elections| ms(1, elections, 500)), [400, 400, 800, 1_600]);
-        assert_eq!(ms(1_000, 0, 500), 8_000);
-        assert_eq!(ms(1, u32::MAX, 500), 6_666);
-        assert_eq!(ms(10_000, u32::MAX, 500), 80_000, "an election needs this time");
+        assert_eq!(
+            [timeout_ms(1, 0, 0), timeout_ms(1, 0, 500), timeout_ms(1, 0, 1000)],
+            [350, 400, 450]
+        );
+        assert_eq!(
+            [1, 2, 3, 4].map(|elections| timeout_ms(1, elections, 500)),
+            [400, 400, 800, 1_600]
+        );
+
+        // The base timeout is at least six flushes. Doubling stops at 5 s, unless the base is
+        // longer.
+        assert_eq!(timeout_ms(1_000, 0, 500), 8_000);
+        assert_eq!(timeout_ms(1, u32::MAX, 500), 6_666);
+        assert_eq!(timeout_ms(10_000, u32::MAX, 500), 80_000, "an election needs this time");
     }
 }

@@ -106,6 +106,7 @@ impl RaftHandle {
         caller: &Caller,
         command: C,
     ) -> impl Future<Output = Result<C::Outcome, Refusal>> {
+        // `C::outcome` extracts this command's own outcome type. Any other type is a bug.
         self.write_proposal(caller, command.into())
             .map(|outcome| C::outcome(outcome?).ok_or(Refusal::Internal))
     }
@@ -188,6 +189,7 @@ impl RaftHandle {
         T: Send + 'static,
         E: Into<MetadataError> + Send + 'static,
     {
+        // `erase` boxes the result for the non-generic reader, and `restore` unboxes it.
         self.reader.read(Box::new(move |view| erase(read(view)))).map(restore)
     }
 
@@ -206,6 +208,7 @@ impl RaftHandle {
         T: Send + 'static,
         E: Into<MetadataError> + Send + 'static,
     {
+        // `erase` boxes the result for the non-generic reader, and `restore` unboxes it.
         self.reader.look_up(Box::new(move |view| erase(read(view)))).map(restore)
     }
 
@@ -240,6 +243,7 @@ impl RaftHandle {
         T: Send + 'static,
         E: Into<MetadataError> + Send + 'static,
     {
+        // `erase` boxes the result for the non-generic lookup, and `restore` unboxes it.
         self.local.look_up(Box::new(move |view| erase(read(view)))).map(restore)
     }
 
@@ -365,8 +369,9 @@ impl RaftHandle {
 
     /// Removes a metadata node from the cluster.
     ///
-    /// The leader cannot remove itself, so it transfers the leadership instead.
-    /// `prepare` runs after all checks, and before the change.
+    /// The leader cannot remove itself, so it transfers the leadership instead. `prepare` is the
+    /// caller's own preparation for the removal: it runs after all checks, and before the
+    /// membership changes.
     ///
     /// # Errors
     /// [`Refusal::NotLeader`] if this node is not the leader or has just stepped down. Retry at the
@@ -563,6 +568,8 @@ impl RaftHandle {
         let _ = self.local.raft().shutdown().await;
         let store = self.local.network.machine.close();
 
+        // `store` is a weak reference to the state's key-value store, which closes when its last
+        // user drops it.
         let until_closed = async {
             while !self.local.own().log.is_closed() || store.strong_count() > 0 {
                 tokio::time::sleep(CLOSE_POLL).await;

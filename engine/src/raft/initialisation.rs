@@ -99,7 +99,8 @@ impl Initialisation<'_> {
         match self.local.raft().initialize(nodes.clone()).await {
             Ok(()) => {}
             // An earlier attempt stored the members, but may not have written the first entry.
-            // Resume it if a majority of those members still has its log.
+            // Resuming it needs a majority of those members to still have their logs, so fail
+            // otherwise.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
                 let membership =
                     self.local.raft().metrics().borrow_watched().membership_config.clone();
@@ -115,8 +116,9 @@ impl Initialisation<'_> {
             Err(RaftError::Fatal(fatal)) => return Err(RaftFailure::from(&fatal).into()),
         }
 
-        // If this fails, Raft has stopped, which the next step notices.
-        let _ = self.local.raft().trigger().elect(true).await;
+        // Start an election. An error means that Raft has stopped, which `write_first` notices.
+        let with_pre_vote = true;
+        let _ = self.local.raft().trigger().elect(with_pre_vote).await;
 
         let level = self.local.network.machine.level().supported().newest;
         let command = Initialise { cluster, settings, secret, level };
@@ -174,6 +176,7 @@ impl Initialisation<'_> {
             nodes.iter().filter(|(node, _)| **node != self.local.member().node).collect();
 
         while let Some((node, address)) = pending_nodes.pop_front() {
+            // `introduce` returns the node's status, or `None` if it does not respond.
             match self.introductions.introduce(*address, Some(*node)).await {
                 Some(Introduction { cluster: Some(_), .. }) => {
                     return Err(InitialiseError::MemberInUse(*node));

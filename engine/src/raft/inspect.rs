@@ -81,7 +81,7 @@ fn damaged(error: CodecError) -> KeyValueError {
     KeyValueError::Damaged(Box::new(error))
 }
 
-/// Reads the log id that is stored under `key`.
+/// Reads the `LogPlace` (a log entry's term and index) that is stored under `key`.
 fn read_log_place(view: &dyn KeyValueView, key: &[u8]) -> Result<Option<LogPlace>, KeyValueError> {
     let Some(bytes) = view.get(key)? else { return Ok(None) };
     Ok(Some(codec::decode::<LogIdForm>(&bytes).map_err(damaged)?.into()))

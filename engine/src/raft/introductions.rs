@@ -191,8 +191,9 @@ impl Introductions {
         let is_same_cluster = own.cluster.is_some() && own.cluster == other.cluster;
         let is_comparable = is_same_cluster && own_state.index >= other_state.index;
 
-        // Nodes that are known to have the same log applied the same entries. If their states still
-        // differ, the separate comparison of state digests detects it.
+        // Report no divergence if this node cannot tell, or if both nodes are known to have the
+        // same log. In the latter case, the separate comparison of state digests detects any
+        // difference.
         if !is_comparable || own.shares_log_with(other) {
             return false;
         }
@@ -225,6 +226,7 @@ impl Introductions {
         if yields_to(own, other) && own.member == self.local.member() {
             self.local.abandon_log(format_args!("is also used by a process at {}", other.address));
         }
+        // The remaining steps apply only to other members, not to a duplicate of this one.
         if other.member == own.member {
             return;
         }
@@ -262,8 +264,8 @@ impl Introductions {
 
     /// Makes this node reject election candidates that lack the other node's committed entries.
     ///
-    /// If either node is starting, candidates also need the other node's uncommitted entries for a
-    /// short time.
+    /// If either node is starting, candidates must for a short time also reach `preferred`, the end
+    /// of the other node's log. Its last entries may be committed although no node remembers that.
     fn require_entries_of(&self, own: &Introduction, other: &Introduction) {
         let is_start =
             [own, other].iter().any(|node| node.participation == Participation::Starting);
@@ -272,7 +274,8 @@ impl Introductions {
         self.local.elections.require(other.log.committed, preferred);
     }
 
-    /// Stores both nodes' state digests for comparison.
+    /// Stores the state digests (`checkpoints`) of this node and another, to detect diverging
+    /// states.
     fn learn_digests(&self, own: &Introduction, other: &Introduction) {
         let voters = self.local.voters();
         self.digests.learn(own.member.node, self.local.network.machine.checkpoints(), &voters);
@@ -322,6 +325,7 @@ impl Introductions {
             participation: self.local.participation(),
             log: own.log.extent().unwrap_or_default(),
             state: self.local.network.machine.applied_position(),
+            // Only a comparison with the other node's introduction can set this.
             diverges: false,
             leads: self.writer.check_leadership().is_ok(),
             initialises: self.initialises.load(Ordering::Relaxed),
@@ -375,6 +379,7 @@ impl Introductions {
             .await
             .ok()?;
 
+        // Check whether the two nodes have applied different entries, and act on the response.
         let Introduce(mut own) = request;
         own.diverges = self.diverges_from(&own, &other).await;
         self.learn(&own, &other);

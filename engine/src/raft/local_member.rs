@@ -162,6 +162,7 @@ impl LocalMember {
             return Ok(());
         }
 
+        // Never redirect the caller to this node itself.
         let leader = state.leader.filter(|leader| leader.node != self.member().node);
         Err(Refusal::NotLeader { leader })
     }
@@ -190,6 +191,7 @@ impl LocalMember {
         T: Send + 'static,
         E: Into<MetadataError> + Send + 'static,
     {
+        // `erase` boxes the result for the non-generic `run_query`, and `restore` unboxes it.
         self.run_query(Box::new(move |view| erase(read(view)))).map(restore)
     }
 
@@ -237,6 +239,8 @@ impl LocalMember {
             return ReplicationView { members: Vec::new(), last_index: u64::MAX };
         };
 
+        // `silence` is the time since a member last acknowledged a heartbeat. The leader itself
+        // always counts as responding.
         let silence = |id: &MemberId| heartbeats.get(id).copied().flatten().map(|at| at.elapsed());
         let responds = |id: &MemberId| silence(id).is_some_and(|silence| silence < SILENCE_MAX);
         let view = |(id, member): (&MemberId, &Member)| MemberView {
@@ -268,6 +272,7 @@ impl LocalMember {
 
     /// Returns the fault that keeps this node out of Raft and needs an operator, if any.
     pub(super) fn own_fault(&self) -> Option<MemberFault> {
+        // A log flush that is overdue means that the disk hangs.
         self.participation().fault().or(self
             .own()
             .log
@@ -279,7 +284,9 @@ impl LocalMember {
         *self.participation.borrow()
     }
 
-    /// Sets the participation to `to` if it currently is one of `from`. Returns true if it did.
+    /// Changes this node's `participation`, its status in Raft, to `to`.
+    ///
+    /// Does nothing and returns false unless the current status is one of `from`.
     pub(super) fn change_participation(&self, from: &[Participation], to: Participation) -> bool {
         self.participation.send_if_modified(|current| {
             let is_allowed = from.contains(current);
@@ -323,6 +330,7 @@ impl LocalMember {
         term: u64,
         entry: Option<LogIdForm>,
     ) -> Result<(), Refusal> {
+        // There is nothing to check if no entry was acknowledged, or if the log is closed.
         let (Some(entry), Some(log)) = (entry, own.log.extent()) else { return Ok(()) };
         if !log.has_forgotten(self.network.machine.applied(), term, entry) {
             return Ok(());
@@ -365,7 +373,9 @@ impl LocalMember {
         }
     }
 
-    /// Withdraws from Raft, so that the leader cannot overwrite committed entries that it lacks.
+    /// Marks this member as `Conflicting`: it has committed entries that the leader lacks.
+    ///
+    /// The member then takes no part in Raft, so that the leader cannot overwrite those entries.
     pub(super) fn mark_conflicting(&self) {
         let from = [Participation::Starting, Participation::Active, Participation::DiskHangs];
         if self.change_participation(&from, Participation::Conflicting) {
@@ -403,6 +413,7 @@ impl LocalMember {
 
         machine.roll_back_to(snapshot).await.map_err(RaftOpenError::Storage)?;
 
+        // Reopen the same log, and start a new openraft instance with its background tasks.
         let (applied, _) = machine.clone().applied_state().await.map_err(RaftOpenError::Storage)?;
         let log = LogStore::open(
             &self.network.scope,

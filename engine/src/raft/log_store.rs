@@ -211,6 +211,7 @@ fn set_aside(disk: &dyn Disk) -> io::Result<String> {
         names => names?,
     };
 
+    // Earlier logs are in `old-log-1`, `old-log-2` and so on. Use the next number.
     let old_logs =
         disk.list(super::DIRECTORY)?.iter().filter(|name| name.starts_with("old-log-")).count();
     let directory = format!("{}/old-log-{}", super::DIRECTORY, old_logs + 1);
@@ -259,7 +260,7 @@ impl WeakLog {
         self.0.upgrade().is_some_and(|shared| shared.state().queue.is_overdue())
     }
 
-    /// Returns the number of writes that are not durable yet.
+    /// Returns the number of writes that are waiting to become durable, or 0 if the log is closed.
     pub(super) fn waiting(&self) -> usize {
         self.0.upgrade().map_or(0, |shared| shared.state().queue.waiting())
     }
@@ -315,6 +316,7 @@ impl Shared {
             if failure.is_some() {
                 state.queue.fail();
             } else if let Some(last) = group.writes.last() {
+                // The entries are durable now, so the in-memory `tail` may evict them.
                 state.tail.flushed(last.sequence);
             }
         }
@@ -367,6 +369,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.0.state().committed)
     }
 
+    /// Queues `entries` for writing, and calls `callback` once they are durable.
+    ///
+    /// The entries are readable at once from the in-memory `tail`, which keeps them at least until
+    /// the write numbered `sequence` is flushed.
     async fn append<I>(
         &mut self,
         entries: I,
@@ -420,6 +426,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
         self.write(|state| {
             let first_removed = after.map_or(0, |after| after.index + 1);
+            // There is nothing to remove if the log is empty, or ends before that index.
             if first_removed > state.last?.index {
                 return None;
             }
@@ -443,6 +450,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
 
             state.purged = Some(upto);
+            // After a snapshot is installed, `upto` can be beyond the log's last entry.
             state.last = state.last.max(Some(upto));
             state.tail.purge(upto.index);
             state.queue.push(Change::Purge(upto), IOFlushed::noop());

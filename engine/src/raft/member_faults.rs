@@ -37,8 +37,8 @@ struct MemberReport {
 impl MemberReport {
     /// Returns true if the report has not expired.
     ///
-    /// A report that the leader lacks committed entries (`Conflicting`) never expires, because it
-    /// stays true after the reporting node stops.
+    /// A `Conflicting` report says that the leader lacks committed entries. It never expires,
+    /// because it stays true after the reporting node stops.
     fn is_valid(&self) -> bool {
         self.received_at.elapsed() < REPORT_VALID
             || self.participation == Participation::Conflicting
@@ -54,7 +54,7 @@ impl MemberReports {
         let mut reports = self.0.lock();
         reports.retain(|_, report| report.is_valid());
 
-        // Ignore a starting process, which does not know its faults yet.
+        // Store the report unless the process is still starting, and does not know its faults yet.
         if participation != Participation::Starting {
             reports.insert(
                 member,
@@ -119,6 +119,8 @@ impl MemberStalls {
         for member in
             members.iter().filter(|member| member.responds && member.matched < Some(last_index))
         {
+            // `matched` is the member's last stored entry. The count restarts when it advances, or
+            // when the member has only just begun to lag.
             let checks = match previous_stalls.get(&member.id) {
                 Some(stall) if stall.matched == member.matched => stall.checks.saturating_add(1),
                 _ => 0,
@@ -127,7 +129,8 @@ impl MemberStalls {
         }
     }
 
-    /// Returns true if the member lags and has stored no entry for [`STALLED_CHECKS`] checks.
+    /// Returns true if the member is stalled: it lags, and its last stored entry (`matched`) has
+    /// not changed for [`STALLED_CHECKS`] checks.
     pub(super) fn contains(&self, member: &MemberView) -> bool {
         let stalls = self.0.lock();
         stalls
@@ -162,6 +165,7 @@ mod tests {
             stalls.contains(&member(matched(checks)))
         };
 
+        // The member is stuck at 99, is up to date at 100, or advances by one entry per check.
         assert!(is_stalled(|_| 99));
         assert!(!is_stalled(|_| 100), "there is nothing to store");
         assert!(!is_stalled(|check| check), "it is slow");

@@ -78,6 +78,8 @@ fn plan_steps(
         let has_caught_up = member.matched.is_some_and(|matched| matched >= last_index);
 
         if !member.responds {
+            // Remove a silent learner if its node responds as another member. Otherwise ask the
+            // node whether it has a new log or address.
             let is_replaced = members.iter().any(|other| {
                 other.id.node == member.id.node && other.id != member.id && other.responds
             });
@@ -132,6 +134,8 @@ impl MemberUpdater {
     /// Adds a metadata node to the cluster. It gets a vote when it has caught up.
     pub(super) async fn add_member(&self, node: NodeAddress) -> Result<(), Refusal> {
         self.writer.check_leadership()?;
+
+        // Contact the node to learn its member id and its cluster.
         let introduction = self
             .introductions
             .introduce(node.address, Some(node.node))
@@ -229,6 +233,8 @@ impl MemberUpdater {
             let last_index = self.local.replication().last_index;
             sleep(CHECK_INTERVAL).await;
 
+            // Now and then, measure the free disk space. The leader also collects the other nodes'
+            // measurements, which are part of their introductions.
             if round.is_multiple_of(SPACE_ROUNDS) {
                 self.introductions.refresh_own_space().await;
                 if self.local.is_leader() {
@@ -236,6 +242,8 @@ impl MemberUpdater {
                 }
             }
 
+            // The leader checks reports that it lacks committed entries, and updates the
+            // membership.
             if self.local.is_leader() {
                 self.confirm_conflicting_members().await;
             }
@@ -273,13 +281,16 @@ impl MemberUpdater {
         }
 
         let member = Member { address: introduction.address };
-        let result = self.local.raft().add_learner(introduction.member, member, false).await;
+        let wait_for_catch_up = false;
+        let result =
+            self.local.raft().add_learner(introduction.member, member, wait_for_catch_up).await;
         result.map(drop).map_err(|error| refusal(&error))
     }
 
     /// Changes the list of members. Removed voters do not stay as learners.
     async fn change_members(&self, change: ChangeMembers<MemberId, Member>) -> Result<(), Refusal> {
-        let result = self.local.raft().change_membership(change, false).await;
+        let keep_as_learners = false;
+        let result = self.local.raft().change_membership(change, keep_as_learners).await;
         result.map(drop).map_err(|error| refusal(&error))
     }
 
@@ -290,6 +301,7 @@ impl MemberUpdater {
         let mut was_overdue = false;
 
         loop {
+            // Sleep until the next check, but wake up at once to replace an outdated log.
             let until_outdated = async {
                 changes.wait_for(|current| *current == Participation::Outdated).await.is_ok()
             };
@@ -379,14 +391,16 @@ impl MemberUpdater {
     /// files, and a recovery can keep only one.
     async fn confirm_conflicting_members(&self) {
         for (node, position) in self.introductions.reports.conflicting() {
-            // Ignore refusals: permanent ones are already logged, and the next check retries
-            // temporary ones.
+            // `confirm_position` sets the mark if the leader's history lacks the member's
+            // `position`. Ignore refusals: permanent ones are already logged, and the next check
+            // retries temporary ones.
             let _ = self.writer.confirm_position(NodeName::metadata(node), position).await;
         }
     }
 
     /// Returns the fault to show to operators for a member, if it has one.
     fn fault_of(&self, member: &MemberView, members: &[MemberView]) -> Option<MemberFault> {
+        // A member that has withdrawn from Raft is silent, but may have reported the reason.
         if !member.responds {
             return self.introductions.reports.fault(member.id);
         }
@@ -400,6 +414,7 @@ impl MemberUpdater {
             return Some(MemberFault::Stalled);
         }
 
+        // Finally, check whether a second process runs under this member's node id.
         self.introductions
             .reports
             .second_process(member.id.node, members)
@@ -526,25 +541,28 @@ mod tests {
     fn a_lost_log_is_replaced_by_the_new_one_of_its_node() {
         let lost = MemberView { responds: false, ..member(2, 20) };
         let new = MemberView { votes: false, ..member(2, 21) };
-        let next = |members: &[MemberView]| plan_steps(members, LAST, |_| None);
+        // The leader's log ends at `LAST`, and no member has reported a new address.
+        let plan = |members: &[MemberView]| plan_steps(members, LAST, |_| None);
 
-        assert_eq!(next(&[member(1, 10), member(2, 20)]), []);
-        assert_eq!(next(&[member(1, 10), lost]), [MemberStep::Ask(lost.id)]);
+        assert_eq!(plan(&[member(1, 10), member(2, 20)]), []);
+        assert_eq!(plan(&[member(1, 10), lost]), [MemberStep::Ask(lost.id)]);
 
         let behind = MemberView { matched: Some(LAST - 1), ..new };
-        assert_eq!(next(&[lost, behind]), [MemberStep::Ask(lost.id)], "it has to catch up first");
-        assert_eq!(next(&[lost, new]), [MemberStep::Ask(lost.id), MemberStep::GiveVote(new.id)]);
+        assert_eq!(plan(&[lost, behind]), [MemberStep::Ask(lost.id)], "it has to catch up first");
+        assert_eq!(plan(&[lost, new]), [MemberStep::Ask(lost.id), MemberStep::GiveVote(new.id)]);
     }
 
     /// Node 2 responds with its original log 20 again, so the silent learner for log 21 is removed.
     #[test]
     fn a_new_log_is_dropped_if_the_lost_one_returns() {
+        // `member` takes a node id and a log id. `|_| None` means that no address was reported.
         let new = MemberView { votes: false, responds: false, ..member(2, 21) };
         assert_eq!(plan_steps(&[member(2, 20), new], LAST, |_| None), [MemberStep::Remove(new.id)]);
     }
 
     #[test]
     fn the_address_of_a_moved_node_is_stored_once_it_responds() {
+        // Node 2, whose log has the id 20, is listed at address 2.
         let silent = MemberView { responds: false, ..member(2, 20) };
         // Every member reports address 9. That is a move for node 2, but not for node 9.
         let moved = |_| Some(address(9));

@@ -79,6 +79,7 @@ impl RaftNetwork {
             let read_job =
                 self.scope.blocking(move || source.read_frames(offset, SNAPSHOT_CHUNK_BYTES));
             let chunk = read_job.await.map_err(io::Error::from).flatten().map_err(|error| {
+                // The snapshot may be damaged, so have the state machine verify it.
                 self.machine.request_snapshot_check(&error);
                 StreamingError::Network(NetworkError::new(&error))
             })?;
@@ -92,6 +93,9 @@ impl RaftNetwork {
     }
 
     /// Returns the request that opens a stream of entries from the leader of `term` to a member.
+    ///
+    /// The request names the last entry that the member has acknowledged, so that the member can
+    /// detect that its log is an older copy.
     fn stream_request(&self, to: MemberId, term: u64) -> StreamAppends {
         let acknowledged = self.acknowledged_by(to, term);
         StreamAppends { to, term, acknowledged: acknowledged.map(Into::into) }
@@ -113,11 +117,13 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
     type Network = MemberClient;
 
     async fn new_client(&mut self, target: MemberId, member: &Member) -> MemberClient {
-        self.client(target, member, false)
+        let only_heartbeats = false;
+        self.client(target, member, only_heartbeats)
     }
 
     async fn new_heartbeat_client(&mut self, target: MemberId, member: &Member) -> MemberClient {
-        self.client(target, member, true)
+        let only_heartbeats = true;
+        self.client(target, member, only_heartbeats)
     }
 }
 
@@ -259,6 +265,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         Ok(self.call(&AskPreVote(AskVote::new(&request, self.member)), VOTE_WAIT).await?.into())
     }
 
+    /// Sends a snapshot to the member, unless openraft cancels the transfer first.
     async fn full_snapshot(
         &mut self,
         vote: Vote,
@@ -278,6 +285,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.call(&TransferLeadership::from(request), option.soft_ttl()).await?;
+        // The outer result is that of the call, and the inner one that of the transfer request.
         Ok(Ok(()))
     }
 }

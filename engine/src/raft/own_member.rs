@@ -25,6 +25,7 @@ impl OwnMember {
     ) -> Result<OwnMember, RaftOpenError> {
         let scope = network.scope.clone();
         let machine = network.machine.clone();
+        // If the state has applied entries that the log lacks, a snapshot has to cover them.
         machine.snapshot_if_ahead_of_log(log.last_index()).await.map_err(RaftOpenError::Storage)?;
 
         let id = log.member();
@@ -34,6 +35,7 @@ impl OwnMember {
         // openraft spawns its tasks in the scope of the running task.
         let result =
             scope.enter(openraft::Raft::new(id, config, network, log, machine.clone())).await;
+        // Prefer the state machine's own failure, which is more specific than openraft's error.
         let raft = result.map_err(|error| match machine.failure() {
             Some(failure) => RaftOpenError::State(failure),
             None => RaftOpenError::Start(Box::new(error)),

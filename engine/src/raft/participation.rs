@@ -77,6 +77,7 @@ impl LogExtent {
         match self.vote.map(|vote| vote.term) {
             // A later leader may have replaced the entry.
             Some(own_term) if own_term > term => false,
+            // In the same term, the entry must still be in the log or already be applied.
             Some(own_term) if own_term == term => {
                 let is_logged = self
                     .last
@@ -178,11 +179,14 @@ mod tests {
         // `leader(term, node)` and `id(term, index)`.
         let contradicts = |leader, entry| log().contradicts(leader, [entry].into_iter());
 
+        // These entries can be in the same log as the committed one.
         assert!(
             [id(2, 17), id(3, 18), id(4, 19)]
                 .into_iter()
                 .all(|entry| !contradicts(leader(4, 2), entry))
         );
+
+        // These cannot: they differ at index 18, or would make the log's terms decrease.
         assert!(
             [id(4, 12), id(4, 18), id(2, 18), id(2, 25)]
                 .into_iter()
@@ -194,6 +198,7 @@ mod tests {
 
     #[test]
     fn one_of_two_processes_keeps_the_log() {
+        // Describes a process of node 1 that listens on `port`, and whose log ends at `index`.
         let process = |port, index, participation| Introduction {
             log: LogExtent { last: Some(id(3, index)), ..log() },
             participation,

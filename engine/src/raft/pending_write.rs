@@ -97,6 +97,7 @@ pub(super) async fn propose(
         let Some(Ok(outcome)) = results.next().await else { return };
         let result = match outcome {
             Ok(commit) => {
+                // A commit shows that this leader still has a quorum, so remember its time.
                 sender.writes.0.lock().committed_at = Some(Instant::now());
                 commit.response
             }
@@ -113,6 +114,7 @@ pub(super) async fn propose(
 }
 
 impl Drop for ResultSender {
+    /// Removes the request from the table of pending writes, so that a retry starts a new write.
     fn drop(&mut self) {
         self.writes.0.lock().writes.remove(&self.request);
     }

@@ -94,7 +94,8 @@ impl ConfirmedReader {
         confirmation.await.unwrap_or(Err(Refusal::Stopping))
     }
 
-    /// Returns the current term if this node, as its leader, has applied an entry of that term.
+    /// Returns the current term if it is settled: this node, as its leader, has applied an entry of
+    /// that term, and therefore all entries of earlier leaders.
     fn settled_term(&self) -> Option<u64> {
         let term = self.confirmations.term.load(Ordering::Acquire);
         if term == self.local.states.borrow().term { Some(term) } else { None }
@@ -110,6 +111,7 @@ impl ConfirmedReader {
         // Try the fast path first, which asks only as many members as a majority needs.
         let started_at = Instant::now();
         let latency = &self.confirmations.latency;
+        // Allow twice the last latency. Taking it leaves zero in case the fast path fails.
         let wait = FAST_PATH_GRACE + std::mem::take(&mut *latency.lock()) * 2;
         let mut fast_path = pin!(self.confirm_with_bare_majority(term));
         let fast_result = timeout(wait, &mut fast_path).await;
@@ -141,13 +143,14 @@ impl ConfirmedReader {
         let current_membership =
             || self.local.raft().metrics().borrow_watched().membership_config.clone();
         let membership = current_membership();
-        // Give up during a membership change, which has two sets of voters. The caller then falls
-        // back to openraft.
+        // This needs a single set of voters. During a membership change there are two, and the
+        // caller falls back to openraft.
         let [voters] = &membership.membership().get_joint_config()[..] else { return false };
         if !voters.contains(&self.local.member()) {
             return false;
         }
 
+        // Asks one voter for its term, and returns true if that is at most this leader's term.
         let confirms = async |&to: &MemberId| {
             let address = self
                 .local
@@ -169,7 +172,8 @@ impl ConfirmedReader {
             their_term.is_ok_and(|their_term| their_term <= term)
         };
 
-        // Ask half of the voters. Together with this node, they are a majority.
+        // Ask half of the voters, who form a majority with this node. `rotation` selects them, and
+        // advances when they are too slow.
         let mut others: Vec<MemberId> =
             voters.iter().copied().filter(|voter| *voter != self.local.member()).collect();
         let first = self.confirmations.rotation.load(Ordering::Relaxed).checked_rem(others.len());
@@ -191,6 +195,8 @@ impl ConfirmedReader {
             Err(_) => Err(Refusal::Unavailable),
             Ok(Ok(applied)) => {
                 let term = applied.committed_leader_id().term;
+                // Remember that this term's state is up to date, so later reads can use the fast
+                // path.
                 self.confirmations.term.fetch_max(term, Ordering::AcqRel);
                 Ok(term)
             }
@@ -239,7 +245,7 @@ impl ConfirmedReader {
 
     /// Runs `read` while a majority confirms this leader.
     ///
-    /// `read` must not take its view of the state before it is polled.
+    /// `read` must take its view of the state only when it is first polled.
     async fn confirm<T>(
         self: &Arc<Self>,
         read: impl Future<Output = Result<T, Refusal>>,

@@ -97,6 +97,8 @@ impl StateRebuilder {
             tracing::error!(%error, "cannot record that the state has diverged");
         }
 
+        // The replacement snapshot must reach this index, to cover the entry that caused the
+        // divergence.
         let index_min = machine.applied().unwrap_or(0);
         let mut pause = CHECK_INTERVAL;
         let mut last_reason = None;
@@ -152,6 +154,8 @@ impl StateRebuilder {
     async fn try_rebuild(&self, index_min: u64) -> Result<(), RebuildWait> {
         let network = &self.local.network;
         let machine = &self.local.network.machine;
+
+        // Each earlier rebuild saved the diverged state. Many of them suggest a defective machine.
         if machine.count_saved_states().await.map_err(|_| RebuildWait::Disk)? >= KEPT_STATES_MAX {
             return Err(RebuildWait::TooOften);
         }
@@ -199,6 +203,8 @@ impl StateRebuilder {
             return std::future::pending().await;
         }
 
+        // The state is still diverged if this node's own snapshot was newer, so that nothing was
+        // replaced.
         if machine.has_diverged() { Err(RebuildWait::Snapshot) } else { Ok(()) }
     }
 

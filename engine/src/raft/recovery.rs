@@ -171,7 +171,8 @@ pub(super) fn is_interrupted(disk: &dyn Disk) -> io::Result<bool> {
 /// Returns the kind of the interrupted recovery ([`OWN`] or [`RESTORE`]), or `None` if there is
 /// none.
 fn read_marker(disk: &dyn Disk) -> io::Result<Option<u8>> {
-    let file = match disk.open(MARKER, false) {
+    let create = false;
+    let file = match disk.open(MARKER, create) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file?,
     };
@@ -241,7 +242,8 @@ impl RecoverRaft<'_> {
         let (Some(last), Some((cluster, _))) =
             (position.last, meta::cluster(&view).map_err(io::Error::other)?)
         else {
-            // Let the node start again, unless the replay applied entries: they may be uncommitted.
+            // The state contains no cluster. Remove the marker so that the node can start again,
+            // unless the replay applied entries, which may be uncommitted.
             if matches!(source, RecoverySource::Own) && machine.applied() == applied_before {
                 self.remove_marker().await?;
             }
@@ -338,8 +340,8 @@ impl RecoverRaft<'_> {
         self.blocking(move || Ok(ReadLog::salvage(&*disk).map_err(RaftOpenError::from)?)).await
     }
 
-    /// Checks that the log belongs to this node, and has not purged entries that are still
-    /// unapplied.
+    /// Checks that the log, if any, belongs to this node, and that the state has applied every
+    /// entry that the log has purged.
     fn check_log(
         &self,
         machine: &StateMachine,
@@ -386,6 +388,7 @@ impl RecoverRaft<'_> {
         let seeds = self.peers.resolve(&self.seeds).await;
         let addresses = addresses.into_iter().chain(seeds).filter(|other| *other != self.address);
 
+        // Probe all addresses. A node that reports a cluster id still has its metadata.
         let own = Introduction::without_log(self.node, self.address);
         let mut running_nodes =
             introductions::find_running(&self.peers, &own, addresses.collect()).await;
@@ -394,6 +397,7 @@ impl RecoverRaft<'_> {
             return Err(RecoveryError::OtherRuns(other.member.node));
         }
 
+        // The operator must have declared every node that did not respond as `lost`.
         let silent_nodes = nodes
             .into_iter()
             .filter(|node| !running_nodes.contains_key(node) && !self.lost.contains(node));
@@ -455,7 +459,10 @@ impl RecoverRaft<'_> {
         }
     }
 
-    /// Makes this node the only voter, and starts a new log after the entry `last`.
+    /// Completes the recovery by starting `history`, a new generation of the metadata.
+    ///
+    /// This node becomes the only voter, with a new Raft log that continues after the entry `last`.
+    /// The `others` become learners.
     async fn begin_history(
         &self,
         machine: &StateMachine,
@@ -519,7 +526,8 @@ impl RecoverRaft<'_> {
         let disk = self.disk.clone();
         self.blocking(move || {
             open_directory(&*disk)?;
-            let file = disk.open(MARKER, true)?;
+            let create = true;
+            let file = disk.open(MARKER, create)?;
             file.write_at(0, &[IoSlice::new(&[kind])])?;
             file.sync_data()?;
             Ok(disk.sync_directory(super::DIRECTORY)?)

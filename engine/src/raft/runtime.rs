@@ -11,7 +11,7 @@ use std::future::Future;
 use std::io;
 use std::time::Duration;
 
-/// openraft's timeouts for network calls are raised to this, so that our own timeouts apply first.
+/// Replaces openraft's shorter timeouts for network calls, so that our own timeouts apply first.
 const CALL_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The tokio runtime, but each new task belongs to the scope of the task that spawned it.

@@ -75,6 +75,8 @@ impl RaftServer {
             _ => return refuse(inbound.exchange, Refusal::NotPermitted).await,
         };
 
+        // Each `parties` closure extracts the sender and the receiver that a request claims, which
+        // `answer` verifies before it calls the handler.
         match inbound.method {
             AskVote::METHOD => {
                 let parties = |ask: &AskVote| Parties { from: ask.vote, to: ask.to };
@@ -104,7 +106,9 @@ impl RaftServer {
         }
     }
 
-    /// Responds with the term of this member's latest vote.
+    /// Responds with the term of this member's latest vote, which the leader uses to confirm reads.
+    ///
+    /// Refuses if the request is for another member, or if the log is closed or has no vote.
     async fn serve_term(&self, inbound: InboundRequest) {
         match self.admit(inbound.decode(), |show: &ShowTerm| show.to).await {
             Ok((own, _)) => match own.log.term() {
@@ -117,6 +121,7 @@ impl RaftServer {
 
     /// Accepts the leader's stream of entries, unless this log has lost an acknowledged entry.
     async fn serve_append_stream(&self, inbound: InboundRequest, peer: NodeId) {
+        // `admit` checks that the request is for this member, and returns its openraft instance.
         let admission = self.admit(inbound.decode(), |stream: &StreamAppends| stream.to).await;
         let admission = admission.and_then(|(own, stream)| {
             self.local.check_acknowledged(&own, stream.term, stream.acknowledged).map(|()| own)
@@ -131,6 +136,7 @@ impl RaftServer {
     /// Accepts a snapshot from the leader, and responds once it is installed.
     async fn serve_install_snapshot(&self, inbound: InboundRequest, peer: NodeId) {
         match self.admit(inbound.decode(), |request: &InstallSnapshot| request.to).await {
+            // The leader named in the request must be the authenticated `peer`.
             Ok((own, request)) if request.vote.node.node == peer => {
                 let mut exchange = inbound.into_exchange();
                 match Box::pin(self.receive_snapshot(own, request, &mut exchange)).await {
@@ -160,6 +166,7 @@ impl RaftServer {
     /// Responds to another node's introduction with this node's own.
     async fn serve_introduction(&self, inbound: InboundRequest, peer: NodeId) {
         match inbound.decode::<Introduce>() {
+            // The authenticated `peer` may introduce only itself.
             Ok(Introduce(introduction)) if introduction.member.node == peer => {
                 let answer = self.introductions.answer_introduction(&introduction).await;
                 reply(inbound.exchange, &answer).await;
@@ -257,6 +264,7 @@ impl RaftServer {
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id);
         let response = own.raft.append_entries(request).await.map_err(|_| Refusal::Stopping)?;
+        // Restart the election timer, unless the sender was rejected as an outdated leader.
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             self.local.elections.heard_leader();
         }
@@ -285,7 +293,8 @@ impl RaftServer {
     async fn append_all(&self, own: OwnMember, exchange: Exchange, peer: NodeId) {
         let (mut send, receive) = exchange.into_split();
 
-        // End the stream at the first request that this member must not append.
+        // Accept requests only while the leader's log agrees with the entries committed here, and
+        // their format level can be stored. The first failure ends the stream.
         let local = self.local.clone();
         let member = own.clone();
         let is_accepted = move |request: &_| {
@@ -325,6 +334,7 @@ impl RaftServer {
 
         // Dropping this value removes the received file, whether the installation succeeds or not.
         let incoming = IncomingFile::new(&self.local.network.machine);
+        // Receive the file, but give up as soon as a newer transfer is announced.
         let file = tokio::select! {
             biased;
             _ = newest.wait_for(|newest| newest.number != number) => return Err(Refusal::Overloaded),
@@ -385,8 +395,8 @@ fn check_append(
 
 /// Raises the data directory's format level to that of the entries, before they are appended.
 ///
-/// The leader proposed them after the cluster reached this level, but this node may not have
-/// applied that change yet.
+/// The leader proposes such entries only after the cluster has reached their level, but this node
+/// may not have applied that upgrade yet.
 fn raise_format_level(
     local: &LocalMember,
     request: &AppendEntriesRequest<TypeConfig>,
@@ -449,8 +459,8 @@ impl Default for IncomingSnapshots {
 impl IncomingSnapshots {
     /// Cancels the current transfer in favour of a new one, and returns the new one's number.
     ///
-    /// `vote` identifies the sending leader. Fails if the current transfer comes from a leader with
-    /// a higher term.
+    /// `vote` identifies the sending leader. It must be at least as recent as the vote of the
+    /// current transfer, or the new transfer is refused.
     fn supersede(&self, vote: VoteForm) -> Result<u64, Refusal> {
         let mut number = Err(Refusal::Overloaded);
         self.newest.send_if_modified(|newest| {
@@ -509,7 +519,8 @@ impl IncomingFile {
             let write_job = self.machine.scope().blocking(move || -> io::Result<()> {
                 let slices: Vec<IoSlice<'_>> =
                     pieces.iter().map(|piece| IoSlice::new(piece)).collect();
-                machine.disk().open(&path, true)?.write_at(chunk_offset, &slices)
+                let create = true;
+                machine.disk().open(&path, create)?.write_at(chunk_offset, &slices)
             });
             write_job.await.map_err(|_| Refusal::Stopping)?.map_err(|error| {
                 tracing::error!(%error, "cannot write a snapshot of the leader");

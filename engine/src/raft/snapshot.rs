@@ -112,7 +112,8 @@ impl SnapshotWriter {
         position: &StatePosition,
         secret: Option<Vec<u8>>,
     ) -> io::Result<SnapshotWriter> {
-        let file = disk.open(path, true)?;
+        let create = true;
+        let file = disk.open(path, create)?;
         file.set_length(0)?;
 
         let mut writer = SnapshotWriter { file, offset: 0, header: 0, pairs: 0 };
@@ -157,7 +158,8 @@ impl SnapshotWriter {
 impl SnapshotFile {
     /// Opens the snapshot file at `path` without checking its content.
     pub(super) fn open(disk: &dyn Disk, path: &str) -> io::Result<SnapshotFile> {
-        SnapshotFile::of(disk.open(path, false)?)
+        let create = false;
+        SnapshotFile::of(disk.open(path, create)?)
     }
 
     /// Wraps an open file and locates its header, without checking the content.
@@ -166,6 +168,7 @@ impl SnapshotFile {
         let mut snapshot = SnapshotFile { file, length, header: 0 };
 
         match snapshot.frame_at(0) {
+            // The header follows the frame with the metadata nodes' shared secret.
             Ok(Frame { kind: SECRET, end, .. }) => snapshot.header = end,
             Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
             // The file does not start with the secret's frame, so it comes from a backup or is
@@ -194,8 +197,8 @@ impl SnapshotFile {
 
     /// Reads the metadata nodes' shared secret, which is stored before the header.
     ///
-    /// Returns `None` for a snapshot from a backup, which omits the secret and starts with the
-    /// header.
+    /// Returns `None` if `header`, the header's offset, is 0. Such a snapshot comes from a backup,
+    /// which omits the secret.
     pub(super) fn secret(&self) -> io::Result<Option<Vec<u8>>> {
         if self.header == 0 { Ok(None) } else { Ok(codec::decode(&self.frame_at(0)?.payload)?) }
     }
@@ -216,6 +219,7 @@ impl SnapshotFile {
                     count += pairs.len() as u64;
                     visit(pairs)?;
                 }
+                // The last frame states the total number of pairs, and must end the file.
                 END if codec::decode::<u64>(&payload)? == count && offset == self.length => {
                     return Ok(());
                 }
@@ -293,6 +297,7 @@ impl SnapshotFile {
 
 /// Reads records directly from a snapshot. This is slow: each call reads the whole file.
 impl StateReader for SnapshotFile {
+    /// Looks up `key` by scanning for at most one pair, because a snapshot file has no index.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
         Ok(self.scan(Bound::Included(key), Bound::Included(key), 1)?.pop().map(|(_, value)| value))
     }

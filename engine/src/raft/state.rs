@@ -185,6 +185,7 @@ pub(super) async fn watch_raft(
         }
 
         tokio::select! {
+            // openraft closes this channel when it stops.
             changed = server.changed() => is_running = changed.is_ok(),
             // This cannot fail, because this task holds the machine and thus the sender.
             _ = summaries.changed() => {}
@@ -256,6 +257,7 @@ mod tests {
         };
         let states = watch::Sender::new(state.clone());
 
+        // Record a failure, and then publish a state that claims that Raft is still running.
         states.send_modify(|state| state.running = Err(RaftFailure::Storage));
         publish(&states, state);
         assert_eq!(states.borrow().running, Err(RaftFailure::Storage));

@@ -224,6 +224,7 @@ impl StateMachine {
     /// Existing views keep the current store open. The returned weak reference expires when the
     /// last one is dropped.
     pub(super) fn close(&self) -> Weak<StateStore> {
+        // `retired` holds old stores that a snapshot replaced while they were being read.
         self.0.retired.lock().clear();
         let state = self.0.state.lock().take();
         *self.0.view.lock() = StateView::new(None, self.storage_nodes());
@@ -248,6 +249,8 @@ impl StateMachine {
         let mut checkpoints = self.0.checkpoints.lock().clone();
         let level = self.0.level.clone();
 
+        // The worker returns each entry's result, the state's new summary, and the updated
+        // `checkpoints`: recent digests that nodes compare to detect divergence.
         let job = self.0.worker.run(move || {
             let (answers, summary) =
                 apply(&*state.store, &entries, &old_summary, &level, &mut checkpoints)?;
@@ -276,7 +279,8 @@ impl StateMachine {
         &self.0.scope
     }
 
-    /// Returns the latest digests to compare with those of other metadata nodes.
+    /// Returns this state's checkpoints: its digests at recent log indexes, which metadata nodes
+    /// compare to detect divergence.
     pub(super) fn checkpoints(&self) -> Checkpoints {
         let mut checkpoints = self.0.checkpoints.lock().clone();
         // Add the digest of the last applied entry, because a quiet cluster may not reach the next
@@ -476,11 +480,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     /// openraft asks after every `snapshot_entries` entries, but a snapshot is due only once the
     /// log has grown by the size of the previous one.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        let (log_bytes, snapshot_bytes) = match &*self.0.snapshot.lock() {
+        let (log_bytes_at_snapshot, snapshot_bytes) = match &*self.0.snapshot.lock() {
             Some(snapshot) => (snapshot.position.log_bytes, snapshot.file.length),
             None => (0, 0),
         };
-        let new_log_bytes = self.0.summary.borrow().log_bytes.saturating_sub(log_bytes);
+        let new_log_bytes = self.0.summary.borrow().log_bytes.saturating_sub(log_bytes_at_snapshot);
 
         // Skip the snapshot of a diverged state unless it is forced. The leader's snapshot can
         // replace this state only if it is at least as new as this node's own.
@@ -491,6 +495,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
+    /// Freezes a view of the current state, from which the builder can write a snapshot later.
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let state = self.0.state.lock().clone();
         let view = state.as_ref().map(|state| state.store.snapshot());

@@ -80,6 +80,8 @@ struct ToRaft {
 }
 
 impl Dispatch for ToRaft {
+    /// Answers a node request with this node's build. Passes any other to Raft, or drops it if Raft
+    /// is not open yet.
     fn dispatch(&self, inbound: InboundRequest) {
         if inbound.service == Service::Node {
             let description =
@@ -117,6 +119,7 @@ impl Cluster {
         cluster
     }
 
+    /// Issues a certificate for `role` and `name`, and binds an endpoint that uses it.
     fn endpoint(&self, world: &World, role: Role, name: &str, listen: SocketAddr) -> Endpoint {
         let credentials = self
             .authority
@@ -136,11 +139,13 @@ impl Cluster {
         .unwrap()
     }
 
+    /// Starts a metadata node from its data directory, with the running nodes as its seeds.
     async fn start_node(&mut self, id: NodeId, listen: SocketAddr) {
         let world = World::production(&format!("metadata-{id}"));
         let endpoint = self.endpoint(&world, Role::Metadata, &id.to_string(), listen);
         let address = endpoint.local_address().unwrap();
 
+        // The listener starts first, and gets the Raft handle through this cell once it is open.
         let raft = Arc::new(OnceLock::new());
         world.scope.spawn_transient(
             TaskName::Listener,
@@ -295,11 +300,13 @@ async fn three_nodes_elect_a_leader_that_writes_and_the_others_name_it() {
     raft.read_index().await.unwrap();
     assert_eq!(registered(raft), 1);
 
+    // The cluster cannot be initialised twice.
     let members = cluster.nodes.values().map(|node| node.address).collect();
     let second_attempt =
         raft.initialise(members_of(members), CLUSTER, ClusterSettings::default(), SECRET).await;
     assert_eq!(second_attempt, Err(InitialiseError::AlreadyInitialised));
 
+    // Followers redirect writes and reads to the leader.
     for (_, follower) in cluster.nodes.iter().filter(|(id, _)| **id != leader) {
         let redirect = Refusal::NotLeader { leader: Some(leader_address) };
         assert_eq!(follower.raft.write(Tick).await, Err(redirect.clone()));
@@ -344,6 +351,7 @@ async fn nothing_acknowledged_is_lost_with_the_leader_and_cluster_time_never_goe
     raft.read_index().await.unwrap();
     assert_eq!(registered(raft), 21);
     let time_after = raft.state().cluster_time;
+    // The comparison has a tolerance of one second.
     assert!(time_after.0 + 1000 > time_before.0, "{time_after:?} after {time_before:?}");
 
     cluster.start_node(old_leader, address).await;
@@ -403,6 +411,7 @@ async fn a_request_that_is_repeated_while_it_is_written_gets_the_result_of_the_s
     let last = || raft.log_progress().last.unwrap();
     let initial_index = last();
 
+    // Register storage node 1 twice and node 2 once. Each gets its first incarnation.
     let results =
         tokio::join!(raft.write(register(1)), raft.write(register(2)), raft.write(register(1)));
     assert_eq!(results, (Ok(Incarnation(1)), Ok(Incarnation(1)), Ok(Incarnation(1))));
@@ -430,11 +439,12 @@ async fn a_leader_without_a_quorum_serves_neither_reads_nor_writes() {
     let write = within(raft.write(register(2))).await;
     assert!(matches!(write, Err(Refusal::Unavailable | Refusal::NotLeader { .. })), "{write:?}");
 
-    let refused_at = Instant::now();
+    // By now the leader knows that it has no quorum.
+    let write_start = Instant::now();
     let write = within(raft.write(register(3))).await;
     assert!(matches!(write, Err(Refusal::Unavailable | Refusal::NotLeader { .. })), "{write:?}");
     assert!(
-        refused_at.elapsed() < Duration::from_secs(1),
+        write_start.elapsed() < Duration::from_secs(1),
         "a leader that is cut off refuses at once"
     );
     assert_eq!(registered(&raft), 1);
@@ -451,6 +461,7 @@ async fn a_single_node_on_fjall_keeps_everything_over_a_restart() {
         build: Build::default(),
     };
 
+    // The first round initialises the cluster. Each later one must find the previous round's state.
     let mut previous_state = None;
     for round in 1..=3 {
         let world = World::production("metadata-1");
@@ -511,6 +522,7 @@ async fn a_panic_while_applying_is_told_apart_and_ends_raft() {
 
 #[tokio::test]
 async fn a_disk_that_fails_ends_raft() {
+    // This cluster only issues the certificate. Node 2 forms its own, on a simulated disk.
     let cluster = Cluster::start(1).await;
     let machine = Machine::new();
     let world = World::production("metadata-2");

@@ -91,11 +91,13 @@ impl StateReader for CachedView<'_> {
         self.0.view()?.get_cached(key).ok_or_else(not_cached)
     }
 
+    /// Always reports a cache miss, because the cache cannot serve scans.
     fn scan(&self, _: Bound<&[u8]>, _: Bound<&[u8]>, _: usize) -> Result<Pairs, StateError> {
         Err(not_cached())
     }
 }
 
+/// Returns the error for a cache miss, after which the caller repeats the read on another thread.
 fn not_cached() -> StateError {
     KeyValueError::Io(io::ErrorKind::WouldBlock.into()).into()
 }

@@ -167,8 +167,8 @@ pub(super) struct AppliedPosition {
 impl Introduction {
     /// Returns true if the two nodes' logs are known to agree.
     ///
-    /// That is the case if they follow the same leader, and their last applied entries were written
-    /// by the same leader process in the same term.
+    /// The logs agree if both nodes follow the same leader (`vote`), and their last applied entries
+    /// come from the same `leadership`: one leader process in one term.
     pub(super) fn shares_log_with(&self, other: &Introduction) -> bool {
         let leadership =
             |node: &Introduction| node.state.map(|applied| applied.position.leadership);

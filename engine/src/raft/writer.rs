@@ -54,6 +54,7 @@ impl LogWriter {
         caller: Caller,
         command: C,
     ) -> Result<C::Outcome, Refusal> {
+        // `C::outcome` extracts this command's own outcome type. Any other type is a bug.
         C::outcome(self.write_proposal(caller, command.into()).await?).ok_or(Refusal::Internal)
     }
 
@@ -64,9 +65,11 @@ impl LogWriter {
         caller: Caller,
         command: Proposal,
     ) -> Result<Outcome, Refusal> {
+        // The audit log needs the user whose access key signed the request.
         let key_user =
             if audit::is_enabled() { Box::pin(self.key_user(&caller)).await } else { None };
 
+        // Stamp the command with the cluster time, this leader's id and the wall clock time.
         let entry = {
             let state = self.local.states.borrow();
             self.local.check_leads(&state)?;
@@ -84,7 +87,8 @@ impl LogWriter {
         entry.check_size()?;
         self.check_quorum()?;
 
-        // Propose the entry, unless this is a retry of a request that is still pending.
+        // Propose the entry if `join` returns a sender. Otherwise this is a retry, which shares the
+        // result of the pending write.
         let (write, sender) = self.writes.join(entry.request_digest())?;
         if let Some(sender) = sender {
             // The entry stays in the log's queue until its result is known, even if the caller
@@ -138,6 +142,7 @@ impl LogWriter {
             match timeout(CHECK_INTERVAL, write.wait_for(Option::is_some)).await {
                 Ok(Ok(result)) => return result.clone().unwrap_or(Err(Refusal::Internal)),
                 Ok(Err(_)) => return Err(Refusal::Stopping),
+                // There is no result yet. Keep waiting only while this node leads with a quorum.
                 Err(_) => self.check_leadership()?,
             }
 
@@ -175,8 +180,8 @@ impl LogWriter {
             return Ok(());
         }
 
-        // The local state may lag, so check again through the log. If the position is still
-        // missing, this command marks the metadata as outdated.
+        // The local state may lag, so check again through the log. This command returns true if the
+        // position is known, and otherwise marks the metadata as outdated.
         if self.write(Caller::Cluster, ConfirmPosition { witness, position }).await? {
             return Ok(());
         }

@@ -206,12 +206,13 @@ pub(super) const OPERATIONS: &[Operation] = &[
     changes("DeleteBucket", &[], &[], Nothing),
     changes("PutBucketAcl", &["acl"], &[ACL, CHECKSUM, GRANT_WRITE], Xml(ACL_XML)),
     changes("PutBucketCors", &["cors"], &[CHECKSUM], Xml(CORS_XML)),
-    // Ignore the header for the minimum object size of storage class transitions, because rules
-    // with transitions are refused anyway.
+    // The header below only affects storage class transitions. It can be ignored, because the
+    // gateway refuses all rules with transitions.
     changes("PutBucketLifecycleConfiguration", &["lifecycle"], &[
         CHECKSUM, &["x-amz-transition-default-minimum-object-size"],
     ], Xml(LIFECYCLE_XML)),
-    // The confirmation header can be ignored, because a policy cannot lock the owner out.
+    // Ignore the header that confirms the loss of one's own access: here, a policy cannot lock the
+    // bucket's owner out.
     changes("PutBucketPolicy", &["policy"], &[CHECKSUM, &["x-amz-confirm-remove-self-bucket-access"]], Json),
     changes("PutBucketTagging", &["tagging"], &[CHECKSUM], Xml(TAGGING_XML)),
     changes("PutBucketVersioning", &["versioning"], &[CHECKSUM], Xml(VERSIONING_XML)),

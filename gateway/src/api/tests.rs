@@ -75,6 +75,7 @@ struct RouteRecorder(Arc<Mutex<Option<&'static Operation>>>);
 
 #[async_trait::async_trait]
 impl S3Access for RouteRecorder {
+    /// Records which operation the request was routed to, and denies it so that it does not run.
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let query = Query::of(request.uri());
         *self.0.lock() = Some(Operation::of(request.s3_op().name(), &query, request.headers())?);
@@ -117,6 +118,7 @@ impl ModelOperation {
             members().filter(move |member| member.place == place).map(|member| member.name.as_str())
         };
 
+        // Fill in the URI template, and give each query parameter a dummy value.
         let target = self.uri.replace("{Bucket}", "bucket").replace("{Key+}", "key");
         let mut target = target.replace("WriteGetObjectResponse", "bucket");
         for name in names(Place::Querystring) {
@@ -131,6 +133,7 @@ impl ModelOperation {
     async fn accepts(&self, operation: &Operation, member: &Member) -> bool {
         match (member.place, operation.payload()) {
             (Place::Xml, Payload::Xml(root)) => {
+                // Build a document with only this element: the path `A/B` becomes `<A><B></B></A>`.
                 let path = || member.name.split('/');
                 let start: String = path().map(|name| format!("<{name}>")).collect();
                 let end: String = path().rev().map(|name| format!("</{name}>")).collect();
@@ -229,6 +232,7 @@ fn the_list_has_the_implemented_operations_and_each_document_reaches_its_operati
 #[test]
 fn every_change_refuses_an_unknown_parameter_or_header_and_every_read_an_unknown_subresource() {
     for operation in OPERATIONS {
+        // Returns whether a request with this query and header gets `NotImplemented`.
         let refuses = |query: &str, header: &'static str| {
             let headers =
                 HeaderMap::from_iter([(header.try_into().unwrap(), "1".try_into().unwrap())]);
@@ -258,6 +262,7 @@ fn every_change_refuses_an_unknown_parameter_or_header_and_every_read_an_unknown
     }
 }
 
+/// A request with missing or stray parameters must not run as a plain `PUT` or `DELETE`.
 #[tokio::test]
 async fn an_incomplete_request_is_not_taken_for_a_simpler_one() {
     for (method, target, headers) in [

@@ -94,9 +94,11 @@ struct DocumentWriter {
 }
 
 impl DocumentWriter {
-    /// Opens an element, if the schema allows it at this position.
+    /// Checks an XML start tag against the schema, and copies it to the output.
     fn begin(&mut self, start: &BytesStart<'_>) -> S3Result<()> {
         let name = String::from_utf8_lossy(start.name().into_inner());
+        // Find the element among its parent's allowed children. Without a parent it must be the
+        // root, which `take` allows only once.
         let (schema, parent_name) = match self.open.last() {
             Some(parent) => (parent.children.iter().find(|child| child.name == name), parent.name),
             None => (self.root.take().filter(|root| root.name == name), "this request"),
@@ -132,7 +134,9 @@ impl DocumentWriter {
         Ok(())
     }
 
-    /// Closes the innermost element. The reader has checked that the end tag matches.
+    /// Writes the end tag of the innermost open XML element.
+    ///
+    /// Fails if the element is one of the numeric ones (`NUMBERS`) and its text is not an integer.
     fn end(&mut self) -> S3Result<()> {
         let Some(Element { name, .. }) = self.open.pop() else { return Ok(()) };
 
@@ -159,6 +163,7 @@ impl DocumentWriter {
                     &text.replace('&', "&amp;").replace('<', "&lt;").replace('\r', "&#13;"),
                 );
             }
+            // Skip the indentation between elements.
             _ if text.trim_ascii().is_empty() => {}
             Some(element) => {
                 return Err(malformed(format_args!("{} has elements, and no text", element.name)));
@@ -236,6 +241,7 @@ mod tests {
             );
         }
 
+        // A grantee keeps its type attribute, but loses the namespace declaration.
         let grantee = read("<Rule><Grantee xmlns:xsi='urn:any' xsi:type='Group'/></Rule>");
         assert_eq!(grantee.as_deref(), Ok(r#"<Rule><Grantee xsi:type="Group"></Grantee></Rule>"#));
     }

@@ -69,6 +69,7 @@ impl ExpectedDigests {
             }
         }
 
+        // `x-amz-trailer` announces a checksum whose value follows the body.
         if let Some(trailer) = headers.get("x-amz-trailer") {
             let name = text(trailer).to_ascii_lowercase();
             let name = name.strip_prefix(CHECKSUM_PREFIX);
@@ -145,6 +146,7 @@ impl ExpectedDigests {
         hasher: BodyHasher,
         trailers: Option<&HeaderMap>,
     ) -> S3Result<Digests> {
+        // If the request states no SHA-256, none was computed, so both sides are `None`.
         let sha256 = hasher
             .sha256
             .map(|sha| sha.finish().iter().map(|byte| format!("{byte:02x}")).collect());
@@ -162,6 +164,9 @@ impl ExpectedDigests {
     }
 
     /// Verifies the body's `x-amz-checksum-*` against its header or trailer, and returns it.
+    ///
+    /// Returns `None` if the request asks for no checksum. If it names only an algorithm
+    /// (`Nowhere`), the computed checksum is returned without a comparison.
     fn verify_checksum(
         &self,
         hasher: Option<Hasher>,

@@ -56,6 +56,8 @@ impl Stream for ObjectBytes {
     ///
     /// Each piece keeps the download's memory reserved until the piece is dropped.
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        // The `revocation` task watches the access key. It returns the error to send once the key
+        // is revoked.
         if let Some(task) = &mut self.revocation
             && let Poll::Ready(outcome) = Pin::new(task).poll(cx)
         {
@@ -64,6 +66,7 @@ impl Stream for ObjectBytes {
             return Poll::Ready(Some(Err(error.into())));
         }
 
+        // `first` is the piece that was read ahead, before the response began.
         let next = match self.first.take() {
             Some(first) => Ok(Some(first)),
             None => ready!(pin!(self.reader.next_up_to(PIECE_BYTES)).poll(cx)),
@@ -79,6 +82,7 @@ impl Stream for ObjectBytes {
 }
 
 impl ByteStream for ObjectBytes {
+    /// Returns the number of unsent bytes: the prefetched `first` piece plus the unread rest.
     fn remaining_length(&self) -> RemainingLength {
         RemainingLength::new_exact(
             self.first.as_ref().map_or(0, Bytes::len) + self.reader.remaining() as usize,

@@ -56,6 +56,10 @@ impl ChunkFilter {
     }
 
     /// Returns the next bytes of the rewritten body, or an empty buffer at its end.
+    ///
+    /// Returns queued output (`ready`) first. Otherwise it reads a chunk header, or more of the
+    /// current chunk if that has `unread` bytes. The trailers after the last chunk pass through
+    /// unchanged.
     pub(super) async fn next(&mut self) -> S3Result<Bytes> {
         loop {
             match self.ready.pop_front() {
@@ -77,6 +81,9 @@ impl ChunkFilter {
         let (digits, extension) = line.split_at(line.find(';').unwrap_or(line.len()));
         let size = u64::from_str_radix(digits, 16).map_err(|_| incomplete())?;
 
+        // `unannounced` is the part of the declared body length that earlier chunks have not
+        // covered. A chunk must fit into it, and the final, empty chunk may come only once it is
+        // zero.
         let ends_early = size == 0 && self.unannounced > 0;
         let has_signature = !extension.is_empty();
         if size > self.unannounced || ends_early || has_signature != self.is_signed {
@@ -111,7 +118,8 @@ impl ChunkFilter {
     /// Reads the next piece of the current chunk, and queues it for s3s.
     async fn read_piece(&mut self) -> S3Result<()> {
         let length = self.unread.min(PIECE_BYTES as u64) as usize;
-        // Read full pieces of a signed chunk: s3s buffers them all, so they must not be tiny.
+        // For a signed chunk, wait for the full `length`. s3s keeps all pieces until it has checked
+        // the signature, and many tiny ones would waste memory.
         let piece = if self.is_signed {
             self.reader.exactly(length).await?
         } else {

@@ -69,10 +69,11 @@ impl Form {
             ));
         }
 
+        // Buffer enough of the body to hold all fields, parse them, and find where the file starts.
         let mut rest = reader.buffer(FORM_FIELDS_BYTES_MAX.min(length as usize)).await?;
         reader.put_back();
         let extras = FormExtras::of(&String::from_utf8_lossy(&rest)).ok_or_else(malformed)?;
-        let (delimiter, start) = find_file(&rest, extras.count).ok_or_else(malformed)?;
+        let (delimiter, file_start) = find_file(&rest, extras.count).ok_or_else(malformed)?;
 
         // Ignore an invalid policy here, because s3s reports it later.
         let policy = extras.policy.as_ref().and_then(|policy| PostPolicy::from_base64(policy).ok());
@@ -85,11 +86,11 @@ impl Form {
 
         let sizes = allowed_file_sizes(policy.as_ref());
         Ok(Form {
-            fields: rest.split_to(start),
+            fields: rest.split_to(file_start),
             rest,
             delimiter,
             sizes,
-            length: length - start as u64,
+            length: length - file_start as u64,
             extras,
         })
     }
@@ -101,7 +102,8 @@ impl Form {
     pub(crate) fn placeholder_body(&self) -> s3s::Body {
         static ZEROS: [u8; 32 * 1024] = [0; _];
 
-        // Limit the placeholder of an unsigned form, because anyone can write its policy.
+        // Use the smallest size that the policy allows. Cap it for an unsigned form, whose sender
+        // could demand any minimum size.
         let is_signed = self.extras.has("signature") || self.extras.has("x-amz-signature");
         let size_max = if is_signed { u64::MAX } else { UNSIGNED_PLACEHOLDER_BYTES_MAX };
         let size = self.length.min(*self.sizes.start()).min(size_max) as usize;
@@ -129,6 +131,8 @@ impl Form {
     ) -> S3Result<()> {
         self.extras.apply(input)?;
 
+        // The file's exact size is unknown until it ends. The remaining length of the form is an
+        // upper bound.
         let mut size = SizeHint::default();
         size.set_upper(self.length);
         input.body = Some(body.form_file(self.clone(), size).into());
@@ -196,6 +200,8 @@ impl FormFile {
         let Form { rest, delimiter, sizes, .. } = &mut self.form;
         let Some(reader) = &mut self.reader else { return Ok(Bytes::new()) };
 
+        // Find how many of the buffered bytes in `rest` belong to the file, and whether they are
+        // its last.
         let (length, is_last) = loop {
             if let Some(end) = memmem::find(rest, delimiter) {
                 break (end, true);
@@ -246,6 +252,7 @@ fn malformed() -> S3Error {
 fn parse_disposition(head: &str) -> Option<(&str, Option<&str>)> {
     let mut dispositions = Vec::new();
     for line in head.split("\r\n") {
+        // Refuse a lone CR or LF, which another parser might take for a line break.
         if line.contains(['\r', '\n']) {
             return None;
         }
@@ -293,11 +300,12 @@ impl FormExtras {
     fn of(form: &str) -> Option<FormExtras> {
         let mut extras = FormExtras::default();
         let (boundary, parts) = form.strip_prefix("\r\n").unwrap_or(form).split_once("\r\n")?;
+        // Refuse a lone LF, where another parser might end the first line.
         if boundary.contains('\n') {
             return None;
         }
 
-        for (count, part) in parts.split(&format!("\r\n{boundary}\r\n")).enumerate() {
+        for (field_count, part) in parts.split(&format!("\r\n{boundary}\r\n")).enumerate() {
             let (head, value) = part.split_once("\r\n\r\n")?;
             let (name, path) = parse_disposition(head)?;
             match name.to_ascii_lowercase().as_str() {
@@ -305,7 +313,7 @@ impl FormExtras {
                     // Some browsers send the whole path.
                     let file_name =
                         path.and_then(|path| path.rsplit(['/', '\\']).next()).map(str::to_owned);
-                    return Some(FormExtras { count, file_name, ..extras });
+                    return Some(FormExtras { count: field_count, file_name, ..extras });
                 }
                 // Refuse a value that contains the boundary, where another parser might split the
                 // form.
@@ -317,6 +325,7 @@ impl FormExtras {
             }
         }
 
+        // The form has no file.
         None
     }
 

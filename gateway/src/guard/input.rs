@@ -119,6 +119,9 @@ impl RequestInput {
     }
 
     /// Returns a body that starts reading when first polled, and saves its error in `read_error`.
+    ///
+    /// The s3s library, which reads the body, gets only a generic I/O error. The saved error later
+    /// becomes the response.
     fn lazy_body(
         self: &Arc<Self>,
         framing: Framing,
@@ -189,6 +192,8 @@ impl RequestInput {
         digests: ExpectedDigests,
         root: Option<&'static Element>,
     ) -> S3Result<Bytes> {
+        // Reserve memory for the body and its parsed form, which together can be `DOCUMENT_GROWTH`
+        // times its size.
         let length = self.length.unwrap_or(0);
         if length > DOCUMENT_BYTES_MAX as u64 {
             return Err(s3_error!(
@@ -202,7 +207,8 @@ impl RequestInput {
         let bytes = reader.read_all().await?;
         let mut hasher = digests.hasher();
         hasher.update(&bytes);
-        digests.check(hasher, None)?;
+        let trailers = None;
+        digests.check(hasher, trailers)?;
 
         let document = match root {
             Some(root) if !bytes.is_empty() => Some(XmlDocument::read(&bytes, root)?),
@@ -226,6 +232,7 @@ struct BodyStream {
 impl BodyStream {
     /// Returns the next bytes, or an empty buffer at the end.
     async fn next(&mut self) -> S3Result<Bytes> {
+        // `flow` is the source of the body's bytes. The first call creates it.
         let mut flow = match self.flow.take() {
             Some(flow) => flow,
             None => self.input.begin(self.framing, self.form.take()).await?,
@@ -316,6 +323,7 @@ impl InputReader {
             let frame = timeout(STALL_TIMEOUT, next).await.map_err(|_| too_slow())?;
             let frame = frame.transpose().map_err(|_| incomplete())?;
 
+            // Record whether this was the last frame, and buffer its data in `rest`.
             self.input
                 .has_ended
                 .store(frame.is_none() || self.body.is_end_stream(), Ordering::Relaxed);

@@ -48,6 +48,7 @@ pub(crate) fn transcode(headers: &mut HeaderMap) -> VerbatimHeaders {
     for (name, value) in
         headers.iter_mut().filter(|(_, value)| str::from_utf8(value.as_bytes()).is_err())
     {
+        // Each Latin-1 byte is the Unicode code point of its character.
         let text: String = value.as_bytes().iter().copied().map(char::from).collect();
         let is_stored = STORED_HEADERS.contains(&name.as_str());
         if let Ok(utf8_value) = HeaderValue::try_from(text)
@@ -116,7 +117,8 @@ fn header_fix(name: &HeaderName, value: &HeaderValue, is_read: bool) -> Option<H
     let is_date_condition = name == IF_MODIFIED_SINCE || name == IF_UNMODIFIED_SINCE;
 
     match name.as_str() {
-        // Hide these headers only from s3s. They are still stored with the object.
+        // Remove an unparsable `Expires` or a non-ASCII object header from the request that s3s
+        // sees. Its value is saved separately, and still stored with the object.
         "expires" if !is_date() => Some(HeaderFix::Remove),
         name if STORED_HEADERS.contains(&name) && text.is_none() => Some(HeaderFix::Remove),
         // A server may ignore a range, and must ignore an invalid date: RFC 9110, sections 14.2 and
@@ -125,6 +127,8 @@ fn header_fix(name: &HeaderName, value: &HeaderValue, is_read: bool) -> Option<H
         _ if is_read && is_date_condition && !is_date() => {
             Some(date_fix().unwrap_or(HeaderFix::Remove))
         }
+        // Never drop the date condition of a copy. If it cannot be converted, s3s refuses the
+        // request.
         name if COPY_DATES.contains(&name) && !is_date() => date_fix(),
         _ => None,
     }

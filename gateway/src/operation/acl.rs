@@ -128,11 +128,15 @@ pub(super) async fn check_object_acl(
     if headers.has_grants() {
         let mut acl = headers.parse()?;
         let details = context.bucket_details(bucket).await?;
+        // The bucket's ACL gives its owner all rights, which the headers need not list.
         acl.insert(Principal::User(details.info.owner), Rights::ALL);
         return require_unchanged(acl == details.acl);
     }
 
     let Some(canned) = headers.canned else { return Ok(()) };
+
+    // Find out who can read the object now: anonymous callers, or all authenticated users
+    // (`EVERYONE`).
     let FoundBucket { info, public, .. } = context.find_bucket(bucket).await?;
     let anonymous_can_read = group_can_read(&public, ANONYMOUS)
         || is_public(context, key::parse(info.directory, key)?).await?;
@@ -163,6 +167,7 @@ async fn is_public(context: &Context, key: ObjectKey) -> S3Result<bool> {
         .map_err(error::of_client)
     {
         Ok(_) => Ok(true),
+        // "No such key" means that the request passed the access check.
         Err(error) if *error.code() == S3ErrorCode::NoSuchKey => Ok(true),
         Err(error) if *error.code() == S3ErrorCode::AccessDenied => Ok(false),
         Err(error) => Err(error),
@@ -171,7 +176,7 @@ async fn is_public(context: &Context, key: ObjectKey) -> S3Result<bool> {
 
 /// Returns the grants of an XML ACL, and checks that the owner keeps all rights.
 ///
-/// An owner whose user was removed has no grant, and needs none.
+/// The check is skipped if the current ACL has no entry for the owner, whose user was removed.
 fn parse_document(
     document: &dto::AccessControlPolicy,
     details: &BucketDetails,
@@ -189,6 +194,8 @@ fn parse_document(
 }
 
 /// Returns the ACL in the body of a request, or `None` if it is in the headers.
+///
+/// Fails if the request has an ACL in both places, or in neither.
 fn acl_in_body<'a>(
     headers: AclHeaders<'_>,
     body: Option<&'a dto::AccessControlPolicy>,

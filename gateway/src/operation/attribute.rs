@@ -22,7 +22,7 @@ struct BareEtag;
 
 /// Removes the quotes that s3s writes around the ETag in a GetObjectAttributes response.
 ///
-/// This is the only response in which S3 has an unquoted ETag.
+/// S3 has an unquoted ETag only in that response, which carries the `BareEtag` marker.
 pub(crate) fn unquote_etag(response: &mut HttpResponse) {
     if response.extensions().get::<BareEtag>().is_some()
         && let Some(document) = response.body().bytes()
@@ -82,6 +82,7 @@ impl Operations {
             version_id: version.version_id(),
             ..dto::GetObjectAttributesOutput::default()
         });
+        // Mark the response, so that the quotes around its ETag are removed after serialization.
         response.extensions.insert(BareEtag);
         Ok(response)
     }

@@ -51,7 +51,8 @@ impl Operations {
             CreateBucket { name, owner: None, adopts: false, has_locking, acl: headers.parse()? };
 
         if let Err(cause) = context.client().buckets().create(&create).await {
-            // In us-east-1, the owner may create a bucket again with the same settings.
+            // As in Amazon S3's us-east-1 (`FIRST_REGION`), report success if the caller already
+            // owns this bucket with the same settings.
             let is_repeated = cause.bucket_refusal() == Some(&BucketRefusal::AlreadyOwned)
                 && context.region() == FIRST_REGION
                 && context
@@ -63,6 +64,7 @@ impl Operations {
             }
         }
 
+        // Drop anything that was cached under this name before the bucket existed.
         context.forget_bucket(&input.bucket);
         Ok(S3Response::new(dto::CreateBucketOutput {
             location: Some(format!("/{}", input.bucket)),
@@ -80,7 +82,8 @@ impl Operations {
         let name = &request.input.bucket;
         let bucket = context.find_bucket(name).await?.info.directory;
 
-        if let Err(cause) = context.client().buckets().remove(bucket, false).await {
+        let keeps_directory = false;
+        if let Err(cause) = context.client().buckets().remove(bucket, keeps_directory).await {
             return Err(match context.client().buckets().explain_not_empty(bucket, &cause).await {
                 Some(explanation) => s3_error!(BucketNotEmpty, "{explanation}"),
                 None => error::of_client(cause),
@@ -166,7 +169,8 @@ impl Operations {
     ) -> S3Result<S3Response<dto::GetBucketLocationOutput>> {
         let context = Context::of(&request)?;
         context.find_bucket(&request.input.bucket).await?;
-        // S3 reports its original region, us-east-1, as an empty location.
+
+        // S3 reports us-east-1 (`FIRST_REGION`) as an empty location.
         let location_constraint =
             (context.region() != FIRST_REGION).then(|| context.region().to_owned().into());
         Ok(S3Response::new(dto::GetBucketLocationOutput { location_constraint }))

@@ -60,6 +60,8 @@ async fn complete(
     let parts = parse_parts(listed_parts)?;
     let etag = checksum::etag_of_parts(parts.iter().map(|(_, digest)| *digest));
 
+    // Compare the client's list with the uploaded parts, and derive the object's checksum from
+    // them.
     let objects = context.client().objects();
     let digests = match objects.list_parts(&upload, PartRange { after: 0, limit: PARTS_MAX }).await
     {
@@ -99,7 +101,8 @@ async fn complete(
     let request = CompleteMultipart { upload, parts, condition, digests };
     let object = objects.complete_multipart(&request).await.map_err(error::of_client)?;
 
-    // For a retry, check that the original result matches this request.
+    // If the upload was already complete, the leader returned the earlier result. A different ETag
+    // then means that this request lists other parts, and is not a retry.
     if object.digests.etag != etag {
         return Err(error::of_bucket(BucketRefusal::NoSuchUpload));
     }
@@ -182,8 +185,8 @@ fn checksum_kind(
 
     let Some((algorithm, text)) = object_checksums(input).next() else { return Ok(None) };
 
-    // A composite checksum ends with the part count, as in `-3`. Without that suffix, assume a
-    // full-object checksum.
+    // Infer the type from the value. A composite checksum ends with its part count, as in `-3`, and
+    // `None` selects composite by default. Any other value covers the full object.
     let implied_type = if text.contains('-') {
         None
     } else {
@@ -212,7 +215,7 @@ fn combine_checksums(kind: ChecksumKind, parts: &[&PartInfo]) -> S3Result<Object
 
 /// Verifies the object checksum in the request, if any, against `digests`.
 fn verify_checksum(input: &CompleteMultipartUploadInput, digests: &Digests) -> S3Result<()> {
-    // A composite checksum may end with the number of parts.
+    // The client may append the part count to a checksum, as in `-3`. Strip it before comparing.
     let suffix = format!("-{}", digests.etag.parts.unwrap_or_default());
 
     for (algorithm, text) in object_checksums(input) {

@@ -59,6 +59,7 @@ pub(super) fn of_write(
     if_match: Option<&ETagCondition>,
     if_none_match: Option<&ETagCondition>,
 ) -> ObjectCondition {
+    // The second argument of `pattern` says whether weak ETags may match.
     ObjectCondition {
         if_match: if_match.map(|condition| pattern(condition, false)),
         if_none_match: if_none_match.map(|condition| pattern(condition, true)),
@@ -100,6 +101,7 @@ fn pattern(condition: &ETagCondition, accepts_weak: bool) -> EtagPattern {
         ETagCondition::ETag(ETag::Weak(text)) => format!("W/{text}"),
     };
 
+    // Drop the items that do not parse, including any that keep their weak prefix `W/`.
     let etags = list.split(',').map(str::trim).filter_map(|item| {
         let item = if accepts_weak { item.strip_prefix("W/").unwrap_or(item) } else { item };
         item.trim_matches('"').parse().ok()

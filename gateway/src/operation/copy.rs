@@ -83,6 +83,7 @@ impl Operations {
             .run_cancellable(&input.bucket, digests_of(context, source, span, algorithm))
             .await?;
 
+        // Store the copy, given the bucket's directory.
         let store = |bucket| async move {
             let key = key::parse(bucket, &input.key)?;
             let digests = digests.clone();
@@ -100,6 +101,8 @@ impl Operations {
         };
         let new_object =
             context.in_bucket(&input.bucket, store).await.map_err(|error| match error.code() {
+                // The client did not ask for the ETag condition, so report a conflict that it can
+                // retry.
                 S3ErrorCode::PreconditionFailed if adds_etag_condition => {
                     s3_error!(
                         ConditionalRequestConflict,
@@ -182,9 +185,10 @@ async fn open_source(
 
     let result =
         OpenedVersion::open(context, Lookup::new(bucket, key, version_id.as_deref())).await;
-    // Replace errors whose headers describe the source. A client would apply those headers to the
-    // target.
+    // Replace these two errors with plain ones. Their headers describe the source, but a client
+    // would take them to describe the copy's target.
     let version = result.map_err(|error| match error.code() {
+        // Opening a delete marker by its version id fails with `MethodNotAllowed`.
         S3ErrorCode::MethodNotAllowed => s3_error!(InvalidRequest, "the source is a delete marker"),
         S3ErrorCode::NoSuchKey => s3_error!(NoSuchKey, "the source does not exist"),
         _ => error,
@@ -215,6 +219,7 @@ fn merge_attributes(
     let metadata = if replaces_metadata { request } else { source };
     let tags = if replaces_tags { request } else { source };
 
+    // Headers, user metadata and tags are all extended attributes, told apart by a name prefix.
     let mut attributes = ExtendedAttributes::default();
     for (prefix, origin) in
         [(HEADER_ATTRIBUTE, metadata), (METADATA_ATTRIBUTE, metadata), (TAG_ATTRIBUTE, tags)]
@@ -278,11 +283,13 @@ async fn compute_digests(
     let mut md5 = Md5::new();
     let mut hasher = Hasher::new(kind.algorithm);
 
+    // Without a reader there are no bytes, which gives the digests of empty content.
     if let Some(mut reader) =
         context.client().objects().read(&source.object, span, &permit.download_request())
     {
         while let Some(piece) = reader.next().await.map_err(error::of_client)? {
-            // Both hashers move to a blocking thread and back.
+            // Hash on a blocking thread. The closure takes ownership of both hashers, and returns
+            // them.
             let hash = move || {
                 md5.update(&piece);
                 hasher.update(&piece);
@@ -306,7 +313,10 @@ fn chunk_size(source: &OpenedVersion) -> ChunkSize {
     source.object.file.as_ref().map(|file| file.chunk_size).unwrap_or_default()
 }
 
-/// Copies a span of the source to an object or a part, sharing the blobs if possible.
+/// Copies a byte range of the source to an object or a part.
+///
+/// If possible, the copy refers to the source's stored data (its blobs), so no bytes are
+/// transferred.
 async fn copy(
     context: &Context,
     source: &OpenedVersion,

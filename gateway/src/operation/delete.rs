@@ -33,6 +33,7 @@ impl Operations {
         let if_none_match = condition::of_headers(&request.headers)?.if_none_match;
         let condition = &ObjectCondition { if_none_match, ..match_condition };
 
+        // Delete the object as a batch of one, given the bucket's directory.
         let delete = |bucket| async move {
             let object = DeleteObject {
                 key: key::parse(bucket, &input.key)?,
@@ -77,6 +78,7 @@ impl Operations {
         let mut deleted = Vec::new();
         let mut errors = Vec::new();
         for (object, deletion) in identifiers.iter().zip(deletions) {
+            // `echo` replaces the characters that XML forbids.
             let key = Some(key::echo(&object.key));
             let version_id = object.version_id.as_deref().map(key::echo);
             match deletion {
@@ -152,5 +154,6 @@ fn condition_of(
         .transpose()
         .map_err(|_| s3_error!(InvalidArgument, "the size is negative"))?;
     let modified_second = modified.as_ref().map(condition::unix_seconds);
-    Ok(ObjectCondition { size, modified_second, ..condition::of_write(if_match, None) })
+    let if_none_match = None;
+    Ok(ObjectCondition { size, modified_second, ..condition::of_write(if_match, if_none_match) })
 }

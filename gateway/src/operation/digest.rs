@@ -40,6 +40,7 @@ pub(super) fn checksum(digests: &Digests) -> dto::Checksum {
         text = format!("{text}-{}", digests.etag.parts.unwrap_or_default());
     }
 
+    // Only the field of the checksum's own algorithm gets a value.
     let field = |algorithm| (checksum.kind.algorithm == algorithm).then(|| text.clone());
     dto::Checksum {
         checksum_crc32: field(ChecksumAlgorithm::Crc32),
@@ -75,7 +76,8 @@ pub(super) fn parse_algorithm(
 
 /// Returns how a multipart upload computes its checksum.
 ///
-/// The default type is composite, if the algorithm allows that.
+/// A composite checksum is computed over the parts' checksums, and a full-object one over all
+/// bytes. The default is composite, if S3 allows that for the algorithm.
 pub(super) fn parse_kind(
     algorithm: ChecksumAlgorithm,
     requested_type: Option<&ChecksumType>,

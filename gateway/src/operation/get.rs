@@ -27,8 +27,8 @@ impl Operations {
         let input = &request.input;
         let overrides = verbatim_overrides(&request)?;
 
-        // Pass `true` to also fetch the chunk locations, which reading the bytes needs.
-        let version = open(&context, input, true).await?;
+        let needs_chunk_locations = true;
+        let version = open(&context, input, needs_chunk_locations).await?;
         let selection = select(&version, input, &request.headers)?;
         let mut output = describe(&version, &selection, input);
         output.body = stream_body(&context, &input.bucket, &version, selection.span).await?;
@@ -47,8 +47,8 @@ impl Operations {
         let context = Context::of(&request)?;
         let input = input_of_head(request.input);
 
-        // Pass `false` to skip fetching the chunk locations.
-        let version = open(&context, &input, false).await?;
+        let needs_chunk_locations = false;
+        let version = open(&context, &input, needs_chunk_locations).await?;
         let selection = select(&version, &input, &request.headers)?;
 
         let mut response = response_to_head(describe(&version, &selection, &input));
@@ -65,6 +65,7 @@ async fn stream_body(
     version: &OpenedVersion,
     span: FileSpan,
 ) -> S3Result<Option<dto::StreamingBlob>> {
+    // An object that stands for a directory has no file.
     let Some(file) = &version.object.file else { return Ok(None) };
     if span.length == 0 {
         return Ok(None);
@@ -111,8 +112,8 @@ fn check_overrides(context: &Context, input: &GetObjectInput) -> S3Result<()> {
         &input.response_content_type,
     ];
 
-    // Require a signature. Otherwise anyone could make a link that serves a public object as a web
-    // page.
+    // Refuse overrides in an anonymous request. Otherwise anyone could craft a link that serves a
+    // public object as HTML.
     let has_overrides =
         input.response_expires.is_some() || overrides.iter().any(|value| value.is_some());
     if context.user().is_none() && has_overrides {
@@ -145,6 +146,7 @@ async fn open(
                 "a request can have a range or a part number, but not both"
             ));
         }
+        // Fetch the details of only the requested part.
         lookup.parts = PartRange { after: multipart::part_number(number)? - 1, limit: 1 };
     }
     let version = OpenedVersion::open(context, lookup).await?;
@@ -224,13 +226,15 @@ fn select<'a>(
 
     let Some(range) = input.range else { return Ok(whole_object) };
 
-    // Ignore the range unless `If-Range` is the current ETag (RFC 9110, section 13.1.5). A date
-    // never matches, because an object can change twice in a second.
+    // If `If-Range` differs from the current ETag, send the whole object (RFC 9110, section
+    // 13.1.5). A date in `If-Range` always counts as different, because an object can change twice
+    // in a second.
     if headers.get(IF_RANGE).is_some_and(|etag| *etag != quoted_etag(version)) {
         return Ok(whole_object);
     }
 
     match range.check(size) {
+        // `Content-Range` cannot express an empty range.
         Ok(range) if range.is_empty() => Ok(whole_object),
         Ok(range) => Ok(Selection { span: range.into(), is_partial: true, digests: None }),
         Err(_) => {
@@ -273,6 +277,7 @@ fn describe(
 ) -> GetObjectOutput {
     let object = &version.object;
     let span = selection.span;
+    // If no content type is stored, guess it from the key. An object without a file is a directory.
     let default_type = match object.file {
         Some(_) => {
             mime_guess::from_path(&input.key).first_raw().unwrap_or("application/octet-stream")

@@ -109,7 +109,8 @@ fn parse(input: &dto::LifecycleRule) -> S3Result<LifecycleRule> {
     let mut rule =
         LifecycleRule { id, is_enabled, filter: parse_filter(input)?, ..LifecycleRule::default() };
     if let Some(expiration) = &input.expiration {
-        // Some clients send `ExpiredObjectDeleteMarker` as `false` along with the days or the date.
+        // Exactly one of the days, the date and the delete marker flag must be set. A `false` flag
+        // is tolerated beside the other two, because some clients always send it.
         match (expiration.days, &expiration.date, expiration.expired_object_delete_marker) {
             (days @ Some(_), None, None | Some(false)) => {
                 rule.expiry = Some(ObjectExpiry::Days(parse_days(days)?))
@@ -141,7 +142,8 @@ fn parse(input: &dto::LifecycleRule) -> S3Result<LifecycleRule> {
 
 /// Refuses a rule with a transition, without an action, or with an unsuitable filter.
 fn check_actions(input: &dto::LifecycleRule, rule: &LifecycleRule) -> S3Result<()> {
-    // Report an invalid date in a transition first, although all transitions are refused.
+    // All storage class transitions are refused below. Check their dates first, so that a malformed
+    // date gets its own error.
     for date in input.transitions.iter().flatten().filter_map(|transition| transition.date.as_ref())
     {
         parse_date(date)?;
@@ -153,6 +155,7 @@ fn check_actions(input: &dto::LifecycleRule, rule: &LifecycleRule) -> S3Result<(
         ));
     }
 
+    // A rule must expire current objects, expire older versions, or abort multipart uploads.
     if input.expiration.is_none()
         && rule.older_version_days.is_none()
         && rule.multipart_days.is_none()
@@ -160,6 +163,7 @@ fn check_actions(input: &dto::LifecycleRule, rule: &LifecycleRule) -> S3Result<(
         return Err(s3_error!(InvalidRequest, "a rule needs at least one action"));
     }
 
+    // Tag and size filters do not apply to the cleanup of delete markers and unfinished uploads.
     let filter = &rule.filter;
     let filters_by_tag_or_size =
         !filter.tags.is_empty() || filter.larger_than.is_some() || filter.smaller_than.is_some();
@@ -186,7 +190,8 @@ fn parse_filter(rule: &dto::LifecycleRule) -> S3Result<ObjectFilter> {
         _ => return Err(s3_error!(MalformedXML, "a rule has either a Filter or a Prefix")),
     };
 
-    // Treat a condition outside `And` like an `And` with one condition.
+    // A filter has either one condition at its top level, or several inside `And`. Convert the
+    // first form to the second, so that the code below handles both.
     let top_level = dto::LifecycleRuleAndOperator {
         prefix: filter.prefix.clone().filter(|prefix| !prefix.is_empty()),
         tags: filter.tag.clone().map(|tag| vec![tag]),
@@ -244,6 +249,7 @@ fn parse_versions_kept(versions: i32) -> S3Result<u8> {
     })
 }
 
+/// Parses the date of a lifecycle rule, which must be at midnight UTC.
 fn parse_date(date: &dto::Timestamp) -> S3Result<WallTime> {
     let date = wall_time(date).filter(|date| date.0.is_multiple_of(DAY_MS));
     date.ok_or_else(|| s3_error!(InvalidArgument, "a date must be at midnight UTC"))
@@ -260,6 +266,7 @@ fn show(rule: LifecycleRule) -> dto::LifecycleRule {
         Some(ObjectExpiry::Date(date)) => {
             Some(dto::LifecycleExpiration { date: Some(timestamp(date)), ..Default::default() })
         }
+        // The rule expires neither objects nor delete markers, so it needs no `Expiration` element.
         None if has_other_action && !rule.removes_lone_markers => None,
         // S3 requires at least one action per rule. If there is no other, report
         // `ExpiredObjectDeleteMarker` even if it is `false`.
@@ -304,6 +311,7 @@ fn show_filter(filter: ObjectFilter) -> dto::LifecycleRuleFilter {
     };
 
     match count_conditions(&conditions) {
+        // An empty prefix selects all objects.
         0 => dto::LifecycleRuleFilter { prefix: Some(String::new()), ..Default::default() },
         1 => dto::LifecycleRuleFilter {
             and: None,

@@ -38,13 +38,14 @@ impl Operations {
             .run(&context, &input.bucket, &marker, |keys| context.client().objects().list(keys))
             .await?;
 
+        let includes_owner = true;
         Ok(S3Response::new(dto::ListObjectsOutput {
             name: Some(input.bucket),
             prefix: query.prefix()?,
             marker: Some(query.encode(&marker)?),
             max_keys: Some(query.max_keys),
             is_truncated: Some(page.more),
-            contents: Some(query.objects(&page, true)?),
+            contents: Some(query.objects(&page, includes_owner)?),
             common_prefixes: query.common_prefixes(&page)?,
             delimiter: query.delimiter()?,
             next_marker: query.encode_optional(next_page_marker(&page, |object| &object.key))?,
@@ -103,12 +104,12 @@ impl Operations {
         let input = request.input;
         let query =
             KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
-        let marker = input.key_marker.unwrap_or_default();
+        let key_marker = input.key_marker.unwrap_or_default();
         let id_marker = input.version_id_marker.unwrap_or_default();
-        let after = parse_id_marker(&marker, &id_marker)?;
+        let after_version = parse_id_marker(&key_marker, &id_marker)?;
 
-        let list = |keys| context.client().objects().list_versions(keys, after);
-        let page = query.run(&context, &input.bucket, &marker, list).await?;
+        let list = |keys| context.client().objects().list_versions(keys, after_version);
+        let page = query.run(&context, &input.bucket, &key_marker, list).await?;
 
         let entries = items(&page)
             .map(|summary| query.version(summary, &page.owner))
@@ -119,7 +120,7 @@ impl Operations {
             delete_markers: None,
             delimiter: query.delimiter()?,
             is_truncated: Some(page.more),
-            key_marker: Some(query.encode(&marker)?),
+            key_marker: Some(query.encode(&key_marker)?),
             max_keys: Some(query.max_keys),
             name: Some(input.bucket),
             next_key_marker: query.encode_optional(next_key)?,
@@ -148,17 +149,17 @@ impl Operations {
         let input = request.input;
         let query =
             KeyQuery::new(input.prefix, input.delimiter, input.max_uploads, input.encoding_type)?;
-        let marker = input.key_marker.unwrap_or_default();
+        let key_marker = input.key_marker.unwrap_or_default();
         // Ignore `upload-id-marker` unless the request also has a `key-marker`.
-        let id_marker = if marker.is_empty() {
+        let id_marker = if key_marker.is_empty() {
             String::new()
         } else {
             input.upload_id_marker.unwrap_or_default()
         };
-        let after = parse_id_marker(&marker, &id_marker)?;
+        let after_upload = parse_id_marker(&key_marker, &id_marker)?;
 
-        let list = |keys| context.client().objects().list_multiparts(keys, after);
-        let page = query.run(&context, &input.bucket, &marker, list).await?;
+        let list = |keys| context.client().objects().list_multiparts(keys, after_upload);
+        let page = query.run(&context, &input.bucket, &key_marker, list).await?;
 
         let next_key = next_page_marker(&page, |upload| &upload.key);
         Ok(S3Response::new(dto::ListMultipartUploadsOutput {
@@ -166,7 +167,7 @@ impl Operations {
             common_prefixes: query.common_prefixes(&page)?,
             delimiter: query.delimiter()?,
             is_truncated: Some(page.more),
-            key_marker: Some(query.encode(&marker)?),
+            key_marker: Some(query.encode(&key_marker)?),
             max_uploads: Some(query.max_keys),
             next_key_marker: query.encode_optional(next_key)?,
             next_upload_id_marker: next_page_item(&page).map(|upload| upload.id.to_string()),
@@ -267,7 +268,7 @@ impl KeyQuery {
         after: &str,
         list: impl Fn(KeySelection) -> F,
     ) -> S3Result<KeyPage<T>> {
-        let list = |bucket| {
+        let list_directory = |bucket| {
             let prefix = self.prefix.clone();
             let delimiter = self.delimiter.clone();
             let after = after.to_owned();
@@ -281,7 +282,7 @@ impl KeyQuery {
             async { page.await.map_err(error::of_client) }
         };
 
-        let page = context.in_bucket(bucket, list).await?;
+        let page = context.in_bucket(bucket, list_directory).await?;
         Ok(KeyPage { more: page.more && !page.items.is_empty(), ..page })
     }
 

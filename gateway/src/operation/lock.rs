@@ -43,6 +43,7 @@ impl Operations {
             .await
     }
 
+    /// Returns a bucket's default retention, if it has one. Fails if object lock is not enabled.
     pub(super) async fn get_object_lock_configuration(
         &self,
         request: S3Request<dto::GetObjectLockConfigurationInput>,
@@ -162,13 +163,13 @@ async fn change_lock<O: Default>(
     change: &ObjectChange,
 ) -> S3Result<S3Response<O>> {
     let version = key::parse_version(version)?;
-    let change = |bucket| async move {
-        let change =
-            ChangeObject { key: key::parse(bucket, key)?, version, change: change.clone() };
-        context.client().objects().change(&change).await.map_err(error::of_client)
+    let apply_change = |directory| async move {
+        let request =
+            ChangeObject { key: key::parse(directory, key)?, version, change: change.clone() };
+        context.client().objects().change(&request).await.map_err(error::of_client)
     };
 
-    context.in_bucket(bucket, change).await?;
+    context.in_bucket(bucket, apply_change).await?;
     Ok(S3Response::new(O::default()))
 }
 

@@ -74,6 +74,8 @@ impl Operations {
         let algorithm = info.checksum.map(|kind| kind.algorithm);
         let body = RequestBody::new(&request, stream, algorithm)?;
 
+        // The part's digests are known only after the upload, so a closure builds the commit
+        // target.
         let target = |digests| {
             CommitTarget::Part(Box::new(NewPart {
                 upload: upload.clone(),
@@ -158,13 +160,14 @@ impl Operations {
     }
 }
 
-/// Looks up an open upload.
+/// Looks up an unfinished multipart upload, and returns its identifier and its details.
 pub(super) async fn find(
     context: &Context,
     bucket: &str,
     key: &str,
     id: &str,
 ) -> S3Result<(Multipart, MultipartInfo)> {
+    // List an empty range of parts, because the reply also describes the upload.
     list(context, bucket, key, id, PartRange::default())
         .await
         .map(|(upload, page)| (upload, page.upload))

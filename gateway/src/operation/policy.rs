@@ -22,8 +22,8 @@ impl Operations {
         let bucket = context.bucket_details(&request.input.bucket).await?.info;
 
         let text = request.input.policy.clone();
-        let grants =
-            document::parse(&text, bucket.name.as_str(), bucket.versioning != Versioning::Off)?;
+        let has_versions = bucket.versioning != Versioning::Off;
+        let grants = document::parse(&text, bucket.name.as_str(), has_versions)?;
         context
             .change_setting_of(&bucket, BucketChange::Policy(Some(BucketPolicy { text, grants })))
             .await
@@ -61,12 +61,13 @@ impl Operations {
         let bucket = &request.input.bucket;
         let details = context.bucket_details(bucket).await?;
 
-        // Parse the stored policy again to get its grants. `false` skips the stricter validation
-        // for versioned buckets.
+        // Parse the stored policy again to get its grants. Skip the stricter validation for
+        // versioned buckets, because the policy was already accepted.
+        let has_versions = false;
         let grants = details
             .settings
             .policy
-            .map(|text| document::parse(&text, bucket, false))
+            .map(|text| document::parse(&text, bucket, has_versions))
             .transpose()?;
         let mut principals =
             details.acl.keys().chain(grants.iter().flatten().map(|grant| &grant.principal));

@@ -98,6 +98,7 @@ impl StatedProperties<'_> {
             let value = value.unwrap_or_default();
             HeaderValue::from_str(value)
                 .map_err(|_| s3_error!(InvalidArgument, "{name} is invalid"))?;
+            // Do not store the encoding `aws-chunked`, which describes only the upload request.
             let value =
                 if name == "content-encoding" { without_chunking(value) } else { value.to_owned() };
             if !value.is_empty() {

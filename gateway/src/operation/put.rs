@@ -26,7 +26,8 @@ impl Operations {
         let context = &Context::of(&request)?;
         let stream = request.input.body.take();
         let input = &request.input;
-        let body = RequestBody::new(&request, stream, None)?;
+        let required_checksum = None;
+        let body = RequestBody::new(&request, stream, required_checksum)?;
         let properties = &stated_properties!(input).check(&request, &input.bucket).await?;
         let condition = &condition::of_write(input.if_match.as_ref(), input.if_none_match.as_ref());
 
@@ -81,6 +82,9 @@ pub(super) async fn upload(
     target: impl FnOnce(Digests) -> CommitTarget,
 ) -> S3Result<StoredObject> {
     let stage = source.stage_request(UploadTarget::Replace(key.path()));
+
+    // `finish` runs after the upload. The digests exist only if the whole body arrived and was
+    // verified.
     let finish = |source: BodySource| {
         let incomplete_body =
             || ClientError::Source(std::io::Error::other(crate::body::incomplete()));

@@ -67,7 +67,7 @@ impl Operations {
     }
 }
 
-/// Replaces the tags of a version, and returns its id.
+/// Replaces all tags of an object version, and returns the version's id, if it has one.
 async fn replace(
     context: &Context,
     bucket: &str,

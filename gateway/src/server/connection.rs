@@ -70,8 +70,9 @@ impl Activity {
 
     /// Returns true if the connection may be closed to free its slot for a new one.
     ///
-    /// A request that was allowed to run is never interrupted, because per-user limits already
-    /// bound those. Neither is a response that an authenticated client is still reading.
+    /// The connection must have been in its current phase for a grace period (`stable_phase`). It
+    /// stays open while it runs an `Admitted` request, one that passed the access check, or while a
+    /// response to a signed request waits for the client to read it (`is_blocked`).
     fn is_evictable(&self) -> bool {
         let is_sending_signed_response =
             self.is_blocked.load(Ordering::Relaxed) && self.is_signed.load(Ordering::Relaxed);
@@ -205,9 +206,9 @@ async fn serve_requests(
         tracing::debug!(peer = %activity.peer, %error, "a connection has failed");
     }
 
-    // Read and discard remaining input before closing. Otherwise a TCP reset could destroy the last
-    // response. After an error, do this only for a malformed request, which got a complete
-    // response: a broken response must not appear to end cleanly.
+    // After a clean end or a parse error, the last response is complete. Discard unread input
+    // before closing, because a TCP reset could otherwise destroy that response. After any other
+    // error, close abruptly, so that the client notices the broken response.
     if result.err().is_none_or(|error| error.is_parse()) {
         let drain = async {
             let _ = stream.shutdown().await;

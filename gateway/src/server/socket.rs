@@ -23,6 +23,7 @@ pub(super) fn is_closed_by_peer(stream: &TcpStream) -> bool {
     loop {
         match poll(&mut descriptors, PollTimeout::ZERO) {
             Err(nix::Error::EINTR) => {}
+            // `Ok(0)` means that there was no hang-up event. An error counts as closed.
             result => return result != Ok(0),
         }
     }
@@ -76,6 +77,7 @@ impl AsyncRead for WatchedSocket {
 }
 
 impl AsyncWrite for WatchedSocket {
+    /// Writes to the socket, and fails with `TimedOut` if the write stays blocked for too long.
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -85,6 +87,7 @@ impl AsyncWrite for WatchedSocket {
         self.watch(cx, result)
     }
 
+    /// Writes several buffers, and fails with `TimedOut` if the write stays blocked for too long.
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

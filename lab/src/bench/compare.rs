@@ -73,8 +73,8 @@ impl Runs {
     fn median(&self, name: &str, pointer: &str) -> Option<f64> {
         let values = self
             .operation_results()
-            .filter(|work| work["work"] == name)
-            .map(|work| number(work.pointer(pointer)?));
+            .filter(|result| result["work"] == name)
+            .map(|result| number(result.pointer(pointer)?));
         let values: Vec<f64> = values.collect::<Option<_>>()?;
         if values.is_empty() { None } else { Some(median(&values)) }
     }
@@ -82,10 +82,11 @@ impl Runs {
     /// Returns the rate of the operation `name` over all rounds of all runs.
     fn rate(&self, name: &str) -> Rate {
         let mut rates = Vec::new();
-        for work in self.operation_results().filter(|work| work["work"] == name) {
-            match work["rounds"].as_array() {
+        // Use each round's rate, or the run's overall rate if it does not list its rounds.
+        for result in self.operation_results().filter(|result| result["work"] == name) {
+            match result["rounds"].as_array() {
                 Some(rounds) => rates.extend(rounds.iter().filter_map(Value::as_f64)),
-                None => rates.extend(work["operations_per_second"].as_f64()),
+                None => rates.extend(result["operations_per_second"].as_f64()),
             }
         }
 
@@ -132,6 +133,8 @@ impl Comparison {
             name: name.to_owned(),
             first_rate: first.rate(name),
             second_rate: second.rate(name),
+            // `MEASURES` has a JSON pointer for each compared field. The rate is a median over all
+            // rounds, and the other fields are medians over whole runs.
             ratios: MEASURES.map(|pointer| {
                 let (before, after) = match pointer {
                     "/operations_per_second" => (first.rate(name).median, second.rate(name).median),
@@ -154,6 +157,7 @@ impl Comparison {
 
     /// Formats the comparison as text.
     pub fn text(&self, lay_out: LayOut) -> String {
+        // A leading `>` aligns a column to the right.
         let mut table = Table::new(
             lay_out,
             [

@@ -145,6 +145,7 @@ impl Parts {
 
     /// Formats two tables: the cost of each part, and each task's minimum and measured CPU time.
     pub fn text(&self, lay_out: LayOut, results: &[TaskResult]) -> String {
+        // A part is one step of an operation, such as hashing, measured in isolation.
         let mut parts = Table::new(lay_out, ["PART ALONE", ">SPEED", ">CPU"]);
         for part in Part::ALL {
             let PartCost { seconds, cpu_seconds } = self.cost(part);
@@ -159,6 +160,7 @@ impl Parts {
             parts.row([&part.name(), &speed, &cpu]);
         }
 
+        // A task's floor is its minimum CPU time: the sum of its unavoidable parts.
         let mut floors =
             Table::new(lay_out, ["FLOOR", "PER", ">CPU AT LEAST", ">CPU MEASURED", ">RATIO"]);
         for result in results {
@@ -185,7 +187,10 @@ impl Parts {
         format!("{parts}\n{floors}")
     }
 
-    /// Returns the cost of each part and each task's minimum CPU time, for `--json`.
+    /// Returns the report of `--floor --json`.
+    ///
+    /// It has the cost of each part of an operation, such as hashing, and each task's `floor`: the
+    /// CPU time of its unavoidable parts.
     pub fn json(&self, results: &[TaskResult]) -> FloorReport {
         let part = |part: Part| {
             let PartCost { seconds, cpu_seconds } = self.cost(part);
@@ -237,7 +242,7 @@ pub struct PartsBench {
 impl PartsBench {
     /// Creates two QUIC endpoints, and a test file in `directory`.
     ///
-    /// Each part will be measured for at most `duration`.
+    /// Each part of an operation, such as hashing, will be measured for at most `duration`.
     pub fn new(world: &World, directory: &Path, duration: Duration) -> Result<PartsBench, Failure> {
         let authority = Authority::create(world).map_err(failed)?;
         let endpoint = |role, name| -> Result<Endpoint, Failure> {
@@ -269,7 +274,8 @@ impl PartsBench {
         let name = format!(".dfs-bench-{:016x}", world.entropy.number());
         let open = || {
             let disk = DirectoryDisk::open(directory)?;
-            let file = disk.open(&name, true)?;
+            let should_create = true;
+            let file = disk.open(&name, should_create)?;
             disk.remove(&name)?;
             Ok(file)
         };
@@ -318,6 +324,7 @@ impl PartsBench {
             }?;
 
             let cpu = cpu_seconds() - cpu_before;
+            // Costs are per GiB for parts that process data, and otherwise per operation.
             let units = if part.is_data() {
                 measurement.bytes as f64 / GIB
             } else {
@@ -364,11 +371,15 @@ impl PartsBench {
             std::hint::black_box(compute(&self.content));
             Ok(PIECE_BYTES as u64)
         };
-        repeat(1, u64::MAX, self.duration, operation).await
+
+        let concurrency = 1;
+        let runs_max = u64::MAX;
+        repeat(concurrency, runs_max, self.duration, operation).await
     }
 
     /// Measures how fast AES-128-GCM encrypts the test data.
     async fn encrypt(&self) -> Result<Measurement, Failure> {
+        // A fixed key and nonce are safe here, because the ciphertext is discarded.
         let key = LessSafeKey::new(UnboundKey::new(&AES_128_GCM, &[7; 16]).map_err(failed)?);
         let operation = async |_| {
             let mut packets = self.content.to_vec();
@@ -381,7 +392,9 @@ impl PartsBench {
             Ok(PIECE_BYTES as u64)
         };
 
-        repeat(1, u64::MAX, self.duration, operation).await
+        let concurrency = 1;
+        let runs_max = u64::MAX;
+        repeat(concurrency, runs_max, self.duration, operation).await
     }
 
     /// Writes `length` bytes to slot `number` of the test file, and syncs the file.
@@ -408,6 +421,7 @@ impl PartsBench {
 struct Receiver(Scope);
 
 impl Dispatch for Receiver {
+    /// Reads and discards a request's payload in a detached task, and then replies.
     fn dispatch(&self, inbound: InboundRequest) {
         let Ok(Push { bytes }) = inbound.decode() else { return };
         let mut exchange = inbound.into_exchange();

@@ -65,6 +65,7 @@ impl TaskResult {
     /// Creates the result of a first round.
     pub fn new(task: Task, measurement: Measurement, costs: Costs) -> TaskResult {
         let Measurement { bytes, elapsed, latencies } = measurement;
+        // The histogram has one sample for each operation.
         let operations = latencies.len();
         let rates = vec![operations as f64 / elapsed.as_secs_f64().max(1e-9)];
         TaskResult { task, rates, operations, bytes, elapsed, latencies, costs }
@@ -81,6 +82,7 @@ impl TaskResult {
         self.costs = self.costs.plus(later.costs);
     }
 
+    /// Returns the throughput: the median operation rate times the mean size of an operation.
     fn bytes_per_second(&self) -> f64 {
         median(&self.rates) * self.bytes as f64 / self.operations.max(1) as f64
     }
@@ -108,6 +110,7 @@ impl TaskResult {
         let per_operation = |cost: u64| cost as f64 / self.operations.max(1) as f64;
         let Costs { cpu_ms, sent_bytes, syncs, log_entries, context_switches } = self.costs;
         let gib = self.bytes as f64 / GIB;
+        // A cost per GiB would be meaningless for a task that transfers little data.
         let cpu_seconds_per_gib = if self.bytes >= SIGNIFICANT_BYTES {
             cpu_ms.map(|cpu_ms| cpu_ms as f64 / 1000.0 / gib)
         } else {
@@ -147,6 +150,7 @@ impl Report {
             "Peak memory of a process: client {client}, metadata {metadata}, storage {storage}\n"
         );
 
+        // With `--floor`, append the minimum CPU time of each operation.
         let floor = match &self.parts {
             Some(parts) => format!("\n{}", parts.text(lay_out, &self.results)),
             None => String::new(),
@@ -156,6 +160,7 @@ impl Report {
 
     /// Formats the rate, the throughput and the latencies of each task.
     fn speed_table(&self, lay_out: LayOut) -> String {
+        // A leading `>` aligns a column to the right.
         let mut speed = Table::new(
             lay_out,
             ["WORK", ">OPS/S", ">SPREAD", ">THROUGHPUT", ">P50", ">P90", ">P99", ">MAX"],
@@ -182,6 +187,7 @@ impl Report {
 
     /// Formats the resources that each task used per GiB or per operation.
     fn cost_table(&self, lay_out: LayOut) -> String {
+        // A leading `>` aligns a column to the right.
         let mut costs = Table::new(
             lay_out,
             [

@@ -75,7 +75,8 @@ impl S3Benchmark {
 
         // Clean up even after an interruption. A second interruption abandons the cleanup.
         let clean_up = async {
-            client.buckets().remove(bucket.directory, true).await?;
+            let keeps_files = true;
+            client.buckets().remove(bucket.directory, keeps_files).await?;
             delete_all(&client, format!("{name}/")).await
         };
         let cleanup_outcome = tokio::select! {

@@ -50,7 +50,10 @@ fn a_kind_of_work_is_done_once_however_often_it_is_named() {
 #[tokio::test(start_paused = true)]
 async fn the_first_failure_ends_the_work() {
     let failing = async |number| if number == 5 { Err(Failure::interrupted()) } else { Ok(0) };
-    let failure = repeat(2, u64::MAX, Duration::from_secs(1), failing).await.unwrap_err();
+    let concurrency = 2;
+    let operations_max = u64::MAX;
+    let failure =
+        repeat(concurrency, operations_max, Duration::from_secs(1), failing).await.unwrap_err();
     assert_eq!(failure.kind, FailureKind::Interrupted);
 }
 
@@ -92,6 +95,7 @@ fn node(name: &str, uptime_ms: u64, cpu_ms: u64) -> NodeReport {
 
 #[test]
 fn costs_are_summed_by_role_and_unknown_where_a_process_restarted() {
+    // Combines the nodes' reports with the client's own CPU time, which is also its bytes sent.
     let usage = |reports: &[NodeReport], own_ms| {
         let own = ProcessUsage { cpu_ms: own_ms, resident_bytes: 1, resident_peak_bytes: 7 };
         Usage::of(reports, Some(own), NodeWork { sent_bytes: own_ms, ..NodeWork::default() })
@@ -190,6 +194,7 @@ async fn a_report_tells_rates_latencies_and_costs() {
 #[tokio::test(start_paused = true)]
 async fn results_are_compared_by_the_medians_of_all_runs() {
     let run = value(&uploads().await.json()).to_string();
+    // Returns the same JSON report with another rate, and without its separate rounds.
     let run_with_rate = |rate: f64| {
         run.replace(
             "\"operations_per_second\":2.0,\"rounds\":[2.0,2.0]",

@@ -107,6 +107,8 @@ impl Usage {
             (report.name, counters)
         };
 
+        // Record this process as a pseudo-node. Its uptime is constant, so it never seems
+        // restarted.
         let client = NodeName { role: Role::Client, id: NodeId(0) };
         let own = Counters { uptime_ms: 0, process: own, work: own_work };
         Usage {
@@ -117,6 +119,8 @@ impl Usage {
 
     /// Returns the resources that all processes have used since the sample `before`.
     pub fn since(&self, before: &Usage) -> Costs {
+        // Sums the growth of one counter over each role's processes. A restart resets a process's
+        // counters, so their growth is unknown.
         let increase_by_role = |counter: fn(&Counters) -> Option<u64>| {
             let process_increase = |name: &NodeName, now: &Counters| {
                 let earlier = before.processes.get(name)?.as_ref()?;
@@ -125,6 +129,8 @@ impl Usage {
             };
             self.by_role(process_increase, |total, next| total + next)
         };
+
+        // The highest Raft log index of any node.
         let log_index = |usage: &Usage| {
             usage.processes.values().flatten().filter_map(|node| node.work.log_index).max()
         };

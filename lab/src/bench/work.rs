@@ -244,6 +244,7 @@ impl Bench {
 
     /// Creates the files that an operation needs. This time is not measured.
     pub async fn prepare(&self, task: Task) -> Result<(), Failure> {
+        // All rounds download the same file, so upload it only in the first one.
         if task == Task::Download && self.round.get() == 0 {
             self.put(self.download_name()?, self.large.clone()).await?;
         } else if let Task::Snapshot(task) = task {
@@ -254,9 +255,10 @@ impl Bench {
 
     /// Repeats one kind of operation for the planned duration.
     ///
-    /// Each operation returns the number of file bytes that it transferred, which is 0 for metadata
-    /// operations.
+    /// `repeat` takes the concurrency and the maximum number of runs. Each run returns the number
+    /// of file bytes that it transferred, which is 0 for metadata operations.
     pub async fn measure(&self, task: Task) -> Result<Measurement, Failure> {
+        // Reads cycle through the files that this round's earlier tasks created.
         let small_files = self.small_files.get().max(1);
         let empty_files = self.empty_files.get().max(1);
         let large_parallel = self.plan.parallel.unwrap_or(LARGE_PARALLEL);
@@ -354,6 +356,7 @@ impl Bench {
 /// Returns at least `length` random bytes, which cannot be compressed.
 pub(super) fn random_content(world: &World, length: usize) -> Bytes {
     let mut content = Vec::with_capacity(length + 32);
+    // The generator's state must not be zero.
     let mut state = world.entropy.number() | 1;
     while content.len() < length {
         // xorshift64* (Vigna 2016)
@@ -367,6 +370,7 @@ pub(super) fn random_content(world: &World, length: usize) -> Bytes {
 
 /// Deletes all files whose names begin with `prefix`.
 pub(super) async fn delete_all(client: &Client, prefix: String) -> Result<(), Failure> {
+    // `stopped` is an error that ended the deletion early, and `failed` counts undeleted files.
     match client.tree().delete_all(prefix, |_, _| {}).await {
         Removal { stopped: Some(error), .. } => Err(error.into()),
         Removal { failed: 0, .. } => Ok(()),

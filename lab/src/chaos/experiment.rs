@@ -104,6 +104,7 @@ impl<'a> Experiments<'a> {
             );
         }
 
+        // The other nodes must still form a Raft majority or a write quorum.
         let is_metadata = node.is_some_and(|node| node.role == Role::Metadata);
         let has_spare = if is_metadata {
             status.metadata_nodes >= 3
@@ -177,6 +178,7 @@ impl<'a> Experiments<'a> {
         time: Option<Duration>,
     ) -> Result<(), Failure> {
         self.workload.warmed_up().await;
+        // Faults that begin together share a step number in the report.
         let step = self.results.borrow().last().map_or(1, |last| last.step + 1);
         try_join_all(faults.iter().map(|&(fault, node)| self.run_one(step, fault, node, time)))
             .await
@@ -216,6 +218,8 @@ impl<'a> Experiments<'a> {
     }
 
     /// Injects a fault, holds it, undoes it, and waits for the cluster to recover.
+    ///
+    /// `time` overrides how long the fault is held. `watch` records when the cluster reacted.
     async fn inject_and_watch(
         &self,
         watch: &mut FaultWatch,
@@ -252,6 +256,8 @@ impl<'a> Experiments<'a> {
                 self.poll_replication(watch).await;
             }
 
+            // `watch.progress` is the time of the last repair. Allow `dead_after` on top, during
+            // which the leader waits before it declares the node dead.
             if hold.is_none() && watch.progress.elapsed() > RECOVERY + dead_after {
                 return Err(Failure::new(
                     FailureKind::Unavailable,
@@ -279,12 +285,16 @@ impl<'a> Experiments<'a> {
     }
 
     /// Waits until all nodes are in service and redundancy is restored.
+    ///
+    /// Fails if [`RECOVERY`] passes without any repair progress.
     async fn recover(&self, watch: &mut FaultWatch) -> Result<(), Failure> {
         watch.progress = Instant::now();
         let FaultResult { fault, node, .. } = watch.result;
 
         while watch.progress.elapsed() < RECOVERY {
             self.poll_status(watch).await?;
+            // Set `replicated` once all chunks have their replicas, or all metadata nodes are
+            // healthy.
             if node.role == Role::Storage {
                 self.poll_replication(watch).await;
             } else if watch.status.metadata_troubled.is_empty() {
@@ -313,6 +323,8 @@ impl<'a> Experiments<'a> {
         self.check_running()?;
         let status = self.client.admin().status().await?;
 
+        // The fault counts as detected once the node's reported health worsens, or another node
+        // leads.
         let node = watch.result.node;
         let has_worsened = trouble(&status, node) > trouble(&watch.status, node);
         let has_lost_leadership = watch.result.was_leader && status.leader.node != node.id;
@@ -332,6 +344,7 @@ impl<'a> Experiments<'a> {
 
     /// Records the first time at which no chunk is under-replicated.
     async fn poll_replication(&self, watch: &mut FaultWatch) {
+        // `count_copies` scans all chunks. Only its totals matter, so `drop` the details.
         if watch.result.replicated.is_none()
             && self
                 .client
@@ -351,6 +364,7 @@ impl<'a> Experiments<'a> {
 
         match fault {
             Fault::Kill => self.launcher.kill(node).await,
+            // `undo` starts the node again.
             Fault::Restart => self.launcher.stop(node).await,
             Fault::Wipe => {
                 self.launcher.kill(node).await?;
@@ -364,6 +378,7 @@ impl<'a> Experiments<'a> {
             Fault::SlowDisk => self.launcher.set_fault(node, Some(NodeFault::SlowDisk)),
             Fault::Partition => self.launcher.set_fault(node, Some(NodeFault::Partition)),
             Fault::Corrupt => self.corrupt(watch).await,
+            // A tour is only a series of the other faults.
             Fault::Tour => Ok(()),
         }
     }
@@ -390,10 +405,13 @@ impl<'a> Experiments<'a> {
             while watch.began.elapsed() < RECOVERY {
                 self.client.verify(&file, &Verification::default()).await?;
                 sleep(POLL).await;
+
+                // Receipts are the leader's history of changes to a chunk's replicas.
+                let receipts_max = 8;
                 let receipts = self
                     .client
                     .admin()
-                    .receipts(ReceiptFilter::Chunk(blob, GroupIndex(0).chunk(0)), 8)
+                    .receipts(ReceiptFilter::Chunk(blob, GroupIndex(0).chunk(0)), receipts_max)
                     .await?;
                 if receipts.iter().any(|receipt| receipt.change == CopyChange::Damaged) {
                     watch.result.detected = Some(watch.began.elapsed());
@@ -411,6 +429,7 @@ impl<'a> Experiments<'a> {
             .hint(format_args!("see `dfs-cli why {node}`")))
     }
 
+    /// Ends an injected fault. A corrupt replica is left for the cluster to repair.
     async fn undo(&self, node: NodeName, fault: Fault) -> Result<(), Failure> {
         match fault {
             Fault::Kill | Fault::Restart | Fault::Wipe => self.launcher.restart(node).await?,
@@ -448,6 +467,8 @@ enum Trouble {
 
 /// Returns how unhealthy the leader considers a node.
 fn trouble(status: &ClusterSummary, name: NodeName) -> Trouble {
+    // The `*_troubled` lists hold only unhealthy nodes, so a listed node that is still in service
+    // is merely slow.
     if let Some(node) =
         status.storage_troubled.iter().find(|node| NodeName::storage(node.address.node) == name)
     {
@@ -459,7 +480,7 @@ fn trouble(status: &ClusterSummary, name: NodeName) -> Trouble {
     if is_troubled { Trouble::OutOfService } else { Trouble::Healthy }
 }
 
-/// Returns true if all nodes are in service. They may be slow.
+/// Returns true if all nodes are in service, even if some are slow.
 fn all_in_service(status: &ClusterSummary) -> bool {
     status.metadata_troubled.is_empty() && status.storage_troubled.iter().all(is_in_service)
 }

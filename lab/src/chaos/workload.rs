@@ -77,7 +77,9 @@ struct PossibleContents {
 }
 
 impl PossibleContents {
-    /// Returns true if a read may return `bytes`.
+    /// Returns true if a read may return `bytes`, where `None` means "not found".
+    ///
+    /// A read may see the last `acknowledged` change, or any change whose outcome is `unknown`.
     fn allows(&self, bytes: Option<&[u8]>) -> bool {
         let mut candidates = std::iter::once(&self.acknowledged).chain(&self.unknown);
         candidates.any(|content| content.map(Content::bytes).as_deref() == bytes)
@@ -126,12 +128,15 @@ impl Workload {
         let mut name_count = 0;
 
         while !self.is_over.get() {
+            // One operation in four uses a new file name, until the user has `NAMES_PER_USER`
+            // names.
             let is_new =
                 name_count == 0 || name_count < NAMES_PER_USER && random_below(&mut random, 4) == 0;
             name_count += usize::from(is_new);
             let index = if is_new { name_count - 1 } else { random_below(&mut random, name_count) };
             let name = format!("{}{user}/{}", self.prefix, index);
 
+            // One file in 25 may be large.
             let size_max =
                 if random_below(&mut random, 25) == 0 { LARGE_BYTES_MAX } else { SMALL_BYTES_MAX };
             let content =
@@ -178,9 +183,10 @@ impl Workload {
         self.record_change(name, Some(content), outcome)
     }
 
+    /// Deletes a file, and records that later reads should not find it.
     async fn delete(&self, name: &str) -> Result<(), ClientError> {
         match self.client.tree().delete(FileName::new(name)?, None).await {
-            // Check that the file is allowed to be missing. Otherwise it was lost.
+            // The file was already missing. `check` records it as lost if it should have existed.
             Err(ClientError::NotFound { .. }) => self.check(name).await,
             outcome => self.record_change(name, None, outcome).map(drop),
         }
@@ -237,6 +243,7 @@ impl Workload {
                 Ok(()) => {}
                 // A file whose chunks cannot be read counts as lost.
                 Err(error) if error.kind() == ErrorKind::Storage => drop(totals.lost.insert(name)),
+                // Any other error says nothing about the file, so end the check as incomplete.
                 Err(error) => {
                     totals.unchecked = Some(error.into());
                     break;

@@ -59,6 +59,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_step_has_its_time() {
+        // The two closures discard the messages and the progress display.
         let mut journal = Journal::start(dfs_machine::Notes(|_| ()), |_, _| Box::new(()));
         let started = Instant::now();
         tokio::time::advance(Duration::from_millis(1500)).await;

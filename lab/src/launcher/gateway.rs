@@ -102,7 +102,8 @@ async fn add_dev_user(client: &Client) -> Result<Credentials, ClientError> {
             lock_days: Some(RETENTION_DAYS_MAX as u32),
             ..ChangeUser::default()
         };
-        // Go on without object locks if the cluster's format level is too old for them.
+        // Fail on any error but `needs_upgrade`: a cluster that is too old for object locks works
+        // without them.
         if let Err(error) = client.users().change(&locks).await
             && !error.needs_upgrade()
         {

@@ -49,6 +49,8 @@ impl Launcher {
         let certificates =
             CertificateDirectory::new(&self.layout.certificates(), self.program.notes);
         if !self.layout.certificates().join("ca.pem").exists() {
+            // A cluster that has an id has run before, so its nodes would not trust a new
+            // authority.
             if record.cluster.is_some() {
                 return Err(Failure::new(
                     FailureKind::NotFound,
@@ -64,6 +66,7 @@ impl Launcher {
             certificates.create_root(&self.world)?;
         }
 
+        // `root` is the key of the root CA. It is `None` in a cluster from release 0.1.0.
         let root = RecoveryKey::of(&certificates.valid_authority(&self.world)?);
         let hosts = Hosts { launcher: self, record, root };
 
@@ -109,6 +112,8 @@ impl Hosts<'_> {
             let machine = self.machine(host);
             let Ok(file) = machine.read() else { continue };
 
+            // A stem is a certificate's file name without its extension. The host and each node
+            // have one.
             let is_valid = |stem: String| {
                 machine.identity(stem).is_ok_and(|identity| {
                     remaining(identity.expires(), world.wall_clock.now()) > DAY
@@ -125,6 +130,8 @@ impl Hosts<'_> {
 
     /// Returns the directory of a machine, relative to the cluster directory.
     fn path(&self, host: u16) -> String {
+        // A cluster from release 0.1.0 has no `root` CA key, and uses `certs/` for its only
+        // machine.
         if self.root.is_some() {
             format!("hosts/{}", self.record.shape.host_name(host))
         } else {
@@ -148,6 +155,8 @@ impl Hosts<'_> {
 
     /// Returns a node's role, its port, and the path from its machine's directory to its own.
     fn place(&self, name: NodeName) -> LocalPlace {
+        // A machine's directory is `hosts/NAME`, or `certs` in a cluster from release 0.1.0, which
+        // has no `root` CA key.
         let cluster_directory = if self.root.is_some() { "../.." } else { ".." };
         LocalPlace {
             role: name.role,
@@ -172,19 +181,23 @@ impl Hosts<'_> {
             .hint("start over with `dfs-cli cluster down --purge`")
         })?;
 
-        let mut file =
-            self.options(1).describe(&self.launcher.world, cluster, Vec::new(), None).await?;
+        let only_host = 1;
+        let mut file = self
+            .options(only_host)
+            .describe(&self.launcher.world, cluster, Vec::new(), None)
+            .await?;
         let node = |name| {
             MachineNode::new(name, self.record.ports[&name], None, Some(self.place(name).home))
         };
         file.nodes = self.record.shape.names().map(node).collect();
-        self.machine(1).write(&file)
+        self.machine(only_host).write(&file)
     }
 
     /// Enrols all nodes that have not joined the cluster yet.
     ///
     /// Joining needs a leader, so this may start metadata nodes and add them to `starts`.
     pub async fn enrol(&self, client: &Client, starts: &mut Starts) -> Result<(), Failure> {
+        // A cluster from release 0.1.0 has no `root` CA key, and its nodes need no enrolment.
         let Some(root) = &self.root else { return Ok(()) };
         let world = &self.launcher.world;
         let shape = self.record.shape;
@@ -204,6 +217,7 @@ impl Hosts<'_> {
             let options = self.options(host);
             create_private(machine.root())?;
 
+            // The very first node creates the cluster instead of joining it.
             let founds_cluster =
                 shape.names().next() == Some(first) && self.record.cluster.is_none();
             if founds_cluster {
@@ -223,7 +237,8 @@ impl Hosts<'_> {
                 Role::Gateway => InvitedRole::Gateway,
                 _ => InvitedRole::Storage,
             };
-            let invitation = client.joining().invite(role, 1, READY_TIMEOUT).await?;
+            let uses = 1;
+            let invitation = client.joining().invite(role, uses, READY_TIMEOUT).await?;
             Joining { local, host: options, ..Joining::default() }
                 .run(world, &machine, &invitation)
                 .await?;
@@ -241,7 +256,7 @@ impl Hosts<'_> {
 
     /// Starts the metadata nodes that have joined, and waits for a leader.
     ///
-    /// Does nothing if `starts`, the nodes that this command has started, is not empty.
+    /// Only the first call acts, while `starts` (the nodes that this command has started) is empty.
     async fn start_members(&self, client: &Client, starts: &mut Starts) -> Result<(), Failure> {
         let members = self
             .record
@@ -323,9 +338,10 @@ impl Hosts<'_> {
         Ok(())
     }
 
-    /// Gives the cluster a new certificate-signing key if a disaster recovery lost the old one.
+    /// Replaces the cluster's issuer, its certificate-signing key, if a disaster recovery lost it.
     ///
-    /// In a real cluster, an operator does this with the recovery key.
+    /// The root CA's key, `self.root`, signs the new issuer. In a real cluster, an operator does
+    /// this.
     pub async fn restore_issuer(&self) {
         let client = self.launcher.client(ready::client_settings());
         let Some(root) = &self.root else { return };
@@ -380,7 +396,9 @@ mod tests {
     /// Each node can load the `node.toml` that the launcher generates for it.
     #[test]
     fn the_launchers_settings_are_settings_that_a_node_takes() {
-        let shape = Shape::new(3, 1).unwrap();
+        let metadata_nodes = 3;
+        let storage_nodes = 1;
+        let shape = Shape::new(metadata_nodes, storage_nodes).unwrap();
         let record =
             ClusterRecord { shape, ports: shape.names().zip(20_001..).collect(), cluster: None };
 

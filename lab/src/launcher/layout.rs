@@ -118,6 +118,7 @@ mod tests {
         layout.create().unwrap();
         assert_eq!(layout.root().metadata().unwrap().permissions().mode() & 0o777, 0o700);
 
+        // The directory counts as empty with only its lock file, but not with `cluster.toml`.
         std::fs::write(layout.lock(), "").unwrap();
         assert!(layout.is_empty().unwrap());
         std::fs::write(layout.record(), "").unwrap();

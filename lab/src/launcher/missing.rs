@@ -103,10 +103,11 @@ mod tests {
 
     #[test]
     fn the_first_start_needs_all_metadata_nodes() {
-        // In a new cluster of three metadata and three storage nodes, a missing storage node causes
-        // no error, but a missing metadata node does.
-        assert_eq!(hint(3, 3, true, &["storage-2"]), None);
-        let metadata = hint(3, 3, true, &["metadata-3"]);
+        // `hint` returns the error's hint if a cluster of 3 metadata and 3 storage nodes cannot
+        // start without the given nodes.
+        let is_first_start = true;
+        assert_eq!(hint(3, 3, is_first_start, &["storage-2"]), None);
+        let metadata = hint(3, 3, is_first_start, &["metadata-3"]);
         assert!(metadata.is_some_and(|hint| {
             hint.contains("the first start needs 3 of 3 metadata nodes; `dfs-cli")
         }));

@@ -13,8 +13,8 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// The ports to choose from.
 ///
-/// They are below Linux's ephemeral ports, which start at 32768, so no client takes the port of a
-/// stopped node.
+/// The range is below Linux's ephemeral ports, which start at 32768, so no client takes the port of
+/// a stopped node.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
 /// The port of each node.
@@ -84,8 +84,8 @@ impl Launcher {
                     )
                 })?;
 
-                // Skip a port that one of our nodes already has. Reserving it above failed if
-                // another process held the reservation at that moment.
+                // Accept the port only if none of our nodes has it. An old port can be drawn again
+                // if another process briefly held its reservation above.
                 if !ports.values().any(|old| *old == port) {
                     ports.insert(name, port);
                 }
@@ -113,10 +113,11 @@ mod tests {
     /// Returns a launcher that always draws the same port.
     fn launcher(byte: u8) -> Launcher {
         let world = World { entropy: Entropy::new(Constant(byte)), ..World::production("test") };
+        let end_with_parent = false;
         Launcher::new(
             &world,
             Path::new("/cluster"),
-            false,
+            end_with_parent,
             dfs_machine::Program { build: Default::default(), notes: dfs_machine::Notes(|_| ()) },
         )
         .unwrap()
@@ -157,6 +158,7 @@ mod tests {
 
         for busy_port in [udp.local_addr(), tcp.local_addr()].map(|address| address.unwrap().port())
         {
+            // The argument is an offset into `PORTS`, so the search starts at the busy port.
             let port = PortReservations::default().reserve_free(busy_port - PORTS.start).unwrap();
             assert!(port != busy_port && PORTS.contains(&port), "{port}");
         }

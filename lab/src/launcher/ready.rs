@@ -129,7 +129,8 @@ fn not_ready(
     }
 
     let reason = |name: NodeName| {
-        // Ignore a heartbeat from before the node's start, which came from its previous process.
+        // `silent_ms` is the time since the last heartbeat. Count it only if it is more recent than
+        // the node's start, because an older one came from the previous process.
         let is_recent = |silent_ms: Option<u64>| {
             silent_ms.is_some_and(|ms| age(name).is_none_or(|age| Duration::from_millis(ms) < age))
         };
@@ -166,6 +167,8 @@ mod tests {
     use dfs_core::wire::metadata::{MetadataNodeInfo, StorageNodeInfo};
 
     /// Returns `ready`, or the first node that is not ready and the reason.
+    ///
+    /// The cluster should have 3 metadata nodes and 1 storage node, all started `age_ms` ago.
     fn readiness(
         metadata: Vec<MetadataNodeInfo>,
         storage: Vec<StorageNodeInfo>,

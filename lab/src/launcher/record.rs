@@ -125,6 +125,7 @@ impl ClusterRecord {
 mod tests {
     use super::*;
 
+    /// Returns a `cluster.toml` with 1 metadata node, 2 storage nodes and 2 gateways.
     fn record() -> ClusterRecord {
         let shape = Shape::new(1, 2).unwrap().with_gateways(2).unwrap();
         ClusterRecord { shape, ports: shape.names().zip(20_001..).collect(), cluster: None }
@@ -157,6 +158,7 @@ mod tests {
 
         assert!(read("format = 3\nnodes = 7").contains("unknown format 3"));
 
+        // The last two cases have a gap in the node numbers, and a port 0.
         record().write(&path).unwrap();
         let good = std::fs::read_to_string(&path).unwrap();
         for bad in

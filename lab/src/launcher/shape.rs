@@ -128,7 +128,8 @@ impl Shape {
         if self.hosts == 1 { Shape::host_address(host).to_string() } else { format!("h{host}") }
     }
 
-    /// Returns the loopback address of a host.
+    /// Returns the loopback address of a host: 127.0.0.1 for host 1, 127.0.0.2 for host 2, and so
+    /// on.
     pub fn host_address(host: u16) -> IpAddr {
         Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + u32::from(host) - 1).into()
     }
@@ -210,12 +211,14 @@ mod tests {
     /// The node counts of a cluster determine its node names and its replication factor.
     #[test]
     fn a_shape_names_its_nodes_and_its_copies() {
+        // `Shape::new` takes the numbers of metadata and storage nodes.
         let names: Vec<String> =
             Shape::new(1, 2).unwrap().names().map(|name| name.to_string()).collect();
         assert_eq!(names, ["metadata-1", "storage-1", "storage-2"]);
 
         let last = Shape::default().names().last().unwrap();
         assert_eq!(last.to_string(), "gateway-1");
+        // The limit is 16 gateways.
         assert_eq!(Shape::default().with_gateways(17).unwrap_err().kind, FailureKind::Usage);
 
         let copies = [1, 2, 3, 5].map(|storage| Shape::new(1, storage).unwrap().replication());

@@ -74,7 +74,8 @@ impl Launcher {
         let names = processes.iter().map(|(name, _)| *name).collect();
         self.stop_or_kill(processes).await?;
 
-        // Kill the services, one per iteration, until none is left.
+        // A service is the parent process of one machine's nodes. Kill one per iteration until none
+        // is left.
         let kill_one_service =
             || self.running_services().iter().any(|service| service.signal(Signal::KILL).is_ok());
         let deadline = Instant::now() + KILL_TIMEOUT;
@@ -182,7 +183,8 @@ impl Launcher {
             processes.retain(|(name, process)| {
                 let path = self.layout.pid(*name);
                 let is_running = process.is_running();
-                // Keep a pid file that already names a newer process.
+                // Remove an exited process's pid file, unless the file already names a newer
+                // process.
                 if !is_running && Process::read(&path).as_ref() == Some(process) {
                     let _ = std::fs::remove_file(path);
                 }
@@ -201,6 +203,7 @@ impl Launcher {
     /// Deletes `cluster.toml` after all data, so that an interrupted deletion can be repeated.
     fn remove_directory(&self) -> Result<(), Failure> {
         let root = self.layout.root();
+        // A path that is already missing counts as removed.
         let check = |path: &Path, result: io::Result<()>| match result {
             Err(cause) if cause.kind() != io::ErrorKind::NotFound => {
                 Err(Failure::local_file("remove", path, &cause))

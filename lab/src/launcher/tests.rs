@@ -34,6 +34,7 @@ async fn a_node_is_killed_and_its_pid_forgotten() {
     let launcher = launcher(&world, directory.path());
     let name = start_one(&launcher);
 
+    // The cluster has two nodes, and only the first was started.
     let nodes = launcher.nodes().unwrap();
     assert_eq!(nodes.len(), 2);
     assert!(nodes[0].pid.is_some() && nodes[1].pid.is_none());
@@ -67,6 +68,7 @@ async fn another_launcher_stops_what_one_has_started() {
     assert_eq!(second.down().await.unwrap(), [name]);
     assert!(first.running(name).is_none());
 
+    // `down` and `purge` return the nodes that they stopped. `purge` also deletes the cluster.
     assert_eq!(second.purge().await.unwrap(), []);
     assert!(!directory.path().join("cluster").exists());
     assert_eq!(second.purge().await.unwrap_err().kind, FailureKind::NotFound);
@@ -83,6 +85,7 @@ async fn another_shape_than_the_directorys_is_refused() {
     assert_eq!(launcher.up(shape(Some(2), None)).await.unwrap_err().kind, FailureKind::Usage);
     assert!(!directory.path().join("cluster").exists());
 
+    // The existing cluster has one metadata node and two storage nodes.
     launcher.layout.create().unwrap();
     launcher.create_record(Shape::new(1, 2).unwrap()).unwrap();
     let failure = launcher.up(shape(Some(3), None)).await.unwrap_err();

@@ -145,6 +145,7 @@ impl Connection {
         // read the body, and its response explains more than the failed write does.
         let write = async {
             let _ = writer.write_all_buf(&mut bytes::Buf::chain(head, body)).await;
+            // Never finish, so that only the response ends the `select!` below.
             std::future::pending().await
         };
         let respond = async {
@@ -156,6 +157,7 @@ impl Connection {
         };
         let head = timeout(REQUEST_TIME_MAX, respond).await??;
 
+        // Stream a successful body to `receive`, if given. Otherwise collect the body as text.
         let is_success = (200..300).contains(&head.status);
         let mut text = Vec::new();
         let mut append_to_text = |piece: &[u8]| {
@@ -167,6 +169,7 @@ impl Connection {
             _ => read_body(&mut reader, &head, &mut append_to_text).await?,
         }
 
+        // Reuse the connection only after a success, because a refused request may be half sent.
         if is_success && !head.closes {
             self.stream = Some((reader, writer));
         }
@@ -197,6 +200,7 @@ async fn read_head(reader: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Head>
         status_line.split(' ').nth(1).and_then(|code| code.parse().ok()).ok_or_else(invalid)?;
 
     let mut head = Head { status, length: 0, is_chunked: false, closes: false };
+    // The loop ends at the empty line after the headers, which has no colon.
     while let Some((name, value)) = read_line(reader).await?.split_once(':') {
         match (name, value.trim()) {
             ("content-length", length) => head.length = length.parse().map_err(|_| invalid())?,
@@ -265,6 +269,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_response_is_read_to_its_end_and_one_that_is_cut_off_is_an_error() {
+        // Both responses have the body `abc`, followed by `next`, which must stay unread.
         for response in [
             "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabcnext",
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n2\r\nbc\r\n0\r\nx: \

@@ -26,7 +26,7 @@ impl Endpoint {
 
     /// Returns the value of the `Host` header, which signatures cover.
     ///
-    /// It has the form that clients send: in lower case, and without the default port.
+    /// The value has the form that clients send: in lower case, and without the default port.
     pub fn host(&self) -> &str {
         &self.authority
     }

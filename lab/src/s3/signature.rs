@@ -126,6 +126,7 @@ struct Scope {
 }
 
 impl Scope {
+    /// Formats the SigV4 timestamp, such as `20261122T083605Z`, and the credential scope.
     fn new(region: &str, now: WallTime) -> Scope {
         let digits = utc(now).replace(['-', ':'], "");
         let (day, time) = digits.split_once(' ').unwrap_or_default();

@@ -92,8 +92,8 @@ pub async fn check_machine(
     }
 
     // Load all certificates, check the one that expires first, and then connect to the cluster.
-    let stems = file.nodes.iter().map(|node| node.name.to_string()).chain([HOST.to_owned()]);
-    let identities = stems.map(|stem| directory.identity(stem)).collect::<Result<Vec<_>, _>>();
+    let key_names = file.nodes.iter().map(|node| node.name.to_string()).chain([HOST.to_owned()]);
+    let identities = key_names.map(|name| directory.identity(name)).collect::<Result<Vec<_>, _>>();
     match identities.and_then(|identities| Ok((identities, directory.client(world, &file)?))) {
         Ok((identities, client)) => {
             if let Some(first_to_expire) =
@@ -148,6 +148,7 @@ fn check_certificate(world: &World, identity: &Identity, fix: &str) -> Finding {
     let owner = identity.peer();
     let expiry = utc(identity.expires());
 
+    // Match on the remaining validity in milliseconds. Zero means that the certificate has expired.
     match identity.expires().0.saturating_sub(world.wall_clock.now().0) {
         0 => Finding::problem(
             "certificate",
@@ -252,6 +253,7 @@ async fn check_connection(
 
 /// Checks that this machine can reach all `nodes`. Each node gets two tries.
 async fn check_outbound_ports(client: &Client, nodes: &[(Role, NodeAddress)]) -> Finding {
+    // `call` returns the node's name and address if both attempts fail.
     let call = async |&(role, NodeAddress { node, address }): &(Role, NodeAddress)| {
         let describe = || client.admin().describe_node(address, role);
         let is_silent = describe().await.is_err() && describe().await.is_err();
@@ -288,8 +290,8 @@ async fn check_inbound_ports(world: &World, client: &Client, file: &MachineFile)
             "ports in",
             format_args!("the leader reaches all UDP ports; keep {required_ports} open"),
         ),
-        // This machine sends from a different address than it advertises, so suspect the advertised
-        // address before the firewall.
+        // Some ports are unreachable, and this machine sends from an address other than the one it
+        // advertises. A wrong advertised address is then a likelier cause than the firewall.
         Ok(_) if let Some(source) = network::unadvertised_source_address(file).await => {
             Finding::problem(
                 "address",
@@ -331,6 +333,7 @@ async fn check_mtu(world: &World, client: &Client, role: Role, address: SocketAd
         return Finding::problem("mtu", text, "raise it: ip link set DEVICE mtu 1500");
     }
 
+    // Path MTU discovery can end slightly below the true value, so allow for some slack.
     let expected_payload =
         u16::try_from(payload - PAYLOAD_SLACK).expect("it is below the default payload");
     match client.admin().path_mtu(address, role, expected_payload).await {

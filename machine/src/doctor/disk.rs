@@ -17,10 +17,11 @@ const SYNC_SLOW: Duration = Duration::from_millis(50);
 /// A disk that has not responded after this time counts as hanging.
 const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Checks a node's data directory, which should have `label`.
+/// Tests a data directory, and reports failures, low free space and slow fsyncs.
 ///
-/// Without a label, checks whether the directory suits a new storage node. `machine` is the
-/// machine's directory, if there is one.
+/// `label` identifies the node that should own the directory, and is `None` for a directory meant
+/// for a new storage node. `reserve` is the space to keep free, and `machine` is the machine's
+/// state directory, if it has one.
 pub async fn check(
     path: &Path,
     label: Option<DiskLabel>,
@@ -36,6 +37,7 @@ pub async fn check(
 
     let (text, fix) = match probe::test(path, label, DISK_TIMEOUT).await {
         DiskCondition::Works { sync_time, space, device } => {
+            // The space checks apply only to storage nodes.
             let has_chunks = label.is_none_or(|label| label.node.role == Role::Storage);
             if !has_chunks {
                 return check_sync_time(path, sync_time);

@@ -31,6 +31,7 @@ pub async fn check(
         directory.settings(file, node, GatewaySettings::load)?;
     let name = node.name;
 
+    // Send a request with the gateway's own key, to see whether that key was revoked.
     let client =
         directory.client_of(node.name, world, file, dfs_client::ClientSettings::default())?;
     let leadership = timeout(STEP_TIMEOUT, client.admin().who_leads()).await;
@@ -47,7 +48,8 @@ pub async fn check(
         |text: &str| Finding::problem("nodes", format_args!("{name} at {listen}: {text}"), SEE_LOG);
     Ok(match with_timeout(TcpStream::connect(listen)).await {
         Err(cause) => problem(&plain(&cause)),
-        // A running gateway holds its lock file, so another program must be listening on the port.
+        // The gateway's lock file is free, so the gateway is not running. Another program must have
+        // accepted the connection.
         Ok(_) if !directory.node_lock(name).is_held()? => Finding::problem(
             "nodes",
             format_args!("{name} does not serve {listen}, although a program listens there"),

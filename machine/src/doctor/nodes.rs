@@ -36,6 +36,7 @@ pub fn check(listing: Result<ClusterNodes, ClientError>, own_nodes: &[NodeName])
         ));
     }
 
+    // Also warn about storage nodes on other machines that are not alive.
     let offline_nodes = cluster_nodes.storage.iter().filter(|info| info.health != Health::Alive);
     let offline_nodes: Vec<_> = offline_nodes
         .map(|info| NodeName::storage(info.address.node))
@@ -70,6 +71,8 @@ fn fault(cluster_nodes: &ClusterNodes, node: NodeName) -> Option<Finding> {
     let Some(info) = cluster_nodes.storage.iter().find(|info| info.address.node == node.id) else {
         return problem("not in the cluster");
     };
+    // A storage node that is merely slow, or whose health is still unknown, gets a warning. One
+    // that is down, unreachable or refusing chunks is a problem.
     let is_impaired =
         info.unreachable.is_some() || info.load.is_some_and(|load| load.refuses_chunks);
     match info.health {

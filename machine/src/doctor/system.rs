@@ -55,6 +55,7 @@ fn buffers(socket: Option<&OwnedFd>) -> Finding {
 
 /// Checks that the kernel supports UDP segmentation and receive offload (GSO and GRO).
 fn offload(socket: Option<&OwnedFd>) -> Finding {
+    // The kernel supports a feature if its socket option can be set. The segment size is arbitrary.
     let has_both = socket.is_some_and(|socket| {
         setsockopt(socket, sockopt::UdpGsoSegment, &1200).is_ok()
             && setsockopt(socket, sockopt::UdpGroSegment, &true).is_ok()

@@ -72,12 +72,14 @@ impl Process {
     pub fn signal(&self, signal: Signal) -> io::Result<bool> {
         let Some(pid) = Pid::from_raw(self.pid) else { return Ok(false) };
 
-        // Open a pidfd before checking the process's identity. A pidfd always refers to the same
-        // process, so the signal cannot reach a later one with the same pid.
+        // Open a pidfd first, and then let `is_running` check that the pid still belongs to this
+        // process. The pidfd pins that process, so the signal cannot reach a later one that reuses
+        // the pid.
         let outcome = match pidfd_open(pid, PidfdFlags::empty()) {
             Ok(process) if self.is_running() => pidfd_send_signal(process, signal),
             // Fall back to kill(2) where pidfds are unsupported or forbidden.
             Err(Errno::NOSYS | Errno::PERM) if self.is_running() => kill_process(pid, signal),
+            // The process has exited, or its pid was reused.
             Ok(_) => Err(Errno::SRCH),
             Err(error) => Err(error),
         };
@@ -97,7 +99,7 @@ fn start_time(pid: i32) -> Option<u64> {
 
 /// Parses the start time from `/proc/PID/stat`. Returns `None` if all threads have exited.
 ///
-/// See proc_pid_stat(5), fields 3, 20 and 22.
+/// Reads the state (field 3), the thread count (20) and the start time (22); see proc_pid_stat(5).
 fn parse_start_time(stat: &str) -> Option<u64> {
     // The second field is the program name in parentheses. The name itself may contain spaces and
     // parentheses.
@@ -173,6 +175,7 @@ mod tests {
             assert!(!other.signal(Signal::KILL).unwrap());
         }
 
+        // Malformed pid files are ignored.
         for text in ["", "1", "0 1 x", "-1 1 x", "x y z"] {
             std::fs::write(&path, text).unwrap();
             assert_eq!(Process::read(&path), None, "{text}");

@@ -95,7 +95,8 @@ impl SupervisedMirror {
 }
 
 impl MirrorState {
-    /// Runs the mirror as a supervised task, which calls this again after each failure.
+    /// Runs one incarnation of the mirror's runner. The supervisor calls this again after a
+    /// failure.
     ///
     /// Returns only if it cannot create a client for the target cluster.
     async fn run(self: Arc<Self>, scope: Scope) -> ClientError {
@@ -111,6 +112,9 @@ impl MirrorState {
         runner.limits = mirror.limits;
         runner.verification_interval =
             mirror.verification_interval.unwrap_or(runner.verification_interval);
+
+        // Keep the same id across restarts, and let the new runner report why its predecessor
+        // failed.
         runner.set_id(self.runner_id);
         if let Some(failure) = self.last_failure() {
             runner.set_failure(failure);

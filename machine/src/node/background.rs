@@ -39,6 +39,7 @@ pub(super) fn inject_faults_on_signal(
             loop {
                 signals.lock().await.recv().await;
 
+                // The file holds the fault's number as a single byte.
                 let number = std::fs::read(&path).unwrap_or_default();
                 let fault = NodeFault::ALL.into_iter().find(|fault| number == [*fault as u8]);
                 tracing::warn!(?fault, "`dfs-cli chaos` has changed the fault of this node");
@@ -75,7 +76,7 @@ mod tests {
         let scope = World::production("node").scope;
         let _task = report_repeats(&scope, Repeats::default());
 
-        // Only a restarted task can panic for the second time.
+        // Panic twice. The second panic can happen only if the task restarted after the first.
         cause_panic(&scope, TaskName::LogRepeats).await;
         cause_panic(&scope, TaskName::LogRepeats).await;
 

@@ -44,7 +44,10 @@ impl ServiceDisk {
         Ok(ServiceDisk { machine, path: settings.data.clone(), label, home })
     }
 
-    /// Takes the node's lock. Fails if the node is being removed, or its previous process hangs.
+    /// Takes the lock file that a node holds while it runs.
+    ///
+    /// Fails if the lock is held, either by a command that is removing the node or by the node's
+    /// previous process.
     pub async fn lock(&self) -> Result<Lock, Failure> {
         let lock = self.machine.node_lock(self.label.node).try_acquire().await?;
         lock.ok_or_else(|| {
@@ -126,8 +129,8 @@ impl ServiceDisk {
             return Ok(());
         }
 
-        // Never replace a good copy with an invalid file, and never write to the mount point of a
-        // missing disk.
+        // Copy only if `machine.toml` parses, to protect the last good copy. Also require this
+        // node's label file, which shows that its disk is really mounted.
         let may_copy = self.machine.read().is_ok() && self.read_label() == Some(self.label);
         if may_copy { system.replace(&copy, &text, 0o644) } else { Ok(()) }
     }

@@ -44,6 +44,8 @@ async fn watch_with<T>(
     let ticks = Arc::new(AtomicU64::new(0));
     let weak_ticks = Arc::downgrade(&ticks);
 
+    // Open this thread's `/proc` entry here, so that the watchdog thread can read its state. The
+    // watchdog exits when `ticks` is dropped.
     let spawn_result = File::open("/proc/thread-self/stat").and_then(|stat| {
         let scope = scope.clone();
         let check =
@@ -120,6 +122,8 @@ fn wait_for_hang(
             cpu_time_at_tick = thread.cpu_time;
         }
 
+        // Without new ticks, a thread that stays asleep is blocked, and one that keeps using CPU
+        // time is looping.
         blocked_rounds += u32::from(thread.is_blocked);
         if blocked_rounds > ROUNDS_MAX {
             return Some("is blocked, by a deadlock or by a device that does not respond");
@@ -167,7 +171,8 @@ mod tests {
 
     const SHORT_ROUND: Duration = Duration::from_millis(5);
 
-    /// Runs `work` under a watchdog. `work` can receive the cause of a hang.
+    /// Runs `work` under a watchdog, which sends the cause of any hang to the receiver that `work`
+    /// gets.
     async fn watched<T>(work: impl AsyncFnOnce(Receiver<String>) -> T) -> T {
         let (sender, causes) = mpsc::channel();
         let scope = World::production("node").scope;

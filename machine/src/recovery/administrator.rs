@@ -64,7 +64,7 @@ impl AdministratorChoice {
         if let Some(path) = &self.named {
             return Administrator::named(path, &node).map(Some);
         }
-        let Some(AdministratorSigner { root, host }) = signer else {
+        let Some(AdministratorSigner { root: recovery_key, host }) = signer else {
             return Ok(self.own.as_ref().and_then(|path| Administrator::named(path, &node).ok()));
         };
 
@@ -80,7 +80,7 @@ impl AdministratorChoice {
             return Err(client_file::exists(&path));
         }
 
-        let identity = root.admin_identity(world, &name, key)?;
+        let identity = recovery_key.admin_identity(world, &name, key)?;
         let record = RecoveryAdmin { key: identity.key_id(), name, host: Some(host.to_owned()) };
         Ok(Some(Administrator { record, key: Some(key), path, new: Some(identity) }))
     }
@@ -107,7 +107,10 @@ impl Administrator {
         Ok(Administrator { record, key, path: file.path, new: None })
     }
 
-    /// Writes the client file if it is new.
+    /// Writes the client file of an administrator that the recovery created.
+    ///
+    /// Only such an administrator has a certificate in `self.new`. Any other has a client file
+    /// already.
     pub(super) fn save(&self, machine: &MachineFile) -> Result<(), Failure> {
         let Some((identity, key)) = self.new.as_ref().zip(self.key) else { return Ok(()) };
         client_file::write(&self.path, machine.cluster, machine.metadata.clone(), identity, key)

@@ -88,7 +88,8 @@ impl Children {
         let jobs: Vec<Job> = node_jobs.chain(mirror_jobs).collect();
         let mut processes = self.processes.lock();
 
-        // Stop the processes whose jobs were removed or changed.
+        // Stop the processes whose jobs were removed or changed, and continue with those already
+        // stopping (`is_retired`). `stop` returns true once a process is gone.
         processes.retain(|process| {
             let is_obsolete = !jobs.contains(&process.job) || process.is_retired();
             let is_gone = is_obsolete && process.stop();
@@ -202,6 +203,7 @@ impl ChildProcess {
             | ProcessState::Stopped => return Ok(()),
         };
 
+        // Set `Down` first, so that it remains if the process is not started below.
         *state = ProcessState::Down;
         if self.waits_for_request() {
             return Ok(());
@@ -270,6 +272,7 @@ impl ChildProcess {
         let limit = self.job.node().map_or(NODE_STOP_TIMEOUT, |node| stop_time(node.name.role));
         let mut state = self.state.lock();
 
+        // The state stays `Stopped`, unless an arm below sets it to `Stopping`.
         match std::mem::replace(&mut *state, ProcessState::Stopped) {
             ProcessState::New | ProcessState::Down | ProcessState::Stopped => return true,
             ProcessState::Running { mut process, .. } => {

@@ -36,7 +36,8 @@ impl ClusterLink {
 
 /// Returns true if the service should connect to the cluster and report this host's state.
 ///
-/// Only a local cluster created by release 0.1.0 has no registered host. Its host id is 0.
+/// That needs a host id. The id is 0 only in a local test cluster created by release 0.1.0, which
+/// registered no host.
 pub(super) fn is_needed(file: &MachineFile) -> bool {
     file.id != 0
 }
@@ -99,7 +100,8 @@ async fn track_members(
             Err(failure) => {
                 failures += 1;
                 pause = MEMBERS_BACKOFF.after(failures, world.entropy.number());
-                // Do not log the first failures: they happen before the nodes have started.
+                // Log only once the back-off has grown, because failures are normal while the nodes
+                // start.
                 if pause > 10 * TICK {
                     tracing::warn!("{}", failure.message);
                 }
@@ -110,10 +112,10 @@ async fn track_members(
     }
 }
 
-/// Stores the Raft members' addresses in `machine.toml`, and adds missing members.
+/// Saves the Raft members' addresses in `machine.toml`, and adds this machine's nodes to Raft.
 ///
-/// Each of this machine's metadata nodes is added if it is not a member yet. One refusal does not
-/// stop the others.
+/// Each local metadata node that is not a member yet is added. If one fails, the others are still
+/// tried, and the last error is returned.
 async fn update_members(
     directory: &MachineDirectory,
     machine_file: &MachineFile,

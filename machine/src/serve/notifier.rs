@@ -23,6 +23,7 @@ impl Notifier {
     pub fn from_environment() -> Notifier {
         let open = || {
             let name = std::env::var_os("NOTIFY_SOCKET")?;
+            // A leading `@` denotes a socket in Linux's abstract namespace.
             let address = match name.as_bytes().strip_prefix(b"@") {
                 Some(name) => SocketAddr::from_abstract_name(name),
                 None => SocketAddr::from_pathname(name),

@@ -94,9 +94,10 @@ impl Reporter {
 
             // A failure is not logged here: other parts of the service log why the cluster cannot
             // be reached.
+            let is_stopping = false;
             let reply = client
                 .joining()
-                .report_host(&ReportHost { description: self.describe(false), gateways })
+                .report_host(&ReportHost { description: self.describe(is_stopping), gateways })
                 .await;
             match reply {
                 // The leader replies with the storage nodes that are silent or refuse chunks.
@@ -117,7 +118,9 @@ impl Reporter {
 
     /// Reports that the machine is shutting down, so that repair waits for it to return.
     pub async fn announce_shutdown(&self, client: &Client) {
-        let report = ReportHost { description: self.describe(true), gateways: Vec::new() };
+        let is_stopping = true;
+        let report = ReportHost { description: self.describe(is_stopping), gateways: Vec::new() };
+
         if !matches!(
             timeout(ANNOUNCE_TIMEOUT, client.joining().report_host(&report)).await,
             Ok(Ok(_))
@@ -142,13 +145,15 @@ impl Reporter {
     ///
     /// Returns true if the host's description has changed.
     async fn test_disks(&mut self, troubled_nodes: &BTreeSet<NodeName>) -> bool {
-        let old_description = self.describe(false);
+        let is_stopping = false;
+        let old_description = self.describe(is_stopping);
         self.tests.retain(|node, _| troubled_nodes.contains(node));
 
         let is_due = |node: &&MachineNode| {
             troubled_nodes.contains(&node.name)
                 && self.tests.get(&node.name).is_none_or(|test| test.next_due <= Instant::now())
         };
+        // Skip nodes with a `home` directory, which belong to a local test cluster.
         let due_nodes: Vec<_> = self
             .file
             .nodes_of(Role::Storage)
@@ -161,6 +166,8 @@ impl Reporter {
         };
 
         for (node, condition) in due_nodes.iter().zip(join_all(due_nodes.iter().map(test)).await) {
+            // `Silent` means that the test hung. Retry that rarely, because each hung test leaves a
+            // stuck process behind.
             let pause =
                 if matches!(condition, DiskCondition::Silent) { HANG_PAUSE } else { TEST_PAUSE };
             let fault = fault_of(condition);
@@ -178,7 +185,7 @@ impl Reporter {
             }
         }
 
-        self.describe(false) != old_description
+        self.describe(is_stopping) != old_description
     }
 }
 
@@ -228,6 +235,7 @@ fn metrics_address(
         }
     };
 
+    // A wildcard listener is reached through the machine's own address.
     let address =
         if listen.ip().is_unspecified() { (file.address, listen.port()).into() } else { listen };
     let is_reachable = !address.ip().is_loopback() || file.address.is_loopback();

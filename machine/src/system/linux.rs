@@ -103,6 +103,8 @@ impl System for Linux {
         Ok(FileSystem { device, space: DiskSpace { size, free }, disks })
     }
 
+    /// Checks that the service user (`privileges.owner`) can reach the directory `path`, and that
+    /// the user who runs this command can create it or write to it.
     fn check_rights(&self, path: &Path, privileges: Privileges) -> Result<(), Failure> {
         let path_text = path.display();
         let parent = directory_of(path);
@@ -140,6 +142,7 @@ impl System for Linux {
         })
     }
 
+    /// Creates the directory `path` if needed, and makes it private to `owner`.
     fn give(&self, path: &Path, owner: Owner) -> io::Result<()> {
         match DirBuilder::new().mode(DATA_MODE).create(path) {
             Err(cause) if cause.kind() != ErrorKind::AlreadyExists => return Err(cause),
@@ -162,6 +165,7 @@ impl System for Linux {
         Box::pin(async move { crate::probe::test(&directory, Some(label), time).await })
     }
 
+    /// Starts `node` as a child process that exits when this process does.
     fn start(&self, directory: &Path, node: &MachineNode) -> io::Result<Box<dyn NodeProcess>> {
         let id = node.name.id.to_string();
         let parent = std::process::id().to_string();
@@ -246,6 +250,7 @@ fn whole_disks(device: &Path) -> BTreeSet<PathBuf> {
         return whole_disks(directory_of(&device));
     }
 
+    // `slaves` lists the devices below a logical one. A device without any is a physical disk.
     let lower_devices = fs::read_dir(device.join("slaves")).into_iter().flatten().flatten();
     let disks: BTreeSet<PathBuf> =
         lower_devices.flat_map(|entry| whole_disks(&entry.path())).collect();
@@ -259,6 +264,7 @@ mod tests {
 
     #[test]
     fn partitions_and_volumes_lead_to_their_disks() {
+        // Build a fake sysfs, in which the logical volume `dm-0` spans partitions of two disks.
         let root = tempfile::tempdir().unwrap();
         let device = |name: &str| root.path().canonicalize().unwrap().join(name);
         for partition in ["sda/sda1", "sda/sda2", "sdb/sdb1"] {
@@ -271,6 +277,7 @@ mod tests {
 
         assert_eq!(whole_disks(&device("sda/sda1")), [device("sda")].into());
         assert_eq!(whole_disks(&device("dm-0")), [device("sda"), device("sdb")].into());
+        // A device that sysfs does not list counts as a disk of its own.
         assert_eq!(whole_disks(&device("0:42")), [device("0:42")].into());
     }
 }

@@ -43,6 +43,8 @@ impl FileSystem {
         }
 
         let file = self.volume.file(handle)?;
+        // If the caller holds locks, tie the write to their session, so that it fails once they are
+        // lost.
         let author = self.begin_change(self.session_through(handle, &file)?);
         file.is_mapped.fetch_or(origin == WriteOrigin::Mapping, Ordering::Relaxed);
 
@@ -101,6 +103,7 @@ impl FileSystem {
 
         let outcome = self.volume.copy_range(&source_file, span, &file, offset, session).await;
         match outcome {
+            // Like any write, a copy ends the process's group of removals for `undelete`.
             Ok(_) => self.end_operation(),
             Err(error) => self.handle_failure(target, &file, error),
         }
@@ -150,6 +153,8 @@ impl FileSystem {
         let mut release = pin!(self.unlock_and_release(handle));
 
         poll_fn(|context| {
+            // If the poll panics, `run_linked` reports the failure to the scope, and yields no
+            // result.
             let step = scope.run_linked(TaskName::FileRelease, || release.as_mut().poll(context));
             step.unwrap_or(Poll::Ready(Err(Errno::IO)))
         })

@@ -33,6 +33,7 @@ impl FileSystem {
         let locker = self.locker(handle, &file, &request)?;
         let LockRequest { mode, range, waits, .. } = request;
 
+        // A request without a mode is an unlock.
         let Some(mode) = mode else { return self.unlock(&file, locker.owner, range, None).await };
 
         // A file in a snapshot is immutable. Refuse exclusive locks, so that shared locks always
@@ -69,6 +70,7 @@ impl FileSystem {
         let locker = self.locker(handle, &file, &request)?;
         let lock = locker.lock(request.range, request.mode.ok_or(Errno::INVAL)?);
 
+        // A file in a snapshot can have only shared locks, which are not tracked.
         if file.inode.id.is_in_snapshots() {
             return Ok(None);
         }
@@ -78,6 +80,8 @@ impl FileSystem {
     /// Releases the record locks of a process that closes a descriptor of the file.
     pub(super) async fn unlock_process(&self, file: &Arc<OpenFile>, id: u64) -> Result<(), Errno> {
         let owner = LockOwner { kind: LockKind::Record, id };
+        // `close_lockers` forgets the locks that the owner lost with an expired session. Then
+        // release the rest (mode `None`).
         self.volume.close_lockers(file, |locker| locker.owner == owner);
         let outcome = self.unlock(file, owner, Lock::WHOLE_FILE, None).await;
 
@@ -89,6 +93,8 @@ impl FileSystem {
     /// Releases the locks of an open file description. Errors are only logged.
     pub(super) async fn unlock_handle(&self, file: &OpenFile, handle: HandleNumber) {
         let uses_handle = |locker: &Locker| locker.handle == handle;
+        // `close_lockers` forgets the locks that were lost with an expired session, and returns the
+        // owners that still hold some.
         for owner in self.volume.close_lockers(file, uses_handle) {
             let _ = self.volume.unlock(file, owner, Lock::WHOLE_FILE, None).await;
         }

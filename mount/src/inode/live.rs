@@ -24,7 +24,7 @@ pub struct LiveInodes {
     /// Never drop an inode while holding this lock, because `Inode::drop` takes it too.
     names: Mutex<NameTable>,
     inodes: Mutex<BTreeMap<InodeId, Weak<Inode>>>,
-    past: Mutex<PastIds>,
+    snapshot_ids: Mutex<PastIds>,
 }
 
 impl LiveInodes {
@@ -33,7 +33,7 @@ impl LiveInodes {
             root,
             names: Mutex::default(),
             inodes: Mutex::default(),
-            past: Mutex::new(past),
+            snapshot_ids: Mutex::new(past),
         })
     }
 
@@ -47,7 +47,7 @@ impl LiveInodes {
     /// An entry in a snapshot gets a synthetic id, to distinguish it from the live inode.
     pub fn id_of(&self, entry: &ListEntry) -> InodeId {
         match entry.in_snapshot() {
-            Some(revision) => self.past.lock().id(revision),
+            Some(revision) => self.snapshot_ids.lock().id(revision),
             None => entry.inode(),
         }
     }
@@ -55,8 +55,9 @@ impl LiveInodes {
     /// Returns the id that this mount uses for the parent of a directory.
     pub fn parent_of(&self, directory: &Inode) -> InodeId {
         let state = directory.state.lock();
+        // In a snapshot, the parent is identified by its revision, which maps to a synthetic id.
         match state.links().past_parent() {
-            Some(revision) => self.past.lock().id(revision),
+            Some(revision) => self.snapshot_ids.lock().id(revision),
             None => state.links().parent(),
         }
     }
@@ -69,14 +70,18 @@ impl LiveInodes {
             return Ok(None);
         }
 
-        let revision = self.past.lock().revision(id).ok_or(Errno::STALE)?;
+        let revision = self.snapshot_ids.lock().revision(id).ok_or(Errno::STALE)?;
         Ok(Some(revision))
     }
 
     /// Forgets unused id mappings for inodes in snapshots, if there are too many.
     pub fn trim(&self) {
+        // Snapshot ids sort after all live ids. Pass those that are still in memory, which must be
+        // kept.
         let first_snapshot_id = InodeId(0).in_snapshots();
-        self.past.lock().trim(self.inodes.lock().range(first_snapshot_id..).map(|(id, _)| *id));
+        self.snapshot_ids
+            .lock()
+            .trim(self.inodes.lock().range(first_snapshot_id..).map(|(id, _)| *id));
     }
 
     /// Creates an inode without a name. Its id must not be in use.
@@ -162,6 +167,7 @@ impl LiveInodes {
                 .seen_at(other)
                 .is_some_and(|seen_at| seen_at <= asked_at && asked_at < seen_at + 2 * CACHE_TIME)
         };
+        // The inode's other known names in the same directory.
         let mut siblings =
             names.of(inode).filter(|other| other.directory == name.directory && *other != name);
 
@@ -194,6 +200,7 @@ impl LiveInodes {
             }
         }
 
+        // Ignore the result if its inode was unlinked or moved while the lookup was in flight.
         let entry = entry?;
         if self.is_obsolete(name, entry, asked_at) {
             return None;
@@ -251,8 +258,8 @@ impl LiveInodes {
     pub fn record_name(&self, name: EntryName, inode: Option<&Inode>, time: Option<FileTime>) {
         let now = Instant::now();
         if let Some(directory) = self.get(name.directory) {
-            // A new file has been visible in this mount since its creation, so the directory's
-            // times already reflect it.
+            // `is_shown` is true if the name was already visible in this mount, as for a new file
+            // at its first commit. The directory's times then already reflect it.
             let is_shown =
                 inode.is_some_and(|inode| self.names.lock().get(&name) == Some(inode.id));
             directory.state.lock().handle_stored_entry(time, is_shown, now);
@@ -266,6 +273,7 @@ impl LiveInodes {
 
     /// Returns true if the cached name is newer than a lookup that was sent at `asked_at`.
     fn is_newer(&self, name: &EntryName, asked_at: Instant) -> bool {
+        // A new file that the cluster does not know yet is newer than any lookup.
         self.new_file(name).is_some() || self.names.lock().is_newer(name, asked_at)
     }
 
@@ -278,6 +286,7 @@ impl LiveInodes {
         self.names.lock().of(id).next().cloned()
     }
 
+    /// Returns an inode's path below the mount point, for messages.
     pub(super) fn describe(&self, id: InodeId) -> String {
         self.names.lock().describe(id, self.root)
     }

@@ -43,6 +43,7 @@ impl Interrupt {
 
 impl Drop for Interrupt {
     fn drop(&mut self) {
+        // Interrupting the request removes its entry from the table.
         self.table.interrupt(self.request);
     }
 }

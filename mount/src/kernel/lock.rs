@@ -34,12 +34,15 @@ pub fn request(
 }
 
 impl Reply<Option<Lock>> for ReplyLock {
+    /// Answers `F_GETLK` with the conflicting lock, whose end the kernel expects to be inclusive.
     fn send(self, outcome: Result<Option<Lock>, Errno>) {
         match outcome {
             Ok(Some(Lock { mode, range, process, .. })) => {
                 let mode = if mode == LockMode::Shared { libc::F_RDLCK } else { libc::F_WRLCK };
                 self.locked(range.start, range.end - 1, mode, process);
             }
+            // `F_UNLCK` means that there is no conflict. The range and the process id are then
+            // unused.
             Ok(None) => self.locked(0, 0, libc::F_UNLCK, 0),
             Err(error) => self.error(fuser::Errno::from_i32(error.raw_os_error())),
         }

@@ -26,6 +26,8 @@ impl RequestPoller {
 
     /// Polls until the device has a request, for at most [`POLLING_TIME`].
     pub fn poll(&self) {
+        // After a poll that found nothing, the next calls only count down `paused`, to save CPU
+        // time.
         let is_paused = self
             .paused
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1))
@@ -57,6 +59,7 @@ mod tests {
         let poller = RequestPoller::default();
         let (device, mut kernel) = std::io::pipe().unwrap();
         poller.connect(device.into());
+        // Polls once, and returns the number of calls that will still be skipped.
         let poll = |_| {
             poller.poll();
             poller.paused.load(Ordering::Relaxed)

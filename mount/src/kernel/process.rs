@@ -31,7 +31,7 @@ struct ThreadInfo {
 /// The inode numbers of a process's open files.
 enum OpenInodes {
     Known(BTreeSet<u64>),
-    /// `/proc` does not show them.
+    /// `/proc` does not show the process's open files.
     Hidden,
 }
 
@@ -65,6 +65,7 @@ impl ProcessTree for ProcessCache {
     fn has_open(&self, process: u32, inode: InodeNumber) -> bool {
         match self.thread_info(process).open.get_or_insert_with(|| read_open(process)) {
             OpenInodes::Known(inodes) => inodes.contains(&inode.0),
+            // If `/proc` does not show the open files, assume that this file is among them.
             OpenInodes::Hidden => true,
         }
     }
@@ -124,6 +125,7 @@ fn read_open(process: u32) -> OpenInodes {
         descriptors.flatten().filter_map(|descriptor| std::fs::read(descriptor.path()).ok());
     let inodes: BTreeSet<u64> = texts.filter_map(|text| field(&text, "ino:")).collect();
 
+    // An empty set most likely means that the kernel is too old to show inode numbers.
     if inodes.is_empty() { OpenInodes::Hidden } else { OpenInodes::Known(inodes) }
 }
 

@@ -91,6 +91,7 @@ fn attributes(inode: Attributes) -> FileAttr {
     }
 }
 
+/// Returns the FUSE flags that tell the kernel how to cache an opened file.
 fn flags(file: Opened) -> FopenFlags {
     let mut flags = FopenFlags::empty();
     flags.set(FopenFlags::FOPEN_KEEP_CACHE, file.keeps_cache);
@@ -108,6 +109,7 @@ fn send_entry(reply: ReplyEntry, entry: Entry) {
 }
 
 fn send_created(reply: ReplyCreate, entry: Entry, file: Opened) {
+    // This reply has only one timeout for both the name and the attributes, so use the shorter one.
     let cache_time = entry.name_valid.min(entry.attributes_valid);
     reply.created(
         &cache_time,
@@ -118,6 +120,7 @@ fn send_created(reply: ReplyCreate, entry: Entry, file: Opened) {
     );
 }
 
+/// Replies to `readdirplus` with as many of the page's entries as fit in the kernel's buffer.
 fn send_entries(mut reply: ReplyDirectoryPlus, page: DirectoryPage) {
     page.fill(|next_offset, name, entry| {
         let cache_time = entry.name_valid.min(entry.attributes_valid);
@@ -144,6 +147,8 @@ fn send_space(reply: ReplyStatfs, space: SpaceUse) {
     let free_files = space.free_files.unwrap_or(free);
     let files = space.files.saturating_add(free_files);
 
+    // The first three arguments are the total blocks, the free blocks, and those available to
+    // unprivileged users.
     reply.statfs(
         total,
         free,

@@ -156,7 +156,7 @@ impl Filesystem for KernelRequests {
         let is_empty =
             mode.or(user).or(group).is_none() && size.is_none() && accessed.or(modified).is_none();
 
-        self.change(request, clears_set_id || is_empty, reply, async move |files| {
+        self.serve_with_process(request, clears_set_id || is_empty, reply, async move |files| {
             let accessed = accessed.map(new_time);
             let modified = modified.map(new_time);
 
@@ -189,7 +189,7 @@ impl Filesystem for KernelRequests {
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
-        self.make(request, umask, reply, async move |files| {
+        self.serve_creation(request, umask, reply, async move |files| {
             files.make_node(inode(parent), &name, mode, device.into(), file_owner(owner)).await
         });
     }
@@ -205,22 +205,26 @@ impl Filesystem for KernelRequests {
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
-        self.make(request, umask, reply, async move |files| {
+        self.serve_creation(request, umask, reply, async move |files| {
             files.make_directory(inode(parent), &name, mode, file_owner(owner)).await
         });
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = name.to_owned();
-        self.change(request, false, reply, async move |files| {
-            files.remove(inode(parent), name, false).await
+        let clears_set_id = false;
+        let is_directory = false;
+        self.serve_with_process(request, clears_set_id, reply, async move |files| {
+            files.remove(inode(parent), name, is_directory).await
         });
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = name.to_owned();
-        self.change(request, false, reply, async move |files| {
-            files.remove(inode(parent), name, true).await
+        let clears_set_id = false;
+        let is_directory = true;
+        self.serve_with_process(request, clears_set_id, reply, async move |files| {
+            files.remove(inode(parent), name, is_directory).await
         });
     }
 
@@ -235,7 +239,8 @@ impl Filesystem for KernelRequests {
     ) {
         let name = name.to_owned();
         let target = target.as_os_str().as_encoded_bytes().to_vec();
-        self.change(request, false, reply, async move |files| {
+        let clears_set_id = false;
+        self.serve_with_process(request, clears_set_id, reply, async move |files| {
             files.make_link(inode(parent), &name, target, file_owner(owner)).await
         });
     }
@@ -249,7 +254,8 @@ impl Filesystem for KernelRequests {
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
-        self.change(request, false, reply, async move |files| {
+        let clears_set_id = false;
+        self.serve_with_process(request, clears_set_id, reply, async move |files| {
             files.link(inode(number), inode(parent), &name).await
         });
     }
@@ -269,7 +275,8 @@ impl Filesystem for KernelRequests {
         let new_name = new_name.to_owned();
         let replaces = flags.is_empty();
 
-        self.change(request, false, reply, async move |files| {
+        let clears_set_id = false;
+        self.serve_with_process(request, clears_set_id, reply, async move |files| {
             if flags == RenameFlags::RENAME_EXCHANGE {
                 files.exchange(inode(old_parent), old_name, inode(new_parent), new_name).await
             } else if replaces || flags == RenameFlags::RENAME_NOREPLACE {
@@ -295,7 +302,7 @@ impl Filesystem for KernelRequests {
         reply: ReplyCreate,
     ) {
         let name = name.to_owned();
-        self.make(request, umask, reply, async move |files| {
+        self.serve_creation(request, umask, reply, async move |files| {
             files.create(inode(parent), &name, mode, file_owner(owner), flags).await
         });
     }
@@ -311,7 +318,7 @@ impl Filesystem for KernelRequests {
         owner: Owner,
         reply: ReplyCreate,
     ) {
-        self.make(request, umask, reply, async move |files| {
+        self.serve_creation(request, umask, reply, async move |files| {
             files.create_nameless(inode(parent), mode, file_owner(owner), flags).await
         });
     }
@@ -326,10 +333,11 @@ impl Filesystem for KernelRequests {
     ) {
         let open = move |files: FileSystem| async move { files.open(inode(number), flags.0).await };
 
+        // Only a truncating `open` changes the file, and therefore needs the caller's process id.
         if flags.0 & libc::O_TRUNC == 0 {
             self.serve(request, reply, open);
         } else {
-            self.change(request, clears_set_id, reply, open);
+            self.serve_with_process(request, clears_set_id, reply, open);
         }
     }
 
@@ -399,7 +407,8 @@ impl Filesystem for KernelRequests {
     ) {
         const PUNCH_HOLE: i32 = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
 
-        self.change(request, false, reply, async move |files| match mode {
+        let clears_set_id = false;
+        self.serve_with_process(request, clears_set_id, reply, async move |files| match mode {
             // Extend the file, although this reserves no space. If we returned an error, the C
             // library would fall back to writing a byte into each block.
             0 => files.extend(handle_number(handle), offset + length).await,
@@ -421,7 +430,8 @@ impl Filesystem for KernelRequests {
         _: CopyFileRangeFlags,
         reply: ReplyWrite,
     ) {
-        self.change(request, false, reply, async move |files| {
+        let clears_set_id = false;
+        self.serve_with_process(request, clears_set_id, reply, async move |files| {
             files
                 .copy_range(
                     handle_number(source),
@@ -483,9 +493,11 @@ impl Filesystem for KernelRequests {
     }
 
     fn opendir(&self, request: &Request, number: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        // This needs the caller's process id, because a listing can start a new group of removals
-        // for `undelete`.
-        self.change(request, false, reply, async move |files| {
+        let clears_set_id = false;
+
+        // Opening a directory needs the caller's process id, because a listing can start a new
+        // group of removals for `undelete`.
+        self.serve_with_process(request, clears_set_id, reply, async move |files| {
             files.open_directory(inode(number)).await
         });
     }
@@ -560,7 +572,8 @@ impl Filesystem for KernelRequests {
             return;
         };
 
-        self.change(request, false, reply, async move |files| {
+        let clears_set_id = false;
+        self.serve_with_process(request, clears_set_id, reply, async move |files| {
             if let Some(groups) = groups {
                 clear_foreign_set_group_id(&files, inode(number), &groups).await?;
             }
@@ -570,9 +583,13 @@ impl Filesystem for KernelRequests {
     }
 
     fn removexattr(&self, request: &Request, number: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        // A change without a value removes the attribute.
         let change = attribute_name(name).map(|name| ExtendedChange { name, value: None });
-        self.change(request, false, reply, async move |files| {
-            files.set_extended(inode(number), change?, Some(true)).await
+        let must_exist = Some(true);
+        let clears_set_id = false;
+
+        self.serve_with_process(request, clears_set_id, reply, async move |files| {
+            files.set_extended(inode(number), change?, must_exist).await
         });
     }
 
@@ -639,7 +656,8 @@ impl Filesystem for KernelRequests {
         _: u32,
         reply: ReplyLock,
     ) {
-        let lock = lock::request(LockKind::Record, owner, first..=last, mode, false);
+        let waits = false;
+        let lock = lock::request(LockKind::Record, owner, first..=last, mode, waits);
         self.serve(request, reply, async move |files| {
             files.find_conflict(handle_number(handle), lock).await
         });

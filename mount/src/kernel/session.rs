@@ -113,6 +113,8 @@ fn fuse_config(settings: &MountSettings) -> Config {
         if settings.refuses_programs { MountOption::NoExec } else { MountOption::Exec },
         if settings.is_read_only { MountOption::RO } else { MountOption::RW },
     ];
+    // Let the kernel check modes and owners, except in a personal (single-user) mount, where only
+    // the cluster checks access.
     if !settings.is_personal {
         config.mount_options.push(MountOption::DefaultPermissions);
     }
@@ -140,6 +142,7 @@ async fn serve(
 ) -> String {
     let run = move || {
         let outcome = session.run();
+        // Stop invalidating the kernel's cache, which could hang now that no requests are served.
         cache.is_served.store(false, Ordering::Relaxed);
         outcome
     };

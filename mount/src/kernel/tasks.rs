@@ -69,7 +69,7 @@ impl KernelRequests {
     ///
     /// Operations that list, create, write or remove need that id. If the lookup panics, the
     /// dropped reply sends `EIO`.
-    pub(super) fn change<T: Send, F>(
+    pub(super) fn serve_with_process<T: Send, F>(
         &self,
         request: &Request,
         clears_set_id: bool,
@@ -89,7 +89,7 @@ impl KernelRequests {
 
     /// Runs an operation that creates an inode, with the caller's process id and umask, and
     /// replies.
-    pub(super) fn make<T: Send, F>(
+    pub(super) fn serve_creation<T: Send, F>(
         &self,
         request: &Request,
         umask: u32,
@@ -98,7 +98,8 @@ impl KernelRequests {
     ) where
         F: Future<Output = Result<T, Errno>> + Send + 'static,
     {
-        self.change(request, false, reply, |files| {
+        let clears_set_id = false;
+        self.serve_with_process(request, clears_set_id, reply, |files| {
             operation(files.called_by(Caller { umask, ..files.caller() }))
         });
     }
@@ -111,12 +112,14 @@ impl KernelRequests {
         lock: LockRequest,
         reply: ReplyEmpty,
     ) {
+        // The kernel reports process id 0 for a caller outside the mount's PID namespace.
         if request.pid() == 0 && lock.mode.is_some() {
             self.has_warned.call_once(|| tracing::warn!("{UNKNOWN_PROCESS}"));
         }
 
         let interrupt = self.interrupts.watch(request.request_id());
-        self.change(request, false, reply, async move |files| {
+        let clears_set_id = false;
+        self.serve_with_process(request, clears_set_id, reply, async move |files| {
             let waits = lock.waits && lock.mode.is_some();
             tokio::select! {
                 biased;

@@ -43,6 +43,7 @@ fn a_circle_of_waiters_is_a_deadlock_until_one_of_them_unlocks() {
     table.raise(FILE, c, &c.lock(0..1, Exclusive));
 
     // `a` waits for `b`, and `b` for `c`. If `c` waited for `a`, it would close the cycle.
+    // `begin_wait` returns false if the wait would deadlock.
     assert!(table.begin_wait(a.owner, FILE, b.owner) && table.begin_wait(b.owner, FILE, c.owner));
     assert!(!table.begin_wait(c.owner, FILE, a.owner));
 
@@ -96,9 +97,12 @@ proptest! {
                 prop_assert!(table.holding(FILE, locker.owner).unwrap().covers(&lock));
             }
 
+            // `raise` only strengthens a lock. `lower` downgrades it to `mode`, or unlocks for
+            // `None`.
             table.lower(FILE, locker.owner, range, mode);
             model[owner_index][bytes].fill(mode);
 
+            // The locks that the mount would request from the cluster must match the model.
             let mut claimed_modes = [[None; 17]; 3];
             for lock in table.claim(FILE).unwrap_or_default() {
                 claimed_modes[lock.process as usize][lock.range.start as usize..lock.range.end as usize].fill(Some(lock.mode));

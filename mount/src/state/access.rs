@@ -9,7 +9,7 @@ use tokio::time::Instant;
 /// The cached rights on an inode. The cluster checks each request again.
 #[derive(Clone, Copy, Debug)]
 pub struct Access {
-    /// Empty until the cluster reports them.
+    /// The user's rights on the inode. Empty until the cluster reports them.
     rights: Rights,
     /// True if `rights` lacks `write` only because the inode is in a read-only mirror.
     is_read_only: bool,
@@ -19,7 +19,8 @@ pub struct Access {
 impl Access {
     pub const NONE: Access = Access { rights: Rights::NONE, is_read_only: false, is_sealed: false };
 
-    /// Returns true if the inode is in a bucket with versioning.
+    /// Returns true if the inode is sealed: it is in a bucket with versioning, where stored content
+    /// never changes.
     pub fn is_sealed(&self) -> bool {
         self.is_sealed
     }
@@ -39,8 +40,8 @@ impl InodeState {
 
     /// Adopts the access rights and restrictions in a reply.
     pub fn adopt_access(&mut self, reply: &FoundEntry) {
-        // A directory or an unpublished version cannot leave its versioned bucket, so it stays
-        // marked as being in one.
+        // "Sealed" means inside a versioned bucket. A directory or an unpublished version cannot
+        // leave its bucket, so it stays sealed whatever the reply says.
         let stays_sealed =
             self.access.is_sealed && (self.is_directory() || self.lifecycle.is_versioned());
 
@@ -74,6 +75,7 @@ impl InodeState {
         } else if !self.access.rights.has(Right::Write) {
             Some(Errno::ACCESS)
         } else if self.access.is_sealed {
+            // In a versioned bucket, stored content is immutable.
             Some(Errno::PERM)
         } else {
             None

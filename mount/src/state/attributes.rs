@@ -60,6 +60,7 @@ impl CachedAttributes {
         CachedAttributes {
             stored: attributes,
             extended: ExtendedAttributes::default(),
+            // There is no stored ctime yet, so use one that any real time supersedes.
             changed: FileTime(i64::MIN),
             touched: Some(attributes.modified),
         }
@@ -136,7 +137,7 @@ impl CachedAttributes {
     }
 
     /// Returns true if a local, uncommitted change is newer than the stored ctime.
-    fn is_touched(&self) -> bool {
+    fn has_newer_local_change(&self) -> bool {
         self.touched > Some(self.changed)
     }
 }
@@ -182,6 +183,8 @@ impl InodeState {
             accessed: attributes.accessed.unwrap_or(attributes.modified),
             changed: self.shown_changed(),
             mode: mode.map_or(default_mode, u32::from) as u16,
+            // An unpublished version (a draft) has its name in this mount, so it shows at least one
+            // link.
             links: self.links.count().max(self.lifecycle.is_draft().into()),
             device,
             valid: self.kernel_cache_time(),
@@ -193,7 +196,8 @@ impl InodeState {
     fn kernel_cache_time(&self) -> Duration {
         // Do not cache attributes that can change unnoticed by the kernel: a write clears set-ID
         // bits, and a commit changes a directory's times.
-        let may_change = self.has_set_id() || (self.is_directory() && self.attributes.is_touched());
+        let may_change =
+            self.has_set_id() || (self.is_directory() && self.attributes.has_newer_local_change());
 
         // Do not cache the size of an open file that was rolled back. The kernel would report an
         // early end of file.
@@ -205,7 +209,9 @@ impl InodeState {
     /// Returns the attributes with the pending changes.
     pub(super) fn shown_attributes(&self) -> FileAttributes {
         let mut attributes = self.attributes.stored;
-        if self.is_directory() && self.attributes.is_touched() {
+        // Creating or removing an uncommitted file advances its directory's mtime along with the
+        // ctime.
+        if self.is_directory() && self.attributes.has_newer_local_change() {
             attributes.modified = self.shown_changed();
         }
         self.pending.attributes().apply(attributes)
@@ -220,6 +226,7 @@ impl InodeState {
     /// Returns the mode that stat(2) shows, with the pending changes.
     fn shown_mode(&self) -> Option<FileMode> {
         let attributes = self.shown_attributes();
+        // A pending chmod wins. Otherwise the mode also depends on the access control list.
         if self.pending.attributes().mode.is_some() {
             attributes.mode
         } else {
@@ -265,6 +272,8 @@ impl InodeState {
 
     /// Returns true if the pending changes must be written back before this change of attributes.
     pub fn must_store_before(&self, change: AttributeChange) -> bool {
+        // A shared file is one that other machines can change too. If it exists only locally so
+        // far, it must be created in the cluster first.
         if self.lifecycle.is_shared() {
             // A later commit of writes would undo the change: it sets the time again, and clears
             // set-ID bits.
@@ -352,6 +361,7 @@ impl InodeState {
                 self.attributes.advance_times(StoredTimes { modified: time, changed: time });
             }
             Some(_) if is_shown => {}
+            // The directory's new times are unknown, so they must be fetched again.
             _ => self.expire(now),
         }
     }

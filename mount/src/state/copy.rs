@@ -21,6 +21,8 @@ pub struct CopiedRange {
 impl InodeState {
     /// Returns the stored revision that contains a range, unless the range has pending changes.
     pub fn revision_with(&self, span: FileSpan) -> Option<Revision> {
+        // The range is unchanged if its first part covers all of it, and has no dirty bytes
+        // (`None`).
         let is_unchanged =
             matches!(self.pending.dirty().first_part(span), (part, None) if part == span);
 

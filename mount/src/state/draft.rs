@@ -34,6 +34,7 @@ impl InodeState {
             return Err(Errno::BUSY);
         }
 
+        // `Published` means that the current version is already open for writing.
         if !matches!(self.lifecycle, Lifecycle::Published(..)) {
             self.open_version(name.ok_or(Errno::STALE)?.path()?);
         }
@@ -44,6 +45,8 @@ impl InodeState {
     ///
     /// `is_name_taken` is true if another client has created the same name in the meantime.
     pub fn handle_draft_adjusted(&mut self, is_name_taken: bool) {
+        // With `Changed`, the commit inherits the mode and owner of the version that it replaces.
+        // With `CreatedAndAdjusted`, it keeps the ones that the program has set.
         let origin =
             if is_name_taken { DraftOrigin::Changed } else { DraftOrigin::CreatedAndAdjusted };
         self.lifecycle.set_draft_origin(origin);
@@ -54,6 +57,7 @@ impl InodeState {
     pub(super) fn open_version(&mut self, path: FilePath) {
         self.links.move_to(path.start);
         self.lifecycle.handle_version_opened(path);
+        // Allow writes again, even if a failed write-back unlinked an earlier version.
         self.losses.forget_lost_name();
     }
 

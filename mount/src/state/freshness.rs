@@ -71,6 +71,8 @@ impl Freshness {
     }
 
     /// Records that the cached state is the result of this mount's own change.
+    ///
+    /// The state counts as fresh from `now`, and replies to earlier requests are outdated.
     pub(super) fn handle_own_change(&mut self, now: Instant) {
         self.known_since = now;
         self.refreshed_at = Some(now);
@@ -103,6 +105,8 @@ impl InodeState {
     pub fn needs_refresh(&self, now: Instant) -> bool {
         let is_old =
             self.freshness.refreshed_at.is_none_or(|asked_at| now >= asked_at + CACHE_TIME);
+        // The cluster has nothing newer for a file that only this mount can change, or for a
+        // removed directory.
         is_old && !self.has_private_changes() && !self.is_removed_directory()
     }
 
@@ -116,6 +120,7 @@ impl InodeState {
         let is_recent =
             self.freshness.confirmed_at.is_some_and(|asked_at| now < asked_at + CACHE_TIME);
         let is_trusted = self.freshness.confirmed_at > self.freshness.invalidated_at;
+        // A file that exists only in this mount needs no confirmation.
         self.lifecycle.is_local() || (is_recent && is_trusted)
     }
 
@@ -135,6 +140,7 @@ impl InodeState {
     ///
     /// If so, the next commit must apply the pending changes to that client's file.
     pub fn handle_name_checked(&mut self, is_taken: bool, asked_at: Instant) {
+        // Ignore the result if the file has been committed since, or if the cached state is newer.
         if !self.lifecycle.is_new() || self.freshness.is_newer_than(asked_at) {
             return;
         }
@@ -154,8 +160,9 @@ impl InodeState {
     ) -> Validity {
         let validity = self.handle_found(entry, asked_at);
 
-        // Ignore the replies to running requests: the cluster may have served them before the
-        // grant.
+        // Make sure that replies to requests already in flight are ignored, because the cluster may
+        // have served them before the grant. Advancing `known_since` does that, and so does
+        // `expire`.
         match validity {
             Validity::Current => self.freshness.known_since = now,
             Validity::Undecided => self.expire(now),
@@ -175,6 +182,8 @@ impl InodeState {
 
     /// Invalidates the cached state, because the inode changed in the cluster before `time`.
     pub fn expire(&mut self, time: Instant) {
+        // Ignore replies to earlier requests, and make both `stat` and `open` ask the cluster
+        // again.
         self.freshness.known_since = self.freshness.known_since.max(time);
         self.freshness.refreshed_at = None;
         self.freshness.require_revalidation_after(time);

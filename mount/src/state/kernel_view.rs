@@ -66,6 +66,7 @@ impl KernelView {
     /// Only then is it safe to drop its cache. Otherwise the kernel could ignore a reply in flight,
     /// and read up to a stale size.
     fn is_idle(&self, now: Instant) -> bool {
+        // Each running request for attributes holds a clone of `requests`.
         self.attributes_valid_until < Some(now) && Arc::strong_count(&self.requests) == 1
     }
 }
@@ -82,6 +83,7 @@ impl InodeState {
     /// Records a read by the kernel, which may now have the file's pages in its cache.
     pub fn handle_read(&mut self) {
         self.kernel.has_read = true;
+        // The preceding `open` has dropped any pages from before the mount cached this inode.
         self.kernel.may_have_older_pages = false;
     }
 

@@ -96,6 +96,8 @@ impl DraftBase {
         }
     }
 
+    /// Replaces the stored content. A staged base (a nameless inode) stays staged; any other
+    /// becomes a version.
     fn with_content(self, content: Arc<FileRevision>) -> DraftBase {
         match self {
             DraftBase::Empty | DraftBase::Version(_) => DraftBase::Version(content),
@@ -171,6 +173,8 @@ impl Lifecycle {
     pub fn is_shared(&self) -> bool {
         match self {
             Lifecycle::Directory | Lifecycle::Stored(_) => true,
+            // Without `O_EXCL`, another machine may create the same name, and both then write to
+            // one file.
             Lifecycle::New(new) => !new.is_exclusive,
             Lifecycle::Nameless
             | Lifecycle::Draft(_)
@@ -280,6 +284,9 @@ impl Lifecycle {
     }
 
     /// Records that a program opened the version named `path` for writing.
+    ///
+    /// A file with stored content becomes `Published`, the state in which its next change starts a
+    /// new version.
     pub(super) fn handle_version_opened(&mut self, path: FilePath) {
         self.step(|lifecycle| match lifecycle {
             Lifecycle::Stored(content)
@@ -314,6 +321,7 @@ impl Lifecycle {
 
     /// Replaces the state with `next(state)`.
     fn step(&mut self, next: impl FnOnce(Lifecycle) -> Lifecycle) {
+        // `Nameless` is only a placeholder while `next` owns the old state.
         *self = next(std::mem::replace(self, Lifecycle::Nameless));
     }
 }

@@ -59,6 +59,7 @@ impl Links {
         self.removals
     }
 
+    /// Takes the link count from the cluster's reply, which also shows that the file exists.
     pub(super) fn adopt_file(&mut self, info: &FileInfo) {
         self.count = info.links;
         self.is_gone = false;
@@ -71,7 +72,8 @@ impl Links {
         self.parent = info.parent;
         self.past_parent = info.parent_in_snapshot();
 
-        // An explicit directory no longer vanishes with its last file.
+        // A directory that is kept even when empty (`is_kept`) cannot vanish with its last file, so
+        // its name need not be remembered.
         if info.is_kept {
             self.implied_name = None;
         }
@@ -150,6 +152,8 @@ impl InodeState {
 
         self.links.implied_name = None;
         if self.is_directory() {
+            // The removal count is the inode generation, so a restored directory looks new to the
+            // kernel.
             self.links.removals += 1;
             self.links.count = 0;
         } else {

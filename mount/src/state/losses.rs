@@ -44,6 +44,7 @@ impl InodeState {
     pub fn reset_to_stored(&mut self, now: Instant) {
         self.clear_pending();
         self.outdate_pages();
+        // The dropped bytes no longer count against a nearly full quota.
         self.expire_scarce_space_estimate(now);
         self.expire(now);
     }

@@ -121,7 +121,8 @@ impl PendingChanges {
         self.is_behind = true;
     }
 
-    /// Records that the changes apply to the cluster's current bytes.
+    /// Records that the pending changes are based on the cluster's current content, so they are no
+    /// longer behind another client's change.
     pub(super) fn catch_up(&mut self) {
         self.is_behind = false;
     }
@@ -182,13 +183,15 @@ impl InodeState {
     /// change the file, appends cannot share a commit with changes at fixed offsets, because the
     /// cluster chooses an append's offset at commit time.
     pub fn conflicts_with(&self, is_append: bool) -> bool {
-        let mixes_appends_and_offsets =
-            self.has_new_bytes() && self.pending.has_offsets == is_append;
+        let has_only_appends = !self.pending.has_offsets;
+        let mixes_appends_and_offsets = self.has_new_bytes() && has_only_appends != is_append;
         self.has_unfinished_commit() || (self.lifecycle.is_shared() && mixes_appends_and_offsets)
     }
 
     /// Returns true if a write-back should now combine the pending changes with another client's.
     pub fn needs_combining(&self) -> bool {
+        // `is_behind` means that another client has changed the stored file. After a failed
+        // write-back, wait for its retry instead.
         self.pending.is_behind && self.lifecycle.is_shared() && self.store_error().is_none()
     }
 
@@ -248,10 +251,13 @@ impl InodeState {
             self.freshness.require_revalidation_after(now);
         }
 
+        // The kernel's page cache is wrong if the write bypassed it, or landed at another offset
+        // than the kernel expects.
         if is_direct || range.start != kernel_offset {
             self.outdate_pages();
         }
 
+        // Note whether more of this append may follow, so that a write-back does not cut it in two.
         // The kernel splits a write at the maximum request size, and a cached write also at page
         // boundaries.
         let fills_request = range.end - range.start + PAGE_BYTES > REQUEST_BYTES_MAX as u64;
@@ -285,6 +291,7 @@ impl InodeState {
         self.set_failure_policy(on_failure);
     }
 
+    /// Marks a written range as dirty, and updates the modification time.
     pub(super) fn handle_write(
         &mut self,
         range: Range<u64>,
@@ -294,22 +301,28 @@ impl InodeState {
     ) {
         self.pending.store.count_write(range.end - range.start);
         self.pending.dirty.write(range, bytes);
+        // Unlike an append, an ordinary write must be committed at its exact offset.
         self.pending.has_offsets |= !is_append;
         self.modify(now);
     }
 
+    /// Adds a punched hole to the pending changes. Unlike an append, it has a fixed offset
+    /// (`has_offsets`).
     fn handle_hole(&mut self, range: Range<u64>, now: FileTime) {
         self.pending.dirty.punch(range);
         self.pending.has_offsets = true;
         self.modify(now);
     }
 
+    /// Records that the file must grow to at least `size`. Unlike an append, that is a fixed offset
+    /// (`has_offsets`).
     pub(super) fn handle_extend(&mut self, size: u64, now: FileTime) {
         self.pending.dirty.extend(size);
         self.pending.has_offsets = true;
         self.modify(now);
     }
 
+    /// Adds a truncation to the pending changes, and updates the modification time.
     pub(super) fn handle_truncate(&mut self, size: u64, now: FileTime) {
         // Emptying the file makes all earlier writes obsolete.
         if size == 0 {

@@ -46,6 +46,8 @@ impl InodeState {
             ..Commit::whole(CommitTarget::Inode(self.id), Expect::Any, size)
         };
 
+        // A file's first commit asks for the inode id that the mount reserved for it. Otherwise the
+        // cluster chooses one.
         let id = (self.is_id_reserved && self.file().is_none()).then_some(self.id);
         let new_inode = NewInode { id, ..self.shown_attributes().into() };
 
@@ -88,6 +90,7 @@ impl InodeState {
                 ..edit
             }
         } else if self.base().is_some() {
+            // Edit the stored content in place, unless another client has changed it.
             Commit { base: None, expect, mode: CommitMode::InPlace, ..edit }
         } else {
             // The stored file is empty. Replace it, unless another client has changed it.
@@ -100,6 +103,7 @@ impl InodeState {
     /// Streamed bytes are lost if their upload fails. So only bytes that extend the file or
     /// continue a stream qualify.
     pub fn plan_stream(&self, offset: u64) -> Option<Range<u64>> {
+        // The write must continue a long enough run of sequential writes.
         let run = self.pending.dirty().run()?;
         if run.end != offset || offset - run.start < STREAM_BYTES_MIN {
             return None;
@@ -151,8 +155,9 @@ impl InodeState {
 
     /// Adopts the result of a write-back that began at `start`, and clears the pending changes.
     ///
-    /// The new state expires at once if it may be stale: the reply may belong to an earlier try
-    /// whose outcome was unknown, or may predate a lock grant.
+    /// The new state expires at once if it may be stale. That is the case if an earlier try had an
+    /// unknown outcome (`was_undecided`), because the reply may belong to that try, or if the cache
+    /// was invalidated during the write-back.
     pub fn finish_write_back(
         &mut self,
         committed: Committed,

@@ -58,6 +58,7 @@ pub enum CreationRun {
     Asked(SpaceEstimate),
 }
 
+/// Adds the bytes and files of `amount` to `sum`.
 fn add(sum: &mut QuotaAmount, amount: QuotaAmount) {
     *sum = QuotaAmount { bytes: sum.bytes + amount.bytes, files: sum.files + amount.files };
 }
@@ -75,6 +76,8 @@ impl SpaceLedger {
 }
 
 impl Drop for SpaceReservation {
+    /// Ends the reservation by adding its amount to `settled`, the ledger's total of ended
+    /// reservations.
     fn drop(&mut self) {
         add(&mut self.ledger.settled.lock(), self.amount);
     }
@@ -83,6 +86,9 @@ impl Drop for SpaceReservation {
 impl SpaceEstimate {
     pub const UNLIMITED: QuotaAmount = QuotaAmount { bytes: u64::MAX, files: u64::MAX };
 
+    /// Creates an estimate from the `free` space that the cluster reported.
+    ///
+    /// `settled` is the ledger's total of ended reservations at the time of that request.
     pub fn new(free: QuotaAmount, settled: QuotaAmount, now: Instant) -> SpaceEstimate {
         SpaceEstimate { free, settled, expires: now + CACHE_TIME }
     }
@@ -112,6 +118,7 @@ impl InodeState {
 
     /// Returns true if the known free space is enough for the pending changes and `bytes` more.
     pub fn has_space(&self, bytes: u64, ledger: &SpaceLedger) -> bool {
+        // Without an estimate, assume that the write fits.
         let Some(SpaceEstimate { free, settled, .. }) = self.space.estimate else { return true };
         let needed_space = self.needed_space(bytes);
         let unreserved_space = self.unreserved_space(bytes);
@@ -120,6 +127,8 @@ impl InodeState {
         // Under a nearly full quota, count the pending changes of all files. Otherwise count only
         // this file's.
         QuotaKind::ALL.into_iter().filter(|kind| needed_space.of(*kind) > 0).all(|kind| {
+            // Reservations that had ended (`settled`) before the estimate are already reflected in
+            // `free`.
             let total_demand =
                 reserved_space.of(kind) - settled.of(kind) + unreserved_space.of(kind);
             let demand = if is_scarce(free) { total_demand } else { needed_space.of(kind) };
@@ -130,6 +139,8 @@ impl InodeState {
     /// Reserves space for the pending changes in the ledger, if the quota is nearly full.
     pub fn reserve_space(&mut self, ledger: &Arc<SpaceLedger>) {
         if self.space.estimate.is_some_and(|estimate| is_scarce(estimate.free)) {
+            // Reserve only what earlier calls have not covered. Add it both to this file's
+            // reservation and to the mount's total.
             let amount = self.unreserved_space(0);
             let empty_reservation =
                 || SpaceReservation { ledger: Arc::clone(ledger), amount: QuotaAmount::default() };
@@ -165,6 +176,8 @@ impl InodeState {
     ///
     /// `is_target` is true if that write goes to this file.
     pub fn competes_for_space(&self, is_target: bool) -> bool {
+        // Skip new versions, nameless files, and files whose write-back is failing. Other files
+        // than the target matter only if they have reserved space under a nearly full quota.
         let can_store = !self.lifecycle.is_versioned() && !self.lifecycle.is_unreachable();
         can_store
             && self.store_error().is_none()
@@ -197,7 +210,9 @@ impl InodeState {
         std::mem::take(&mut self.space.creation)
     }
 
-    /// Saves this directory's estimate for its next new file, unless space is scarce.
+    /// Saves this directory's free space estimate for its next new file, unless space is scarce.
+    ///
+    /// That file's first write then needs no request to the cluster.
     pub fn expect_creation(&mut self) {
         self.space.creation = match self.space.estimate {
             Some(estimate) if !is_scarce(estimate.free) => CreationRun::Asked(estimate),
@@ -264,8 +279,13 @@ mod tests {
     use crate::dirty::DirtyBytes;
     use crate::state::tests::{created, stored_file};
 
-    /// Gives a file an estimate with this much free space.
-    fn within(mut state: InodeState, bytes: u64, files: u64, ledger: &SpaceLedger) -> InodeState {
+    /// Gives a file an estimate in which its quota allows this many more bytes and files.
+    fn with_free_space(
+        mut state: InodeState,
+        bytes: u64,
+        files: u64,
+        ledger: &SpaceLedger,
+    ) -> InodeState {
         state.space.estimate = Some(SpaceEstimate::new(
             QuotaAmount { bytes, files },
             ledger.settled(),
@@ -278,16 +298,18 @@ mod tests {
     fn files_share_scarce_space_also_after_one_of_them_is_stored() {
         let ledger = Arc::new(SpaceLedger::default());
         // Two stored files share a quota with 100 free bytes, and the first buffers 60 bytes.
-        let mut first = within(stored_file().0, 100, 0, &ledger);
-        let second = within(stored_file().0, 100, 0, &ledger);
-        first.handle_write(0..60, DirtyBytes::Spilled, false, FileTime(2));
+        let mut first = with_free_space(stored_file().0, 100, 0, &ledger);
+        let second = with_free_space(stored_file().0, 100, 0, &ledger);
+        let is_append = false;
+        first.handle_write(0..60, DirtyBytes::Spilled, is_append, FileTime(2));
         first.reserve_space(&ledger);
 
+        // Checks whether 40 and 41 more bytes fit. Both files see exactly 40 bytes left.
         let fits = |state: &InodeState| [40, 41].map(|bytes| state.has_space(bytes, &ledger));
         assert_eq!([fits(&first), fits(&second)], [[true, false]; 2]);
         // A file under a quota with plenty of space ignores other files' reservations.
         assert!(
-            within(stored_file().0, SCARCE_SPACE.bytes, u64::MAX, &ledger)
+            with_free_space(stored_file().0, SCARCE_SPACE.bytes, u64::MAX, &ledger)
                 .has_space(SCARCE_SPACE.bytes, &ledger)
         );
 
@@ -295,15 +317,19 @@ mod tests {
         // of 40 free bytes does not subtract them again.
         drop(first);
         assert_eq!(fits(&second), [true, false]);
-        assert_eq!(fits(&within(second, 40, 0, &ledger)), [true, false]);
+        assert_eq!(fits(&with_free_space(second, 40, 0, &ledger)), [true, false]);
     }
 
     #[test]
     fn a_new_file_needs_space_for_a_file() {
         let ledger = SpaceLedger::default();
+        let is_exclusive = false;
+        let written_bytes = 0;
+
         // The quota has 100 free bytes, and allows either zero or one more file.
         assert_eq!(
-            [0, 1].map(|files| within(created(false), 100, files, &ledger).has_space(0, &ledger)),
+            [0, 1].map(|files| with_free_space(created(is_exclusive), 100, files, &ledger)
+                .has_space(written_bytes, &ledger)),
             [false, true]
         );
     }

@@ -114,7 +114,8 @@ fn open_asks_again_unless_its_lookup_was_taken_over() {
     assert!(state.is_confirmed(now) && !state.is_confirmed(now + CACHE_TIME));
 
     // With a pending write, the mount adopts a reply's link count, but keeps its own size of 100.
-    state.handle_write(0..1, DirtyBytes::Spilled, false, FileTime(2));
+    let is_append = false;
+    state.handle_write(0..1, DirtyBytes::Spilled, is_append, FileTime(2));
     let linked = ListEntry::File(FileInfo { links: 2, ..info(11, 102) });
     assert_eq!(state.handle_found(Some(&linked), now + MOMENT), Undecided);
     assert_eq!(
@@ -126,6 +127,7 @@ fn open_asks_again_unless_its_lookup_was_taken_over() {
 /// Appends, truncations and new files each plan a commit with the right mode and precondition.
 #[test]
 fn each_kind_of_change_has_its_commit() {
+    // Returns the next commit's inode, mode and precondition, or `None` for a nameless file.
     let plan = |state: &InodeState| {
         let commit = state.plan_commit();
         match commit.target {
@@ -137,7 +139,8 @@ fn each_kind_of_change_has_its_commit() {
 
     // Append ten bytes to a 100-byte file. Only further appends can share this commit.
     let (mut state, now) = stored_file();
-    state.handle_write(100..110, DirtyBytes::Spilled, true, FileTime(2));
+    let is_append = true;
+    state.handle_write(100..110, DirtyBytes::Spilled, is_append, FileTime(2));
     assert_eq!(plan(&state), Some((Some(FILE), Append, Expect::Any)));
     assert_eq!(
         (state.plan_commit().size, state.conflicts_with(false), state.conflicts_with(true)),
@@ -155,7 +158,8 @@ fn each_kind_of_change_has_its_commit() {
     assert_eq!(plan(&state), Some((Some(FILE), Replace, Expect::Any)));
 
     // An empty new file must not replace what another mount has created meanwhile.
-    let mut state = created(false);
+    let is_exclusive = false;
+    let mut state = created(is_exclusive);
     assert_eq!(plan(&state), Some((Some(InodeId(9)), Replace, Expect::Absent)));
 
     // If the cluster refuses the reserved inode id, the commit names none.
@@ -179,7 +183,8 @@ fn a_new_file_is_redirected_to_the_one_that_has_its_name_if_its_opener_may_write
         existing_file.attributes.owner = Some(FileOwner { user, group });
         existing_file.attributes.mode = Some(mode.into());
 
-        state.handle_write(0..10, DirtyBytes::Spilled, true, FileTime(2));
+        let is_append = true;
+        state.handle_write(0..10, DirtyBytes::Spilled, is_append, FileTime(2));
         state
             .handle_conflict(existing_file, USER)
             .map(|()| state.plan_commit())
@@ -203,7 +208,8 @@ fn an_append_after_changes_of_others_drops_the_cache() {
     // between, and the kernel's pages are stale (generation 1).
     let generations = [10, 11].map(|previous| {
         let (mut state, now) = stored_file();
-        state.handle_write(100..110, DirtyBytes::Spilled, true, FileTime(2));
+        let is_append = true;
+        state.handle_write(100..110, DirtyBytes::Spilled, is_append, FileTime(2));
         let previous = Some(Revision { inode: FILE, commit: CommitNumber(previous) });
         state.handle_stored(
             Committed { file: info(12, 110), previous, crowded: Vec::new(), object: None },
@@ -219,7 +225,8 @@ fn an_append_after_changes_of_others_drops_the_cache() {
 fn a_write_raises_the_ctime_although_the_clock_is_behind() {
     // The file's ctime is 10, and the write happens at time 2.
     let (mut state, _) = stored_file();
-    state.handle_write(0..1, DirtyBytes::Spilled, false, FileTime(2));
+    let is_append = false;
+    state.handle_write(0..1, DirtyBytes::Spilled, is_append, FileTime(2));
     assert_eq!(
         (state.shown_attributes().modified, state.shown_changed()),
         (FileTime(2), FileTime(11))
@@ -267,11 +274,13 @@ fn a_directory_shows_the_time_of_its_last_new_file() {
 
 #[test]
 fn bytes_are_streamed_if_they_extend_the_file_or_continue_a_stream() {
+    // Writes enough bytes for a streaming upload at `start`. Returns whether one would begin.
+    let is_append = false;
     let write = |state: &mut InodeState, start| {
         state.handle_write(
             start..start + STREAM_BYTES_MIN,
             DirtyBytes::Spilled,
-            false,
+            is_append,
             FileTime(2),
         );
         state.plan_stream(start + STREAM_BYTES_MIN).is_some()
@@ -282,6 +291,7 @@ fn bytes_are_streamed_if_they_extend_the_file_or_continue_a_stream() {
     let (mut state, now) = stored_file();
     assert!(write(&mut state, 100));
 
+    // The file grows to 1 GiB. The next write lies inside it, but continues the earlier stream.
     state.handle_stream_started();
     state.handle_stored(
         Committed { file: info(11, 1 << 30), previous: None, crowded: Vec::new(), object: None },
@@ -327,6 +337,7 @@ fn a_draft_is_staged_until_it_is_published_and_never_after_an_unlink() {
         target
     };
 
+    // The first write-back creates the nameless draft, and the second updates it.
     assert!(matches!(store(&mut state, false), CommitTarget::Nameless(..)));
     assert!(matches!(store(&mut state, false), CommitTarget::Inode(_)));
     assert!(state.has_changes() && !state.needs_commit());
@@ -346,9 +357,11 @@ fn a_reply_from_before_a_lock_is_used_and_does_not_save_the_next_request() {
     let (mut state, now) = stored_file();
     state.handle_lock_granted(now + MOMENT);
 
+    // The reply to the older lookup reports commit 11 and 101 bytes.
     assert_eq!(state.handle_found(Some(&file(11, 101)), now), Current);
     assert!(state.size() == 101 && state.needs_refresh(now + MOMENT));
 
+    // The same reply to a lookup from the time of the grant makes the cache fresh.
     state.handle_found(Some(&file(11, 101)), now + MOMENT);
     assert!(!state.needs_refresh(now + MOMENT));
 }

@@ -71,7 +71,8 @@ impl WriteBackStatus {
         self.is_within_append = is_expected;
     }
 
-    /// Returns the status after the file was emptied. Only the schedule stays.
+    /// Returns the write-back status for a file that was truncated to zero. Everything except the
+    /// schedule is reset.
     pub(super) fn emptied(&self) -> WriteBackStatus {
         WriteBackStatus { schedule: self.schedule, ..WriteBackStatus::default() }
     }
@@ -149,7 +150,7 @@ impl InodeState {
         is_due.then_some(&mut self.write_back.job)
     }
 
-    /// Returns true if a background commit may still take effect.
+    /// Returns true if a background write-back is running, or a failed one must still be resumed.
     pub fn is_storing(&self) -> bool {
         self.write_back.job.is_set() || self.has_unfinished_commit()
     }
@@ -224,6 +225,8 @@ impl InodeState {
         let due = now + STORE_BACKOFF.after(failures, random);
         self.pending.store.schedule = WriteBackSchedule::Retrying { since, due, failures, error };
 
+        // The retry must reuse this try's upload and request if the upload holds the only copy of
+        // the bytes, or if the commit may have taken effect.
         let must_resume = is_streamed || progress.tries.is_undecided();
         self.pending.store.unfinished = if must_resume { Some(Box::new(progress)) } else { None };
         true

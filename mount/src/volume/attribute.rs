@@ -88,6 +88,8 @@ impl Volume {
     ) -> Result<ListEntry, ClientError> {
         let tree = self.tree_in(session);
         match update.owner_change(target.clone(), self.ownership.stored()) {
+            // With both user and group given, the old owner is irrelevant, so a plain update is
+            // enough.
             Some(request) if update.user.is_some() && update.group.is_some() => {
                 tree.set_attributes(target, request.completed(None), None).await
             }

@@ -75,10 +75,12 @@ impl Volume {
             CommitError::Failed(error) => error,
         })?;
 
+        // Defragment the file in the background if necessary, except in a versioned bucket.
         if !inode.is_sealed() {
             self.plan_merge(&committed);
         }
 
+        // Update the cached inode, and the cached name if the commit created one.
         let creation_time = committed.previous.is_none().then_some(committed.file.changed);
         inode.state.lock().finish_write_back(committed, start, was_undecided, Instant::now());
         if let Some(path) = path {
@@ -152,6 +154,7 @@ impl FileChange for PendingCommit<'_> {
         Ok(upload)
     }
 
+    /// Forgets an upload that the cluster can no longer commit, so that the next try uploads again.
     fn discard_upload(&mut self, _: ClientError) -> Result<(), CommitError> {
         *self.written = None;
         Ok(())

@@ -54,6 +54,7 @@ impl Volume {
             return Err(self.stopping_error());
         }
 
+        // There is no plan if the target's pending changes must be written back first.
         if inode.state.lock().plan_copy(range, self.now()).is_none() {
             lock = self.store(inode, lock).await?;
         }
@@ -75,6 +76,7 @@ impl Volume {
         file: &OpenFile,
         span: FileSpan,
     ) -> Result<Revision, Errno> {
+        // Returns `Ok(None)` if the range has changes that are not stored yet.
         let find_revision = || {
             file.check_readable()
                 .and(self.check_revision(file))

@@ -24,6 +24,7 @@ impl Volume {
     ) -> Result<Option<WriteLock>, Errno> {
         let truncates = flags & O_TRUNC != 0;
         let is_read_only = flags & O_ACCMODE == O_RDONLY && !truncates;
+        // There is nothing to prepare for a reader, or outside a versioned ("sealed") bucket.
         if !inode.is_sealed() || is_read_only {
             return Ok(None);
         }
@@ -70,6 +71,8 @@ impl Volume {
         }
 
         inode.state.lock().handle_unlinked(Instant::now());
+        // Remove the name from the cache: it has no inode now, and the time of the change is
+        // unknown.
         self.live.record_name(name, None, None);
         Ok(())
     }

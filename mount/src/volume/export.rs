@@ -24,9 +24,8 @@ impl Volume {
             return Ok(inode);
         }
 
-        // For a directory that lists snapshots, check that the snapshotted directory is inside the
-        // mount. A valid id does not prove that, because one lookup makes the ids of other such
-        // directories valid too.
+        // `CommitNumber::NOW` marks the virtual directory that lists the snapshots of `root`. Check
+        // that `root` is inside the mount, because the id alone does not prove it.
         if let Some(Revision { inode: root, commit: CommitNumber::NOW }) =
             self.live.in_snapshot(id)?
         {

@@ -26,6 +26,8 @@ impl Volume {
     pub async fn update_attributes(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
         let is_old = inode.state.lock().needs_refresh(Instant::now());
         if is_old && inode.is_local() {
+            // The cluster does not have this file yet, so only check whether its name is still
+            // free.
             self.check_new_name(inode).await;
         } else if is_old {
             let mut validity = self.refresh(inode).await?;
@@ -36,6 +38,8 @@ impl Volume {
                 validity = self.refresh(inode).await?;
             }
 
+            // A missing inode is stale, except for the root, and for a directory that vanished with
+            // its last file and may reappear.
             if validity == Validity::Gone
                 && inode.id != self.live.root()
                 && !inode.is_vanished_directory()
@@ -49,6 +53,8 @@ impl Volume {
 
     /// Brings an inode up to date before a lookup returns it to the kernel.
     pub async fn update_found(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
+        // If another machine has created or changed the same file, commit our changes on top of
+        // theirs. Then drop any outdated pages that the kernel would not notice.
         self.check_new_name(inode).await;
         self.combine_changes(inode).await?;
         self.drop_unnoticed_stale_pages(inode).await;
@@ -65,6 +71,7 @@ impl Volume {
             _ => return false,
         };
 
+        // `is_taken` is `None` if the request failed.
         let asked_at = Instant::now();
         let is_taken = self
             .client
@@ -85,6 +92,8 @@ impl Volume {
             return Ok(());
         }
 
+        // Check again under the lock, because another task may have committed the changes
+        // meanwhile.
         let lock = self.lock_inode(inode).await;
         if is_behind() {
             // Ignore the error here. It is reported to the file's writers.
@@ -109,6 +118,8 @@ impl Volume {
     ///
     /// This waits for the file's reads and writes, so the caller must not hold its write lock.
     pub async fn drop_outdated_cache(&self, inode: &Inode) {
+        // Each change of content starts a new generation. Note the current one before blocking, so
+        // that a change during the invalidation is not marked as handled.
         let Some(generation) = inode.state.lock().kernel().missed_generation() else { return };
         let Some(kernel) = self.kernel.get().cloned() else { return };
 
@@ -185,6 +196,8 @@ impl Volume {
             let Some(unchanged_ids) = self.find_unchanged(&files).await else { continue };
             files.retain(|inode| !unchanged_ids.contains(&inode.cluster_id()));
 
+            // If a file is gone or access is denied, invalidate its pages, so that the next read
+            // reports the error.
             let refresh = async |inode: &Arc<Inode>| {
                 if matches!(self.refresh(inode).await, Ok(Validity::Gone) | Err(Errno::ACCESS)) {
                     inode.state.lock().distrust_pages();

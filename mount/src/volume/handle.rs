@@ -43,6 +43,9 @@ impl OpenFile {
     fn new(inode: &Arc<Inode>, flags: i32, history: Option<History>) -> OpenFile {
         let mut state = inode.state.lock();
         let is_writer = flags & O_ACCMODE != O_RDONLY || flags & (O_CREAT | O_TRUNC) != 0;
+
+        // Bypass the page cache for a write-only handle that starts at the end of the file. That
+        // saves a copy, and keeps the kernel from splitting appends.
         let starts_at_end = flags & (O_APPEND | O_TRUNC) != 0 || state.size() == 0;
         let is_direct = flags & O_ACCMODE == O_WRONLY && starts_at_end;
         state.handle_opened(is_writer);
@@ -180,9 +183,12 @@ impl Volume {
         flags: i32,
         author: Author,
     ) -> Result<OpenFile, Errno> {
+        // Revalidate the cached file, and check the user's rights.
         self.confirm(inode).await?;
         self.require(inode, needed_rights(flags)).await?;
 
+        // In a versioned bucket, a truncating `open` starts a new version (a draft), and gets the
+        // inode's write lock here.
         let draft_lock = self.prepare_draft(inode, flags).await?;
         let file = OpenFile::new(inode, flags, self.client.history());
         if let Some(lock) = draft_lock {
@@ -227,6 +233,7 @@ impl Volume {
 
     /// Drops outdated pages after a change through `file`, if any handle may use the cache.
     pub async fn update_cache(&self, file: &OpenFile) {
+        // A direct handle bypasses the page cache, but the file's other handles may not.
         if !file.is_direct || file.inode.state.lock().handles().has_several() {
             self.drop_outdated_cache(&file.inode).await;
         }
@@ -234,6 +241,8 @@ impl Volume {
 
     /// Makes all changes of a file durable and visible, for `fsync`.
     pub async fn synchronise(self: &Arc<Self>, file: &OpenFile) -> Result<(), Errno> {
+        // Even after a successful write-back, report any changes that were lost since the last
+        // `fsync`.
         self.store_open(file).await.and(self.take_loss(file))
     }
 

@@ -65,6 +65,8 @@ impl Volume {
                 (state.pending().dirty().first_part(rest), state.base().cloned())
             };
 
+            // An unchanged part (`None`) is searched in the stored file, or is a hole if there is
+            // none. Zeroed parts are holes, and written parts are data.
             let next_offset = match (bytes, base) {
                 (None, Some(base)) => {
                     self.client.find_in_revision(&base, part, kind).await.map_err(stale_errno)?

@@ -55,8 +55,8 @@ struct StoredPage {
 impl OpenDirectory {
     /// Moves to a position in the current page. Returns false if it is not in the page.
     fn move_to(&mut self, position: u64) -> bool {
-        // Search from the current entry onwards first, so that equal hashes cannot make a listing
-        // repeat itself.
+        // A position is a hash of an entry's name, so two can collide. Search from the current
+        // entry onwards first, so that a collision cannot make the listing repeat itself.
         let mut indexes = (self.next..self.page.len()).chain(0..self.next);
 
         if let Some(index) = indexes.find(|index| self.page[*index].position == position) {
@@ -144,6 +144,8 @@ impl Volume {
             let stored_page = self.list_after(&directory.inode, &after).await?;
             let next_after = stored_page.next_after.clone();
 
+            // Remember the name at each position, so that a later seek can resume there even if the
+            // entry is removed.
             let mut texts = Vec::new();
             let mut page = Vec::new();
             for (text, name) in directory.merge_new_files(stored_page, &after) {
@@ -168,6 +170,7 @@ impl Volume {
         directory: &mut OpenDirectory,
         position: u64,
     ) -> Result<(), Errno> {
+        // Switch to the directory's new inode if it vanished and was recreated.
         directory.inode = self.follow(Arc::clone(&directory.inode)).await?;
         let after = if position <= AFTER_DOT_DOT {
             NameBytes::default()
@@ -298,6 +301,8 @@ impl Volume {
                 return;
             }
 
+            // Let this listing answer the thread's next lookup of the name, and count the kernel's
+            // new reference to the inode.
             if let Some(walk) = &directory.walk {
                 self.live.handle_listed(&entry_name, walk);
             }
@@ -315,6 +320,8 @@ impl Volume {
             let name = EntryName::new(inode.id, &item.name);
             match &item.entry {
                 Some(entry) => !self.live.is_obsolete(&name, entry, *asked_at),
+                // Items without a cluster entry are `.`, `..` and uncommitted files. Keep such a
+                // file only if it still has its name.
                 None => item.position <= AFTER_DOT_DOT || self.live.named(&name).is_some(),
             }
         })

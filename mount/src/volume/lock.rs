@@ -67,6 +67,8 @@ impl Volume {
                     self.wait_for_cluster(claimed_file.id(), lock).await?
                 }
                 Some(Blocker::Remote) => {
+                    // A non-blocking request waits only for the grace period, and fails if that is
+                    // absent or used up.
                     let deadline = Instant::now() + grace_period.take().ok_or(Errno::AGAIN)?;
                     timeout_at(deadline, self.wait_for_cluster(claimed_file.id(), lock))
                         .await
@@ -155,6 +157,7 @@ impl Volume {
         let validity = inode.state.lock().handle_locked(entry.as_ref(), asked_at, Instant::now());
         match validity {
             Validity::Current => {}
+            // The state in the grant could not be applied, so fetch the file again.
             Validity::Undecided => self.confirm(inode).await?,
             Validity::Gone => return Err(Errno::STALE),
         }
@@ -219,6 +222,7 @@ impl Volume {
         else {
             return Ok(());
         };
+        // Do nothing if the locks are already weak enough: `None` < `Shared` < `Exclusive`.
         if Some(strongest_mode) <= mode {
             return Ok(());
         }
@@ -239,6 +243,8 @@ impl Volume {
         if outcome == Err(Errno::IO) {
             self.record_failure(session);
         }
+        // If the session ended during the unlock, mark the lock as lost, unless its handle is
+        // closed.
         if self.session.id() != session && self.files.get(locker.handle).is_ok() {
             self.claims.record_loss(claimed_file.id(), locker);
         }

@@ -61,7 +61,9 @@ impl Volume {
             return Ok(inode);
         }
 
-        let parent = Box::pin(self.inode(self.live.number(name.directory), 0)).await?;
+        // Look up the directory's name again in its parent, which may have been recreated too.
+        let unknown_thread = 0;
+        let parent = Box::pin(self.inode(self.live.number(name.directory), unknown_thread)).await?;
         if parent.state.lock().links().is_gone() {
             return Ok(inode);
         }
@@ -76,7 +78,8 @@ impl Volume {
             return Ok(inode);
         }
 
-        self.inodes.lock().remember(&successor, 0);
+        let kernel_references = 0;
+        self.inodes.lock().remember(&successor, kernel_references);
         Ok(successor)
     }
 
@@ -91,7 +94,8 @@ impl Volume {
         self.walks.lock().handle_removal(thread, directory, Instant::now());
     }
 
-    /// Skips the verification of a name that this thread resolved from a cached listing.
+    /// Discards this thread's guess: a name that it resolved from a cached listing, and that would
+    /// otherwise be verified.
     ///
     /// The caller's next request makes the cluster check the inode instead.
     pub fn drop_guess(&self, thread: u32) {
@@ -124,6 +128,8 @@ impl Volume {
             self.list_ahead(&name, &walk).await?;
         }
 
+        // Ask the cluster. During a series of file creations, prefetch the free space at the same
+        // time.
         let asked_at = Instant::now();
         let was_gone = parent.is_vanished_directory();
         let (reply, ()) =
@@ -195,11 +201,13 @@ impl Volume {
             page => page?,
         };
 
+        // Cache each file, and let the listing answer its next lookup.
         for entry in page.entries.iter().filter(|entry| matches!(entry, ListEntry::File(_))) {
             let entry_name = EntryName::listed(name.directory, entry);
             if let Some(inode) = self.live.enter(&entry_name, Some(entry), asked_at) {
                 self.live.handle_listed(&entry_name, walk);
-                self.inodes.lock().remember(&inode, 0);
+                let kernel_references = 0;
+                self.inodes.lock().remember(&inode, kernel_references);
             }
         }
 
@@ -222,6 +230,8 @@ impl Volume {
 
     /// Fetches an inode's attributes and access rights from the cluster, and updates the cache.
     pub(super) async fn refresh(&self, inode: &Inode) -> Result<Validity, Errno> {
+        // An inode in a snapshot needs the mount's synthetic id, which also identifies the
+        // snapshot.
         let id = if inode.id.is_in_snapshots() { inode.id } else { inode.cluster_id() };
         let asked_at = Instant::now();
         let reply = self.request_inode(id).await?;

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 impl Volume {
+    /// Creates a directory in the cluster, and caches its inode and name.
     pub async fn make_directory(
         &self,
         parent: &Inode,
@@ -26,6 +27,8 @@ impl Volume {
         let directory = tree.make_new_directory(name.path()?, attributes).await.map_err(errno)?;
         let inode = self.live.get_or_create(&ListEntry::Directory(directory), Instant::now());
 
+        // The directory inherits its parent's rights, and whether it is in a versioned ("sealed")
+        // bucket.
         let access = parent.access();
         inode.state.lock().inherit_access(access, access.is_sealed());
         self.live.record_name(name, Some(&inode), None);
@@ -48,10 +51,12 @@ impl Volume {
         if is_first_name {
             // Refuse to link a file that has ever lost changes, because other clients would see it
             // incomplete.
-            inode.state.lock().check_losses(0)?;
+            let known_losses = 0;
+            inode.state.lock().check_losses(known_losses)?;
         }
 
-        let entry = tree.link(id, name.path()?, false).await.map_err(stale_errno)?;
+        let replaces = false;
+        let entry = tree.link(id, name.path()?, replaces).await.map_err(stale_errno)?;
         let time = inode.state.lock().handle_changed(&entry, Instant::now());
         self.live.record_name(name, Some(inode), Some(time));
 
@@ -93,9 +98,12 @@ impl Volume {
     ) -> Result<(), Errno> {
         let name = EntryName::new(parent.id, name);
         let inode = self.live.named(&name).ok_or(Errno::STALE)?;
+        // Take the write lock, and resolve any first commit whose outcome is unknown.
         let _lock = self.lock_decided(&inode).await?;
         let id = inode.cluster_id();
 
+        // The cases are an unpublished version, an uncommitted new file, a stored file, and a
+        // directory.
         if inode.is_draft() {
             self.remove_draft(&inode, name, tree).await?;
         } else if inode.is_local() {
@@ -105,7 +113,9 @@ impl Volume {
             let time = inode.state.lock().handle_deleted(file, Instant::now());
             self.live.record_name(name, None, Some(time));
         } else if self.live.new_files(inode.id).is_empty() {
-            tree.remove_directory(name.path()?, false, Some(id)).await.map_err(stale_errno)?;
+            // Remove the directory now, instead of marking it to vanish once it is empty.
+            let when_empty = false;
+            tree.remove_directory(name.path()?, when_empty, Some(id)).await.map_err(stale_errno)?;
             inode.state.lock().handle_unlinked(Instant::now());
             self.live.record_name(name, None, None);
         } else {
@@ -142,6 +152,7 @@ impl Volume {
         // Lock the replaced file, so that its first commit cannot race with this rename.
         let replaced_inode = self.live.named(&new).filter(|other| other.id != inode.id);
         let _lock = match &replaced_inode {
+            // The replaced directory contains new files that the cluster does not know yet.
             Some(other) if !self.live.new_files(other.id).is_empty() => {
                 return Err(Errno::NOTEMPTY);
             }
@@ -168,6 +179,7 @@ impl Volume {
         }
         drop(state);
 
+        // In the cache, remove the old name, and point the new one to the inode.
         self.live.record_name(old, None, None);
         self.live.record_name(new, Some(&inode), None);
         Ok(())

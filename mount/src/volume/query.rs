@@ -13,6 +13,8 @@ use rustix::io::Errno;
 impl Volume {
     /// Requests the state of an inode.
     pub(super) async fn request_inode(&self, id: InodeId) -> Result<FoundEntry, Errno> {
+        // An inode in a snapshot needs another request, which starts at its revision and has no
+        // further name.
         let Some(start) = self.live.in_snapshot(id)? else {
             return self.client.tree().find_with_rights(FileTarget::Inode(id)).await.map_err(errno);
         };

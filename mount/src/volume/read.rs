@@ -27,7 +27,7 @@ pub struct ReadAhead {
     /// The offset after the last read.
     position: u64,
     /// The number of bytes before `position` that were read in order.
-    run: u64,
+    sequential_bytes: u64,
     /// The running download, which continues at `position`.
     prefetch: Option<Prefetch>,
 }
@@ -66,7 +66,10 @@ impl OpenFile {
 
         read_ahead.prefetch.take_if(|prefetch| prefetch.used_at.elapsed() > 2 * CACHE_TIME);
         if read_ahead.prefetch.is_none() {
-            read_ahead.run = read_ahead.run.min(REQUEST_BYTES_MAX as u64 / 4);
+            // The read-ahead distance grows with the bytes that were read sequentially, so cap that
+            // count.
+            read_ahead.sequential_bytes =
+                read_ahead.sequential_bytes.min(REQUEST_BYTES_MAX as u64 / 4);
         }
     }
 }
@@ -91,6 +94,8 @@ impl Volume {
 
     /// Fails with `EIO` if a cluster recovery rolled the file back while this handle was open.
     pub fn check_revision(&self, file: &OpenFile) -> Result<(), Errno> {
+        // A recovery starts a new metadata history. Once the rollback is detected, the handle keeps
+        // failing.
         let is_lost =
             file.history != self.client.history() && file.inode.state.lock().is_rolled_back();
         let was_lost = file.has_lost_revision.fetch_or(is_lost, Ordering::Relaxed);
@@ -162,6 +167,7 @@ impl Volume {
         let span = FileSpan::from(span.offset..span.end().min(state.size()));
 
         match (&state.pending().dirty().parts(span)[..], state.base()) {
+            // The whole range is a single unchanged part.
             ([(_, None)], Some(base)) => ReadPlan::Stored(Arc::clone(base), span),
             (parts, _) if parts.iter().any(|(_, bytes)| *bytes == Some(DirtyBytes::Streamed)) => {
                 ReadPlan::Streamed
@@ -178,8 +184,11 @@ impl Volume {
         span: FileSpan,
     ) -> Result<Bytes, ClientError> {
         let mut read_ahead = file.read_ahead.lock().await;
-        let sequential_bytes = if read_ahead.position == span.offset { read_ahead.run } else { 0 };
+        let sequential_bytes =
+            if read_ahead.position == span.offset { read_ahead.sequential_bytes } else { 0 };
 
+        // Reuse the running prefetch if this read is sequential, and the prefetch covers it in the
+        // same revision.
         let can_continue = |reader: &FileReader| {
             sequential_bytes > 0
                 && reader.file().revision() == base.info.revision()
@@ -188,7 +197,7 @@ impl Volume {
         let prefetch = read_ahead.prefetch.take().filter(|prefetch| can_continue(&prefetch.reader));
         let running_reader = prefetch.map(|prefetch| (prefetch.reader, prefetch.memory));
         read_ahead.position = span.end();
-        read_ahead.run = sequential_bytes + span.length;
+        read_ahead.sequential_bytes = sequential_bytes + span.length;
 
         let Some((mut reader, memory)) =
             running_reader.or_else(|| self.start_reading_ahead(&base, span, sequential_bytes))
@@ -211,20 +220,22 @@ impl Volume {
 
     /// Starts to download `span` and the bytes after it.
     ///
-    /// `run` is the number of bytes that were read sequentially before `span`. Returns `None` if
-    /// there is nothing to read ahead, or no free memory.
+    /// `sequential_bytes` is the number of bytes that were read sequentially before `span`. Returns
+    /// `None` if there is nothing to read ahead, or no free memory.
     fn start_reading_ahead(
         &self,
         base: &Arc<FileRevision>,
         span: FileSpan,
-        run: u64,
+        sequential_bytes: u64,
     ) -> Option<(FileReader, OwnedSemaphorePermit)> {
-        let length =
-            run.saturating_mul(AHEAD_FACTOR).min(base.info.size.saturating_sub(span.offset));
+        let length = sequential_bytes
+            .saturating_mul(AHEAD_FACTOR)
+            .min(base.info.size.saturating_sub(span.offset));
         if length <= span.length {
             return None;
         }
 
+        // Use the highest parallelism for which there is enough memory.
         PARALLEL_IN_ORDER.into_iter().find_map(|parallel| {
             let bytes = length
                 .min(chunks_in_memory(parallel) as u64 * u64::from(base.info.chunk_size.bytes()));

@@ -118,6 +118,7 @@ impl Volume {
         self: &Arc<Self>,
         file: &ClaimedFile,
     ) -> Result<(), Errno> {
+        // Nothing is needed unless a program has released locks that the cluster still holds.
         if self.claims.state(file.id()) != ClaimState::Released {
             return Ok(());
         }
@@ -155,6 +156,7 @@ impl Volume {
             Some(_) if self.session.is_current(&session) => {
                 self.claims.handle_claimed(file.id(), claim.as_deref());
             }
+            // The session has ended, and its locks are already marked as lost.
             _ => {}
         }
         Ok(())

@@ -103,6 +103,8 @@ impl Volume {
     ///
     /// Without a reply, the space counts as unlimited, so that writes continue during an outage.
     async fn update_space(&self, inode: &Inode) -> Result<(), Errno> {
+        // Note the total of ended reservations before the request. The reply accounts for at least
+        // these.
         let settled = self.ledger.settled();
         let free = match self
             .world
@@ -187,6 +189,7 @@ impl Volume {
         };
         self.known_space.lock().handle_upload(&outcome, Instant::now());
 
+        // These errors can mean either full or offline nodes, so ask the cluster which it is.
         let lacks_nodes = matches!(
             outcome,
             Err(ClientError::TooFewNodes { .. }

@@ -60,6 +60,8 @@ impl Volume {
             inode.state.lock().request_publication();
         }
 
+        // The write lock guards the file's streaming upload, if there is one.
+        //
         // Skip a nameless file, which cannot be opened again. But finish an upload that has
         // started, because its space would otherwise stay allocated for days.
         let has_stream = lock.is_some();
@@ -86,6 +88,8 @@ impl Volume {
         let volume = Arc::clone(self);
         let inode = Arc::clone(inode);
         let task = self.world.scope.spawn_transient(TaskName::FileStore, async move {
+            // Resume a failed write-back with its request id, so that its commit takes effect only
+            // once.
             let earlier_progress = inode.state.lock().resume_write_back();
             let new_tries = || CommitTries::new(RequestId(volume.world.entropy.wide_number()));
             let mut progress = earlier_progress
@@ -149,7 +153,9 @@ impl Volume {
         let spans: Vec<FileSpan> =
             ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span).collect();
         let source = self.buffer.source(&self.client, &inode.state.lock(), &spans);
-        self.stage(inode, source, memory.parallel, None).await
+        // Without an explicit chunk size, the client chooses one.
+        let chunk_size = None;
+        self.stage(inode, source, memory.parallel, chunk_size).await
     }
 
     /// Starts a streaming upload of the sequential writes that end at `offset`.
@@ -164,6 +170,8 @@ impl Volume {
         let run = state.plan_stream(offset)?;
         let UploadMemory { parallel, permit } = self.memory.try_reserve_stream()?;
 
+        // The upload first sends the buffered range `run`, and then the writes that arrive on the
+        // channel.
         let (writes, receiver) = mpsc::channel(QUEUED_WRITES_MAX);
         let is_near_start = run.start < SHORT_STREAM_BYTES / 2;
         let has_small_chunks = Arc::<AtomicBool>::default();

@@ -90,6 +90,8 @@ impl Volume {
             scope.spawn_transient(TaskName::FinalStore, self.clone().store_all()).owned().await
         };
 
+        // `store_all` returns the number of files that could not be stored. If it panics, the first
+        // branch reports that.
         tokio::select! {
             biased;
             failure = scope.failed() => Err(self.stop_after(failure).await),
@@ -116,6 +118,7 @@ impl Volume {
         self.flush_mappings().await;
         self.is_stopping.store(true, Ordering::Relaxed);
 
+        // Returns true if the file was written back without losing any changes.
         let store = async |inode: Arc<Inode>| {
             let losses = inode.loss_count();
             let lock = self.lock_inode(&inode).await;

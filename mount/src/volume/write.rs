@@ -33,6 +33,7 @@ impl Volume {
         let inode = &file.inode;
         let length = bytes.len() as u64;
         let is_append = matches!(origin, WriteOrigin::Call(flags) if flags & libc::O_APPEND != 0);
+        // An append's offset is the current size, which can change at each await.
         let start = || if is_append { inode.size() } else { offset };
 
         // Never refuse memory-mapped pages, because their program may have exited and would miss
@@ -75,6 +76,7 @@ impl Volume {
         let range = start()..start() + length;
         check_size(range.end)?;
         let base = inode.state.lock().file().cloned();
+        // The lock guards the file's streaming upload. Try to start one if there is none.
         if lock.is_none() && can_buffer {
             *lock = self.start_stream(inode, range.start);
         }
@@ -114,6 +116,9 @@ impl Volume {
             if can_buffer {
                 return Ok(());
             }
+
+            // The write may exceed a quota, so commit it now. If that fails, undo only this write,
+            // or drop the whole unpublished version.
             state.set_failure_policy(if is_versioned { OnFailure::Lose } else { OnFailure::Undo });
         }
         self.store_early(inode, lock).await.map(drop)
@@ -129,6 +134,7 @@ impl Volume {
         offset: u64,
         bytes: WrittenBytes,
     ) -> Result<Option<DirtyBytes>, Errno> {
+        // The write lock guards the file's streaming upload, if there is one.
         let Some(stream) = &**lock else {
             return self.buffer.keep(inode, offset, bytes).await.map(Some);
         };
@@ -163,6 +169,7 @@ impl Volume {
     ) -> Result<WriteLock, Errno> {
         let is_full = inode.state.lock().pending().is_full(self.buffer.has_too_many_ranges());
 
+        // The lock guards the streaming upload, if any, which accepts only sequential writes.
         let breaks_stream = lock.is_some() && !is_in_order;
         if self.is_stopping() {
             Err(self.stopping_error())
@@ -239,13 +246,16 @@ impl Volume {
             return Err(self.stopping_error());
         }
 
+        // If no other machine can change the file, buffer the change. A streaming upload can
+        // continue only if no written bytes are removed.
         if !inode.is_shared() {
             let keeps_all_bytes = match change {
                 Reshaping::Truncate(size, _) => size >= inode.size(),
                 Reshaping::Extend(_) => true,
                 Reshaping::Hole(_) => false,
             };
-            lock = self.prepare_change(inode, lock, false, keeps_all_bytes).await?;
+            let is_append = false;
+            lock = self.prepare_change(inode, lock, is_append, keeps_all_bytes).await?;
         }
 
         // Check again, because `prepare_change` may have committed the file, so that other machines

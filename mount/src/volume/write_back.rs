@@ -14,6 +14,8 @@ use tokio::time::Instant;
 impl Volume {
     /// Returns the files with changes that are not stored yet.
     pub(super) fn changed_files(&self) -> Vec<Arc<Inode>> {
+        // Only open files, and closed files that were kept for a write-back retry, can have
+        // changes.
         let kept_files = self.failed.lock().kept_files();
         let open_files = self.files.all();
         let files = kept_files.iter().chain(open_files.iter().map(|file| &file.inode));
@@ -34,6 +36,8 @@ impl Volume {
 
             self.failed.lock().prune();
             for inode in self.changed_files() {
+                // A flag is returned only if a write-back is due. It stays set while the job runs,
+                // which prevents a second one.
                 if let Some(flag) = inode.state.lock().poll_write_back_job(Instant::now()) {
                     jobs.push(flag.set_during(self.store_if_due(Arc::clone(&inode))));
                 }
@@ -86,14 +90,14 @@ impl Volume {
 
         let can_retry_closed = self.failed.lock().can_retry(inode);
         let has_failed_before = inode.store_error().is_some();
-        let random = self.world.entropy.number();
-        let is_kept = {
+        let jitter = self.world.entropy.number();
+        let will_retry = {
             let mut state = inode.state.lock();
             state.is_worth_retrying(can_retry_closed)
-                && state.handle_failed(cause, progress, Instant::now(), random)
+                && state.handle_failed(cause, progress, Instant::now(), jitter)
         };
 
-        if !is_kept {
+        if !will_retry {
             self.drop_changes_as_lost(inode, lock, cause);
         } else if !has_failed_before {
             let cause = std::io::Error::from(Errno::from(cause));

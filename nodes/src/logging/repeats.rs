@@ -93,6 +93,7 @@ impl Repeats {
     fn due(&self, now: Instant) -> Vec<(Level, String)> {
         let mut reports = Vec::new();
 
+        // Visit each logging call site, and each distinct line that it has logged.
         self.0.lock().retain(|_, site| {
             site.lines.retain(|text, line| {
                 let has_ended = now - line.seen_at >= FORGET_AFTER;
@@ -121,6 +122,7 @@ impl Repeats {
                 site.period_start = now;
                 site.distinct_lines = site.lines.len();
             }
+            // Forget a call site that has logged nothing in this period.
             site.distinct_lines > 0
         });
 

@@ -133,6 +133,7 @@ impl Collector for MetricSet {
 }
 
 impl MetricValue {
+    /// Writes this value as a Prometheus counter, gauge or histogram. Durations are in seconds.
     fn encode(&self, kind: MetricType, mut encoder: MetricEncoder) -> fmt::Result {
         match (self, kind) {
             (MetricValue::Number(number), MetricType::Counter) => {

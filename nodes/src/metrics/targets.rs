@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// Returns a function that lists the scrape targets that this metadata node knows.
+///
+/// The function returns `None` until a host has reported its nodes.
 pub fn of(namespace: NamespaceServer) -> RenderTargets {
     Arc::new(move || {
         let storage_nodes = namespace.raft.storage_nodes();

@@ -277,6 +277,7 @@ async fn a_clone_of_a_storage_node_is_refused() {
     };
     let settings = cluster.settings(role, 1);
     let clone = NodeSettings { data: cluster.directory.path().join("another"), ..settings };
+    // Starts the clone, and returns why it exits. `may_be_empty` permits an empty data directory.
     let refusal = async |cluster: &mut TestCluster, may_be_empty| {
         let node = cluster.start(NodeSettings { may_be_empty, ..clone.clone() }).await;
         let reason =
@@ -381,6 +382,7 @@ async fn a_read_beyond_the_share_of_its_client_gets_keep_alives_while_it_waits()
         assert_eq!(extra_read.receive_message::<ReadAnswer>().await.unwrap(), ReadAnswer::Waiting);
     }
 
+    // Free the permits, so that the extra read can start.
     drop(stalled_reads);
     while extra_read.receive_message::<ReadAnswer>().await.unwrap() == ReadAnswer::Waiting {}
 

@@ -129,6 +129,7 @@ impl Layers {
             value.text().filter(|text| !text.is_empty()).map(PathBuf::from)
         })?;
 
+        // `join` leaves an absolute path unchanged.
         if let Some((_, Origin::File(file))) = self.0.get(key)
             && let Some(directory) = file.parent()
         {

@@ -185,6 +185,7 @@ fn values_outside_their_bounds_are_refused() {
 
 #[test]
 fn impossible_combinations_are_refused_with_the_fix() {
+    // `load` takes the settings file's text, the environment variables and the command-line flags.
     let error = load(Role::Storage, FILE, &[], &[("listen", "0.0.0.0:7102")]).unwrap_err();
     assert!(error.contains("set \"advertise\""), "{error}");
 
@@ -194,6 +195,7 @@ fn impossible_combinations_are_refused_with_the_fix() {
     let error = load(Role::Storage, FILE, &[], &[("metadata", "127.0.0.1:7102")]).unwrap_err();
     assert!(error.contains("own listen address"), "{error}");
 
+    // `FILE` sets `reserve_bytes`, which only storage nodes have.
     let error = load(Role::Metadata, FILE, &[], &[]).unwrap_err();
     assert!(error.contains("is not a setting of metadata nodes; remove it"), "{error}");
 }

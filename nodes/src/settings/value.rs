@@ -67,6 +67,7 @@ impl Value {
     pub fn addresses(&self) -> Option<Vec<HostAddress>> {
         let is_usable = |address: &HostAddress| match address {
             HostAddress::Ip(ip) => super::is_reachable(ip),
+            // Host names are accepted without resolving them.
             _ => true,
         };
 

@@ -243,6 +243,7 @@ async fn find_under_replicated_chunk(
     let Some(blob) = info.blob else { return Ok(None) };
     let group_count = info.chunk_size.chunk_count(info.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
 
+    // Page through the blob's groups of chunks. A slot is a chunk's position in its group.
     let mut next_group = 0;
     while u64::from(next_group) < group_count {
         let page =
@@ -257,6 +258,7 @@ async fn find_under_replicated_chunk(
             }
         }
 
+        // Advance even after an empty page, so that the loop ends.
         next_group += u32::try_from(page.len().max(1)).unwrap_or(1);
     }
 
@@ -264,6 +266,8 @@ async fn find_under_replicated_chunk(
 }
 
 /// Reads every file, and checks that the history of all operations is linearizable.
+///
+/// `judge` is the user who reads. The oracle knows the acknowledged content of each file.
 pub async fn check_every_file(judge: CheckedUser<'_>) -> Verdict {
     let oracle = &judge.shared.oracle;
     for name in oracle.names() {

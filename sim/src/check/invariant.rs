@@ -166,6 +166,8 @@ impl Invariants {
         let view = self.inspector.inspect(nodes, InspectionDepth::Changes)?;
         let Some(state) = &view.newest_state else { return Ok(Vec::new()) };
 
+        // A record is in use if the metadata lists it on this node, and its chunk has no surplus
+        // replica.
         let is_used = |node: &NodeId, key: &RecordKey| {
             let chunk = state.chunks.get(&key.chunk).filter(|chunk| chunk.epoch == key.epoch);
             let target_replicas = state.copies_wanted(key.chunk).unwrap_or(0);

@@ -92,7 +92,8 @@ pub fn check(history: &History) -> Result<CheckStatistics, CheckError> {
         let problem = OrderProblem::new(&calls);
         let operations = calls.len() as u64;
         let unknown = problem.unknown() as u64;
-        let (result, configurations) = problem.search(None, CONFIGURATIONS_MAX);
+        let initial_content = None;
+        let (result, configurations) = problem.search(initial_content, CONFIGURATIONS_MAX);
 
         statistics.names += 1;
         statistics.operations += operations;

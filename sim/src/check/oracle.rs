@@ -228,6 +228,7 @@ impl Oracle {
         self.end_removal(&pending_move.from);
 
         let mut state = self.0.borrow_mut();
+        // Require that no removal of the new name is pending, or has begun during the move.
         let removals = state.removals(&pending_move.to);
         if removals == pending_move.target_removals && removals.pending == 0 {
             state
@@ -241,6 +242,8 @@ impl Oracle {
     /// The file must still exist, unless a concurrent request may have removed it.
     pub fn move_refused(&self, pending_move: &PendingMove) {
         let mut state = self.0.borrow_mut();
+        // The move itself counts as one pending removal. If there was no other, guarantee the
+        // source file (`kept`) again.
         let removals = state.removals(&pending_move.from);
         let is_only_removal = removals == pending_move.source_removals && removals.pending == 1;
         if is_only_removal && let Some(file) = &pending_move.kept {
@@ -379,6 +382,8 @@ mod tests {
         let a = oracle.begin_upload(&name("a"), 0);
         let b = oracle.begin_upload(&name("b"), 5);
 
+        // Both uploads are acknowledged, but a deletion of `b` has begun. The empty file `a` has 0
+        // chunks and a write quorum of 2.
         oracle.upload_acknowledged(&a, &info(&a, 1));
         oracle.begin_removal(&name("b"));
         oracle.upload_acknowledged(&b, &info(&b, 2));
@@ -391,6 +396,7 @@ mod tests {
         oracle.begin_removal(&name("a"));
         assert!(oracle.acknowledged_files().is_empty());
 
+        // Once the deletion has ended, a new upload of `a` is guaranteed again.
         oracle.end_removal(&name("a"));
         let second_upload = oracle.begin_upload(&name("a"), 1);
         oracle.upload_acknowledged(&second_upload, &info(&second_upload, 3));
@@ -401,6 +407,8 @@ mod tests {
     #[test]
     fn a_pending_deletion_may_remove_a_later_upload() {
         let oracle = Oracle::default();
+        // The deletion never ends, so the oracle cannot guarantee the file even after its
+        // acknowledgement.
         oracle.begin_removal(&name("a"));
         let attempt = oracle.begin_upload(&name("a"), 0);
         oracle.upload_acknowledged(&attempt, &info(&attempt, 1));
@@ -411,6 +419,7 @@ mod tests {
     #[test]
     fn an_overwrite_replaces_the_promised_file() {
         let oracle = Oracle::default();
+        // The numbers are arbitrary file lengths and inode ids.
         let first = oracle.begin_upload(&name("a"), 0);
         oracle.upload_acknowledged(&first, &info(&first, 1));
 
@@ -420,9 +429,13 @@ mod tests {
 
         oracle.upload_acknowledged(&second, &info(&second, 2));
         assert_eq!(oracle.acknowledged_file(&name("a")), None, "the third may replace it");
+
+        // The oracle decides only at the acknowledgement, so a later refusal does not restore the
+        // guarantee.
         oracle.upload_refused(&third);
         assert_eq!(oracle.acknowledged_file(&name("a")), None);
 
+        // This overwrite overlaps no other.
         let fourth = oracle.begin_overwrite(&name("a"), 3);
         oracle.upload_acknowledged(&fourth, &info(&fourth, 4));
         assert_eq!(oracle.acknowledged_file(&name("a")).map(|kept| kept.content), Some(fourth.id));
@@ -481,6 +494,7 @@ mod tests {
         assert!(oracle.has_upload(&name("a"), None) && oracle.has_upload(&name("a"), Some(5)));
         assert!(!oracle.has_upload(&name("a"), Some(4)) && !oracle.has_upload(&name("b"), None));
 
+        // `content_of` accepts a file only if its size, name and attributes match an upload.
         assert_eq!(oracle.content_of(&good), Ok((attempt.id, attempt.content)));
         assert!(oracle.content_of(&FileInfo { size: 4, ..good.clone() }).is_err());
         assert!(oracle.content_of(&FileInfo { name: name("b"), ..good.clone() }).is_err());

@@ -123,6 +123,7 @@ pub async fn check_replication(
     tree.set_replication(name.clone(), Some(copies)).await?;
     tree.inherit_replication(&name, copies, || {}).await?;
 
+    // Check only the files that existed before the change.
     let existed = |reference: &&TrueReference| {
         old_references.iter().flatten().any(|old| old.inode == reference.inode)
     };

@@ -169,6 +169,7 @@ impl NewestState {
         Some(match self.stage(chunk) {
             // The group is returning to plain replication, so its parity is obsolete.
             Some(CodingStage::Leaving) if is_parity => 0,
+            // Parity chunks, and the data chunks of a fully coded group, are stored once.
             Some(CodingStage::Coded) => 1,
             _ if is_parity => 1,
             _ => usize::from(replication),
@@ -247,6 +248,7 @@ pub fn locate_payload(
         records.iter().filter(|record| is_target(record.key.chunk) && record.whole().is_some());
     let Some(record) = replicas.max_by_key(|record| record.key.epoch) else { return Ok(None) };
 
+    // Skip the record's header, and half of the chunk's bytes.
     let payload_start =
         record.position.offset + u64::from(Layout::of(record.length).payload_offset);
     let offset = payload_start + u64::from(record.length / 2);
@@ -275,6 +277,8 @@ impl Inspector {
         nodes: &[InspectedNode],
         depth: InspectionDepth,
     ) -> Result<&ClusterView, Failure> {
+        // For a full inspection, drop all cached data. Keep only the newest log position seen so
+        // far.
         if depth == InspectionDepth::Everything {
             *self = Inspector { newest_applied: self.newest_applied, ..Inspector::default() };
         }
@@ -327,6 +331,8 @@ impl Inspector {
         };
         self.newest_applied = Some(applied);
 
+        // The state contains every acknowledged change if the current leader has applied its whole
+        // log.
         let highest_term = metadata.values().filter_map(|view| Some(view.vote?.term)).max();
         let is_complete = metadata.iter().any(|(node, view)| {
             let is_leader = view.runs

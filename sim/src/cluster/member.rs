@@ -92,6 +92,8 @@ impl Member {
         let environment = self.boot();
         let result =
             dfs_nodes::recover(&self.settings, environment, source, lost_nodes, None, admin).await;
+
+        // Switch the machine off again, even if the recovery failed.
         self.machine.crash(Crash::Process, || {});
         result??;
         Ok(())

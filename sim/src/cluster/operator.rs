@@ -68,6 +68,7 @@ pub async fn recover_older_metadata(
 
     replace_metadata(cluster, judge, survivor, backup.as_deref(), &stored_chunks).await?;
 
+    // The deleted file must be back, and the file that was written later must be gone.
     judge.shared.tally.checked(METADATA_IS_RECOVERED, 1);
     let deleted_result = client.get(&deleted_name).await.map(|bytes| bytes == content);
     let lost_result = client.get(&lost_name).await.map(drop);
@@ -149,6 +150,7 @@ pub async fn restore_old_metadata(
         .into());
     }
 
+    // Recovering from the backup must bring the newer file back.
     replace_metadata(cluster, judge, survivor, Some(&backup), &stored_chunks).await?;
     match client.get(&newer_name).await.map(|bytes| bytes == content) {
         Ok(true) => Ok(()),
@@ -191,6 +193,8 @@ pub async fn replace_metadata(
     cluster.recover_all().await?;
     cluster.until_healthy(judge.user).await?;
     cluster.admit_clients(judge.user).await?;
+
+    // The metadata has gone back in time, so the invariants must forget the newer state.
     cluster.forget_history(stored_chunks)
 }
 
@@ -206,6 +210,7 @@ pub fn backup_file(
     node: NodeName,
     backup: &[u8],
 ) -> Result<RecoverySource, AnyError> {
+    // Create the file on a scratch copy of the disk, which leaves the node's own disk untouched.
     let file = cluster.machine(node)?.disk().durable_copy().mount().open("backup", true)?;
     file.write_at(0, &[IoSlice::new(backup)])?;
     Ok(RecoverySource::Backup(file))
@@ -263,6 +268,7 @@ pub async fn replace_drained(
 ) -> Verdict {
     until_drained(judge, node).await?;
 
+    // Wipe and remove the node, and then allow its id to join again.
     cluster.inject(Fault::new(FaultKind::EmptyDisk, node)).await?;
     judge.user.client().admin().set_node_mode(node.id, NodeMode::Removed).await?;
     judge.user.client().admin().set_node_mode(node.id, NodeMode::Active).await?;

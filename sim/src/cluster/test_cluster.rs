@@ -278,6 +278,7 @@ impl TestCluster {
         self.faults.remove(index);
         self.trace.record("mend", format_args!("{fault}"));
 
+        // Handle the faults that can target a user first: slowdowns, and then cut links.
         if fault.kind.affects_users() {
             return self.speed_up(fault);
         }
@@ -310,6 +311,7 @@ impl TestCluster {
             }
             FaultKind::SlowSync => machine.disk().set_sync_time(Duration::ZERO),
             FaultKind::HungSync => {
+                // Syncs keep hanging if the node has a second fault of this kind.
                 machine.disk().hang_syncs(self.has_fault(FaultKind::HungSync, node));
                 self.start(node).await?;
             }
@@ -475,6 +477,7 @@ impl TestCluster {
             self.trace.record("rot", format_args!("{node} {} byte {}", place.path, place.offset));
         }
 
+        // Record which replicas this destroyed, so that the invariants tolerate their loss.
         self.losses.record(
             node.id,
             &old_records,
@@ -495,6 +498,7 @@ impl TestCluster {
             self.trace.record("unreadable", format_args!("{node} {path} byte {offset}"));
         }
 
+        // Record which replicas this destroyed, so that the invariants tolerate their loss.
         self.losses.record(
             node.id,
             &old_records,
@@ -591,6 +595,8 @@ impl TestCluster {
             return Ok(());
         }
 
+        // A node that exited after a panic still counts as running until its machine is switched
+        // off.
         let member = self.cluster.member_mut(node)?;
         if member.has_exited_after_panic() {
             member.crash(Crash::Process);

@@ -54,8 +54,8 @@ impl<'u> Upgrade<'u> {
         random: Random,
         mixed_rounds: u64,
     ) -> Result<Upgrade<'u>, AnyError> {
-        let request =
-            operator.user.new_key().await?.of(AddUser { name: NOTE_USER.to_owned(), home: None });
+        let request_key = operator.user.new_key().await?;
+        let request = request_key.of(AddUser { name: NOTE_USER.to_owned(), home: None });
         operator.user.ask(&request).await.map_err(|rejection| rejection.error)?;
         Ok(Upgrade { operator, random, mixed_rounds, has_old_builds: true, note: 0 })
     }
@@ -124,6 +124,9 @@ impl<'u> Upgrade<'u> {
         // returns the previous note.
         let request =
             user.new_key().await?.of(SetNote { user: NOTE_USER.to_owned(), note: self.note + 1 });
+
+        // With old builds the request must be refused, and the disks must keep the released level
+        // (`NEWEST`). Otherwise it must succeed, and they must reach the new level (`TRIAL`).
         let (guarantee, level) = match user.ask(&request).await.map_err(|rejection| rejection.error)
         {
             Err(CallError::Refused(Refusal::LevelTooLow { .. })) if self.has_old_builds => {
@@ -154,6 +157,7 @@ impl<'u> Upgrade<'u> {
             }
         }
 
+        // Wait until every data directory records the expected level.
         let start = Instant::now();
         for member in cluster.cluster.members() {
             while stored_level(member)? != level {

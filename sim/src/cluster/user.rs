@@ -54,6 +54,7 @@ pub struct User {
 }
 
 impl User {
+    /// Boots a user's machine and starts a client. `seeds` are addresses of metadata nodes.
     pub(super) fn start(
         mut machine: Machine,
         identity: Identity,
@@ -63,6 +64,7 @@ impl User {
         let client =
             Client::new(&world, identity.clone(), seeds.clone(), ClientSettings::default())?;
 
+        // Open a second endpoint, on any free port, for raw requests that bypass the client.
         let listen = machine.socket_address(0);
         let endpoint = Endpoint::bind(
             &world,
@@ -136,6 +138,7 @@ impl User {
 
     /// Returns a new request key, which makes a request's retries idempotent.
     pub async fn new_key(&self) -> Result<RequestKey, CallError> {
+        // The key carries the cluster time of the first attempt, so ask the leader for the time.
         let first_tried = self.ask(&ShowTime {}).await.map_err(|rejection| rejection.error)?;
 
         let World { entropy, wall_clock, .. } = &self.world;

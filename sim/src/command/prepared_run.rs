@@ -60,6 +60,9 @@ pub(super) struct PreparedRun {
 }
 
 impl PreparedRun {
+    /// Runs the scenario, and returns its printable summary and its full report.
+    ///
+    /// `seed_thread` makes the simulation's thread draw its random bytes from the seed.
     pub(super) fn run(self, seed_thread: fn(u64)) -> (RunSummary, RunReport<Verdict>) {
         let PreparedRun { scenario, seed, options, until, reader, level, progress } = self;
         start_logging(options.log.as_deref(), level);
@@ -139,6 +142,7 @@ pub(super) fn on_terminal() -> bool {
     std::io::stderr().is_terminal()
 }
 
+/// Overwrites the terminal's current line with the progress of the run.
 fn print_progress(progress: &Progress) {
     let Progress { virtual_time, wall_time, counts } = progress;
     let operations: u64 = counts.operations.values().sum();

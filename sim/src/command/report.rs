@@ -97,6 +97,7 @@ pub fn failure(report: &RunReport<Verdict>) -> Option<Failure> {
         Err(error @ RunError::VirtualTimeOver(_)) => Some(Failure::liveness("run-ends", error)),
         Err(error @ RunError::WallTimeOver(_)) => Some(Failure::crash(ENDS_IN_REAL_TIME, error)),
         Ok(Err(error)) => Some(Failure::of(error)),
+        // A panic in any task fails the run, even if the scenario passed or was ended on request.
         Ok(Ok(())) | Err(RunError::Ended(_)) if report.panics.count > 0 => {
             Some(panic_failure(&report.panics))
         }
@@ -119,6 +120,7 @@ impl RunSummary {
         RunSummary { spec, build: build::version().to_owned(), ..RunSummary::default() }
     }
 
+    /// Summarizes the report of a finished run. `held` is true if no guarantee was broken.
     pub fn new(spec: RunSpec, report: &RunReport<Verdict>) -> RunSummary {
         let Counts { operations, faults, recoveries, invariants } = &report.counts;
 

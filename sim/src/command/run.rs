@@ -88,7 +88,8 @@ impl RunArgs {
         }
         print_failure(&summary, &report);
 
-        if !summary.held {
+        let has_failed = !summary.held;
+        if has_failed {
             let path = self.trace.unwrap_or_else(|| default_trace_path(&summary));
             match write_trace(&report, &path) {
                 Ok(()) => print_error(format_args!("  trace    {}\n", path.display())),

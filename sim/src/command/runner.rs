@@ -163,6 +163,8 @@ where
     let started_at = std::time::Instant::now();
     let (sender, receiver) = mpsc::channel();
 
+    // Share the panic count and the world's handles with the thread, so that they stay readable if
+    // it panics or hangs.
     let panics = Arc::new(Mutex::new(PanicCounts::default()));
     let running_world: Arc<OnceLock<RunningWorld>> = Arc::default();
     let thread_panics = panics.clone();
@@ -283,6 +285,7 @@ mod tests {
 
     #[test]
     fn a_run_that_does_not_finish_still_reports_its_counts() {
+        // The scenario never returns, and exceeds the virtual time limit.
         let report = run(settings(), async |world| {
             world.tally().fault("test");
             std::future::pending::<()>().await
@@ -291,6 +294,7 @@ mod tests {
         assert_eq!(report.outcome, Err(RunError::VirtualTimeOver(Duration::from_secs(3600))));
         assert_eq!(report.counts.faults["test"], 1);
 
+        // The scenario panics after one fault and one trace event.
         let report = run(settings(), async |world| {
             world.tally().fault("test");
             world.trace().record("test", format_args!("last words"));
@@ -299,6 +303,7 @@ mod tests {
         assert_eq!((report.outcome, report.panics.count), (Err::<(), _>(RunError::Panicked), 1));
         assert_eq!((report.counts.faults["test"], report.summary.events), (1, 1));
 
+        // The scenario blocks its thread, and exceeds the real-time limit.
         let short_limit = RunSettings { wall_time_max: Duration::from_millis(50), ..settings() };
         #[allow(clippy::disallowed_methods, reason = "a scenario that blocks its thread")]
         let report = run(short_limit, async |_| std::thread::sleep(Duration::from_secs(2)));

@@ -40,6 +40,7 @@ fn scenario_name(text: &str) -> Result<&'static str, &'static str> {
 }
 
 impl ScenariosArgs {
+    /// Runs the scripted scenarios in parallel. Exits with 1 if any of them fails.
     pub(super) fn run(self) -> ExitCode {
         let mut names: Vec<&str> =
             ScriptedScenario::all().iter().map(ScriptedScenario::name).collect();

@@ -103,6 +103,7 @@ pub async fn run(
                     total.add(&entry);
                     observer.ended(&entry, &total);
                 }
+                // A signal has killed the seed's process.
                 None => total.interrupted = true,
             },
             () = &mut stop_signal => total.interrupted = true,

@@ -76,6 +76,7 @@ pub(super) async fn play(world: &mut SimWorld) -> Verdict {
     for _ in 0..ROUNDS {
         tokio::time::sleep(Duration::from_secs(5)).await;
         let victim = usize::try_from(random.within(0..=NODES - 1))?;
+        // Split the network in two, cut one link in one direction, or reboot a node.
         match random.within(0..=2) {
             0 => world.network().partition(&addresses[..victim], &addresses[victim..]),
             1 => world.network().cut(addresses[victim], addresses[(victim + 1) % addresses.len()]),

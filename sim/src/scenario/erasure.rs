@@ -69,8 +69,9 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         "plan",
         format_args!("{metadata_nodes} metadata nodes, and hosts with {layout:?} disks"),
     );
-    let plan =
-        RunPlan::draw_for(ClusterShape::of(metadata_nodes, layout.iter().sum(), 1), &mut random);
+    let user_count = 1;
+    let shape = ClusterShape::of(metadata_nodes, layout.iter().sum(), user_count);
+    let plan = RunPlan::draw_for(shape, &mut random);
 
     let (mut cluster, users) = Cluster::prepare(world, plan.shape)?;
     let mut names = (1..).map(|id| NodeName::storage(NodeId(id)));
@@ -108,6 +109,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
 
     run.cluster.until_healthy(&run.users[0]).await?;
     Files::create_bucket(run.client()).await?;
+    // Save a disk image of the storage node whose data faults may destroy.
     run.cluster.snapshot(run.plan.victim)?;
 
     // Write one file before coding is enabled, and one after.
@@ -145,6 +147,7 @@ impl ErasureRun {
 
     /// Returns how many hosts a stripe must be able to lose at once.
     fn tolerated_host_losses(&self) -> usize {
+        // With enough hosts, each has at most one shard, so the two parity shards cover two hosts.
         if self.hosts.len() > SHARDS_PER_STRIPE { 2 } else { 1 }
     }
 
@@ -169,6 +172,8 @@ impl ErasureRun {
             cluster.snapshot(plan.victim)?;
         }
 
+        // Inject up to three faults. After each, there is a 60% chance that all are healed before
+        // the next.
         let faults = async {
             for _ in 0..random.within(0..=3) {
                 watch(cluster, shared, Duration::from_millis(random.within(0..=20_000))).await?;
@@ -186,6 +191,7 @@ impl ErasureRun {
             watch(cluster, shared, Duration::from_millis(random.within(0..=20_000))).await
         };
 
+        // The reader returns only if it gets wrong bytes.
         tokio::select! {
             biased;
             outcome = faults => outcome?,
@@ -237,6 +243,7 @@ impl ErasureRun {
             return Ok(Some(format!("{survey:?}")));
         }
 
+        // Each chunk must have exactly its target number of replicas.
         for record in
             state.chunks.values().filter(|record| self.files.has_blob(record.chunk.blob.number))
         {
@@ -250,6 +257,7 @@ impl ErasureRun {
             }
         }
 
+        // Finally, the shards of each stripe must be spread widely enough.
         Ok(self.check_spread(None).err().map(|error| error.to_string()))
     }
 

@@ -39,11 +39,18 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let mut random = world.random("machines");
     let recovers_metadata = random.chance(600_000);
     let metadata_nodes = if recovers_metadata { 1 } else { 3 };
-    let shape = ClusterShape { has_root: true, ..ClusterShape::of(metadata_nodes, 0, 1) };
+    // Start without storage nodes: the joining machines provide them.
+    let storage_nodes = 0;
+    let user_count = 1;
+    let shape = ClusterShape {
+        has_root: true,
+        ..ClusterShape::of(metadata_nodes, storage_nodes, user_count)
+    };
     let (mut cluster, users) = Cluster::prepare(world, shape)?;
     cluster.start().await?;
     cluster.initialise(0, ClusterSettings { replication: 2, ..ClusterSettings::default() }).await?;
 
+    // Give the cluster a certificate issuer, so that it can sign the keys of joining machines.
     let user = &users[0];
     user.client()
         .joining()
@@ -80,6 +87,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         files.check(&hosts)
     };
 
+    // The hosts and the writing user run in the background until the operator's work is done.
     tokio::select! {
         biased;
         _ = join_all(hosts.iter().map(Host::run)) => unreachable!("hosts never end"),

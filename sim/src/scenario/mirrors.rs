@@ -159,10 +159,12 @@ impl MirrorRun<'_> {
             loop {
                 sleep(Duration::from_millis(round_random.within(0..=15_000))).await;
                 let time_limit = Duration::from_millis(round_random.within(0..=3000));
-                drop(timeout(time_limit, run_round(direction, 2, *limits)).await);
+                let competing_machine = 2;
+                drop(timeout(time_limit, run_round(direction, competing_machine, *limits)).await);
             }
         };
 
+        // Everything else runs until `inject_faults` returns, or a check fails.
         tokio::select! {
             biased;
             outcome = inject_faults(direction, clusters, *link, random) => outcome?,
@@ -184,6 +186,7 @@ impl MirrorRun<'_> {
         let role = self.direction.target.role().await?;
         let Some(checkpoint) = role.base() else { return Ok(()) };
 
+        // `verified` is the result of the mirror service's own last comparison of the sites.
         if role.verified.is_some_and(|verdict| verdict.differences > 0) {
             return Err(Failure::correctness(
                 EQUALS_SOURCE,
@@ -207,6 +210,8 @@ impl MirrorRun<'_> {
         let started_at = Instant::now();
         let tally = &source.shared.tally;
 
+        // `base` is the last snapshot that the target has fully copied. Wait until that is a new
+        // one.
         let wait = async {
             while target
                 .role()

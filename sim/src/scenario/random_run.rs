@@ -159,7 +159,8 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         .zip(1..=plan.shape.users)
         .map(|(user, number)| CheckedUser { number, user, ..judge })
         .collect();
-    let mut tree = SharedTree::start(&machines, true).await?;
+    let expects_faults = true;
+    let mut tree = SharedTree::start(&machines, expects_faults).await?;
 
     let mut snapshot_random = world.random("snapshots");
     let snapshot_steps =
@@ -172,7 +173,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let programs = run_programs(&mut tree, world.random("tree"), snapshot_steps, &gate);
 
     let counters = if plan.session_lease.is_some() {
-        Some(LockedCounters::start(&machines, true).await?)
+        Some(LockedCounters::start(&machines, expects_faults).await?)
     } else {
         None
     };
@@ -259,6 +260,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
 /// Waits until the space of all deleted files and unfinished uploads is free.
 async fn free_space(cluster: &mut TestCluster, judge: CheckedUser<'_>) -> Verdict {
     let client = judge.user.client();
+    // Switch to settings that free space as soon as possible.
     let changes =
         space::SOON.iter().map(|(key, value)| SettingChange { key: *key, value: *value }).collect();
     client.admin().change_settings(changes).await?;
@@ -277,6 +279,7 @@ async fn free_space(cluster: &mut TestCluster, judge: CheckedUser<'_>) -> Verdic
         sleep(Duration::from_secs(60)).await;
         cluster.check()?;
 
+        // Search the disks for unused replicas only once the metadata has nothing left to delete.
         let status = client.admin().status().await?;
         let pending_bytes = status.restorable_bytes + status.pending_deletion_bytes;
         let garbage = if pending_bytes == 0 { cluster.find_garbage()? } else { Vec::new() };
@@ -397,6 +400,7 @@ impl RoundDriver<'_> {
         let started_at = Instant::now();
         self.cluster.recover_all().await?;
 
+        // Closing the gate stops new operations, and `busy` counts the running ones.
         self.gate.is_closed.set(true);
         while self.gate.busy.get() > 0 {
             self.cluster.check()?;
@@ -427,6 +431,7 @@ impl RoundDriver<'_> {
 
     /// Recovers an older state of the metadata, in a randomly chosen way.
     async fn recover_metadata(&mut self, round: u64) -> Verdict {
+        // Check the current state first, because a recovery resets the invariants.
         self.cluster.check_invariants(&self.judge.shared.oracle, InspectionDepth::Changes)?;
 
         let from_backup = self.plan.shape.metadata == 1 || self.random.chance(500_000);
@@ -469,7 +474,8 @@ impl RoundDriver<'_> {
                 Failure::liveness(WORKS_AFTER_FAULTS, format!("{name} cannot be written")).into()
             );
         }
-        if !matches!(self.judge.read(&name, false).await?.outcome, Outcome::Found(_)) {
+        let by_id = false;
+        if !matches!(self.judge.read(&name, by_id).await?.outcome, Outcome::Found(_)) {
             return Err(
                 Failure::liveness(WORKS_AFTER_FAULTS, format!("{name} cannot be read")).into()
             );
@@ -506,6 +512,7 @@ async fn change_mode(
     let node = plan.storage_node(random);
     let status = client.admin().status().await?;
     let until = status.cluster_time.plus(Duration::from_secs(random.within(1..=120)));
+    // Drain only if the cluster has a spare node to take the replicas.
     let drains = plan.shape.storage > u64::from(status.replication) && random.chance(600_000);
     let mode = if drains { NodeMode::Draining } else { NodeMode::Maintenance { until } };
 
@@ -581,6 +588,7 @@ async fn run_programs(
     let is_open = || !gate.is_closed.get() && !gate.is_over.get();
 
     while !gate.is_over.get() {
+        // Count as busy until all files are closed, so that the fault driver waits for that.
         gate.busy.set(gate.busy.get() + 1);
 
         while is_open() {

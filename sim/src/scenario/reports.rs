@@ -137,6 +137,7 @@ impl LyingClient<'_> {
             Some(UploadedBytes::Open(FinishedUpload { blob, nonce: NONCE, size, reports }));
         let target = CommitTarget::Path(self.path.clone(), FileAttributes::from(time).into());
 
+        // Send the commit with an idempotency key, which includes the current cluster time.
         let first_tried = self.user.call(self.metadata, &ShowTime {}).await?;
         let key = RequestKey {
             id: RequestId(1),

@@ -286,11 +286,13 @@ impl ScriptedScenario {
             cluster.until_healthy(&users[1]).await?;
         }
 
+        // The script drives the cluster and its users through the stage.
         let cluster = Mutex::new(cluster);
         let stage = Stage::new(&cluster, &checked_users);
         stage.run((self.script)(&stage)).await?;
         drop(stage);
 
+        // Undo any remaining faults, and run the final checks as the second user.
         let mut cluster = cluster.into_inner();
         cluster.recover_all().await?;
         cluster.until_healthy(&users[1]).await?;

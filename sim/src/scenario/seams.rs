@@ -50,6 +50,7 @@ pub(super) async fn play(world: &mut SimWorld) -> Verdict {
         tokio::time::sleep(Duration::from_millis(random.within(1..=500))).await;
         let number = usize::try_from(random.within(0..=MACHINES as u64 - 1))?;
         let machine = &mut machines[number];
+        // 70% of the crashes are power cuts. The others only kill the process.
         machine.crash(if random.chance(700_000) { Crash::Power } else { Crash::Process }, || {});
 
         tokio::time::sleep(Duration::from_millis(random.within(1..=500))).await;
@@ -113,6 +114,7 @@ fn check(machine: &str, resources: &MachineResources, durable_count: u64) -> Res
     let file = resources.disk.open("numbers", true)?;
     let store = resources.stores.open("numbers")?;
 
+    // The file holds the numbers 1, 2, 3 and so on, in eight bytes each.
     let mut stored_count = 0;
     let mut bytes = [0; 8];
     while file.read_at(stored_count * 8, &mut bytes)? == bytes.len()

@@ -90,6 +90,7 @@ impl<'s> Stage<'s> {
         let mut script = pin!(script.fuse());
 
         poll_fn(|context| {
+            // The script has no result. `is_terminated` below tells whether it has finished.
             let _ = script.as_mut().poll(context);
 
             let mut background = self.background.borrow_mut();

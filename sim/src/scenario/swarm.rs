@@ -93,6 +93,8 @@ impl RunPlan {
     }
 
     /// Draws a plan, including the shape of the cluster.
+    ///
+    /// Probabilities are in parts per million.
     pub fn draw(random: &mut Random) -> RunPlan {
         let metadata = if random.chance(850_000) { 3 } else { 1 };
         let storage = random.within(3..=6);
@@ -177,6 +179,7 @@ impl RunPlan {
         let mut schedule = Vec::new();
         for _ in 0..count {
             let begins = Duration::from_millis(random.within(0..=period_ms));
+            // Short, medium and long faults are equally likely.
             let duration_ms = match random.within(0..=2) {
                 0 => random.within(1..=1_500),
                 1 => random.within(1_500..=12_000),
@@ -243,6 +246,7 @@ impl RunPlan {
         let total_weight: u64 = self.kinds.iter().map(|(_, weight)| weight).sum();
         let mut ticket = random.within(1..=total_weight);
 
+        // Each kind owns as many consecutive tickets as its weight. Find the owner of this ticket.
         let mut kind = self.kinds[0].0;
         for (candidate, weight) in &self.kinds {
             kind = *candidate;
@@ -401,6 +405,7 @@ mod tests {
                     "{plan}"
                 );
 
+                // The fault must hit a node or client that exists.
                 let ClusterShape { metadata, storage, users, .. } = plan.shape;
                 let count =
                     if fault.node.role == Role::Client { users } else { storage.max(metadata) };

@@ -190,7 +190,8 @@ impl CheckedUser<'_> {
         mode: UploadMode,
     ) -> Result<OperationResult, AnyError> {
         let attempt = self.shared.oracle.begin_upload(name, length);
-        self.send("upload", attempt, name, mode, &()).await
+        let no_progress_reports = &();
+        self.send("upload", attempt, name, mode, no_progress_reports).await
     }
 
     /// Uploads a file of `length` bytes that replaces the existing file with this name.
@@ -201,7 +202,8 @@ impl CheckedUser<'_> {
         mode: UploadMode,
     ) -> Result<OperationResult, AnyError> {
         let attempt = self.shared.oracle.begin_overwrite(name, length);
-        self.send("overwrite", attempt, name, mode, &()).await
+        let no_progress_reports = &();
+        self.send("overwrite", attempt, name, mode, no_progress_reports).await
     }
 
     /// Runs an upload attempt, and reports its outcome to the history and the oracle.
@@ -225,6 +227,7 @@ impl CheckedUser<'_> {
                 .user
                 .client()
                 .upload(source(&attempt, mode), self.request(&attempt, name, progress));
+            // `result` is `None` if the client vanished before the upload ended.
             let result = match mode {
                 UploadMode::Vanishing(after) => {
                     timeout(after, self.user.process().run(upload)).await.ok()
@@ -314,6 +317,7 @@ impl CheckedUser<'_> {
         let deletion = async {
             let info = client.tree().stat(name.clone()).await?;
             let files = vec![DeleteFile { path: name.clone().into(), expected: Some(info.inode) }];
+            // The reply has one flag per file, which tells whether that file was deleted.
             let was_deleted = client.tree().delete_listed(files).await? == [true];
             Ok(was_deleted.then_some(info.inode))
         };
@@ -392,6 +396,7 @@ impl CheckedUser<'_> {
         };
 
         let info = reader.file().clone();
+        // Compare the download with the content that was uploaded as this file.
         let mut checker = self.content(&info)?.1.checker();
         let outcome = checker.read(reader).await;
         self.check_bytes(&info, &checker, outcome.is_ok().then_some(info.size))?;
@@ -423,6 +428,8 @@ impl CheckedUser<'_> {
     /// Reads the first `bytes` bytes of a file, like a download that is interrupted.
     pub async fn read_prefix(&self, name: &FileName, bytes: u64) -> Result<Vec<u8>, AnyError> {
         let range = ByteRange::From { first: 0, last: Some(bytes.saturating_sub(1)) };
+        // Both a timeout and a failed read are errors. Return the bytes without the file's
+        // metadata.
         Ok(self.run_with_timeout("read", name, self.download_range(name, range)).await??.1)
     }
 
@@ -505,6 +512,7 @@ impl CheckedUser<'_> {
     ) -> Result<(), Failure> {
         self.shared.tally.checked(BYTES_ARE_CORRECT, 1);
 
+        // The checker returns the first wrong byte, or else the offset that the read has reached.
         let detail = match checker.verdict() {
             Err(wrong_byte) => wrong_byte.to_string(),
             Ok(position) => match end {

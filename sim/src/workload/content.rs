@@ -206,6 +206,7 @@ impl ContentChecker {
             self.position += actual.len() as u64;
         }
 
+        // Any byte after the end of the content is wrong.
         if let Some(actual) = excess_bytes.first() {
             self.wrong.get_or_insert(WrongByte {
                 offset: self.position,
@@ -257,11 +258,13 @@ mod tests {
 
     #[test]
     fn contents_differ_between_seeds_and_offsets() {
+        // Compare the seeds 1 and 2 in blocks of 16 bytes. The first block must not recur either.
         let one = whole(Content::new(1, 4096));
         let other = whole(Content::new(2, 4096));
         assert!(one.chunks(16).zip(other.chunks(16)).all(|(one, other)| one != other));
         assert!(one.chunks(16).skip(1).all(|part| part != &one[..16]));
 
+        // The generator must not wrap around, even at the highest offset.
         let mut far = [0; 16];
         Content::new(1, u64::MAX).fill(u64::MAX - 16, &mut far);
         assert_ne!(far, one[..16]);
@@ -288,6 +291,7 @@ mod tests {
             assert!(result.is_err(), "at {offset}");
         }
 
+        // A failure beyond the end of the 100 bytes is never reached.
         assert!(drain(content.source().failing_at(101), 10).await.1.is_ok());
     }
 

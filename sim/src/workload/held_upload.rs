@@ -55,10 +55,12 @@ impl<'w> HeldUpload<'w> {
         let mut result =
             timeout(OPERATION_TIMEOUT, upload).await.map_err(|_| fail("the upload hangs"))??;
         if result.outcome == Outcome::Done {
-            result = user.read(&name, false).await?;
+            let by_id = false;
+            result = user.read(&name, by_id).await?;
         }
 
         user.shared.tally.checked(UPLOADS_OUTLIVE_NODES, 1);
+        // Only a successful read yields `Found`, so this also catches a failed upload.
         if matches!(result.outcome, Outcome::Found(_)) {
             Ok(())
         } else {

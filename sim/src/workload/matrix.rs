@@ -35,7 +35,7 @@ pub struct SimulatedInterfaces<'w> {
     name: FileName,
     directory: InodeId,
     kernel: Kernel,
-    /// A gateway's client that acts with the access key of the directory's owner.
+    /// A gateway's client whose requests count as signed with the directory owner's access key.
     signed: Client,
     /// The interfaces to the mirror's target, if the directory is mirrored.
     target: Option<Box<SimulatedInterfaces<'w>>>,
@@ -64,6 +64,7 @@ impl<'w> SimulatedInterfaces<'w> {
             let source_role = admin.client().mirrors(Some(interfaces.name.clone()));
             let target_role = admin.client().mirrors(Some(target.name.clone()));
 
+            // The source must allow the mirroring user before the target can be added.
             let user = &admin.client().identity().name;
             admin.client().users().add(user, None).await?;
             source_role.change(dfs_core::wire::metadata::MirrorChange::Allow(user.clone())).await?;
@@ -77,7 +78,8 @@ impl<'w> SimulatedInterfaces<'w> {
 
     /// Creates a user and a directory that are both named `owner`, and mounts the directory.
     ///
-    /// `place` selects a quota, or how many of these apply: bucket, versioning, object lock.
+    /// `place` is the kind of directory. From `Bucket` on, all kinds are buckets, and from
+    /// `Versioned` on, they have versioning.
     async fn named(
         admin: &'w User,
         gateway: &Gateway,
@@ -226,6 +228,8 @@ impl<'w> SimulatedInterfaces<'w> {
             return Ok(objects.delete(&[deletion], false).await?.remove(0).map(drop)?);
         }
 
+        // Each PUT sets all user metadata keys of the test, which are stored as extended
+        // attributes.
         let extended = ExtendedAttributes(
             METADATA.map(|name| (format!("{METADATA_ATTRIBUTE}{name}"), b"1".to_vec())).into(),
         );
@@ -262,6 +266,7 @@ impl<'w> SimulatedInterfaces<'w> {
             Err(error) => return Err(error.into()),
         };
 
+        // Walk down the path from the root, to get the file's attributes.
         let mut attributes = self.kernel.files().attributes(InodeNumber::ROOT).await?;
         for component in name.split('/') {
             attributes = self

@@ -118,7 +118,7 @@ impl<'w> SharedTree<'w> {
         call: Call,
         expected: Result<Reply, Errno>,
     ) -> Verdict {
-        let verdict = match self.execute(interface, &call).await {
+        let check_result = match self.execute(interface, &call).await {
             Ok(result) if result == expected => Ok(()),
             Ok(result) => Err(mismatch(format_args!(
                 "{interface:?}: {call}: {result:?} instead of {expected:?}"
@@ -126,7 +126,7 @@ impl<'w> SharedTree<'w> {
             Err(interruption) => Err(interruption),
         };
 
-        self.settle(verdict, interface, &call).await
+        self.settle(check_result, interface, &call).await
     }
 
     /// Makes a call, checks its result, and updates the model.
@@ -245,6 +245,7 @@ impl<'w> SharedTree<'w> {
         for interface in Interface::ALL {
             self.call(interface, Call::ChangeDirectory("/".to_owned())).await?;
             for (path, content) in self.model.everything() {
+                // Only files have content. The other paths are directories.
                 if content.is_some() {
                     self.call(interface, Call::Identify(path.clone())).await?;
                     self.call(interface, Call::ReadFile(path)).await?;

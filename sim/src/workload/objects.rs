@@ -100,7 +100,8 @@ impl<'w> ObjectUsers<'w> {
     ) -> Result<ObjectUsers<'w>, AnyError> {
         let client = admin.user.client();
         client.users().add(OWNER, None).await?;
-        client.buckets().set_limit(OWNER, 3).await?;
+        let bucket_limit = 3;
+        client.buckets().set_limit(OWNER, bucket_limit).await?;
 
         let allow_locking = ChangeUser {
             name: OWNER.to_owned(),
@@ -108,8 +109,9 @@ impl<'w> ObjectUsers<'w> {
             ..ChangeUser::default()
         };
         match client.users().change(&allow_locking).await {
+            // Format level 1 refuses this with "needs upgrade". That is fine, because every user
+            // may lock objects there.
             Err(error) if !error.needs_upgrade() => return Err(error.into()),
-            // Ignore the refusal at format level 1, where every user may lock objects anyway.
             _ => {}
         }
 
@@ -219,6 +221,7 @@ impl<'w> ObjectUsers<'w> {
         self.check_vault().await?;
         self.use_revoked_key(&self.gateways[0], random).await?;
         self.abort_uploads(&client).await?;
+        // Unmount.
         self.mount.lock().await.take();
 
         let summary = linearizability::check(&self.history)
@@ -235,6 +238,7 @@ impl<'w> ObjectUsers<'w> {
 
         let kill_delay = Duration::from_millis(random.within(1..=60));
         let mut step = Box::pin(self.step(gateway, random));
+        // A step that is still running at the kill has no result to check.
         let outcome = timeout(kill_delay, &mut step).await.unwrap_or(Ok(()));
 
         // Kill the gateway before dropping the step, so that the drop cannot abort the step's
@@ -310,7 +314,10 @@ impl<'w> ObjectUsers<'w> {
         self.shared.tally.checked(REVOKED_KEYS_STAY_OUT, 1);
 
         let can_list = client.objects().list(key::all_keys(&self.plain)).await.is_ok();
-        if can_list || client.objects().delete(&[key.deletion(None)], false).await.is_ok() {
+        let bypasses_governance = false;
+        if can_list
+            || client.objects().delete(&[key.deletion(None)], bypasses_governance).await.is_ok()
+        {
             return Err(Failure::correctness(
                 REVOKED_KEYS_STAY_OUT,
                 format!("{signer} still works"),

@@ -111,6 +111,7 @@ impl<'w> Sleeper<'w> {
         let initial_states: Vec<Observation> =
             prepared_requests.iter().map(|request| request.initial_state).collect();
         let loss_start = Instant::now() + PREPARATION;
+        // Each request is sent `head_start` before replies begin to be lost.
         let start = |PreparedRequest { kind, name, head_start, .. }| {
             let running =
                 send(user.client(), kind, source.clone(), name.clone(), loss_start - head_start);
@@ -181,6 +182,7 @@ impl<'w> Sleeper<'w> {
 
         let mut violations = Vec::new();
         for SleepingRequest { kind, name, running, expected_state } in self.requests {
+            // Only requests that were executed and lost their reply have an expected state.
             let Some(expected_state) = expected_state else { continue };
             let MaybeDone::Done(result) = running else { continue };
 
@@ -217,6 +219,8 @@ impl<'w> Sleeper<'w> {
 async fn prepare_requests(client: &Client) -> Result<Vec<PreparedRequest>, AnyError> {
     use RequestKind::{Copy, Delete, Edit, Move, Settings, Undelete, Upload};
 
+    // An upload takes several round trips, so try each kind with many head starts: the time before
+    // replies begin to be lost. The other requests need none.
     let upload_kinds = [SMALL_BYTES, LARGE_BYTES]
         .map(|bytes| [Upload(bytes, Replace::Any), Upload(bytes, Replace::Append)]);
     let uploads = upload_kinds
@@ -290,7 +294,8 @@ async fn send(
             };
             let deleted_file = client.tree().list_deleted_page(&request).await?.files.pop();
             let inode = deleted_file.ok_or(ClientError::Refused(Refusal::NotFound))?.entry.inode();
-            timer.then(|()| client.tree().link(inode, name, true)).await.map(drop)
+            let replaces = true;
+            timer.then(|()| client.tree().link(inode, name, replaces)).await.map(drop)
         }
         RequestKind::Settings => {
             // Pick a different value between 1 and 100.

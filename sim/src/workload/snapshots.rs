@@ -99,7 +99,8 @@ struct WholeSnapshot {
     entries: DirectoryListing,
     /// The files that were acknowledged before the snapshot.
     files: Vec<AcknowledgedFile>,
-    /// A file in the snapshot that the tenant read before its grant was revoked.
+    /// A file in the snapshot that was lent to the tenant: it read the file, and then lost its
+    /// grant.
     lent: FileInfo,
 }
 
@@ -151,7 +152,7 @@ impl<'w> SnapshotOperator<'w> {
         }
     }
 
-    /// Checks all snapshots.
+    /// Checks all snapshots, and waits until the files that were read are fully replicated.
     pub async fn finish(mut self) -> Verdict {
         for index in 0..self.snapshots.len() {
             for name in self.check(index).await? {
@@ -267,6 +268,7 @@ fn path_in_snapshot(
 /// Deletes all snapshots of all directories.
 pub async fn delete_each(client: &Client) -> Verdict {
     for root in client.tree().snapshot_roots().await? {
+        // The cluster's root has no valid name, and `None` selects it.
         let snapshots = client.snapshots(FileName::new(&root.directory).ok());
         for info in snapshots.list().await? {
             snapshots.change(&info.name, SnapshotAction::Delete).await?;
@@ -283,7 +285,9 @@ pub async fn delete_all(cluster: &mut TestCluster, admin: CheckedUser<'_>) -> Ve
 
     let start = Instant::now();
     loop {
+        // Checking the invariants reads the disks, and so refreshes the newest state.
         cluster.check_invariants(&admin.shared.oracle, InspectionDepth::Changes)?;
+        // Count the metadata rows, blob references and bytes that are still kept for snapshots.
         let leftovers = cluster.newest_state().map(|state| {
             (
                 state.tables.past_rows.len(),

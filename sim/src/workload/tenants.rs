@@ -79,13 +79,13 @@ pub struct Tenants<'w> {
     model: RefCell<RightsModel>,
     /// The files whose creation was acknowledged.
     files: RefCell<Vec<StoredFile>>,
-    /// Each subdirectory's maximum usage: its quota, or its usage when the quota was set if that
-    /// was higher.
+    /// The ceiling on each subdirectory's usage: its quota, or its usage when the quota was set,
+    /// whichever is higher.
     ceilings: RefCell<[QuotaAmount; ROOMS]>,
     /// The tokens and the request that the guest prepared before it was locked out.
     leftovers: OnceCell<Leftovers>,
     /// Number of upload bursts so far. Each gets its own directory.
-    crowds: Cell<u64>,
+    burst_count: Cell<u64>,
 }
 
 impl<'w> Tenants<'w> {
@@ -101,13 +101,14 @@ impl<'w> Tenants<'w> {
             admin: admin.user,
             users: users[users.len() - TENANTS.len()..].to_vec(),
             shared: admin.shared,
+            // These ids are placeholders until `set_up` creates the directories.
             areas: [InodeId::ROOT; AREAS],
             rooms: [InodeId::ROOT; ROOMS],
             model: RefCell::default(),
             files: RefCell::default(),
             ceilings: RefCell::default(),
             leftovers: OnceCell::new(),
-            crowds: Cell::new(0),
+            burst_count: Cell::new(0),
         };
 
         tenants.set_up(random).await?;
@@ -149,6 +150,8 @@ impl<'w> Tenants<'w> {
     /// Checks the quotas and the usage totals, and that a locked-out user stays out. No fault may
     /// be active.
     pub async fn finish(self) -> Verdict {
+        // A room is a test subdirectory, and its ceiling is the highest usage that its quota
+        // allows.
         for room in 0..ROOMS {
             self.check_ceiling(room).await?;
         }

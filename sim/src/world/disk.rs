@@ -54,7 +54,7 @@ struct DiskState {
     /// True while a process holds the data directory's lock.
     locked: bool,
     capacity_bytes: u64,
-    /// True if the file system cannot punch holes, so deallocated ranges keep their space.
+    /// True if the file system cannot punch holes. It then keeps the space of deallocated ranges.
     keeps_holes: bool,
     faults: FaultInjector,
     names: Names,
@@ -155,6 +155,7 @@ struct Mount {
 }
 
 impl Mount {
+    /// Locks the disk's state. Fails if the disk has crashed since it was mounted.
     fn alive(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         self.disk.alive(self.incarnation)
     }

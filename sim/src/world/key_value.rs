@@ -114,7 +114,8 @@ impl ModelStores {
 
     /// Returns a store's current content, even if it is open, has failed, or its machine is off.
     pub fn peek(&self, name: &str) -> Option<Arc<dyn KeyValueView>> {
-        Some(Snapshot::take(&self.state().stores.get(name)?.table, true))
+        let ignores_failure = true;
+        Some(Snapshot::take(&self.state().stores.get(name)?.table, ignores_failure))
     }
 
     fn state(&self) -> MutexGuard<'_, StoresState> {
@@ -192,6 +193,7 @@ struct OpenStore {
 impl Drop for OpenStore {
     fn drop(&mut self) {
         let mut state = self.stores.state();
+        // After a crash, the store may have been reopened by a newer handle.
         if state.incarnation == self.incarnation
             && let Some(store) = state.stores.get_mut(&self.name)
         {
@@ -239,7 +241,8 @@ impl KeyValue for OpenStore {
     }
 
     fn snapshot(&self) -> Arc<dyn KeyValueView> {
-        Snapshot::take(&self.table, false)
+        let ignores_failure = false;
+        Snapshot::take(&self.table, ignores_failure)
     }
 }
 

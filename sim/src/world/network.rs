@@ -87,9 +87,9 @@ pub struct NetworkStatistics {
     pub sent: u64,
     /// Payload bytes of all packets, without headers.
     pub sent_bytes: u64,
-    /// Number of datagrams that carried a fragment of a large packet.
+    /// Number of datagrams that carried a piece (a fragment) of a large packet.
     pub pieces: u64,
-    /// Number of those fragments that were lost, duplicated or reordered.
+    /// Number of pieces of large packets that were lost, duplicated or reordered.
     pub disturbed_pieces: u64,
 }
 
@@ -273,6 +273,7 @@ impl SimNetwork {
             let to = packet.to;
             let bytes = packet.payload.len();
 
+            // `outcome` is the word for the trace. `receive` fails if the socket's buffer is full.
             let is_cut = state.is_cut((from.ip(), to.ip()));
             let outcome = match state.ports.get(&to) {
                 _ if is_cut => "cut-off",
@@ -348,12 +349,12 @@ impl NetworkState {
 
         // A QUIC packet sets at least one of its first two bits (RFC 9000, section 17). Any other
         // datagram is a fragment of a large packet.
-        let is_piece = packet.payload.first().is_some_and(|first| *first < 0x40);
-        self.statistics.pieces += u64::from(is_piece);
+        let is_fragment = packet.payload.first().is_some_and(|first| *first < 0x40);
+        self.statistics.pieces += u64::from(is_fragment);
         self.statistics.disturbed_pieces +=
-            u64::from(is_piece && !matches!(fate, Fate::Arrives { again: None, .. }));
+            u64::from(is_fragment && !matches!(fate, Fate::Arrives { again: None, .. }));
 
-        let is_blocked_by_firewall = is_piece && link.passes_only_quic;
+        let is_blocked_by_firewall = is_fragment && link.passes_only_quic;
         if is_blocked_by_firewall || self.is_cut(direction) {
             return "cut-off";
         }

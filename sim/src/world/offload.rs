@@ -143,6 +143,7 @@ impl SimOffload {
 }
 
 impl Offload for SimOffload {
+    /// Starts a task that runs the worker's jobs in order, and counts the unfinished ones.
     fn worker(&self, scope: &Scope, _: &str) -> Arc<dyn WorkerQueue> {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let offload = self.clone();
@@ -217,6 +218,7 @@ mod tests {
         assert_eq!(worker.run(|| 7).await.unwrap(), 7);
         assert_eq!(*results.lock(), (0..20).collect::<Vec<_>>());
 
+        // After a job panics, the worker refuses even the job that succeeded before.
         assert!(worker.run(|| panic!("a job that fails")).await.is_err());
         assert!(worker.run(|| 7).await.is_err());
         assert!(scope.failure().is_some());
@@ -242,6 +244,7 @@ mod tests {
             };
 
             let (result, ()) = tokio::join!(work, killer);
+            // A result is lost if its job ran, but the caller got an error.
             if result.is_err() && finished_jobs.load(Ordering::Relaxed) > jobs_before {
                 lost_results += 1;
             }
@@ -271,6 +274,7 @@ mod tests {
             times.push(time_one_job().await);
         }
         times.sort_unstable();
+        // At least 90% of the jobs are fast, and the slowest takes over a second.
         assert!(times[900] < 10 && times[999] > 1_000, "{:?}", &times[990..]);
     }
 
@@ -285,6 +289,7 @@ mod tests {
         );
         disk.set_sync_time(Duration::from_millis(600));
 
+        // Each fsync adds 600 ms to the job's own delays of up to 3 ms.
         for (syncs, expected_ms) in [(0, 0..=3), (1, 600..=603), (2, 1200..=1203)] {
             let start = Instant::now();
             let file = file.clone();

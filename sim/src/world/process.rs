@@ -74,6 +74,8 @@ impl Process {
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
+            // Poll `work` until it finishes (`Some`), or until the process is found paused
+            // (`None`).
             let step = poll_fn(|context| {
                 let is_paused = self.scope.is_paused() && !self.scope.is_killed();
                 if is_paused { Poll::Ready(None) } else { work.as_mut().poll(context).map(Some) }

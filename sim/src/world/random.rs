@@ -124,6 +124,7 @@ mod tests {
         );
         assert!(!(0..1000).any(|_| random.chance(0)));
         assert!((0..1000).all(|_| random.chance(1_000_000)));
+        // The size of the full range does not fit in a `u64`, which must not cause a panic.
         random.within(0..=u64::MAX);
     }
 }

@@ -69,6 +69,7 @@ impl Actor for SupervisorActor {
     type State = SupervisorState;
     type Arguments = SupervisorState;
 
+    /// Makes the supervisor reachable through its slot, and starts all children.
     async fn pre_start(
         &self,
         me: SupervisorRef,
@@ -87,6 +88,7 @@ impl Actor for SupervisorActor {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             SupervisorMessage::Add(child) => {
+                // The new child replaces any existing child with the same name.
                 state.remove(&child.name).await;
                 state.push(child);
                 state.start_due_children(&me).await?;
@@ -102,6 +104,7 @@ impl Actor for SupervisorActor {
         Ok(())
     }
 
+    /// Handles ractor's notice that a child actor failed or stopped, by restarting that child.
     async fn handle_supervisor_evt(
         &self,
         me: SupervisorRef,
@@ -199,7 +202,9 @@ impl SupervisorState {
 
         let child = entry.child.name.clone();
         self.status.failed(index, &reason, Instant::now());
-        if self.back_off(index, Duration::ZERO, &reason, me) {
+        let uptime = Duration::ZERO;
+        let is_retry_scheduled = self.back_off(index, uptime, &reason, me);
+        if is_retry_scheduled {
             return Ok(());
         }
 
@@ -220,6 +225,7 @@ impl SupervisorState {
         // If one of the actor's tasks failed, report that failure, because it caused the exit.
         let reason = child.scope.failure().map_or(reason, |failure| failure.to_string());
 
+        // Mark the child as stopped. If it has a back-off, a timer restarts it later.
         self.entries[index].vacate();
         self.status.failed(index, &reason, Instant::now());
         if self.back_off(index, uptime, &reason, me) {
@@ -238,8 +244,9 @@ impl SupervisorState {
         })
     }
 
-    /// Schedules the restart of a child that failed after `uptime`. Returns false if the child has
-    /// no back-off.
+    /// Schedules the restart of a child that failed after `uptime`.
+    ///
+    /// Returns false, and schedules nothing, if the child has no back-off (`pauses` is `None`).
     fn back_off(
         &mut self,
         index: usize,
@@ -281,6 +288,7 @@ impl SupervisorState {
         let child = self.entries[index].child.name.clone();
         if !self.budget.try_restart(Instant::now()) {
             let Intensity { restarts, within } = self.intensity;
+            // The reported count includes this failure, which is one more than the limit.
             return Err(self
                 .give_up(GaveUp::TooManyRestarts { child, restarts: restarts + 1, within, reason })
                 .await);
@@ -288,6 +296,7 @@ impl SupervisorState {
 
         self.status.restarted(index);
         tracing::warn!(tree = self.tree_name, child, reason, "restarting a failed actor");
+        // With this strategy, the children that started after the failed one restart too.
         if self.strategy == Strategy::RestForOne {
             self.stop_from(index).await;
         }
@@ -345,7 +354,7 @@ impl RunningChild {
 
 /// Stops an actor, and kills it if that takes too long.
 ///
-/// Its handler may be stuck waiting for a task that has failed.
+/// The actor's message handler may be stuck waiting for a task that has failed.
 async fn stop_or_kill(actor: &ActorCell) {
     actor.stop(None);
     if actor.wait(Some(STOP_WITHIN)).await.is_err() {

@@ -48,6 +48,8 @@ impl Child {
         let vacated_slot = slot.clone();
         let slot = slot.clone();
 
+        // On each start, the supervisor calls `start`, which puts the new actor into the slot. When
+        // the actor exits, it calls `vacate`, which empties the slot.
         let start: StartChild = Box::new(move |supervisor, scope| {
             let (actor, arguments) = make(scope.clone());
             let actor = Named::new(actor, &actor_name, scope);

@@ -112,12 +112,15 @@ async fn ping(slot: &ActorSlot<ChildMessage>) -> Result<&'static str, crate::slo
 
 #[tokio::test(start_paused = true)]
 async fn children_run_in_the_scope_of_the_tree_also_after_restarts() {
-    let LoggedTree { supervisor, slots, events, .. } = start(Strategy::OneForOne, 3).await;
+    let restarts_max = 3;
+    let LoggedTree { supervisor, slots, events, .. } =
+        start(Strategy::OneForOne, restarts_max).await;
     let scope_of = async |slot: &ActorSlot<ChildMessage>| {
         slot.ask(ChildMessage::GetScope, Instant::now() + Duration::from_secs(5)).await
     };
     assert_eq!(scope_of(&slots[1]).await.unwrap().as_deref(), Some("node"));
 
+    // Crash the child `b`, and wait for its second start, which is logged as `+b`.
     assert!(slots[1].cast(ChildMessage::Panic).is_ok());
     wait_for(&events, &["+a", "+b", "+c", "+b"]).await;
     assert_eq!(scope_of(&slots[1]).await.unwrap().as_deref(), Some("node"));
@@ -126,8 +129,11 @@ async fn children_run_in_the_scope_of_the_tree_also_after_restarts() {
 
 #[tokio::test(start_paused = true)]
 async fn a_panic_restarts_the_actor_in_its_slot_and_is_counted() {
-    let LoggedTree { supervisor, slots, events, status } = start(Strategy::OneForOne, 3).await;
+    let restarts_max = 3;
+    let LoggedTree { supervisor, slots, events, status } =
+        start(Strategy::OneForOne, restarts_max).await;
 
+    // Crash the child `b`, and wait for its second start, which is logged as `+b`.
     slots[1].cast(ChildMessage::Panic).ok().unwrap();
     wait_for(&events, &["+a", "+b", "+c", "+b"]).await;
     assert_eq!(ping(&slots[1]).await, Ok("b"));
@@ -146,8 +152,11 @@ async fn a_panic_restarts_the_actor_in_its_slot_and_is_counted() {
 
 #[tokio::test(start_paused = true)]
 async fn children_started_after_a_failed_one_restart_with_it() {
-    let LoggedTree { supervisor, slots, events, .. } = start(Strategy::RestForOne, 3).await;
+    let restarts_max = 3;
+    let LoggedTree { supervisor, slots, events, .. } =
+        start(Strategy::RestForOne, restarts_max).await;
 
+    // Crash `b`, the second of three children. The log shows a start as `+` and a stop as `-`.
     slots[1].cast(ChildMessage::Panic).ok().unwrap();
     wait_for(&events, &["+a", "+b", "+c", "-c", "+b", "+c"]).await;
     assert_eq!(ping(&slots[2]).await, Ok("c"));
@@ -156,15 +165,20 @@ async fn children_started_after_a_failed_one_restart_with_it() {
 
 #[tokio::test(start_paused = true)]
 async fn children_stop_in_reverse_order_and_leave_their_slots() {
-    let LoggedTree { supervisor, slots, events, .. } = start(Strategy::OneForOne, 3).await;
+    let restarts_max = 3;
+    let LoggedTree { supervisor, slots, events, .. } =
+        start(Strategy::OneForOne, restarts_max).await;
     supervisor.stop().await;
+
+    // The log shows a child's start as `+` and its stop as `-`.
     wait_for(&events, &["+a", "+b", "+c", "-c", "-b", "-a"]).await;
     assert_eq!(ping(&slots[0]).await, Err(crate::slot::AskError::Vacant));
 }
 
 #[tokio::test(start_paused = true)]
 async fn too_many_panics_end_the_tree_with_the_reason() {
-    let LoggedTree { supervisor, slots, .. } = start(Strategy::OneForOne, 2).await;
+    let restarts_max = 2;
+    let LoggedTree { supervisor, slots, .. } = start(Strategy::OneForOne, restarts_max).await;
 
     for round in 0..3 {
         timeout(Duration::from_secs(5), async {
@@ -219,6 +233,7 @@ impl TestTree {
         assert_eq!(actor.last_failure.unwrap().reason, reason);
     }
 
+    /// Returns why the supervisor gave up, or `None` if it does not give up within a moment.
     async fn gave_up(&self) -> Option<GaveUp> {
         timeout(MOMENT, self.supervisor.gave_up()).await.ok()
     }
@@ -240,6 +255,7 @@ impl Actor for PermitHolder {
     type State = OwnedTask<()>;
     type Arguments = Arc<Semaphore>;
 
+    /// Takes a permit or fails. A task holds the permit, and a second task owns the first one.
     async fn pre_start(
         &self,
         _: ActorRef<ChildMessage>,
@@ -250,6 +266,7 @@ impl Actor for PermitHolder {
         Ok(self.0.spawn_permanent(TASK, hold(inner_task)))
     }
 
+    /// Hangs forever on `Hang`, and panics on any other message.
     async fn handle(
         &self,
         _: ActorRef<ChildMessage>,
@@ -270,6 +287,7 @@ async fn hold<T>(_value: T) -> Infallible {
 struct NoJitter;
 
 impl EntropySource for NoJitter {
+    /// Always produces 500, the random number for which a back-off adds no jitter.
     fn fill(&self, bytes: &mut [u8]) {
         bytes.copy_from_slice(&500_u64.to_le_bytes());
     }
@@ -308,6 +326,7 @@ async fn a_permanent_task_that_returns_restarts_its_actor() {
     tree.assert_restarted("the socket is closed");
 }
 
+/// The actor's task holds the only permit, and a restart fails unless that permit is free again.
 #[tokio::test(start_paused = true)]
 async fn the_tasks_of_a_failed_actor_are_gone_before_it_restarts() {
     let slot = ActorSlot::new();
@@ -390,6 +409,7 @@ async fn pauses_grow_until_a_child_is_stable_and_disturb_no_other_child() {
     assert_eq!(*other_events.lock(), ["+b"]);
 }
 
+/// The child needs a permit to start. Its first start fails, and the retry after 1 s succeeds.
 #[tokio::test(start_paused = true)]
 async fn a_child_with_a_backoff_is_retried_if_it_cannot_start() {
     let permits = Arc::new(Semaphore::new(0));
@@ -411,6 +431,7 @@ async fn children_are_added_replaced_and_removed_while_the_tree_runs() {
     let events = EventLog::default();
     let tree = TestTree::start(vec![logged_child("a", &ActorSlot::new(), &events)]).await;
 
+    // Adding `b` again replaces it. The log shows a start as `+` and a stop as `-`.
     tree.dynamic.add(logged_child("b", &slot, &events));
     tree.dynamic.add(logged_child("b", &slot, &events));
     tree.dynamic.remove("a");

@@ -72,6 +72,7 @@ async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goe
         .unwrap();
     let thief =
         client(&site, &world, Identity::from_parts(&root.certificate_der(), chain, key).unwrap());
+    // The forged certificate works, but cannot be renewed, because its key was never registered.
     thief.admin().status().await.unwrap();
     assert!(
         thief.joining().renew().await.unwrap_err().to_string().contains("does not know this key")
@@ -106,6 +107,7 @@ async fn a_removed_metadata_node_cannot_renew_under_another_name() {
     let world = World::production("test");
     let root = root(&site);
     let admin = Client::connect(site.path("home/.config/dfs")).await.unwrap();
+    // A thief knows the current issuer's signing key and the key of metadata-3.
     let stolen_issuer = root.new_issuer(&world, History::default()).unwrap();
     admin.joining().set_issuer(&stolen_issuer).await.unwrap();
     let key =
@@ -138,6 +140,7 @@ async fn a_host_can_retire_only_its_own_nodes_and_a_joiner_can_only_join() {
     site.start(2);
     site.until_nodes_healthy(1, 5);
 
+    // Create two clients: `host` uses machine 2's key, and `joiner` uses the invitation's key.
     let ca = site.path("m2/ca.pem");
     let certificate = site.path("m2/host.pem");
     let key = site.path("m2/host.key");
@@ -214,6 +217,7 @@ fn old_certificates_renew_themselves_and_the_recovery_key_replaces_expired_and_l
     site.until_state("storage-2", "dead");
     assert!(!is_fresh(2) && site.run(1, "doctor").stdout.contains("that of storage 2 expired"));
 
+    // An expired certificate can be renewed only with the recovery key.
     site.run(1, "certs renew --recovery-key recovery.key").succeeds();
     site.until_nodes_healthy(1, 2);
 
@@ -247,6 +251,7 @@ async fn whoever_finds_the_lost_keys_of_a_machine_cannot_take_its_place() {
 
     // Get certificates that the root has signed directly, because they survive every rotation.
     site.run(1, "certs renew --recovery-key recovery.key").succeeds();
+    // Take the keys and certificates off the machine, and keep them as their finder would.
     let lost_identities = ["host", "storage-1", "metadata-1"].map(|stem| {
         let move_away = |extension: &str| {
             let new_path = site.path(&format!("{stem}.{extension}"));
@@ -258,6 +263,7 @@ async fn whoever_finds_the_lost_keys_of_a_machine_cannot_take_its_place() {
         (stem, Identity::load(&site.path("m1/ca.pem"), &certificate, &key).unwrap())
     });
 
+    // The machine gets new keys. After that, none of the lost ones can be renewed.
     site.run(1, "certs renew --recovery-key recovery.key").succeeds();
     site.start(1);
     site.until_nodes_healthy(1, 1);
@@ -309,6 +315,7 @@ fn a_rotation_waits_for_the_machines_that_a_recovery_has_forgotten() {
     assert!(reports_unknown_keys());
     site.admin("certs rotate").fails(6, "would lock out storage-2");
 
+    // Machine 2 registers its keys again, so the rotation is safe now.
     site.run(2, "certs renew --recovery-key recovery.key").succeeds();
     wait_until("the cluster knows the key", || !reports_unknown_keys());
     site.admin("certs rotate").succeeds();
@@ -337,6 +344,7 @@ fn an_administrator_whose_certificate_has_expired_is_led_to_a_new_one() {
     let world = World::production("test");
     let path = site.path("home/.config/dfs/client.toml");
     let key = OwnKey::generate(&world);
+    // `certs admin` refuses to replace a client file whose certificate is still valid.
     let new_admin_command = format!("certs admin admin --metadata {}:7001", site.address(1));
     site.admin(&new_admin_command).fails(4, "already exists");
 
@@ -350,6 +358,7 @@ fn an_administrator_whose_certificate_has_expired_is_led_to_a_new_one() {
     file["key"] = key.to_pem().into();
     fs::write(&path, file.to_string()).unwrap();
 
+    // The error suggests `certs admin`, which now replaces the file.
     let result = site.admin("ls");
     assert!(result.stderr.contains("dfs-cli certs admin"), "{result:?}");
     site.admin(&new_admin_command).succeeds();
@@ -372,6 +381,7 @@ fn all_metadata_is_lost_and_recovered_with_the_recovery_key() {
         fs::remove_dir_all(site.path(&format!("m{machine}/metadata-{machine}"))).unwrap();
     }
 
+    // The recovery needs the recovery key, and a backup of this same cluster.
     site.run(1, recover).fails(2, "--recovery-key");
     Site::with_disks("a")
         .admin(&format!("meta backup {}", site.path("foreign").display()))
@@ -382,6 +392,7 @@ fn all_metadata_is_lost_and_recovered_with_the_recovery_key() {
     let recovery = site.run(1, &format!("{recover} --recovery-key recovery.key")).succeeds();
     assert!(recovery.stderr.contains("dfs-cli disks replace metadata-3"), "{recovery:?}");
 
+    // Only machine 1 has the recovered metadata. The other two rejoin with empty metadata nodes.
     for machine in 1..=3 {
         site.start(machine);
     }

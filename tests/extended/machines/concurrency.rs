@@ -51,6 +51,7 @@ fn joined() -> (Site, String) {
     (site, invitation)
 }
 
+/// Asserts that the command was refused (exit code 6) with an error that contains `text`.
 #[track_caller]
 fn assert_refused(result: DelayedResult, text: &str) {
     let DelayedResult { code, output } = result;
@@ -62,6 +63,7 @@ fn commands_wait_while_the_service_or_another_command_changes_the_machine() {
     let site = Site::with_disks("a b c d");
     site.until_nodes_healthy(1, 4);
 
+    // Each command must wait while the test holds the machine's lock, and succeed afterwards.
     for line in [
         "disks remove d",
         "disks add e --same-disk",
@@ -164,10 +166,13 @@ fn a_node_that_is_removed_before_it_has_registered_gets_no_data() {
 
 #[test]
 fn leave_also_drains_a_disk_that_was_added_meanwhile() {
+    // Machine 1 has joined a cluster with one disk, storage-2.
     let (site, _) = joined();
     site.start(1);
     site.until_nodes_healthy(1, 2);
 
+    // `leave` drains storage-2, and then waits for the machine's lock. Meanwhile, this closure adds
+    // storage-3 and uploads a file.
     let add = || {
         assert!(!site.states().contains_key("storage-2"), "the drain needs no lock");
         site.run(1, "disks add c --same-disk").succeeds();
@@ -187,12 +192,14 @@ fn a_service_that_has_missed_a_leave_ends() {
     site.start(1);
     site.until_nodes_healthy(1, 2);
 
+    // Suspend machine 1's service. Its nodes keep their ports, so the new membership needs others.
     suspend(pid(&site.services.lock()[&1]));
     assert!(site.run(1, "leave --yes").succeeds().stderr.contains("has not stopped storage-2"));
     site.join(1, &invitation, "--data c --port 7101").succeeds();
 
     signal(&site.services.lock()[&1], Signal::CONT);
     wait_until("the service ends", || site.log(1).contains("start the service again"));
+    // The service's exit code is 1.
     assert_eq!(site.stop(1), Some(1));
 }
 
@@ -219,6 +226,8 @@ fn a_key_that_an_interrupted_command_has_left_does_not_outlive_its_node() {
 #[test]
 fn a_key_of_an_earlier_host_or_a_revoked_key_is_not_sent_again() {
     let (site, invitation) = joined();
+    // `join` and `disks add` keep a new node's key in this file, to reuse it if they are
+    // interrupted.
     let pending_key = site.path("m1/joining-storage-1.key");
     let key = fs::read(site.path("m1/storage-2.key")).unwrap();
     fs::copy(site.path("m1/storage-2.pem"), site.path("earlier.pem")).unwrap();
@@ -229,6 +238,7 @@ fn a_key_of_an_earlier_host_or_a_revoked_key_is_not_sent_again() {
     site.run(1, &format!("join {invitation} --data c --address {} --name new", site.address(1)))
         .succeeds();
 
+    // Leave the same key behind again, now revoked. The new disk must get a fresh key.
     site.admin("certs revoke earlier.pem").succeeds();
     fs::write(&pending_key, &key).unwrap();
     site.run(1, "disks add d --same-disk").succeeds();

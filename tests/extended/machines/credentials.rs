@@ -114,6 +114,8 @@ fn the_key_that_init_has_made_ends_with_its_machine() {
     site.until_nodes_healthy(2, 2);
     site.admin("users add alice").succeeds();
 
+    // Two client keys come from machine 1: the first administrator's, which a thief copies, and
+    // alice's.
     fs::copy(site.path("home/.config/dfs/client.toml"), site.path("stolen.toml")).unwrap();
     site.run(1, &format!("join {} --client-file alice.toml", site.invite("user alice"))).succeeds();
     let access_key_id = site.access_key("stolen");
@@ -130,6 +132,7 @@ fn the_key_that_init_has_made_ends_with_its_machine() {
     let state = || site.as_user("bob", "nodes storage-1 --json").stdout;
     wait_until("the node is dead", || state().contains(r#""state": "dead""#));
 
+    // The first administrator would revoke its own key, so `bob` must remove the host.
     site.admin("nodes remove --host m1").fails(6, "certs admin");
     let report = site.as_user("bob", "nodes remove --host m1").succeeds().stderr;
     for owner in ["of admin admin", "of client alice", &access_key_id] {
@@ -157,6 +160,7 @@ fn the_lost_key_of_a_metadata_node_is_revoked_and_the_revocations_that_it_has_si
     site.admin("users remove mallory --yes --force").succeeds();
     site.until_saved("a1", "mallory");
 
+    // A thief gets the metadata node's key and certificate.
     for kind in ["key", "pem"] {
         fs::rename(site.path(&format!("m1/metadata-1.{kind}")), site.path(&format!("lost.{kind}")))
             .unwrap();

@@ -87,12 +87,14 @@ fn the_data_disks_and_the_recovery_key_are_enough_after_the_system_disk_is_lost(
     site.put_test_file(1);
     site.admin("meta backup saved").succeeds();
 
+    // Each data disk keeps a copy of machine.toml. The directory `m1` stands for the system disk.
     let file = site.path("m1/machine.toml");
     let copy = site.path("a/machine.toml");
     wait_until("the copy has the new disk", || fs::read(&copy).ok() == fs::read(&file).ok());
     site.stop(1);
     fs::remove_dir_all(site.path("m1")).unwrap();
 
+    // The recovery fails until machine.toml is restored from that copy.
     let recover = "meta recover --from saved --recovery-key recovery.key";
     site.run(1, recover).fails(3, "each data disk has a copy");
     fs::create_dir(site.path("m1")).unwrap();

@@ -125,6 +125,7 @@ fn a_disk_that_hangs_delays_no_command_for_long() {
     );
     assert!(site.run(1, "doctor").fails(1, "problem").stdout.contains("/b has not responded"));
 
+    // The service stops cleanly even while the process of storage-2 hangs.
     suspend(process(&site, 1, 2));
     assert_eq!(site.stop(1), Some(0));
 }
@@ -134,6 +135,7 @@ fn a_node_takes_its_earlier_disk_back_with_its_data() {
     let site = Site::with_disks("a");
     site.until_nodes_healthy(1, 1);
     site.put_test_file(1);
+    // Stops the service and moves disk `a` to `place`, once the node has labelled it with `NODE`.
     let take_out = |place| {
         wait_until("the disk is no longer new", || site.path("a/NODE").exists());
         site.stop(1);
@@ -170,9 +172,11 @@ fn hosts_are_drained_and_removed_as_a_whole() {
     let nodes = site.admin("nodes").succeeds().stdout;
     assert!(nodes.lines().any(|line| line.starts_with("west/m4") && line.contains("2 of 2")));
 
+    // The command prints one line for each of the zone's two disks.
     assert_eq!(site.admin("maintenance --zone west").succeeds().stderr.lines().count(), 2);
     site.admin("maintenance --host m4 --cancel").succeeds();
 
+    // The host m5 does not exist, and m4 can be removed only after a drain.
     site.admin("drain --host m5").fails(3, "no storage node on this host");
     site.admin("nodes remove --host m4").fails(6, "neither dead nor drained");
     site.admin("drain --host m4").succeeds();
@@ -180,6 +184,7 @@ fn hosts_are_drained_and_removed_as_a_whole() {
     site.until_nodes_healthy(3, 3);
     site.check_test_file(1);
 
+    // The removal has revoked the host's key.
     site.run(4, "disks add c4 --same-disk").fails(11, "revoked");
     site.run(4, "leave --yes --force").succeeds();
 }
@@ -235,6 +240,7 @@ fn doctor_passes_only_a_gateway_that_works() {
         site.run(2, "doctor").stdout.contains("gateway-1 responds")
     });
 
+    // The gateway hangs.
     let until_doctor_reports =
         |text: &str| wait_until(text, || site.run(2, "doctor").stdout.contains(text));
     let gateway = process_of(&site, 2, "gateway", 1);
@@ -242,6 +248,7 @@ fn doctor_passes_only_a_gateway_that_works() {
     until_doctor_reports(&format!("gateway-1 at {address}: no response"));
     kill_process(gateway, Signal::CONT).unwrap();
 
+    // The keys of the gateway and of its host are revoked.
     for name in ["gateway-1", "host"] {
         site.admin(&format!("certs revoke m2/{name}.pem")).succeeds();
         until_doctor_reports(&format!("has revoked {name}.key"));
@@ -256,6 +263,7 @@ fn doctor_passes_only_a_gateway_that_works() {
     site.start(2);
     until_doctor_reports("gateway-1 responds");
 
+    // The cluster's only metadata node stops.
     site.stop(1);
     until_doctor_reports("it reaches no metadata leader");
     assert!(
@@ -294,6 +302,8 @@ fn an_empty_mount_point_is_not_taken_for_a_new_disk() {
     }
     assert_eq!(fs::read_dir(&disk).unwrap().count(), 0);
 
+    // Disk `b` was never recorded as its own mount point, so it only causes a warning. For disk
+    // `a`, `--same-disk` overrides the check.
     assert!(
         site.run(1, "disks replace b --force")
             .succeeds()
@@ -350,6 +360,7 @@ fn the_journal_gets_the_priority_of_each_line() {
 #[test]
 fn the_first_administrator_can_create_an_access_key() {
     let site = Site::with_disks("a");
+    // The first call also creates the administrator's user record. Other users must already exist.
     assert!(site.admin("s3 key create").succeeds().stderr.contains("added the user admin"));
     assert!(!site.admin("s3 key create").succeeds().stderr.contains("added"));
     site.admin("s3 key create --user bob").fails(3, "there is no user bob");

@@ -15,6 +15,7 @@ fn a_failed_disk_is_named_with_its_host_and_replaced_by_that_name() {
     site.put_test_file(1);
     site.until_repaired();
 
+    // The disk's name has the form `HOST:PATH`, and commands accept it in place of `storage-2`.
     let disk = site.disk(2, "a2");
     assert!(site.admin(&format!("why {disk}")).succeeds().stdout.contains("storage-2 in"));
     assert!(site.admin(&format!("nodes {disk}/")).succeeds().stdout.contains("storage-2 at"));
@@ -184,6 +185,7 @@ fn a_first_start_that_was_killed_early_can_be_repeated() {
     let cluster = Cluster::start(1, 1);
     cluster.launcher(&["down"]).succeeds();
 
+    // A cluster that has already run refuses to start without its certificates.
     fs::remove_file(cluster.path().join("certs/ca.pem")).unwrap();
     cluster.launcher(&["up", "-d"]).fails(3, "the certificates of this cluster are gone");
 
@@ -205,6 +207,7 @@ fn a_first_start_that_was_killed_early_can_be_repeated() {
     )
     .unwrap();
 
+    // The directory now looks like an interrupted first start, so `up` begins again.
     cluster.launcher(&["up", "-d"]).succeeds();
 }
 

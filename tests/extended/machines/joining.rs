@@ -21,6 +21,7 @@ fn a_join_that_cannot_succeed_says_why_and_uses_nothing_up() {
         change(&mut invitation);
         invitation.reveal()
     };
+    // Joins as machine 2, and expects this exit code and error text. No files may be left behind.
     let assert_refused = |invitation: &str, options: &str, code, text: &str| {
         let result = site.join(2, invitation, options).fails(code, text);
         assert!(!result.stderr.contains(&line[200..240]), "the error repeats the secret");
@@ -115,6 +116,7 @@ fn an_interrupted_join_or_init_is_repeated() {
     wait_until("init has begun", || site.path("m1/metadata-1").exists());
     first_init.kill().and_then(|()| first_init.wait()).unwrap();
 
+    // The marker file remains only if the kill came before `init` had finished.
     if site.path("m1/initialising").exists() {
         site.run(1, "serve").fails(3, "has not finished");
         site.run(1, &init).succeeds();
@@ -128,6 +130,7 @@ fn an_interrupted_join_or_init_is_repeated() {
     fs::create_dir_all(site.path("m2/machine.toml.new/blocked")).unwrap();
     site.join(2, &line, "--data a2").fails(8, "machine.toml");
     fs::remove_dir_all(site.path("m2/machine.toml.new")).unwrap();
+    // The retry succeeds with the same invitation, and a further one changes nothing.
     assert!(site.join(2, &line, "--data a2").succeeds().stderr.contains("storage-3"));
     assert!(site.join(2, &line, "--data a2").succeeds().stderr.contains("has joined already"));
     site.start(2);
@@ -148,6 +151,7 @@ fn an_invitation_in_pieces_works_and_no_error_repeats_one() {
     let line = site.invite("storage");
     let (first_half, second_half) = line.split_at(line.len() / 2);
 
+    // Each command is malformed. Its error must not contain the end of the secret invitation.
     for wrong_command in [
         format!("join {first_half} {}", &second_half[1..]),
         format!("join {first_half} --{second_half}"),
@@ -183,6 +187,7 @@ fn inviting_a_user_with_the_name_of_an_administrator_warns() {
 #[test]
 fn a_build_that_is_too_old_does_not_join_and_uses_up_no_invitation() {
     let site = Site::new();
+    // The cluster is created by a build that simulates the next release.
     let newer_command = |machine, line: &str| {
         site.command_of(build(env!("CARGO_BIN_EXE_dfs-next-release")), machine, line)
     };
@@ -190,6 +195,7 @@ fn a_build_that_is_too_old_does_not_join_and_uses_up_no_invitation() {
     site.start_as(1, newer_command(1, "serve"));
     site.until_nodes_healthy(1, 1);
 
+    // The current build is refused. The newer one can still use the same invitation.
     let join = format!("join {} --data a2 {}", site.invite("storage"), site.host(2));
     site.run(2, &join).fails(6, "install a newer release");
     assert!(!site.path("m2/host.key").exists() && !site.path("a2").exists());

@@ -37,6 +37,7 @@ fn a_machine_that_cannot_leave_safely_changes_nothing() {
     site.admin("maintenance --host m3")
         .fails(6, "metadata-3 is needed: without it, the cluster would stop");
 
+    // With a revoked host key, the machine cannot ask the cluster about its data.
     site.admin("certs revoke m3/host.pem").succeeds();
     site.run(3, "leave --yes").fails(11, "cannot check that its data has moved");
     assert!(site.path("m3/machine.toml").exists());
@@ -48,6 +49,7 @@ fn a_machine_that_cannot_leave_safely_changes_nothing() {
 fn a_disk_that_recovered_metadata_does_not_know_is_not_taken_for_empty() {
     let site = Site::with_disks("a");
     site.join(2, &site.invite("storage"), "--data b").succeeds();
+    // Back up the metadata before machine 2 starts, so that neither of its disks has registered.
     site.admin(&format!("meta backup {}", site.path("backup").display())).succeeds();
     site.run(2, "disks add c --same-disk").succeeds();
     site.start(2);
@@ -55,6 +57,7 @@ fn a_disk_that_recovered_metadata_does_not_know_is_not_taken_for_empty() {
         ["b/NODE", "c/NODE"].iter().all(|name| site.path(name).exists())
     });
 
+    // Restore that backup.
     site.stop(2);
     site.stop(1);
     fs::remove_dir_all(site.path("m1/metadata-1")).unwrap();
@@ -98,6 +101,7 @@ fn only_a_drained_disk_can_be_wiped() {
     site.admin("settings set replication=1").succeeds();
     site.admin("nodes remove storage-1 --force").succeeds();
 
+    // storage-1 was never drained, so `fsck` finds data missing. Disk `c` is drained normally.
     let advice = site.run(1, "disks remove storage-1").succeeds().stderr;
     assert!(advice.contains("keep its disk") && !advice.contains("wiped"), "{advice}");
     assert_ne!(site.admin("fsck").code, 0);

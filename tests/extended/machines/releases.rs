@@ -82,6 +82,7 @@ fn for_each_release(test: impl Fn(&StoredCluster)) {
     for release in releases {
         eprintln!("the data of {}", release.display());
         let site = Site::extracted(&release.join(ARCHIVE));
+        // Older releases have fewer nodes, so keep only the directories that the archive contains.
         let metadata = SERVERS
             .into_iter()
             .zip(1..)
@@ -123,6 +124,7 @@ impl StoredCluster {
     fn read_and_write(&self) {
         let site = &self.site;
 
+        // Each recorded command must print the same JSON as in the release, apart from new fields.
         for (line, old) in read_json(&self.release.join(OUTPUTS)).as_object().unwrap() {
             let new = site.json_lines(line);
             assert!(extends(&new, old), "`{line}` printed {old:#}\nand now prints {new:#}");
@@ -153,6 +155,7 @@ impl StoredCluster {
         site.start_gateway();
         check_objects(site);
 
+        // The recording removed the user `mallory`, whose name must stay blocked.
         site.admin("users add mallory --no-file").fails(6, "removed");
         site.put_test_file(1);
         site.check_test_file(1);
@@ -222,6 +225,7 @@ fn check_files(site: &Site, directory: &str) {
     assert_eq!(fs::read_link(path("symbolic")).unwrap(), Path::new("a/größe"));
     assert_eq!(path("hard").metadata().unwrap().ino(), path("a/größe").metadata().unwrap().ino());
 
+    // The version that the recording overwrote is still in the trash.
     site.admin(&format!("undelete {directory}/replaced --overwrite")).succeeds();
     site.assert_content(&format!("{directory}/replaced"), b"old");
 }
@@ -235,6 +239,7 @@ fn check_snapshot(site: &Site, directory: &str) {
         site.assert_content(&format!("{directory}/.snapshots/first/{name}"), bytes);
     }
 
+    // The recording created `copy` after the snapshot, and put a hold on the snapshot.
     site.admin(&format!("stat {directory}/.snapshots/first/copy")).fails(3, "no such");
     site.admin(&format!("snapshot delete {directory} first")).fails(6, "held");
 
@@ -323,6 +328,7 @@ fn the_backup_of_each_release_is_recovered() {
             fs::remove_dir_all(site.path(&node.directory)).unwrap();
         }
 
+        // Recover on machine 1, and reset the other metadata nodes so that they rejoin empty.
         let lost_option = if other_nodes.is_empty() { "" } else { "--lost metadata-2,metadata-3" };
         site.run(
             1,
@@ -344,6 +350,7 @@ fn the_backup_of_each_release_is_recovered() {
         site.add_successor(1);
         stored.until_readable();
 
+        // The S3 secret was exported separately from the backup.
         site.admin("s3 secret import s3.secret").succeeds();
         if stored.has_level_2() {
             // After a recovery, mirrored directories are read-only until they are confirmed.
@@ -361,6 +368,7 @@ fn the_backup_of_each_release_is_recovered() {
 #[test]
 fn invitation_encodings_are_those_of_the_releases() {
     let mut catalog = Catalog::default();
+    // The catalog generates sample values. It needs valid examples for addresses.
     catalog.set_list::<HostAddress>(
         "text",
         &["10.0.0.1:7001", "example.com:7001"].map(|text| text.parse().unwrap()),

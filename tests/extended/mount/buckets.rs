@@ -34,6 +34,8 @@ fn each_file_that_a_program_writes_is_one_version() {
     needs!();
     let (s3, mounted) = mounted("mount-versions");
 
+    // The script rewrites `shell` three times, copies and moves a second file, and deletes `gone`
+    // before closing it. A name that is not UTF-8 is refused.
     mounted.run(
         r#"echo one > shell; first=$(stat -c %i shell)
         { /bin/echo two; /bin/echo three; } > shell; [[ $(stat -c %i shell) != "$first" ]]
@@ -97,6 +99,8 @@ fn only_close_and_fsync_store_a_version() {
 /// In a versioned bucket, in-place edits, links, renames and locking a new file fail immediately.
 ///
 /// A rewrite that exceeds the quota also fails, and keeps the old version.
+///
+/// In the script, `is TEXT COMMAND` checks the output, and `fails TEXT COMMAND` expects an error.
 #[test]
 fn what_a_version_cannot_do_fails_at_once() {
     needs!("perl");

@@ -53,6 +53,7 @@ fn a_mount_continues_with_a_renewed_certificate_and_ends_with_a_revoked_one() {
     );
     assert!(cluster_section.contains(old_key), "{listing}");
 
+    // Once the mount uses the new key, revoking the old one does not affect it.
     wait_until("the mount has reloaded", || {
         mounted.log().contains("using the renewed certificate")
     });
@@ -60,6 +61,7 @@ fn a_mount_continues_with_a_renewed_certificate_and_ends_with_a_revoked_one() {
     mounted.run("echo 2 >after; is 1 cat before");
     assert_eq!(mounted.stored("after"), b"2\n");
 
+    // Revoking the current key ends the mount's access.
     cluster.run(&["certs", "revoke", file]).succeeds();
     assert_eq!(
         fs::create_dir(mounted.path("late")).unwrap_err().kind(),

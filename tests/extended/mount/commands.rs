@@ -36,6 +36,8 @@ fn sync_does_not_delete_its_source_through_a_mount() {
 }
 
 /// The mount(8) helper `mount.dfs` accepts fstab options, and wrong arguments get clear errors.
+///
+/// In the script, `is TEXT COMMAND` checks the output, and `fails TEXT COMMAND` expects an error.
 #[test]
 fn the_helper_takes_options_from_fstab_and_bad_input_is_explained() {
     needs!();

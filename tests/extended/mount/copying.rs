@@ -68,11 +68,13 @@ fn holes_are_found_before_and_after_changes_are_stored() {
     needs!();
     let mount = Mounted::shared();
     let file = open(&mount.path("f")).unwrap();
+    // Store a file of 10 MiB that has data only in its second MiB. `M` is one MiB.
     file.write_all_at(&bytes(MIB, 1), M)
         .and_then(|()| file.set_len(10 * M))
         .and_then(|()| file.sync_all())
         .unwrap();
 
+    // Punch a hole of 20 bytes, write in two places, and fill one page through a mapping.
     fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, M + 10, 20).unwrap();
     file.write_all_at(b"more", 2 * M).and_then(|()| file.write_all_at(b"far", 4 * M)).unwrap();
     let mut mapping = map(&file, 6 * M, 4096).unwrap();
@@ -105,6 +107,7 @@ fn cp_skips_the_holes_of_a_large_file() {
     let mount = Mounted::shared();
     mount.run("printf first >f; truncate -s 2G f; printf middle >>f; truncate -s 4G f");
 
+    // Copying the 4 GiB file twice must pass less than 8 MiB between the kernel and the mount.
     let before = moved_bytes(&mount);
     mount.run(
         r#"cp f g; cp g "$LOCAL/g"; is 4294967296 stat -c %s g; is first head -c 5 "$LOCAL/g""#,

@@ -130,6 +130,8 @@ fn memory_is_bounded_with_10000_open_files() {
 /// Evicting cached inodes does not break working directories, mount points or later lookups.
 ///
 /// The 64 KiB cache holds about thirty directories, and each `walk` lists fifty.
+///
+/// In the script, `is TEXT COMMAND` checks the output, and `$OTHER` is a second mount.
 #[test]
 fn nothing_in_use_is_dropped_when_more_directories_are_listed_than_fit_in_memory() {
     needs!();

@@ -130,6 +130,7 @@ fn the_dead_mount_of_a_sub_path_that_was_replaced_or_removed_is_detached() {
     rustix::mount::mount_bind(pod.join("file"), &file).unwrap();
     rustix::mount::mount_bind(pod.join("directory"), &directory).unwrap();
 
+    // Replace the file and remove the directory, and then kill the mount process.
     fs::write(pod.join("new"), "new")
         .and_then(|()| fs::rename(pod.join("new"), pod.join("file")))
         .unwrap();
@@ -222,6 +223,7 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     assert_eq!(pod.join("file").metadata().unwrap().gid(), 2000);
     assert_eq!(kubelet.cluster.json(&["stat", "csi-limits/v/file"])["replication"], 2);
 
+    // The file has filled the volume, so one more byte exceeds its quota.
     let write_more = || {
         File::create(pod.join("more"))
             .and_then(|mut file| file.write_all(b"x").and_then(|()| file.sync_all()))
@@ -235,6 +237,7 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     let totals: Vec<_> = kubelet.call(&request).usage.iter().map(|usage| usage.total).collect();
     assert_eq!(totals, [1 << 20, 10]);
 
+    // A clone must not be smaller than its source.
     let source = ContentSource { snapshot: None, volume: Some(SourceId { id: volume_id.clone() }) };
     kubelet.fails(
         &CreateVolume { capacity_range: size(1000), ..kubelet.claim("small", Some(source)) },
@@ -245,6 +248,7 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     kubelet.call(&ControllerExpandVolume { volume_id, capacity_range: size(2 << 20) });
     wait_until("the pod has more room", || write_more().is_ok());
 
+    // The driver refuses a directory that it has no rights on, and a misspelt parameter.
     kubelet.fails(
         &CreateVolume {
             parameters: [("directory".into(), "csi-other".into())].into(),
@@ -273,6 +277,7 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     claim.volume_capabilities[0].block = Some(());
     kubelet.fails(&claim, Code::INVALID_ARGUMENT, "block volumes");
 
+    // Corrupt the controller's Secret. The same request succeeds once the Secret is restored.
     fs::write(kubelet.path("dfs-csi-controller"), "wrong").unwrap();
     kubelet.fails(
         &kubelet.claim("w", None),
@@ -301,6 +306,7 @@ fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
     input.write_all(b"o").unwrap();
     wait_until("the file is open", || path.metadata().is_ok_and(|file| file.len() == 1));
 
+    // Suspend the only metadata node, so that the mount cannot write the file back.
     suspend(leader);
     input.write_all(b"ne").unwrap();
     // Retry, because the mount caches its root's attributes for a second.
@@ -311,6 +317,7 @@ fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
             .is_err_and(|status| status.to_string().contains("the storage cluster is unavailable"))
     });
 
+    // The idle volume can be unmounted, but the one with buffered writes cannot.
     kubelet.end_pod(&idle_volume, "idle");
     kubelet.unpublish(&busy_volume, "busy");
     kubelet.fails(
@@ -319,6 +326,7 @@ fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
         "report is not stored",
     );
 
+    // Once the cluster is back, the mount writes the file back, and unstaging succeeds.
     kill_process(leader, Signal::CONT).unwrap();
     drop(input);
     assert!(writer.wait().unwrap().success());

@@ -27,6 +27,7 @@ fn the_death_of_a_storage_node_and_of_the_leader_is_only_a_pause() {
 
     assert_ne!(mount.cluster.leader(), leader);
     assert!(mount.stored("large") == content.repeat(2));
+    // The database is intact, and has the 40 rows of each of the three batches.
     mount
         .mount_again(&[])
         .run("is $'ok\\n120' sqlite3 db 'pragma integrity_check; select count(*) from t'");
@@ -69,6 +70,7 @@ fn without_a_quorum_programs_wait_and_can_be_interrupted() {
 fn a_killed_mount_loses_nothing_that_was_synced_and_can_be_started_again() {
     needs!();
     let mut mount = Mounted::shared();
+    // `writer` is a process that keeps the file open, so only `sync` makes its bytes durable.
     let writer = mount.writer("f", b"synced");
     mount.run("sync f");
 
@@ -112,6 +114,7 @@ fn df_never_shows_a_full_cluster_during_an_election() {
     let mount = Mounted::new(Cluster::start(3, 3), &[]);
     let leader = mount.cluster.leader();
 
+    // Kill the leader, and then check the free space 150 times while a new one is elected.
     mount.run(&format!(
         r#"has_room() {{ local free; free=$(stat -f -c %a .); ((free > 0)); }}
         soon has_room; $DFS cluster kill {leader}; for _ in {{1..150}}; do has_room; sleep 0.02; done"#
@@ -121,6 +124,8 @@ fn df_never_shows_a_full_cluster_during_an_election() {
 #[test]
 fn a_copy_fails_if_a_recovery_has_lost_the_bytes_of_its_open_source() {
     needs!("python3");
+    // The script opens `f` after a backup and a rewrite, and then restores the backup. `f` has its
+    // old content again, so copying from the open descriptor must fail.
     Mounted::new(Cluster::start(1, 1), &[]).run(
         r#"node=$DFS_CLUSTER/nodes/metadata-1
         seq 50000 >f; $DFS meta backup $LOCAL/backup; seq 60000 >f; exec 3<f

@@ -8,6 +8,9 @@ use std::os::unix::net::{UnixListener, UnixStream};
 /// A working directory or an open file follows its inode, not its name.
 ///
 /// The script makes its renames through a second mount, `$OTHER`.
+///
+/// In the script, `is TEXT COMMAND` checks the output, and `soon COMMAND` retries until it
+/// succeeds.
 #[test]
 fn programs_keep_their_directories_and_files_when_another_machine_moves_them() {
     needs!();
@@ -34,6 +37,8 @@ fn a_directory_that_another_machine_has_removed_does_not_come_back() {
     first.run("mkdir d");
     let writer = first.writer("d/open", b"content");
 
+    // The second mount removes `d` while it is the script's working directory. Creating entries in
+    // it must fail.
     first.run_with(
         &second,
         r#"cd d; rm -r $OTHER/d
@@ -56,6 +61,9 @@ fn a_directory_that_another_machine_has_removed_does_not_come_back() {
 ///
 /// An edit advances the ctime even if the mtime is restored. A new entry advances its directory's
 /// mtime.
+///
+/// In the script, `is TEXT COMMAND` checks the output, `soon COMMAND` retries until it succeeds,
+/// and `$OTHER` is a second mount.
 #[test]
 fn inode_numbers_stay_and_times_show_changes() {
     needs!();
@@ -119,6 +127,9 @@ fn a_write_clears_the_set_id_bits_that_the_file_has_now() {
 /// Hard links share their inode number and content in all mounts.
 ///
 /// `upload --overwrite` gives one name a new inode, with the old mode and owner.
+///
+/// In the script, `is TEXT COMMAND` checks the output, `fails TEXT COMMAND` expects an error, `soon
+/// COMMAND` retries until it succeeds, and `$OTHER` is a second mount.
 #[test]
 fn hard_links_are_names_of_one_inode() {
     needs!();
@@ -138,6 +149,9 @@ fn hard_links_are_names_of_one_inode() {
 }
 
 /// A second mount sees the same pipes, sockets, devices, and set-ID and sticky bits.
+///
+/// In the script, `is TEXT COMMAND` checks the output, `fails TEXT COMMAND` expects an error, and
+/// `$OTHER` is a second mount.
 #[test]
 fn special_files_and_mode_bits_are_stored() {
     needs!();

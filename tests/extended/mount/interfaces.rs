@@ -61,6 +61,9 @@ fn a_key_is_as_old_as_its_name() {
 }
 
 /// A working directory stays usable when S3 deletes its last object and later adds another.
+///
+/// In the script, `is TEXT COMMAND` checks the output, and `soon COMMAND` retries until it
+/// succeeds.
 #[test]
 fn a_program_in_a_directory_that_s3_has_emptied_sees_the_next_object() {
     needs!();
@@ -85,6 +88,8 @@ fn a_program_in_a_directory_that_s3_has_emptied_sees_the_next_object() {
 /// `undelete --as-of` restores overwritten, replaced and deleted files to their earlier content.
 ///
 /// It leaves newer files alone, and a name to which an older file was moved.
+///
+/// In the script, `is TEXT COMMAND` checks the output, and `fails TEXT COMMAND` expects an error.
 #[test]
 fn one_command_restores_a_tree_whose_files_were_overwritten() {
     needs!();
@@ -111,6 +116,7 @@ fn undelete_restores_a_tree_in_a_bucket_with_versioning() {
         rm d/a; $DFS purge $PREFIX/d/a --yes; $DFS undelete $PREFIX/d/a; is 1 cat d/a"#,
     );
 
+    // Undeleting has removed the delete markers, and has added no versions.
     let versions = s3.get("/doors-undelete?versions").send();
     assert!(
         versions.values("Key") == ["d/", "d/a", "d/b"]
@@ -119,6 +125,7 @@ fn undelete_restores_a_tree_in_a_bucket_with_versioning() {
         versions.text()
     );
 
+    // Even a version that was deleted by its id can be restored from the trash.
     let id = s3.head("/doors-undelete/d/b").send().header("x-amz-version-id").unwrap().to_owned();
     s3.delete("/doors-undelete/d/b").query("versionId", &id).send().succeeds();
     mounted.run("$DFS undelete $PREFIX/d/b; is 2 cat d/b");
@@ -226,6 +233,8 @@ fn a_full_temporary_directory_fails_the_write_and_the_old_content_can_be_restore
         return;
     }
     let mounted = Mounted::shared();
+    // Mount again with a temporary directory of only 1 MiB, and overflow it while rewriting `f`.
+    // The mount's log must then suggest `undelete`.
     mounted.run(
         r#"echo old > f; cd $LOCAL; mkdir small m; mount -t tmpfs -o size=1m none small; trap 'cd /; $DFS umount $LOCAL/m; umount -l $LOCAL/small' EXIT
         $DFS mount -d m --prefix $PREFIX --temp-dir small --log small.log
@@ -269,6 +278,7 @@ fn a_gateway_stops_hashing_a_copy_when_its_client_has_gone() {
     connection.write(&copy.header("x-amz-checksum-algorithm", "SHA256").bytes());
     wait_until("the gateway hashes", || gateway.cpu_ticks() > idle_ticks + 50);
 
+    // Disconnect. The idle timer restarts whenever the gateway has used more than three ticks.
     drop(connection);
     let mut idle_since = Instant::now();
     let mut last_ticks = gateway.cpu_ticks();

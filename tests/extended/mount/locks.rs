@@ -76,6 +76,8 @@ pub fn two_mounts_commit_to_one_git_repository() {
     );
 }
 
+/// In the script, `is TEXT COMMAND` checks the output, `fails TEXT COMMAND` expects an error, `soon
+/// COMMAND` retries until it succeeds, and `$OTHER` is a second mount.
 #[test]
 fn a_mount_that_is_paused_or_killed_loses_its_locks() {
     needs!("flock");
@@ -103,6 +105,9 @@ fn a_mount_that_is_paused_or_killed_loses_its_locks() {
 }
 
 /// A mount whose lease expired gets its locks back, if no other client used the files meanwhile.
+///
+/// In the script, `is TEXT COMMAND` checks the output, `fails TEXT COMMAND` expects an error, `soon
+/// COMMAND` retries until it succeeds, and `$OTHER` is a second mount.
 #[test]
 fn locks_return_after_their_lease_if_nobody_has_used_the_files() {
     needs!("flock");

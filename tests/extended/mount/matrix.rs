@@ -305,7 +305,9 @@ fn all_interfaces_agree_with_one_model_in_each_kind_of_place() {
     for place in Place::ALL {
         let mut interfaces = RealInterfaces::new(&s3, place);
         let below = |count| usize::from(random.next().unwrap()) % count;
-        model::run(&mut interfaces, place, 1, below)
+        let rounds = 1;
+        // The real interfaces block instead of awaiting, so one poll completes the run.
+        model::run(&mut interfaces, place, rounds, below)
             .now_or_never()
             .expect("real doors block")
             .unwrap();
@@ -340,6 +342,7 @@ fn the_manual_has_the_table_of_the_matrix() {
         table += &format!("| {interface} | {operation} | {} |\n", cells.join(" | "));
     }
 
+    // Replace the page's table, which ends at the first empty line, and compare the result.
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/FILES.md");
     let page = fs::read_to_string(path).unwrap();
     let start = page.find("| interface | operation |").expect("the table");

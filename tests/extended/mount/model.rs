@@ -44,6 +44,7 @@ pub fn copy(
     let end = target_offset + length;
     while target_offset < end {
         let remaining_bytes = (end - target_offset) as usize;
+        // The call advances both offsets, and returns 0 at the end of the source.
         if copy_file_range(
             source,
             Some(&mut source_offset),
@@ -159,6 +160,7 @@ pub fn compare(seed: u64, steps: u64) {
         let expected = perform(&local_path, &mut local_file, step).unwrap();
         assert!(actual == expected, "{context}");
 
+        // From time to time, check that a second mount reads the same content.
         if number % 100 == 0 {
             mounted_file.sync_all().expect(&context);
             assert!(

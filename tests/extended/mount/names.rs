@@ -39,6 +39,7 @@ fn a_path_can_have_thousands_of_bytes() {
     let first = Mounted::shared();
     let second = first.mount_again(&[]);
 
+    // Descend one level at a time with `openat`, because the whole path exceeds `PATH_MAX`.
     let part = "x".repeat(255);
     let open = |directory: &File, name: &str, flags| {
         File::from(openat(directory, name, flags | OFlags::CLOEXEC, Mode::RWXU).unwrap())

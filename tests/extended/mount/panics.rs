@@ -13,6 +13,7 @@ fn mount_with_faulty(task: &str) -> Mounted {
     Mounted::new(Cluster::shared(), &["--panic-on-signal", task])
 }
 
+/// Sends SIGUSR1, which makes the task named by `--panic-on-signal` panic.
 fn inject_panic(mount: &Mounted) {
     kill_process(Pid::from_child(&mount.process), Signal::USR1).unwrap();
     wait_until("the panic is injected", || mount.log().contains("injected a panic"));
@@ -53,6 +54,7 @@ fn a_mount_restarts_a_loop_and_reports_that() {
 #[test]
 fn a_failed_mount_stores_its_files_and_exits() {
     needs!();
+    // The task `fuse` panics while a process keeps a file with buffered writes open.
     let mut mount = mount_with_faulty("fuse");
     let writer = mount.writer("file", b"written");
 
@@ -77,6 +79,7 @@ fn a_mount_fails_with_its_client() {
 fn umount_fails_if_the_mount_fails_before_its_files_are_stored() {
     needs!();
     let mut mount = Mounted::new(Cluster::start(1, 1), &["--panic-on-signal", "file-store"]);
+    // Without a storage node, the file cannot be written back, so `umount` has to wait.
     mount.cluster.launcher(&["kill", "storage-1"]).succeeds();
     let mut writer = mount.writer("file", b"written");
 
@@ -84,6 +87,8 @@ fn umount_fails_if_the_mount_fails_before_its_files_are_stored() {
     let messages = || fs::read_to_string(mount.local.path().join("said")).unwrap_or_default();
     wait_until("umount waits", || messages().contains("waiting until"));
 
+    // The write-back panics. The script negates `umount`'s exit code, so its success means that
+    // `umount` failed.
     inject_panic(&mount);
     wait_for_exit(umount).succeeds();
 

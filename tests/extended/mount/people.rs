@@ -11,6 +11,9 @@ const AS_USER: &str =
 /// A `--personal` mount shows every file as owned by the local user, and ignores mode bits.
 ///
 /// Only the cluster's grants restrict access. Other mounts see the user's configured uid and gid.
+///
+/// In the script, `is TEXT COMMAND` checks the output, `fails TEXT COMMAND` expects an error, `soon
+/// COMMAND` retries until it succeeds, and `$OTHER` is a second mount.
 #[test]
 fn a_personal_mount_shows_all_files_as_its_own_and_only_grants_decide() {
     needs!();
@@ -44,6 +47,9 @@ fn a_personal_mount_shows_all_files_as_its_own_and_only_grants_decide() {
 /// A mount for several local users enforces modes and POSIX ACLs.
 ///
 /// New files inherit default ACLs, and `cp -a` and `rsync` preserve them.
+///
+/// In the script, `is TEXT COMMAND` checks the output, `fails TEXT COMMAND` expects an error, and
+/// `$OTHER` is a second mount.
 #[test]
 fn a_shared_mount_enforces_homes_and_access_control_lists() {
     needs!("setfacl", "setpriv", "rsync");

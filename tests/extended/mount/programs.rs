@@ -16,9 +16,9 @@ pub fn tar_extracts_an_archive() {
     mount.run(&format!(
         "{TREE}; tar cf archive -C $LOCAL tree; tar xf archive; tar -g index -cf $LOCAL/full tree"
     ));
+
     // A second mount sees the same tree. An incremental `tar` finds only the one edited file,
     // although its size and mtime are unchanged.
-
     mount.mount_again(&[]).run(
         r#"tar --compare -f archive; is 29 eval 'find tree | wc -l'; du tree
         tr 1 2 <tree/a/b/4 >$LOCAL/4; touch -r tree/a/b/4 $LOCAL/4; cp -p $LOCAL/4 tree/a/b/4
@@ -48,6 +48,8 @@ pub fn git_keeps_a_repository() {
 pub fn a_second_rsync_transfers_nothing() {
     needs!("rsync");
     let mount = Mounted::shared();
+    // With `-i`, rsync lists its changes, so the repeated runs must print nothing. `--link-dest`
+    // then doubles a file's two hard links.
     let script = format!(
         "{TREE}; ln $LOCAL/tree/a/b/{{1,hard}}
         rsync -aH $LOCAL/tree .; is '' rsync -aHi $LOCAL/tree .; is '' rsync -aHic $LOCAL/tree \

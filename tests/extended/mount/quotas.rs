@@ -3,9 +3,13 @@
 use dfs_tests::mount::Mounted;
 use dfs_tests::needs;
 
+/// In the script, `is TEXT COMMAND` checks the output, `fails TEXT COMMAND` expects an error, and
+/// `soon COMMAND` retries until it succeeds.
 #[test]
 fn a_quota_shows_in_df_and_refuses_writes_and_links_across_it() {
     needs!();
+    // The directory `q` may hold 1 MiB and four entries. The script exceeds each limit in turn,
+    // tries a hard link out of `q`, and finally frees the space and uses it again.
     Mounted::shared().run(
         r#"mkdir q; $DFS quota $PREFIX/q --bytes 1MiB --files 4 >/dev/null
         dd if=/dev/urandom of=q/a bs=256k count=1 conv=fsync status=none
@@ -23,9 +27,13 @@ fn a_quota_shows_in_df_and_refuses_writes_and_links_across_it() {
 }
 
 /// The error must come from `write`, because shells ignore the errors of `close`.
+///
+/// In the script, `is TEXT COMMAND` checks the output, and `fails TEXT COMMAND` expects an error.
 #[test]
 fn a_write_fails_itself_if_it_exceeds_a_quota() {
     needs!();
+    // The quota allows 16 bytes and two files. The script exceeds it by appending, by creating a
+    // file, and by rewriting `conf`, whose old content `undelete` then restores.
     Mounted::shared().run(
         r#"mkdir q; $DFS quota $PREFIX/q --bytes 16 --files 2 >/dev/null
         echo precious >q/conf; : >q/log; exec 3>>q/log; full='Disk quota exceeded'

@@ -44,6 +44,7 @@ fn an_fsync_uploads_only_what_was_written_however_large_and_old_the_file_is() {
         file.sync_all().unwrap();
     }
 
+    // The cluster stores exactly the written bytes, and no upload (blob) is larger than one round.
     let written_bytes = (ROUNDS * WRITES * BLOCK) as u64;
     let blobs = blobs(&mount);
     assert_eq!(
@@ -97,8 +98,8 @@ fn scattered_writes_are_merged_in_the_background_and_change_no_revision() {
     fs::write(mount.path("f"), &content).unwrap();
     let file = File::options().write(true).open(mount.path("f")).unwrap();
 
-    // Each one-byte write splits the file into two more extents, about 8,400 in all.
-    // Make more separate writes than fit into one commit.
+    // Make more separate writes than fit into one commit. Each one-byte write adds two extents,
+    // about 8,400 in all.
     for offset in (0..4200).map(|number| number * 13) {
         content[offset] ^= 1;
         file.write_all_at(&content[offset..=offset], offset as u64).unwrap();

@@ -51,6 +51,7 @@ fn only_one_of_two_mounts_makes_the_same_rename() {
         assert!(listing.by_ref().count() >= 5);
         // Keep the directory open during the renames, except for the job `closed`.
         let _listing = (job != "closed").then_some(listing);
+        // Let the second mount look up the existing target too.
         if job == "replacing" {
             fs::metadata(second.path("replacing-claimed")).unwrap();
         }
@@ -75,6 +76,8 @@ fn files_and_directories_are_exchanged() {
         "mkdir -p a/d b; echo below >a/d/g; echo file >b/f; stat -c %i b/f a/d >$LOCAL/numbers",
     );
 
+    // Swap a directory with a file. Both mounts must see the swapped contents and inode numbers,
+    // and the parents' new link counts.
     assert_eq!(exchange(&first, "a/d", "b/f"), Ok(()));
     first.run_with(
         &second,
@@ -90,6 +93,7 @@ fn files_and_directories_are_exchanged() {
         [Err(Errno::INVAL), Err(Errno::NOENT)]
     );
 
+    // An exchange first writes back a new file that is still open.
     let writer = first.writer("new", b"not stored yet");
     assert_eq!(exchange(&first, "new", "a/d"), Ok(()));
     assert_eq!([first.stored("a/d"), first.stored("new")], [&b"not stored yet"[..], b"file\n"]);
@@ -115,6 +119,8 @@ fn a_temporary_file_gets_its_name_whole_and_survives_a_refused_link() {
             fsetxattr(&file, "user.a", b"1", XattrFlags::empty()).unwrap();
         }
 
+        // The file has no links yet. Linking it to an existing name fails, and to a free name
+        // succeeds.
         assert_eq!(
             (file.metadata().unwrap().nlink(), link("d/taken"), link(name)),
             (0, Err(Errno::EXIST), Ok(()))
@@ -125,6 +131,8 @@ fn a_temporary_file_gets_its_name_whole_and_survives_a_refused_link() {
             2
         );
 
+        // The descriptor stays writable. Another mount sees the same inode, with one link, mode 400
+        // and 16 bytes.
         file.write_all(b" and more").and_then(|()| file.sync_all()).unwrap();
         first
             .mount_again(&[])

@@ -5,6 +5,9 @@ use dfs_tests::mount::Mounted;
 use dfs_tests::needs;
 
 /// A missing permission makes `open` fail, so programs do not find out only at `close`.
+///
+/// In the script, `is TEXT COMMAND` checks the output, and `soon COMMAND` retries until it
+/// succeeds.
 #[test]
 fn a_missing_right_fails_the_open_and_not_the_close() {
     needs!();
@@ -46,6 +49,9 @@ fn a_missing_right_fails_the_open_and_not_the_close() {
 }
 
 /// Revoking a user's access to a file releases its lock on that file, but not its other locks.
+///
+/// In the script, `is TEXT COMMAND` checks the output, `fails TEXT COMMAND` expects an error, and
+/// `soon COMMAND` retries until it succeeds.
 #[test]
 fn a_lock_ends_with_the_grant_and_the_other_locks_of_the_mount_stay() {
     needs!("flock");

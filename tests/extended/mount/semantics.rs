@@ -9,6 +9,7 @@ use rustix::fs::{XattrFlags, getxattr, setxattr};
 fn the_root_of_the_cluster_keeps_its_attributes() {
     needs!();
     let first = Mounted::start(Cluster::start(1, 1).into(), String::new(), &[]);
+    // Only root can give the directory to another owner.
     let owner = r#"owner=$([[ $UID = 0 ]] && echo 12:34 || echo $UID:$(id -g))"#;
     first.run(&format!("{owner}; mkdir d; chown $owner .; chmod 1777 .; touch -d @1000 ."));
     setxattr(&first.root, "user.a", b"1", XattrFlags::empty()).unwrap();
@@ -23,6 +24,7 @@ fn a_directory_of_several_pages_is_listed_and_removed() {
     needs!();
     let mount = Mounted::shared();
     mount.run("mkdir d; cd d; seq 1200 | xargs -P 8 -n 150 touch");
+    // File 1201 is still open and buffered in the mount, but must be listed and removed too.
     let writer = mount.writer("d/1201", b"not stored yet");
 
     mount.run("diff <(seq 1201) <(ls d | sort -n); rm -r d");

@@ -18,6 +18,7 @@ pub fn others_see_a_new_content_grow_in_place() {
     fs::write(first.path("f"), &old).unwrap();
     let mut early_reader = File::open(second.path("f")).unwrap();
 
+    // Edit the first seven bytes, and then rewrite the file from a process that keeps it open.
     first.run("printf changed | dd of=f conv=notrunc status=none");
     let writer = first.writer("f", &new);
     assert!(fs::read(first.path("f")).unwrap() == new, "a mount sees its own writes at once");
@@ -61,6 +62,8 @@ fn a_new_file_is_uploaded_while_it_is_written_and_memory_is_bounded() {
     let mount = Mounted::new(Cluster::start(1, 1), &[]);
     let content = bytes(50 * MIB, 1);
 
+    // Seven processes write 50 MiB each. Chunks must reach the cluster before they close their
+    // files.
     let writers: Vec<_> =
         (0..7).map(|number| mount.writer(&number.to_string(), &content)).collect();
     wait_until("chunks arrive", || {

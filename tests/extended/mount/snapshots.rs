@@ -10,6 +10,9 @@ use std::sync::Arc;
 /// Restoring one path from a snapshot keeps the hard links within that path.
 ///
 /// A link to the same file outside the path keeps its newer content.
+///
+/// In the script, `is TEXT COMMAND` checks the output, and `soon COMMAND` retries until it
+/// succeeds.
 #[test]
 fn restoring_a_part_finds_its_hard_links_and_changes_nothing_outside() {
     needs!();
@@ -36,6 +39,8 @@ fn a_restored_file_does_not_stay_a_hard_link_of_the_one_that_had_replaced_it() {
 /// `ls`, `cat`, `get`, `sync` and `cp` work on paths below `.snapshots`.
 ///
 /// The script also checks that snapshots are read-only, and that a held one cannot be deleted.
+///
+/// In the script, `is TEXT COMMAND` checks the output, and `fails TEXT COMMAND` expects an error.
 #[test]
 fn commands_that_read_files_read_snapshots() {
     needs!("setfacl", "getfacl");
@@ -67,6 +72,8 @@ fn a_schedule_takes_its_first_snapshot_soon_and_a_versioned_bucket_gets_new_vers
         s3.put("/kept/a").header("x-amz-meta-colour", "red").body("old").send().succeeds();
     let etag = response.header("etag").map(str::to_owned);
 
+    // Wait for the first scheduled snapshot, whose name starts with the year. Then change the
+    // bucket, and restore that snapshot.
     mounted.run(
         r#"$DFS snapshot schedule kept --daily 2; has_one() { [[ $($DFS ls kept/.snapshots) == 2* ]]; }; (soon has_one) || soon has_one
         name=$($DFS ls kept/.snapshots); [[ $($DFS snapshot list kept/a) == *'schedule: 2 daily'* ]]
@@ -155,6 +162,9 @@ fn samba_shows_previous_versions_with_the_settings_of_the_manual() {
 /// A snapshot restore works within a nearly full quota, and continues after one path fails.
 ///
 /// The file `a` cannot be restored because a directory with a quota has taken its name.
+///
+/// In the script, `is TEXT COMMAND` checks the output, `fails TEXT COMMAND` expects an error, and
+/// `soon COMMAND` retries until it succeeds.
 #[test]
 fn a_restore_makes_space_in_a_quota_and_goes_on_after_a_name_that_it_cannot_restore() {
     needs!();

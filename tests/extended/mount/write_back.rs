@@ -17,6 +17,7 @@ fn others_can_follow_an_open_log_and_it_survives_its_mount() {
     let third = first.mount_again(&[]);
     first.run(": >log");
 
+    // Two readers follow the log: `tail -f` in the second mount, and this test in the third.
     let mut tail = second.shell("exec tail -s 0.1 -f log >$LOCAL/tailed").spawn().unwrap();
     let mut file = File::open(third.path("log")).unwrap();
     let mut text_read = String::new();
@@ -59,6 +60,7 @@ fn a_full_cluster_is_reported_and_writes_work_again_when_there_is_space() {
         });
     };
 
+    // While the disk is full, writes fail, but truncation and `undelete` still work.
     set_full(true);
     unaware_mount.run(
         "fails 'No space left' bash -c 'echo new >>conf'; fails 'No space left' bash -c 'echo new \

@@ -13,6 +13,8 @@ fn an_unknown_operation_is_not_taken_for_a_put_or_a_delete() {
     let object = &format!("/{bucket}/b");
     s3.put(object).body("precious").send().succeeds();
 
+    // Each request has a parameter or header that the gateway does not support in this form.
+    // Ignoring it would turn the request into a plain PUT, DELETE or GET.
     for request in [
         s3.put(&format!("{object}?renameObject")).header("x-amz-rename-source", "a"),
         s3.put(&format!("{object}?encryption")).body("<ObjectEncryption/>"),
@@ -28,6 +30,7 @@ fn an_unknown_operation_is_not_taken_for_a_put_or_a_delete() {
     ] {
         request.send().fails(501, "NotImplemented");
     }
+    // Malformed conditions are refused too.
     for request in [
         s3.put(object).header("if-match", ""),
         s3.delete(object).header("x-amz-if-match-size", "8x"),
@@ -46,12 +49,14 @@ fn what_sdks_add_to_a_request_is_accepted() {
     let s3 = S3::shared();
     let object = &format!("/{}/a", s3.bucket("sdk-additions"));
 
+    // The gateway ignores the SDKs' informational parameters and headers.
     let put =
         s3.put(&format!("{object}?x-id=PutObject")).header("x-amz-user-agent", "aws-sdk-js/3");
     put.header("x-amz-api-version", "2006-03-01")
         .header("amz-sdk-request", "attempt=1")
         .send()
         .succeeds();
+    // A presigned URL, here valid for 60 s, can carry headers as query parameters.
     s3.put(&format!("{object}?Content-Type=image/png&x-amz-meta-a=b"))
         .presigned(60)
         .send()
@@ -105,6 +110,7 @@ fn versions_and_delete_markers_are_listed_in_one_order() {
     let enable = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     s3.put(&format!("{bucket}?versioning")).body(enable).send().succeeds();
 
+    // A listing sorts by key, and then newest first. These steps run in exactly the opposite order.
     let steps = [
         ("DELETE", "b"),
         ("PUT", "b"),
@@ -126,6 +132,7 @@ fn versions_and_delete_markers_are_listed_in_one_order() {
         (3, "one-order")
     );
 
+    // A page can start after a delete marker.
     let page = s3.get(&format!(
         "{bucket}?versions&max-keys=3&key-marker=a&version-id-marker={}",
         newest_first[0]
@@ -146,6 +153,7 @@ fn a_user_gets_no_bucket_with_a_name_that_others_use() {
     for name in ["/dumps", "/given-up", "/home"] {
         eve.put(name).send().fails(409, "BucketAlreadyExists");
     }
+    // The previous owner can create the bucket again.
     s3.bucket("given-up");
 
     // A new user cannot get a home inside eve's bucket either.

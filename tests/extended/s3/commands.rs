@@ -74,6 +74,7 @@ fn a_local_cluster_has_a_gateway_and_can_get_more() {
         0o600
     );
 
+    // A URL that is presigned for PUT does not allow GET. `send` returns the status and the body.
     run(&cluster, "s3 bucket create notes --owner dev").succeeds();
     let url = cluster.run(&["s3", "presign", "notes/a b+ä", "--put"]).succeeds().stdout;
     assert_eq!(send("PUT", &url, "text").0, 200);
@@ -88,6 +89,7 @@ fn a_local_cluster_has_a_gateway_and_can_get_more() {
     assert_eq!(chaos["faults"][0]["node"], "gateway-2");
     run(&cluster, "chaos wipe gateway-2").fails(2, "can only be killed");
     run(&cluster, "nodes gateway-1").fails(3, "a gateway has no details");
+    // With the first gateway down, `s3 presign` uses the second.
     cluster.launcher(&["kill", "gateway-1"]).succeeds();
     assert_eq!(get(&cluster, "notes/a b+ä"), (200, "text".to_owned()));
 
@@ -120,6 +122,7 @@ fn access_keys_are_created_imported_and_revoked() {
     run(&cluster, "users add alice --no-home --no-file --buckets 1").succeeds();
     run(&cluster, "s3 bucket create private --owner alice").succeeds();
     cluster.put("private/a", b"text");
+    // `get` signs as the user `dev`, who has no rights on alice's bucket.
     assert_eq!(get(&cluster, "private/a").0, 403);
 
     run(&cluster, "s3 key create --user nobody").fails(3, "nobody");
@@ -130,6 +133,8 @@ fn access_keys_are_created_imported_and_revoked() {
     assert_eq!(status_with(&cluster, "private/a", id, secret), 200);
     assert!(!run(&cluster, "s3 key list --json").succeeds().stdout.contains(secret));
 
+    // Import a key from another system. Its secret needs at least 8 characters, and its id must be
+    // new.
     let import =
         |secret: &str| run_with_input(&cluster, "s3 key import OLD-KEY --user alice", secret);
     import("short\n").fails(2, "8 to 128");
@@ -152,6 +157,7 @@ fn buckets_are_created_adopted_and_removed_within_a_limit() {
     run(&cluster, &format!("users add alice --buckets 1 --output {file}")).succeeds();
     let alice = |line: &str| run(&cluster, &format!("{line} --cluster {file}"));
 
+    // Only an administrator can raise alice's limit of one bucket.
     alice("s3 bucket create first").succeeds();
     alice("s3 bucket create second").fails(12, "dfs-cli users set alice --buckets N");
     alice("users set alice --buckets 2").fails(11, "admin");
@@ -159,6 +165,7 @@ fn buckets_are_created_adopted_and_removed_within_a_limit() {
     assert!(alice("whoami").succeeds().stdout.contains("at most 2"));
     assert_eq!(cluster.json(&["users", "show", "alice"])["buckets_max"], 2);
 
+    // An existing directory is invisible to S3 until it is adopted as a bucket.
     cluster.put("photos/cat", b"purr");
     assert_eq!(get(&cluster, "photos/cat").0, 404);
     alice("s3 bucket create photos").fails(4, "s3 bucket adopt");
@@ -175,6 +182,7 @@ fn buckets_are_created_adopted_and_removed_within_a_limit() {
         ["first", "vault"]
     );
 
+    // With `--keep-files`, the bucket becomes a plain directory again.
     run(&cluster, "s3 bucket remove photos").fails(6, "--keep-files");
     run(&cluster, "s3 bucket remove photos --keep-files").succeeds();
     assert_eq!((get(&cluster, "photos/cat").0, cluster.get("photos/cat")), (404, b"purr".to_vec()));
@@ -234,6 +242,8 @@ fn access_keys_work_after_a_recovery_that_gets_the_exported_secret() {
     assert_eq!(get(&cluster, "notes/a").0, 200);
     run(&cluster, &format!("meta backup {backup}")).succeeds();
 
+    // Recover from the backup. It lacks the cluster's S3 secret, so access keys fail until that is
+    // imported.
     cluster.launcher(&["kill", "metadata-1"]).succeeds();
     std::fs::remove_dir_all(cluster.data("metadata-1")).unwrap();
     let config = cluster.settings_file("metadata-1");
@@ -261,6 +271,7 @@ fn the_benchmark_measures_a_gateway_and_leaves_nothing() {
     let line = "bench s3 --size 6MiB --duration 100ms --keys 30 --parts 20 --transfers 4";
     let report = cluster.json(&line.split(' ').collect::<Vec<_>>());
 
+    // The report has one entry for each of the benchmark's seven phases.
     let work = report["work"].as_array().unwrap();
     assert!(
         work.len() == 7 && work.iter().all(|phase| phase["operations"].as_u64() > Some(0)),

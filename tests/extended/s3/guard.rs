@@ -50,6 +50,7 @@ fn a_header_that_is_not_signed_cannot_turn_an_upload_into_a_copy() {
     s3.connect().finish(&altered(put(), "=host;", "=host;host;")).fails(403, "AccessDenied");
     s3.connect().finish(&altered(put(), "=host;", "=")).fails(403, "AccessDenied");
 
+    // Nothing was stored. Unlike other `x-amz-` headers, the payload's hash may be unsigned.
     s3.head("/unsigned/target").send().fails(404, "");
     put()
         .presigned(60)
@@ -65,6 +66,7 @@ fn a_request_has_one_signature_that_expires() {
     let id = &s3.key.as_ref().unwrap().id;
     let anonymous = s3.anonymous();
 
+    // A second signature is refused, and so is an `authorization` header that is not UTF-8.
     s3.get("/")
         .unsigned_header("authorization", "AWS4-HMAC-SHA256 x")
         .send()
@@ -92,12 +94,14 @@ fn a_request_has_one_signature_that_expires() {
         .finish(&altered(anonymous.get(&v2_url), "Signature", "%53ignature"))
         .fails(403, "AccessDenied");
 
+    // Sign for the wrong service, and then with the wrong secret.
     let mut sts_signer = signer(&s3, 0);
     sts_signer.service = "sts";
     s3.get("/").signed_by(sts_signer).send().fails(400, "AuthorizationHeaderMalformed");
     let wrong_key = Key { id: id.clone(), secret: "another secret".to_owned() };
     s3.get("/").signed_by(Signer::new(&wrong_key, 0)).send().fails(403, "SignatureDoesNotMatch");
 
+    // A clock that is off by 1,000 s is refused, but one that is 600 s behind is tolerated.
     for seconds in [-1000, 1000] {
         s3.get("/").signed_by(signer(&s3, seconds)).send().fails(403, "RequestTimeTooSkewed");
     }
@@ -117,9 +121,11 @@ fn a_presigned_url_allows_one_request_for_at_most_seven_days() {
     let object = get(6 * DAY, 7 * DAY).send().succeeds();
     assert_eq!((object.text().as_str(), object.header("x-amz-meta-color")), ("text", Some("red")));
 
+    // The first URL is valid for too long, and the second has expired.
     get(0, 7 * DAY + 1).send().fails(403, "AccessDenied");
     get(120, 60).send().fails(403, "AccessDenied");
 
+    // Changing the method or the expiry after signing breaks the signature.
     s3.connect().finish(&altered(get(0, 60), "GET", "DELETE")).fails(403, "SignatureDoesNotMatch");
     s3.connect()
         .finish(&altered(get(120, 60), "Expires=60", "Expires=600"))
@@ -173,12 +179,14 @@ fn an_xml_body_is_bounded_and_matches_its_digests() {
             .send()
             .fails(400, "MaxMessageLengthExceeded");
     }
+    // The hash of an empty body is checked too.
     s3.put("/undocumented")
         .header("x-amz-content-sha256", "0".repeat(64))
         .send()
         .fails(400, "XAmzContentSHA256Mismatch");
     s3.head("/documents/a").send().succeeds();
 
+    // A body of exactly 2 MiB is accepted.
     delete(&s3)
         .body(format!("{document}{}", " ".repeat(2_097_152 - document.len())))
         .send()
@@ -270,6 +278,7 @@ fn a_form_stores_its_file_if_its_policy_allows_that() {
         .succeeds();
     assert_eq!(s3.get("/forms/in/tagged?tagging").send().succeeds().value("Value"), "c=d");
 
+    // The signed policy allows only keys below `in/`.
     signed_form(&s3, "forms", "out/a", PRIVATE_ACL, b"text").send().fails(403, "AccessDenied");
     let send_with = |name: &str, value: &str| {
         signed_form(&s3, "forms", "in/a", Field { name, value }, b"text").send()
@@ -280,6 +289,7 @@ fn a_form_stores_its_file_if_its_policy_allows_that() {
         send_with(name, "ON").fails(501, "NotImplemented");
     }
 
+    // An unsigned form is refused, and so is one without its final boundary.
     form(&s3, "forms", &[("key", "in/a")], b"text").send().fails(403, "AccessDenied");
     let request = signed_form(&s3, "forms", "in/a", PRIVATE_ACL, b"text");
     s3.connect()
@@ -306,6 +316,7 @@ fn a_form_cannot_hide_a_field_or_a_content_type_from_its_policy() {
             .send()
     };
 
+    // The policy does not allow tags. A part that has two names is refused as malformed.
     send(tagging).fails(403, "AccessDenied");
     for head in [
         format!("{tagging}\r\n{ignored}"),
@@ -315,9 +326,11 @@ fn a_form_cannot_hide_a_field_or_a_content_type_from_its_policy() {
         send(&head).fails(400, "MalformedPOSTRequest");
     }
 
+    // A name in an unrelated header has no effect.
     send(&format!("X: y name=\"tagging\"\r\n{ignored}")).succeeds();
     assert!(s3.get("/hidden-fields/in/a?tagging").send().succeeds().values("Key").is_empty());
 
+    // The policy requires the prefix `image/`, which every type in a list must have.
     let send_with_types = |types: &str| {
         let field = Field { name: "Content-Type", value: types };
         form_with_prefix(&s3, "hidden-fields", "in/b", field, "image/", b"").send()
@@ -402,11 +415,13 @@ fn forms_are_streamed_within_the_sizes_of_their_policy() {
     signed_form(s3, "large-forms", "in/a", PRIVATE_ACL, &file).send().succeeds();
     assert!(s3.get("/large-forms/in/a").send().succeeds().body == file);
 
+    // Refuse a form that announces 6 GiB, and one with a text field of 70 kB.
     let oversized_form = form(s3, "large-forms", &[("key", "a")], b"")
         .header("content-length", (6_u64 << 30).to_string());
     oversized_form.send().fails(400, "EntityTooLarge");
     form(s3, "any", &[("key", &"k".repeat(70_000))], b"").send().fails(400, "MalformedPOSTRequest");
 
+    // Make the bucket public, so that an unsigned form can bring a policy with a size range.
     s3.put("/large-forms?acl").header("x-amz-acl", "public-read-write").send().succeeds();
     let policy = r#"{"expiration":"2200-01-01T00:00:00Z","conditions":[{"key":"b"},["content-length-range",200000,300000]]}"#;
     let send = |size: usize| {

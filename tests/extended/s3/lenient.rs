@@ -17,6 +17,7 @@ fn odd_headers_pass_and_still_need_a_right_signature() {
         put.header("x-amz-storage-class", "REDUCED_REDUNDANCY").body("0123456789")
     };
 
+    // The upload fails without a key, with a wrong secret, and with an altered body.
     put(&s3.anonymous()).send().fails(403, "AccessDenied");
     let mut forger = s3.clone();
     forger.key.as_mut().unwrap().secret.push('x');
@@ -28,6 +29,7 @@ fn odd_headers_pass_and_still_need_a_right_signature() {
     s3.connect().finish(altered_request.as_bytes()).fails(400, "XAmzContentSHA256Mismatch");
     put(&s3).send().succeeds();
 
+    // Unsupported ranges and invalid dates are ignored.
     let get = |name, value| s3.get("/odd-headers/a").header(name, value);
     for response in [
         get("range", "bytes=0-1,4-5").send(),
@@ -40,6 +42,7 @@ fn odd_headers_pass_and_still_need_a_right_signature() {
         );
     }
 
+    // Only a signed request may override a response header.
     let get_with_filename = |s3: &S3| {
         s3.get("/odd-headers/a").query("response-content-disposition", "attachment; filename=ö")
     };
@@ -49,6 +52,7 @@ fn odd_headers_pass_and_still_need_a_right_signature() {
     );
     get_with_filename(&s3.anonymous()).send().fails(400, "InvalidRequest");
 
+    // Dates in other common formats are understood.
     for date in
         ["Tuesday, 01-Jan-19 00:00:00 GMT", "Tue Jan  1 00:00:00 2019", "2019-01-01T00:00:00Z"]
     {
@@ -62,6 +66,7 @@ fn odd_headers_pass_and_still_need_a_right_signature() {
 fn the_region_of_s3cmd_passes_and_still_needs_a_right_signature_and_body() {
     let s3 = S3::shared();
     s3.bucket("odd-region");
+    // A non-empty `secret_suffix` makes the secret wrong.
     let put = |secret_suffix: &str| {
         let mut signer = Signer { region: "US", ..super::guard::signer(&s3, 0) };
         signer.key.secret += secret_suffix;
@@ -89,6 +94,7 @@ fn a_prefix_is_public_as_mc_writes_it() {
         {"Effect":"Allow","Principal":{"AWS":["*"]},"Action":["s3:GetObject"],"Resource":["arn:aws:s3:::public-prefix/pub*"]}]}"#;
     s3.put("/public-prefix?policy").body(policy).send().succeeds();
 
+    // An object's ACL is accepted only if it agrees with the bucket's policy for that key.
     let put = |key: &str, acl| {
         s3.put(&format!("/public-prefix/{key}")).header("x-amz-acl", acl).body("text").send()
     };

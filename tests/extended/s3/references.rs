@@ -43,6 +43,8 @@ fn lost_versions_parts_and_trash_are_named_and_can_be_given_up() {
     let s3 = S3::start(1, 2, 1);
     let run = |line: &str| s3.cluster.run(&line.split(' ').collect::<Vec<_>>());
     let contents = [1, 2, 3].map(|seed| bytes(50_000, seed));
+    // Store the three contents as a locked older version, a multipart part, and a deleted file. The
+    // last argument of `put` sets a legal hold.
     create_locked_bucket(&s3, "vault");
     let version = put(&s3, "/vault/db", &contents[0], true);
     put(&s3, "/vault/db", b"a later version", false);
@@ -93,6 +95,7 @@ fn lost_versions_parts_and_trash_are_named_and_can_be_given_up() {
     assert!(run("why vault/big").succeeds().stdout.contains(&names[1]));
 
     assert!(has_all(&run("give-up --all --dry-run").succeeds().stdout));
+    // The dry run has changed nothing. `fsck` does not count the chunk in the trash.
     run("fsck").fails(7, "2 chunks have no live copy");
 
     let give_up_output =
@@ -121,6 +124,8 @@ fn older_versions_and_parts_follow_replication() {
             && report["under_replicated_chunks"] == 0
     };
 
+    // Store four chunks with one replica each: a version with a legal hold (`true`), its successor,
+    // a deleted object's version, and a multipart part.
     create_locked_bucket(&s3, "vault");
     run("replication vault --copies 1").succeeds();
     let locked_version = put(&s3, "/vault/locked", b"one", true);

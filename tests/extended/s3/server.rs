@@ -163,6 +163,7 @@ fn a_gateway_does_not_start_on_a_used_address_or_with_http_for_other_machines() 
 fn a_host_below_a_domain_names_the_bucket() {
     let gateway = GatewayProcess::start(&S3::shared(), &["--domains", "s3.example.com"]);
     let s3 = &gateway.s3;
+    // With a bucket in the host name, `/_health` is an ordinary key rather than the health check.
     s3.put("/").header("host", "hosted.s3.example.com:9000").send().succeeds();
     s3.put("/_health").header("host", "hosted.s3.example.com").body("an object").send().succeeds();
     assert_eq!(
@@ -170,10 +171,12 @@ fn a_host_below_a_domain_names_the_bucket() {
         "an object"
     );
 
+    // The bare domain and IP addresses take the bucket from the path.
     for host in ["s3.example.com", "[::1]:9000", &s3.address] {
         assert_eq!(s3.get("/hosted/_health").header("host", host).send().text(), "an object");
     }
 
+    // Other host names are refused, except for the health check.
     for host in ["gateway.elsewhere.org:9000", "other.s3.example.org"] {
         let response =
             s3.delete("/hosted/_health").header("host", host).send().fails(400, "InvalidRequest");
@@ -198,6 +201,7 @@ fn a_bucket_in_front_of_an_unknown_domain_does_not_lead_to_the_bucket_that_the_k
     put("in-front.s3.example.test").succeeds();
     put("squatted.example.test").succeeds();
 
+    // Once the caller owns a bucket with that name, the request is ambiguous and is refused.
     for bucket in ["in-front", "with.dots"] {
         let host = format!("{}.S3.example.test:9000", s3.bucket(bucket));
         assert!(put(&host).fails(400, "InvalidRequest").text().contains("`domains`"));
@@ -291,6 +295,8 @@ fn a_read_that_fails_halfway_breaks_the_connection_and_health_follows_the_cluste
     s3.bucket("broken");
     s3.cluster.put("broken/a", &content);
 
+    // Kill the only storage node during a download. The client must get a truncated but correct
+    // prefix.
     let mut download = s3.connect();
     download.write(&s3.get("/broken/a").bytes());
     assert_eq!(
@@ -301,6 +307,7 @@ fn a_read_that_fails_halfway_breaks_the_connection_and_health_follows_the_cluste
     let body = download.rest();
     assert!(body.len() < LARGE && content.starts_with(&body));
 
+    // `/_health` needs a metadata leader, but `/_health/live` needs only the gateway.
     let status = |path| s3.anonymous().get(path).send().status;
     assert_eq!(status("/_health"), 200);
 
@@ -333,6 +340,7 @@ fn a_stopping_gateway_finishes_running_requests_and_closes_idle_connections() {
     s3.put("/stopping").send_on(&mut idle_connection).succeeds();
     let upload = begin_upload(s3, "/stopping/a", content.len());
 
+    // After SIGTERM, both idle connections close without sending anything, but the upload finishes.
     gateway.terminate();
     assert!(unused_connection.rest().is_empty() && idle_connection.rest().is_empty());
     upload.complete(&content).succeeds();
@@ -356,6 +364,7 @@ fn a_user_that_has_used_up_its_memory_is_slowed_down_and_others_are_not() {
     greedy.put("/greedy/tiny").body("needs no memory").send().succeeds();
     greedy.put("/greedy/b").body(&content).send().fails(503, "SlowDown");
 
+    // Closing the uploads frees their memory, so the same request succeeds now.
     drop(uploads);
     greedy.put("/greedy/b").body(&content).send().succeeds();
 }
@@ -371,6 +380,7 @@ fn neither_idle_connections_nor_one_user_keep_others_out() {
     let uploads = [(); 3].map(|()| begin_upload(greedy, "/crowded/a", 4));
     greedy.get("/").send().fails(503, "SlowDown");
 
+    // The gateway closes idle connections to admit another user.
     let idle = [(); 6].map(|()| greedy.connect());
     other.get("/").send().succeeds();
     assert!(gateway.metric("connections") <= 6.0);
@@ -431,6 +441,7 @@ fn oversized_and_stalled_requests_end() {
     let mut writer = begin_upload(s3, "/stalled/a", 5_000_000);
     writer.write(&vec![1; 4_500_000]);
 
+    // All three time out. `rest` reads until the gateway closes the connection.
     writer.response().fails(400, "RequestTimeout");
     drop((writer, head.rest()));
     wait_until("all connections have ended", || gateway.metric("connections") == 0.0);

@@ -46,6 +46,7 @@ fn a_body_with_a_wrong_digest_stores_nothing() {
         }
     }
 
+    // Refuse a malformed digest, an unsupported algorithm, and two checksums at once.
     let put = |name: &str, value: &str| s3.put("/digests/a").header(name, value).body("123456789");
     put("content-md5", "short").send().fails(400, "InvalidDigest");
     put("x-amz-checksum-sha512", "AAAA").send().fails(501, "NotImplemented");
@@ -55,6 +56,7 @@ fn a_body_with_a_wrong_digest_stores_nothing() {
         .fails(400, "InvalidRequest");
     assert_empty(&s3, "digests");
 
+    // Each digest is correct for "123456789", so it must reject a body that differs in one byte.
     for (name, digest) in [
         ("content-md5", "JfnnlDI7RTiF9RgfG2JNCw=="),
         ("x-amz-checksum-crc32", "y/Q5Jg=="),
@@ -79,6 +81,7 @@ fn a_body_that_is_cut_off_stores_nothing() {
         for request in
             [put(), put().header("x-amz-content-sha256", "UNSIGNED-PAYLOAD"), put().presigned(60)]
         {
+            // Send everything but the last byte, and close the connection.
             let whole_request = request.bytes();
             s3.connect()
                 .finish(&whole_request[..whole_request.len() - 1])
@@ -133,6 +136,9 @@ impl<'a> ChunkedUpload<'a> {
     }
 
     /// Returns `label` followed by the next signature, or nothing if the chunks are not signed.
+    ///
+    /// `kind` is `-PAYLOAD` for a chunk and `-TRAILER` for the trailer. The signature covers the
+    /// previous signature and `digests`.
     fn sign(&mut self, kind: &str, label: &str, digests: &str) -> String {
         let Some(SignatureChain { signer, last_signature }) = &mut self.chain else {
             return String::new();
@@ -144,6 +150,8 @@ impl<'a> ChunkedUpload<'a> {
 
     /// Adds a chunk with its length and signature. An empty chunk marks the end of the content.
     fn chunk(mut self, chunk: &[u8]) -> Self {
+        // AWS specifies the signed text as the hash of an empty string, followed by the chunk's
+        // hash.
         let signature = self.sign(
             "-PAYLOAD",
             ";chunk-signature=",
@@ -192,16 +200,20 @@ fn a_chunked_body_needs_all_its_bytes_its_last_chunk_and_a_right_trailer() {
         let (first, second) = content.split_at(content.len() - 60);
         let partial_upload =
             || ChunkedUpload::new(&s3, "/chunked/a", content.len(), is_signed).chunk(first);
+        // Bytes are missing, first without and then with a trailer.
         partial_upload().send().fails(400, "IncompleteBody");
         partial_upload().trailer(first).send().fails(400, "IncompleteBody");
+        // The final empty chunk is missing, and then the trailer.
         partial_upload().chunk(second).send().fails(400, "IncompleteBody");
         partial_upload().chunk(second).chunk(b"").raw(b"\r\n").send().fails(400, "IncompleteBody");
+        // There are more bytes than announced.
         partial_upload()
             .chunk(second)
             .chunk(b"more")
             .trailer(&content)
             .send()
             .fails(400, "IncompleteBody");
+        // The trailer has the wrong checksum.
         partial_upload().chunk(second).trailer(first).send().fails(400, "BadDigest");
     }
 
@@ -211,6 +223,7 @@ fn a_chunked_body_needs_all_its_bytes_its_last_chunk_and_a_right_trailer() {
     forgery.body[last_letter] = b'!';
     forgery.trailer(b"tex!").send().fails(403, "SignatureDoesNotMatch");
 
+    // Anonymous requests cannot use this encoding.
     let anonymous = s3.anonymous();
     ChunkedUpload::new(&anonymous, "/chunked/a", 1, false)
         .chunk(b"a")
@@ -219,6 +232,7 @@ fn a_chunked_body_needs_all_its_bytes_its_last_chunk_and_a_right_trailer() {
         .fails(501, "NotImplemented");
     assert_empty(&s3, "chunked");
 
+    // Complete uploads succeed, including empty ones.
     for (is_signed, content) in cases().chain([(false, Vec::new()), (true, Vec::new())]) {
         let upload = ChunkedUpload::new(&s3, "/chunked/a", content.len(), is_signed);
         let response = content

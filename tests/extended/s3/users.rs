@@ -14,6 +14,7 @@ fn the_quota_of_a_user_covers_its_home_and_all_its_buckets() {
     run(&s3, "users set bounded --quota 1MiB").succeeds();
     s3.cluster.put("home/bounded/a", &bytes(400_000, 1));
 
+    // The quota fits two files of 400 kB. A third is refused, but an overwrite is allowed.
     let put = |bucket: &str| s3.put(&format!("/{bucket}/a")).body(bytes(400_000, 2)).send();
     put(&s3.bucket("bounded-one")).succeeds();
     put(&s3.bucket("bounded-two")).fails(403, "QuotaExceeded");
@@ -59,6 +60,7 @@ fn object_lock_needs_a_permission_with_a_longest_retention() {
     set_default(31).fails(403, "AccessDenied");
     set_default(30).succeeds();
 
+    // A permission of 100 years also allows dates beyond that.
     run(&s3, "users set locker --object-lock 36525d").succeeds();
     let put = s3.put("/locker-vault/a").header("x-amz-object-lock-mode", "COMPLIANCE");
     put.header("x-amz-object-lock-retain-until-date", "2200-01-01T00:00:00Z")
@@ -80,6 +82,7 @@ fn a_disabled_user_returns_and_a_bucket_outlasts_its_owner() {
     owner.bucket("left-behind");
     owner.put("/left-behind/repo/config").body("text").send().succeeds();
 
+    // A grant on any directory in a bucket makes the bucket visible to the guest.
     guest.head("/left-behind").send().fails(403, "");
     run(&owner, "grant left-behind/repo --user stayer --allow all").succeeds();
     guest.head("/left-behind").send().succeeds();
@@ -92,6 +95,7 @@ fn a_disabled_user_returns_and_a_bucket_outlasts_its_owner() {
     run(&owner, "users enable leaver").succeeds();
     owner.get("/left-behind").send().succeeds();
 
+    // After the owner's removal, the guest can write back the bucket's ACL, and become its owner.
     run(&owner, "grant left-behind --user stayer --allow all").succeeds();
     run(&owner, "users remove leaver --yes").succeeds();
     guest
@@ -112,6 +116,7 @@ fn only_an_administrator_purges_what_is_young() {
     s3.cluster.put("home/ann/a", b"bytes");
     run(&s3, "rm home/ann/a").succeeds();
 
+    // Ann's purge is refused, so the file can still be undeleted.
     let refusal = run(&s3, &format!("purge home/ann/a --yes --cluster {}", client_file.display()));
     assert!(
         refusal.code != 0 && refusal.stderr.contains("only an administrator can purge"),
@@ -120,6 +125,7 @@ fn only_an_administrator_purges_what_is_young() {
     );
     run(&s3, "undelete home/ann/a").succeeds();
 
+    // The administrator's purge succeeds.
     run(&s3, "rm home/ann/a").succeeds();
     run(&s3, "purge home/ann/a --yes").succeeds();
 }

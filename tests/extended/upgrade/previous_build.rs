@@ -152,6 +152,7 @@ impl MixedCluster {
 
     /// Runs a command as the administrator, and returns its output.
     fn run(&self, program: &str, line: &str) -> String {
+        // Machine 0 is the administrator's, and runs no nodes.
         self.attempt(program, 0, line).succeeds().stdout
     }
 
@@ -161,6 +162,7 @@ impl MixedCluster {
         assert_eq!(self.site.stop(machine), Some(0));
         self.site.start_as(machine, self.site.command_of(build(program), machine, "serve"));
 
+        // Wait until both storage nodes of the machine report the program's version.
         let version = self.run(program, "--version");
         let version = version.split([' ', '+', '\n']).nth(1).unwrap();
         wait_until("the nodes of the machine run the program", || {
@@ -289,6 +291,8 @@ impl MixedCluster {
             }
         });
 
+        // Overwrite the files through the old interfaces. The snapshots must keep the earlier
+        // content.
         self.work(round);
         for (index, (name, content)) in files.iter().enumerate() {
             self.write(
@@ -360,6 +364,7 @@ impl MixedCluster {
                 .sum::<u64>()
         };
 
+        // While a client of release 0.1.0 is in use, erasure coding needs `--force`.
         if self.is_from_level_1 {
             wait_until("the old client is recorded", || {
                 self.run(&self.previous, "ls");

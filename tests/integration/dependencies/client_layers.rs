@@ -37,6 +37,7 @@ impl SourceFile {
         let mut methods = Vec::new();
         let mut is_in_impl = false;
 
+        // Rely on rustfmt's layout: an `impl` block starts and ends in the first column.
         for line in self.code() {
             if line.starts_with("impl") {
                 is_in_impl = line.split([' ', ':']).any(|word| types.contains(first_word(word)));
@@ -109,6 +110,7 @@ fn violations_in(file: &SourceFile, higher_methods: &BTreeSet<&str>) -> Vec<Stri
         }
     }
 
+    // One `super::` per path component would reach the crate's root.
     let path_to_root = "super::".repeat(path.split('/').count());
     if file.code().any(|line| line.contains(&path_to_root)) {
         violations.push(format!("{path} leaves its layer with super"));
@@ -153,6 +155,7 @@ fn the_layers_of_the_client_import_one_way() {
 
 #[test]
 fn each_kind_of_violation_is_found() {
+    // Add one offending file at a time to the real sources, which have no violations.
     for (path, text, expected) in [
         ("files/new.rs", "use crate::admin::cluster::Admin;", "uses crate::admin"),
         ("admin/new.rs", "use crate::operator::failure::Failure;", "uses crate::operator"),

@@ -20,6 +20,7 @@ fn the_index_lists_every_decision_record_with_its_status() {
             .find(|status| record.contains(&format!("**Status.** {status}")))
             .unwrap_or_else(|| panic!("{name} has no status"));
 
+        // A record's file name starts with its four-digit number.
         let first_cell = format!("| [{}]({name}) |", &name[..4]);
         let is_listed = index
             .lines()

@@ -16,6 +16,7 @@ async fn the_examples_of_the_client_library_work() {
     let client = Client::connect(cluster.path()).await.unwrap();
     files::use_files(&client).await.unwrap();
 
+    // Two concurrent increments must return 1 and 2, in either order.
     let counts =
         tokio::try_join!(counter::increment(&client), counter::increment(&client)).unwrap();
     assert!(matches!(counts, (1, 2) | (2, 1)), "{counts:?}");

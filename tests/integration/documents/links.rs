@@ -36,6 +36,7 @@ fn prose(markdown: &str) -> impl Iterator<Item = &str> {
 
 /// Returns the targets of the links and images.
 fn targets(markdown: &str) -> impl Iterator<Item = &str> {
+    // A link has the form `[text](target)`.
     prose(markdown)
         .flat_map(|line| line.split("](").skip(1))
         .filter_map(|rest| Some(rest.split_once(')')?.0))
@@ -92,6 +93,7 @@ fn the_source_files_that_the_guides_name_exist() {
     let mut missing_paths = Vec::new();
     for guide in GUIDES {
         let text = fs::read_to_string(root().join(guide)).unwrap();
+        // After splitting at backticks, every second piece is inline code.
         let code_spans = prose(&text).flat_map(|line| line.split('`').skip(1).step_by(2));
         let paths = code_spans.filter(|code| !code.contains(' ') && code.contains('/'));
         let source_paths = paths.filter(|path| {

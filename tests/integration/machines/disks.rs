@@ -11,11 +11,14 @@ fn disks_are_added_replaced_and_removed_while_the_service_runs() {
     site.until_nodes_healthy(1, 3);
     site.put_test_file(1);
 
+    // Three disks are the minimum for three replicas. The test's directories share one physical
+    // disk, so adding one needs `--same-disk`.
     site.run(1, "disks remove a").fails(6, "3 copies need 3 storage nodes");
     site.run(1, "disks add d").fails(2, "on the same disk");
     assert!(site.run(1, "disks add d --same-disk").succeeds().stderr.contains("storage-4"));
     site.until_nodes_healthy(1, 4);
 
+    // A working disk cannot be replaced.
     site.run(1, "disks replace b --same-disk").fails(4, "it has the data of storage-2");
     site.run(1, "disks replace b e --same-disk").fails(6, "still works");
     site.until_repaired();
@@ -33,6 +36,7 @@ fn disks_are_added_replaced_and_removed_while_the_service_runs() {
         site.path("e/NODE").exists() && !site.path("e/NEW").exists()
     });
 
+    // With four disks, the removal that failed at first succeeds.
     site.run(1, "disks remove a").succeeds();
     site.until_nodes_healthy(1, 3);
     site.until_repaired();

@@ -54,6 +54,7 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
     for seed in 1..=4 {
         site.check_test_file(seed);
     }
+    // A second machine cannot leave, and its refused attempt drains no node.
     site.run(2, "leave --yes").fails(6, "3 copies need 3 storage nodes");
     assert!(
         site.json("nodes")["storage"]
@@ -86,6 +87,7 @@ fn a_user_joins_with_one_line_and_can_be_locked_out() {
 
     let join = format!("join {}", invitation.stdout);
     alice(&join).succeeds();
+    // Repeating the command is harmless.
     alice(&join).succeeds();
     alice("mkdir home/alice/photos").succeeds();
     assert!(alice("ls home/alice").succeeds().stdout.contains("photos"));
@@ -110,9 +112,11 @@ fn a_user_joins_with_one_line_and_can_be_locked_out() {
     alice("ls home/alice").fails(11, "revoked");
     alice(&join).fails(11, "used up");
 
+    // A new invitation restores her access.
     alice(&format!("join {}", site.invite("user alice"))).succeeds();
     alice("ls home/alice").succeeds();
 
+    // Removing the user also blocks invitations that she has not used yet.
     let unused_invitation = site.invite("user alice");
     site.admin("users remove alice --yes").succeeds();
     alice("ls home/alice").fails(11, "revoked");

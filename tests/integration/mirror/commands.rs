@@ -52,6 +52,7 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
 
     assert_eq!(second.get("projects/.snapshots/own/own"), b"own");
     assert_eq!(second.json(&["stat", "projects/.snapshots/own"])["entries"], 1);
+    // The target gets a default snapshot schedule.
     let roots = second.json(&["snapshot", "list"]);
     assert_eq!((&roots["hourly"], &roots["daily"]), (&24.into(), &7.into()));
 
@@ -71,7 +72,7 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
             && status(&first)["users"][0] == "site-b"
     );
 
-    // Switch over to the second site.
+    // Switch over to the second site. The promotion succeeds only after the source is demoted.
     run(&second, "mirror promote projects").fails(6, "not demoted");
     run(&second, "mirror pause projects").succeeds();
     first.put("projects/c", &bytes(1000, 3));
@@ -96,6 +97,7 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
         .fails(6, "was changed");
     assert!(refusal.stdout.contains("+\tonly-second"), "{}", refusal.stdout);
 
+    // Removing the mirror also deletes its client files from each site's machine.
     for cluster in [&first, &second] {
         run(cluster, "mirror remove projects --yes").succeeds();
         run(cluster, "mirror status projects").fails(3, "no role");
@@ -133,6 +135,8 @@ fn a_mirror_that_cannot_go_on_says_what_to_do_and_that_helps() {
     source.put("projects/b", &bytes(1000, 2));
     wait_for_failure(&target, "dfs-cli quota");
     run(&target, "stat projects/.snapshots/latest/b").fails(3, "no such");
+    // Delete the large file at the source. The mirror must abandon the snapshot that it could not
+    // copy, and move on to a newer one.
     run(&source, "rm projects/b").succeeds();
     source.put("projects/fits", b"1");
     wait_within(Duration::from_secs(600), "the goal is given up", || {

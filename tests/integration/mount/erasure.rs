@@ -34,6 +34,7 @@ struct CodedCluster {
 fn disk_bytes(path: &Path) -> u64 {
     match fs::read_dir(path) {
         Ok(entries) => entries.flatten().map(|entry| disk_bytes(&entry.path())).sum(),
+        // The path is a file, or no longer exists.
         Err(_) => fs::metadata(path).map_or(0, |metadata| metadata.blocks() * 512),
     }
 }
@@ -200,6 +201,7 @@ impl CodedCluster {
 #[test]
 fn coded_files_take_half_the_space_and_survive_a_host_or_two_disks() {
     let coded = CodedCluster::start();
+    // The cluster has six disks on three hosts, and each stripe needs all six.
     coded.cluster().run(&["drain", "storage-1"]).fails(6, "the coded data would not fit");
     assert!(coded.cluster().run(&["df"]).succeeds().stdout.contains("are erasure coded"));
 

@@ -12,6 +12,8 @@ use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt};
 
 /// Renames, removals and symbolic links follow POSIX, and a second mount sees the same result.
+///
+/// In the script, `is TEXT COMMAND` checks the output, and `fails TEXT COMMAND` expects an error.
 #[test]
 pub fn names_behave_as_in_a_local_directory() {
     needs!();
@@ -50,6 +52,7 @@ pub fn attributes_are_stored() {
             [Ok(()); 2]
         );
         assert_eq!(set("user.a", b"3", XattrFlags::CREATE), Err(Errno::EXIST));
+        // A value of 64 KiB fits, but another 9,000 bytes exceed the total limit for one file.
         assert_eq!(set("user.c", &[0; 65_536], XattrFlags::empty()), Ok(()));
         assert_eq!(
             [set("user.d", &[0; 9000], XattrFlags::empty()), removexattr(&path, "user.c")],
@@ -63,6 +66,7 @@ pub fn attributes_are_stored() {
 
     let other = mount.mount_again(&[]);
     other.run(&format!(r#"{owner}; for name in f d copy; do is "4750 $owner 1000.000000123" stat -c '%a %u:%g %.9Y' $name; done; echo y >f"#));
+    // Only `user.a` is left. Its name takes 7 bytes with the final NUL, and its value one byte.
     for path in [other.path("f"), other.path("d")] {
         let mut names = [0_u8; 7];
         let mut value = [0_u8; 1];
@@ -109,6 +113,7 @@ pub fn holes_take_no_space() {
     needs!();
     let mount = Mounted::shared();
 
+    // `f` is a hole of 1 TiB followed by three bytes, and must take only one block.
     mount.run(
         "truncate -s 1T f; printf end >>f; printf x | dd of=small bs=1 seek=200000 status=none",
     );
@@ -119,6 +124,7 @@ pub fn holes_take_no_space() {
     assert!(mount.stored("small") == [&[0; 200_000][..], b"x"].concat());
 }
 
+/// In the script, `is TEXT COMMAND` checks the output, and `fails TEXT COMMAND` expects an error.
 #[test]
 pub fn what_is_not_supported_is_refused() {
     needs!();

@@ -61,6 +61,7 @@ pub fn writes_of_two_mounts_to_one_file_are_combined() {
     fs::write(first.path("f"), "....").unwrap();
     let file = File::options().read(true).write(true).open(first.path("f")).unwrap();
 
+    // The second mount edits, extends and renames the file while the first has it open.
     second.run("printf b | dd of=f conv=notrunc status=none; printf c >>f; mv f g");
     file.write_all_at(b"a", 2).and_then(|()| file.sync_all()).unwrap();
     assert_eq!(first.stored("g"), b"b.a.c");

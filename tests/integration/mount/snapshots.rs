@@ -6,6 +6,8 @@ use dfs_tests::mount::{DESCRIBE, Mounted};
 use dfs_tests::needs;
 use std::sync::Arc;
 
+/// In the script, `is TEXT COMMAND` checks the output, `fails TEXT COMMAND` expects an error, and
+/// `soon COMMAND` retries until it succeeds.
 #[test]
 fn one_command_undoes_all_that_a_stolen_key_has_done() {
     needs!("setfacl", "getfacl");
@@ -32,6 +34,9 @@ fn one_command_undoes_all_that_a_stolen_key_has_done() {
 }
 
 /// Users can read and copy old files from the hidden, read-only directory `.snapshots`.
+///
+/// In the script, `is TEXT COMMAND` checks the output, `fails TEXT COMMAND` expects an error, and
+/// `soon COMMAND` retries until it succeeds.
 #[test]
 fn users_help_themselves_from_the_snapshots_in_a_mount() {
     needs!("setfacl", "getfacl", "sqlite3", "flock");

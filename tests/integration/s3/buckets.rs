@@ -19,6 +19,7 @@ fn a_bucket_is_a_directory_from_its_creation_to_its_deletion() {
 
     s3.put("/whole-life").send().succeeds();
     s3.put("/whole-life/a/b").body("text").send().succeeds();
+    // The owner can repeat the creation, but not with other settings.
     s3.put("/whole-life").send().succeeds();
     s3.put("/whole-life")
         .header("x-amz-bucket-object-lock-enabled", "true")
@@ -39,6 +40,7 @@ fn a_bucket_is_a_directory_from_its_creation_to_its_deletion() {
     );
     stranger.head("/whole-life").send().fails(403, "");
 
+    // Only an empty bucket can be deleted, and not by a stranger.
     s3.delete("/whole-life").send().fails(409, "BucketNotEmpty");
     s3.delete("/whole-life/a/b").send().succeeds();
     stranger.delete("/whole-life").send().fails(403, "AccessDenied");
@@ -83,6 +85,7 @@ fn the_tags_of_a_bucket_are_set_and_deleted() {
     let tag = "<Tag><Key>team</Key><Value>a &amp; b</Value></Tag>";
 
     s3.get(target).send().fails(404, "NoSuchTagSet");
+    // Duplicate tags are refused.
     s3.put(target)
         .body(format!("<Tagging><TagSet>{tag}{tag}</TagSet></Tagging>"))
         .send()
@@ -124,6 +127,7 @@ fn lifecycle_rules_come_back_as_they_were_set_and_invalid_ones_are_refused() {
     s3.get(target).send().fails(404, "NoSuchLifecycleConfiguration");
     set(&rules).succeeds();
 
+    // Refuse duplicate ids and invalid rules. The rules that were set must stay unchanged.
     set(&[rules[0], rules[0]]).fails(400, "InvalidArgument");
     for (rule, status, code) in [
         ("<Filter/><Expiration><Days>0</Days></Expiration>", 400, "InvalidArgument"),
@@ -189,10 +193,13 @@ fn cors_rules_tell_browsers_what_a_page_may_do_and_give_no_right() {
     assert_eq!(permission.header(allowed_origin), Some(page));
     assert_eq!(permission.header("access-control-allow-headers"), Some("X-Amz-Date, x-amz-acl"));
     assert_eq!(permission.header("access-control-max-age"), Some("60"));
+    // The rule does not cover another origin, method or header.
     preflight("https://example.org", "PUT", "x-amz-date").fails(403, "AccessDenied");
     preflight(page, "DELETE", "x-amz-date").fails(403, "AccessDenied");
     preflight(page, "PUT", "x-amz-date, range").fails(403, "AccessDenied");
 
+    // CORS does not authorise the anonymous PUT, but lets the page read the error. No rule covers
+    // GET.
     let upload = s3.put(object).header("origin", page).send().succeeds();
     assert_eq!(upload.header("access-control-expose-headers"), Some("ETag"));
     let refusal = browser.put(object).header("origin", page).send().fails(403, "AccessDenied");

@@ -10,6 +10,7 @@ fn a_copy_has_the_bytes_of_its_source_and_the_attributes_that_its_directives_sel
     let put = s3.put(source).header("x-amz-meta-color", "red").header("x-amz-tagging", "old=1");
     let etag = dfs_tests::s3::etag(put.body("123456789").send());
 
+    // Each case has the directives for metadata and tags, and the colour and tag key to expect.
     for (metadata, tags, color, tag) in
         [("COPY", "REPLACE", "red", "new"), ("REPLACE", "COPY", "blue", "old")]
     {
@@ -33,6 +34,7 @@ fn a_copy_has_the_bytes_of_its_source_and_the_attributes_that_its_directives_sel
     }
 
     s3.delete(source).send().succeeds();
+    // An object can be copied onto itself only to change something, such as its checksum.
     let copy_to_itself = || s3.put(target).header("x-amz-copy-source", target);
     copy_to_itself().send().fails(400, "InvalidRequest");
     copy_to_itself().header("x-amz-checksum-algorithm", "SHA256").send().succeeds();
@@ -66,6 +68,7 @@ fn a_copy_reads_the_version_that_it_names_and_follows_its_conditions() {
     let copy = |version: &str| {
         s3.put(target).header("x-amz-copy-source", format!("{source}?versionId={version}"))
     };
+    // A deleted key or its delete marker cannot be the source, and conditions on the source apply.
     s3.put(target).header("x-amz-copy-source", source).send().fails(404, "NoSuchKey");
     copy(&marker).send().fails(400, "InvalidRequest");
     copy(version)
@@ -77,6 +80,7 @@ fn a_copy_reads_the_version_that_it_names_and_follows_its_conditions() {
         .send()
         .fails(412, "PreconditionFailed");
 
+    // `If-None-Match: *` applies to the target, so only the first of two copies succeeds.
     let create = || {
         copy(version).header("x-amz-copy-source-if-match", etag).header("if-none-match", "*").send()
     };
@@ -84,6 +88,7 @@ fn a_copy_reads_the_version_that_it_names_and_follows_its_conditions() {
     create().fails(412, "PreconditionFailed");
     assert_eq!(s3.get(target).send().succeeds().body, b"first");
 
+    // Copying needs the right to read the source.
     let thief = s3.new_user("copy-thief");
     let thief_object = format!("/{}/stolen", thief.bucket("copy-loot"));
     thief.put(&thief_object).header("x-amz-copy-source", target).send().fails(403, "AccessDenied");

@@ -83,6 +83,7 @@ fn the_acl_of_an_object_is_accepted_only_if_it_changes_nothing() {
     assert_eq!(private_acl.values("Permission"), ["FULL_CONTROL"]);
     s3.put(acl).body(private_acl.body.clone()).send().succeeds();
 
+    // Once the bucket is public, `private` is refused, and the bucket's own ACL is accepted.
     for public_acl in ["authenticated-read", "public-read"] {
         s3.put(&format!("/{bucket}?acl")).header("x-amz-acl", public_acl).send().succeeds();
         s3.cluster.run(&["grant", bucket, "--user", "acl-writer", "--allow", "write"]).succeeds();
@@ -149,6 +150,7 @@ fn a_policy_gives_its_grants_until_it_is_replaced_and_leaves_other_grants_alone(
             .text()
             .contains("Deny")
     );
+    // The right `write` includes deleting, so a policy cannot allow `PutObject` alone.
     assert!(
         set(allow(user, &["s3:PutObject"], "/*"))
             .fails(501, "NotImplemented")
@@ -158,6 +160,7 @@ fn a_policy_gives_its_grants_until_it_is_replaced_and_leaves_other_grants_alone(
     assert_eq!(s3.get(target).send().text(), json!({ "Statement": statements }).to_string());
     assert_eq!(rights(&anonymous, bucket, ""), "");
 
+    // A new policy replaces the old one's grants. The `list` grant from the command line stays.
     set(allow(user, &["s3:GetObject"], "/*")).succeeds();
     assert_eq!(
         [rights(&guest, bucket, ""), rights(&anonymous, bucket, "web/"), is_public()],

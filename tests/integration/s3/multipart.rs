@@ -57,6 +57,8 @@ fn the_listed_parts_become_one_file_and_a_repetition_gets_the_same_result() {
         ["7", "7", "true"]
     );
 
+    // `complete` takes the parts' numbers and ETags, and extra headers. None of these failures ends
+    // the upload.
     let parts = &[(3, first.as_str()), (7, last)];
     complete(&s3, upload, &[], &[]).fails(400, "MalformedXML");
     complete(&s3, upload, &[(7, last), (3, first)], &[]).fails(400, "InvalidPartOrder");
@@ -65,6 +67,8 @@ fn the_listed_parts_become_one_file_and_a_repetition_gets_the_same_result() {
     complete(&s3, upload, parts, &[("x-amz-mp-object-size", "1")]).fails(400, "InvalidRequest");
     complete(&s3, upload, parts, &[("if-match", "*")]).fails(404, "NoSuchKey");
 
+    // A retry with the same parts succeeds although the object now exists. One with other parts
+    // fails.
     for _ in 0..2 {
         assert_eq!(
             complete(&s3, upload, parts, &[("if-none-match", "*")]).succeeds().value("ETag"),
@@ -102,6 +106,7 @@ fn the_checksum_of_an_object_follows_from_those_of_its_parts() {
         let last = etag(put_part(&s3, upload, 2, LAST_PART));
         let parts = &[(1, first.as_str()), (2, &last)];
 
+        // A wrong checksum leaves the upload open. The right one completes it, also on a retry.
         complete(&s3, upload, parts, &[("x-amz-checksum-crc32", "AAAAAA==")])
             .fails(400, "BadDigest");
         s3.get(upload).send().succeeds();
@@ -114,6 +119,7 @@ fn the_checksum_of_an_object_follows_from_those_of_its_parts() {
             );
         }
 
+        // The whole object and its second part each report their own checksum.
         for (target, checksum) in
             [(object, checksum), (&format!("{object}?partNumber=2"), "b7Eb0Q==")]
         {
@@ -140,6 +146,7 @@ fn parts_are_copied_within_a_bucket_and_into_another() {
 
     for object in [format!("/{source_bucket}/joined"), format!("/{other_bucket}/joined")] {
         let upload = &start(&s3, &object, &[]);
+        // A source range needs an explicit end within the source.
         let range = |range| copy(upload, 1, large).header("x-amz-copy-source-range", range).send();
         range("bytes=1-6000000").fails(416, "InvalidRange");
         range("bytes=1-").fails(400, "InvalidArgument");
@@ -153,6 +160,7 @@ fn parts_are_copied_within_a_bucket_and_into_another() {
         );
     }
 
+    // A copied part's checksum covers only the copied range.
     let upload =
         &start(&s3, &format!("/{source_bucket}/checked"), &[("x-amz-checksum-algorithm", "CRC32")]);
     let part =
@@ -199,6 +207,7 @@ fn open_uploads_are_listed_in_pages_until_they_are_aborted() {
     assert_eq!(rest.values("UploadId"), [ids[1]]);
     assert!(rest.values("Prefix").contains(&"b/".to_owned()));
 
+    // Abort the first upload. The first attempt fails, because it expects the wrong start time.
     let part = etag(put_part(&s3, &uploads[0], 1, "x"));
     let long_ago = "Sat, 01 Jan 2000 00:00:00 GMT";
     s3.delete(&uploads[0])

@@ -25,6 +25,7 @@ fn an_object_is_a_file_and_an_edit_by_another_interface_changes_its_etag() {
     let get = || s3.get(object).header("x-amz-checksum-mode", "ENABLED").send().succeeds();
     assert_eq!(get().header("x-amz-checksum-crc32"), Some(CRC32_OF_DIGITS));
 
+    // An append from the command line drops the checksum, but keeps the metadata.
     let scratch = s3.cluster.scratch();
     let suffix_file = scratch.path().join("more");
     std::fs::write(&suffix_file, "0").unwrap();
@@ -38,6 +39,7 @@ fn an_object_is_a_file_and_an_edit_by_another_interface_changes_its_etag() {
         (None, Some("red"))
     );
 
+    // The new ETag is not an MD5, which its suffix shows. It changes with every edit.
     let edited_etag = etag(response);
     assert!(edited_etag.ends_with("-0\""), "{edited_etag}");
     s3.put(object).header("if-match", ETAG_OF_DIGITS).send().fails(412, "PreconditionFailed");
@@ -90,6 +92,7 @@ fn an_object_keeps_its_headers_and_metadata_until_it_is_replaced() {
         .send()
         .fails(400, "MetadataTooLarge");
 
+    // Replacing the object drops all those headers, and resets the content type.
     s3.put(object).header("x-amz-checksum-crc32", CRC32_OF_DIGITS).body(DIGITS).send().succeeds();
     let response = s3.head(object).send().succeeds();
     let remaining_headers = headers.iter().filter_map(|(name, _)| response.header(name));
@@ -131,6 +134,7 @@ fn a_read_follows_its_range_and_its_conditions() {
         Some("bytes */9")
     );
 
+    // With `If-Range`, a matching ETag returns the range, and any other the whole object.
     let resume_status = |etag| get_range("bytes=1-").header("if-range", etag).send().status;
     assert_eq!([ETAG_OF_DIGITS, "\"other\""].map(resume_status), [206, 200]);
     assert_eq!(s3.head(object).header("range", "bytes=1-").send().status, 206);
@@ -146,6 +150,7 @@ fn a_read_follows_its_range_and_its_conditions() {
         (&[("if-modified-since", &modified)], 304),
         (&[("if-unmodified-since", LONG_AGO)], 412),
         (&[("if-unmodified-since", &modified)], 200),
+        // A condition on the ETag takes precedence over one on the date.
         (&[("if-match", "*"), ("if-unmodified-since", LONG_AGO)], 200),
         (&[("if-none-match", "\"other\""), ("if-modified-since", &modified)], 200),
     ];
@@ -161,6 +166,7 @@ fn a_write_or_a_deletion_whose_condition_fails_changes_nothing() {
     let object = &format!("/{}/key", s3.bucket("conditional-writes"));
 
     s3.put(object).header("if-match", "*").send().fails(404, "NoSuchKey");
+    // `If-None-Match: *` allows only the creation, so the second request fails.
     s3.put(object).header("if-none-match", "*").body(DIGITS).send().succeeds();
     s3.put(object).header("if-none-match", "*").send().fails(412, "PreconditionFailed");
     s3.put(object).header("if-match", "\"other\"").send().fails(412, "PreconditionFailed");
@@ -194,6 +200,7 @@ fn a_key_must_be_a_name_that_a_file_can_have() {
     }
     put(&"x".repeat(256), "x").fails(400, "KeyTooLongError");
 
+    // A name cannot be both a file and a directory.
     put("a/b", "x").succeeds();
     put("a", "x").fails(409, "KeyConflict");
     put("a/b/c", "x").fails(409, "KeyConflict");
@@ -268,6 +275,7 @@ fn tags_change_without_changing_the_object() {
     assert_eq!(tags(), [["a b", "e"], ["c=d", "f"]]);
     assert_eq!(s3.head(object).send().header("x-amz-tagging-count"), Some("2"));
 
+    // An object can have ten tags, with unique keys of up to 128 characters.
     let too_many_keys: Vec<String> = (0..11).map(|number| number.to_string()).collect();
     for invalid_keys in [too_many_keys, vec!["twice".to_owned(); 2], vec!["x".repeat(129)]] {
         set(&invalid_keys).fails(400, "InvalidTag");
@@ -293,8 +301,10 @@ fn a_deletion_of_many_keys_has_a_result_for_each() {
         s3.post(&format!("/{bucket}?delete")).body(format!("<Delete>{objects}</Delete>")).send()
     };
     let absent_objects = |count| "<Object><Key>absent</Key></Object>".repeat(count);
+    // One request can name at most 1,000 keys.
     delete(&absent_objects(1001)).fails(400, "MalformedXML");
 
+    // These two fail: the first key is invalid, and the second has another size.
     let failing_objects =
         "<Object><Key>a//b</Key></Object><Object><Key>kept</Key><Size>1</Size></Object>";
     // The list is so long that the first and the last key are deleted in different log entries.
@@ -305,6 +315,7 @@ fn a_deletion_of_many_keys_has_a_result_for_each() {
     let result = delete(&objects).succeeds();
     assert_eq!(result.values("Key").len(), 1000);
     assert_eq!(result.values("Code"), ["InvalidArgument", "PreconditionFailed"]);
+    // In quiet mode, the response lists only the failures.
     assert_eq!(
         delete(&format!("{objects}<Quiet>true</Quiet>")).succeeds().values("Key"),
         ["a//b", "kept"]

@@ -58,6 +58,7 @@ fn versioning_keeps_what_is_replaced_or_deleted() {
     set_versioning(&s3, bucket, "Enabled").succeeds();
     assert_eq!(status(), ["Enabled"]);
 
+    // `version` returns the URL of the version or delete marker that a request created.
     let first = version(object, s3.put(object).body("first").send());
     let second = version(object, s3.put(object).body("second").send());
     let marker = version(object, s3.delete(object).send());
@@ -65,6 +66,7 @@ fn versioning_keeps_what_is_replaced_or_deleted() {
     assert_eq!(history(&s3, bucket), ["second", "first", "before"]);
     s3.delete(&format!("/{bucket}")).send().fails(409, "BucketNotEmpty");
 
+    // Deleting the marker and the newest version makes the previous one current again.
     s3.delete(&marker).send().succeeds();
     s3.delete(&second).send().succeeds();
     assert_eq!(s3.cluster.get(&format!("{bucket}/a/key")), b"first");
@@ -108,6 +110,7 @@ fn object_lock_needs_versioning_and_its_default_applies_to_every_interface() {
     let object = &format!("/{bucket}/key");
     let one_day = "<Days>1</Days><Mode>GOVERNANCE</Mode>";
 
+    // Without versioning, the bucket refuses all use of object lock.
     s3.get(&format!("/{bucket}?object-lock"))
         .send()
         .fails(404, "ObjectLockConfigurationNotFoundError");
@@ -121,6 +124,8 @@ fn object_lock_needs_versioning_and_its_default_applies_to_every_interface() {
     assert!(s3.get(&format!("/{bucket}?object-lock")).send().text().contains(one_day));
     set_versioning(&s3, bucket, "Suspended").fails(409, "InvalidBucketState");
 
+    // A file from the command line gets the default retention too, so its version cannot be
+    // deleted.
     s3.cluster.put(&format!("{bucket}/key"), b"text");
     assert_eq!(
         s3.get(&format!("{object}?retention")).send().succeeds().value("Mode"),
@@ -154,6 +159,7 @@ fn only_a_manager_ends_a_governance_retention_or_a_legal_hold() {
     writer.put(retention_target).body(retention("GOVERNANCE", FAR)).send().succeeds();
     writer.put(retention_target).body(retention("GOVERNANCE", FARTHER)).send().succeeds();
 
+    // Deleting the version or shortening its retention needs both `manage` and the bypass header.
     writer.delete(version_target).header(BYPASS, "true").send().fails(403, "AccessDenied");
     writer
         .put(retention_target)
@@ -170,6 +176,7 @@ fn only_a_manager_ends_a_governance_retention_or_a_legal_hold() {
         .succeeds();
     assert_eq!(s3.get(retention_target).send().value("RetainUntilDate"), FAR);
 
+    // A legal hold blocks even that, until the owner releases it.
     let hold = |status: &str| format!("<LegalHold><Status>{status}</Status></LegalHold>");
     writer.put(hold_target).body(hold("ON")).send().succeeds();
     assert_eq!(s3.get(hold_target).send().value("Status"), "ON");

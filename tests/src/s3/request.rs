@@ -43,11 +43,13 @@ fn encode(text: &str, exceptions: &[u8]) -> String {
 }
 
 impl Request {
+    /// Begins a request for `target`, a path with an optional query. It is anonymous without `key`.
     pub fn new(address: &str, key: Option<&Key>, method: &str, target: &str) -> Request {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let clock_skew_seconds = 0;
         let mut request = Request {
             address: address.to_owned(),
-            signer: key.map(|key| Signer::new(key, 0)),
+            signer: key.map(|key| Signer::new(key, clock_skew_seconds)),
             method: method.to_owned(),
             path: encode(path, b"/"),
             query: Vec::new(),
@@ -130,13 +132,17 @@ impl Request {
             &self.signed_names(),
             payload_hash,
         ];
-        signer.sign("", &sha256(lines.join("\n")))
+        let algorithm_suffix = "";
+        signer.sign(algorithm_suffix, &sha256(lines.join("\n")))
     }
 
     /// Signs the request in its URL or in a header. Returns the request and the signature.
+    ///
+    /// An anonymous request has no signer, and is returned unchanged with an empty signature.
     fn signed(mut self) -> (Request, String) {
         let Some(signer) = self.signer.take() else { return (self, String::new()) };
 
+        // Only a presigned URL has an expiry. Its signature goes into the query.
         if let Some(seconds) = self.expires {
             let names = self.signed_names();
             let request = self

@@ -52,6 +52,8 @@ impl Connection {
         self.response()
     }
 
+    /// Reads one line of the response, without its line ending. Panics if the connection has
+    /// closed.
     fn line(&mut self) -> String {
         let mut line = Vec::new();
         assert_ne!(
@@ -101,6 +103,7 @@ impl Connection {
     pub fn rest(mut self) -> Vec<u8> {
         let mut rest = Vec::new();
         if let Err(error) = self.stream.read_to_end(&mut rest) {
+            // A reset is acceptable, but `WouldBlock` means that the read timed out.
             assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "the connection stays open");
         }
         rest

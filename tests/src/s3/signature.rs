@@ -49,6 +49,7 @@ impl Signer {
         Signer { key: key.clone(), date, region: "us-east-1", service: "s3" }
     }
 
+    /// Returns the credential scope, which starts with the day of the timestamp (`YYYYMMDD`).
     fn scope(&self) -> String {
         format!("{}/{}/{}/aws4_request", &self.date[..8], self.region, self.service)
     }

@@ -34,6 +34,7 @@ impl Site {
         machines.into_iter().filter(|machine| self.path(&format!("m{machine}")).exists()).collect()
     }
 
+    /// Replaces the text `old` with `new` in the `machine.toml` of every machine.
     pub fn replace_in_machine_files(&self, old: &str, new: &str) {
         for machine in self.present(1..=OTHER_MACHINE) {
             let path = self.path(&format!("m{machine}/machine.toml"));

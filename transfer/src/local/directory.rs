@@ -101,6 +101,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path().join("into");
         let outside = directory.path().join("outside");
+        // Creating the same directories again is not an error.
         create_directories(&root, Path::new("a/b"), 0o777).unwrap();
         create_directories(&root, Path::new("a/b"), 0o777).unwrap();
         assert!(root.join("a/b").is_dir());

@@ -79,8 +79,10 @@ impl<K, V> Default for HardLinks<K, V> {
 }
 
 impl<K: Ord, V> HardLinks<K, V> {
-    /// Registers one name of a file that has `links` hard links, and locks the location of its
-    /// copy.
+    /// Registers one of the `links` hard links of `file`, before that name is transferred.
+    ///
+    /// Returns a guard that says where an earlier name was copied to, so that this one can link to
+    /// it.
     ///
     /// Waits while another name of the same file is being transferred.
     pub async fn first_name(&self, file: K, links: u64) -> FirstName<V> {
@@ -95,7 +97,9 @@ impl<K: Ord, V> HardLinks<K, V> {
         if self.is_exceeded.get() { Some(self.files_max) } else { None }
     }
 
-    /// Counts one name of a file, and returns the location slot that all its names share.
+    /// Counts one of the `links` hard links of `file` as seen.
+    ///
+    /// Returns `first`, the shared slot that records where the file's first name was copied to.
     ///
     /// Returns `None` if the file has only one name, or if too many files are tracked.
     fn count(&self, file: K, links: u64) -> Option<Arc<Mutex<Option<V>>>> {
@@ -130,6 +134,7 @@ impl<V> FirstName<V> {
 
     /// Records the location of the file's copy, so that later names can link to it.
     pub fn set(&mut self, location: V) {
+        // An untracked file, such as one with a single name, has no slot to fill.
         if let Some(first) = &mut self.0 {
             **first = Some(location);
         }
@@ -164,7 +169,8 @@ mod tests {
     #[tokio::test]
     async fn further_names_wait_for_the_first_and_the_last_forgets_the_file() {
         let links = HardLinks::default();
-        // File 7 has three names.
+        // `first_name(7, 3)` registers one of file 7's three names. It returns a lock on the path
+        // of the file's copy, which `set` records.
         let mut first = links.first_name(7, 3).await;
         assert_eq!(first.get(), None);
         let mut second = pin!(links.first_name(7, 3));
@@ -183,15 +189,19 @@ mod tests {
     #[tokio::test]
     async fn the_next_name_is_transferred_if_the_first_has_failed() {
         let links = HardLinks::<u64, &str>::default();
-        // File 7 has two names. Dropping the guard without a location means that the copy failed.
-        drop(links.first_name(7, 2).await);
-        assert_eq!(links.first_name(7, 2).await.get(), None);
+        let file = 7;
+        let name_count = 2;
+
+        // The first name's copy fails: its guard is dropped without recording a location.
+        drop(links.first_name(file, name_count).await);
+        assert_eq!(links.first_name(file, name_count).await.get(), None);
     }
 
     #[tokio::test]
     async fn files_beyond_the_limit_are_not_remembered() {
         let links = HardLinks { files_max: 1, ..HardLinks::default() };
-        // Files 7 and 8 have two names each, but only one file can be tracked.
+        // Files 7 and 8 have 2 names each. `set` records where the first name was copied to, but
+        // only file 7 fits the limit.
         links.first_name(7, 2).await.set("a");
         links.first_name(8, 2).await.set("b");
 
@@ -210,6 +220,7 @@ mod tests {
         std::fs::write(&path, "old").unwrap();
         std::fs::create_dir(&other).unwrap();
 
+        // `replace` returns whether it changed anything. The second call finds the link in place.
         assert!(replace(&path, &temporary, &first).unwrap());
         assert!(!replace(&path, &temporary, &first).unwrap());
         replace(&other, &temporary, &first).unwrap_err();

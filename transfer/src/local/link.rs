@@ -89,6 +89,7 @@ mod tests {
         std::fs::write(&path, "old").unwrap();
         let modified = FileTime(-1_500_000_000);
 
+        // `replace` returns false the second time, because the same link already exists.
         for (target, is_new) in [("nowhere", true), ("nowhere", false), ("elsewhere", true)] {
             assert_eq!(
                 replace(&path, &temporary, Path::new(target), Some(modified)).unwrap(),

@@ -38,8 +38,7 @@ const SET_USER_ID: u32 = 0o4000;
 const SET_GROUP_ID: u32 = 0o2000;
 const GROUP_PERMISSIONS: u32 = 0o070;
 const OTHER_PERMISSIONS: u32 = 0o007;
-/// The mode of unfinished downloads. They are private, because the finished file may be private
-/// too.
+/// The mode of unfinished downloads: private, because the finished file may be private too.
 const HIDDEN_MODE: u32 = 0o600;
 /// The mode of a new file if the cluster has no permissions for it.
 const NEW_FILE_MODE: u32 = 0o666;
@@ -94,7 +93,9 @@ pub struct Kept(Arc<AtomicU64>);
 pub struct Leftovers(Mutex<VecDeque<(PathBuf, Vec<OsString>)>>);
 
 impl Kept {
-    /// Adds a hint about resuming to a failure, if any downloaded bytes were kept.
+    /// Adds a hint about resuming to `failure`, if partial downloads were left on disk.
+    ///
+    /// `self` counts the bytes of those downloads.
     pub fn explain(&self, failure: Failure) -> Failure {
         let bytes = self.0.load(Ordering::Relaxed);
         if bytes == 0 {
@@ -129,8 +130,8 @@ impl PartFile {
 
     /// Opens or creates the hidden file for a resumable download of this revision of `source`.
     ///
-    /// If another process uses that file, falls back to [`PartFile::create`]. Also deletes the
-    /// target's hidden files for other sources or revisions. Blocks the thread.
+    /// Deletes the target's partial downloads (`leftovers`) of other revisions. If this download is
+    /// interrupted, its bytes are added to the counter `kept`. Blocks the thread.
     pub fn resume(
         target: &Path,
         source: &FileInfo,
@@ -142,14 +143,17 @@ impl PartFile {
         let temporary = hidden_names.temporary(&source.revision().to_string());
         leftovers.remove_others(&hidden_names, &temporary);
 
+        // `claim` opens and locks the file.
         match claim(&temporary) {
             Some(file) => {
+                // After an interruption, keep the file only if it has at least one whole chunk.
                 let keep = Some(KeepPolicy {
                     bytes_min: u64::from(source.chunk_size.bytes()),
                     counter: kept.clone(),
                 });
                 Ok(PartFile::new(temporary, target, file, keep))
             }
+            // The file is in use or not ours, so download to a new one that cannot be resumed.
             None => PartFile::create(target, entropy),
         }
     }
@@ -182,8 +186,9 @@ impl PartFile {
         self.allows_set_id = true;
     }
 
-    /// Returns the bytes that an earlier run downloaded, if any. They may be damaged.
+    /// Opens the unverified bytes that an earlier run downloaded, if there are any.
     pub fn written(&self) -> io::Result<Option<File>> {
+        // `keep` is `None` for a download that cannot be resumed.
         if self.keep.is_none() || self.file.metadata()?.len() == 0 {
             return Ok(None);
         }
@@ -207,12 +212,13 @@ impl PartFile {
     /// bytes from the page cache and mistake them for durable.
     pub fn finish(mut self) -> io::Result<()> {
         if let Err(cause) = self.file.sync_all() {
+            // Without a `keep` policy, `drop` deletes the file.
             self.keep = None;
             return Err(cause);
         }
 
-        // Set the owner and the mode only after the slow fsync. They could lock out the next run if
-        // this process is killed before the rename.
+        // Set the owner and the mode only after the slow fsync. If this process is killed between
+        // here and the rename, the next run may lack the permission to resume.
         let mode = match self.target.symlink_metadata() {
             Ok(replaced) if replaced.is_file() => take_owner(&self.file, &replaced)?,
             _ => self.mode.unwrap_or_else(new_file_mode),
@@ -258,6 +264,7 @@ impl Drop for PartFile {
 impl Leftovers {
     /// Deletes a target's old partial downloads, except `own` and any that another process uses.
     fn remove_others(&self, hidden_names: &HiddenNames<'_>, own: &Path) {
+        // Take the directory's list of partial downloads from the LRU cache, or read it from disk.
         let mut cache = self.0.lock();
         let position = cache.iter().position(|(directory, _)| directory == hidden_names.directory);
         let (directory, mut names) = match position.and_then(|position| cache.remove(position)) {
@@ -271,6 +278,7 @@ impl Leftovers {
             let path = hidden_names.directory.join(name);
             let is_obsolete =
                 name.to_str().is_some_and(|name| hidden_names.is_leftover(name)) && path != own;
+            // `claim` locks the file, and fails if another process uses it.
             if is_obsolete && let Some(_lock) = claim(&path) {
                 let _ = std::fs::remove_file(&path);
             }
@@ -322,6 +330,7 @@ impl HiddenNames<'_> {
     /// Returns true if `name` is the hidden file of any resumable download to this target.
     fn is_leftover(&self, name: &str) -> bool {
         let revision = name.strip_prefix(&self.prefix).and_then(|rest| rest.strip_suffix(SUFFIX));
+        // The revision must be spelled exactly as a download would write it.
         revision.is_some_and(|text| {
             text.parse::<Revision>().is_ok_and(|revision| revision.to_string() == text)
         })
@@ -383,6 +392,7 @@ pub fn new_file_mode() -> FileMode {
 ///
 /// Returns the replaced file's mode, without the rights that would pass to another user or group.
 fn take_owner(file: &File, replaced: &Metadata) -> io::Result<FileMode> {
+    // Use two calls, because changing the group may be permitted where changing the owner is not.
     let _ = fchown(file, None, Some(replaced.gid()));
     let _ = fchown(file, Some(replaced.uid()), None);
 

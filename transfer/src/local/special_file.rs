@@ -113,6 +113,7 @@ pub fn set_mode(path: &Path, expected_type: FileType, mode: FileMode) -> io::Res
 /// Returns the attributes that a local file or directory gets in the cluster.
 pub fn attributes(metadata: &Metadata) -> io::Result<FileAttributes> {
     let file_type = file_type(metadata);
+    // The permissions of a symbolic link have no meaning.
     let mode = if file_type == FileType::Symlink { None } else { Some(metadata.mode().into()) };
     Ok(FileAttributes {
         file_type,

@@ -53,8 +53,11 @@ impl<'a> Operands<'a> {
         let operands = Operands { sources, target, is_positional: last.is_some() };
 
         let Some(target) = target else { return Ok(operands) };
-        check_target(operands.sources.len(), target.display(), operands.goes_into_target(false))?;
-        let paths = operands.sources.iter().map(|source| operands.target_of(source, false).path);
+
+        // Whether a source is a directory is not known yet, and matters only for a single source.
+        let is_tree = false;
+        check_target(operands.sources.len(), target.display(), operands.goes_into_target(is_tree))?;
+        let paths = operands.sources.iter().map(|source| operands.target_of(source, is_tree).path);
         check_distinct(paths, |path| path.display().to_string())?;
         Ok(operands)
     }
@@ -76,9 +79,9 @@ impl<'a> Operands<'a> {
 
     /// Returns true if the sources go into the target directory under their own names.
     ///
-    /// A single source directory does so only if the target ends with `/`, `.` or `..`. Whether the
-    /// target exists must not matter: the first run creates it, and the same command must resume
-    /// that run.
+    /// A single source directory (`is_tree`) does so only if the target ends with `/`, `.` or `..`.
+    /// The target's existence is ignored, so that a rerun picks the same path as the run that
+    /// created it.
     fn goes_into_target(&self, is_tree: bool) -> bool {
         let Some(target) = self.target else { return true };
         let last_component = target.as_os_str().as_bytes().rsplit(|byte| *byte == b'/').next();
@@ -86,6 +89,8 @@ impl<'a> Operands<'a> {
             !target.as_os_str().is_empty() && matches!(last_component, Some(b"" | b"." | b".."));
 
         match self.sources.len() {
+            // A target from `--out`, which is not positional, is the exact path for a single
+            // source.
             1 => self.is_positional && (has_directory_syntax || !is_tree && target.is_dir()),
             _ => has_directory_syntax || target.is_dir(),
         }
@@ -104,6 +109,7 @@ impl LocalTarget {
     }
 }
 
+/// Returns true if `path` is `-`, or another name for standard output such as `/dev/stdout`.
 fn is_standard_output(path: &Path) -> bool {
     path.as_os_str() == "-" || is_stream(path) && is_stdout(path)
 }
@@ -118,6 +124,7 @@ mod tests {
 
     #[test]
     fn a_target_that_ends_with_a_slash_is_a_directory() {
+        // Returns the local path to which `a/b` is downloaded, as a file or as a directory tree.
         let target = |target: &str, is_tree| {
             let operands = Operands {
                 sources: vec![path("a/b")],
@@ -133,7 +140,8 @@ mod tests {
                 ["new", "new/b", "./b"]
             );
         }
-        // An existing directory without a slash receives a file, but is itself the root of a tree.
+        // The existing directory `/dev` has no trailing slash. A file goes into it, but a tree is
+        // merged with it.
         assert_eq!([false, true].map(|is_tree| target("/dev", is_tree)), ["/dev/b", "/dev"]);
     }
 }

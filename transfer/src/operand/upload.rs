@@ -55,7 +55,8 @@ impl<'a> Operands<'a> {
         let operands = Operands { sources, target, is_positional: last.is_some(), is_recursive };
         if operands.target.is_directory() {
             // The names do not depend on the cluster in this case, so validate them now.
-            operands.plan_with(true)?;
+            let is_directory = true;
+            operands.plan_with(is_directory)?;
         }
         Ok(operands)
     }
@@ -75,11 +76,13 @@ impl<'a> Operands<'a> {
 
     /// Decides the name of each source in the cluster.
     ///
-    /// A single source directory goes into the target only if the target ends with a slash. Whether
-    /// the target exists must not matter: the first run creates it, and the same command must
-    /// resume that run.
+    /// A single source directory goes into the target only if the target ends with a slash. The
+    /// target's existence is ignored, so that a rerun picks the same name as the run that created
+    /// it.
     pub async fn plan(&self, client: &Client) -> Result<Vec<PlannedUpload<'a>>, Failure> {
         let is_single_tree = || matches!(self.sources, [source] if self.is_tree(source));
+        // `is_directory` looks only at the target's spelling, and `means_directory` also asks the
+        // cluster.
         let is_directory = if !self.is_positional || is_single_tree() {
             self.target.is_directory()
         } else {
@@ -111,7 +114,7 @@ impl<'a> Operands<'a> {
 
     /// Returns true if `source` is uploaded recursively, as a directory.
     fn is_tree(&self, source: &Path) -> bool {
-        // Without a positional target, `-r` requires the source to be a directory.
+        // With `-r` but no target argument, every source is assumed to be a directory.
         self.is_recursive && (!self.is_positional || source.is_dir())
     }
 }

@@ -38,6 +38,7 @@ fn tree(words: &str) -> VecDeque<Entry> {
         Entry { path: path.into(), node }
     };
 
+    // The empty path is the tree's root.
     let mut entries: Vec<Entry> =
         std::iter::once("").chain(words.split_whitespace()).map(entry).collect();
     entries.sort_by(|one, other| one.path.cmp(&other.path));
@@ -76,6 +77,7 @@ fn check(rules: Rules, source: &str, target: &str, expected: &str) {
 
 #[test]
 fn equal_trees_need_no_step() {
+    // The source and the target both have these four files and two directories.
     let words = "a a.txt b/ b/c b/d/ link=symlink";
     let plan = plan(DELETE, words, words);
     assert_eq!((plan.steps(), plan.unchanged), (0, 4));
@@ -133,6 +135,7 @@ fn nothing_changes_at_or_below_an_unreadable_directory() {
 /// The source's directory `a/` replaces the target's file `a`, although `a.b` sorts between them.
 #[test]
 fn a_directory_replaces_a_file_although_other_names_are_between_them() {
+    // The strings are the source tree, the target tree and the expected steps.
     check(
         KEEP,
         "a/ a/x a.b/ a.b/y",

@@ -43,7 +43,8 @@ impl Authority {
     /// # Errors
     /// [`AuthorityError::Creating`] if no key can be generated.
     pub fn create_root(world: &World) -> Result<Authority, AuthorityError> {
-        Authority::self_signed(world, ROOT_VALIDITY, 1)
+        let intermediates_max = 1;
+        Authority::self_signed(world, ROOT_VALIDITY, intermediates_max)
     }
 
     /// Returns the content of the file `recovery.key`: the private key and the certificate.
@@ -77,7 +78,10 @@ impl Authority {
         let key = OwnKey::generate(world);
         let id = key.public().id();
 
-        let mut params = authority_params(self.domain, &format!("dfs issuer {id}"), 0)?;
+        // An issuer may not create further authorities.
+        let intermediates_max = 0;
+        let mut params =
+            authority_params(self.domain, &format!("dfs issuer {id}"), intermediates_max)?;
         params
             .distinguished_name
             .push(DnType::OrganizationalUnitName, format!("{HISTORY_PREFIX}{}", history.0));
@@ -89,7 +93,7 @@ impl Authority {
         Ok(SetIssuer { certificate: certificate.der().to_vec(), id, key: key.0 })
     }
 
-    /// Signs a one-year certificate for `key` directly with the root key.
+    /// Signs a one-year certificate for `key` directly with this root authority's key.
     ///
     /// The holder later exchanges it for a certificate from the cluster's issuer.
     ///
@@ -120,7 +124,7 @@ pub struct Issuer {
 }
 
 impl Issuer {
-    /// Prepares an issuer for signing.
+    /// Loads an issuer (the cluster's intermediate authority) from its certificate and private key.
     ///
     /// # Errors
     /// The certificate does not belong to an authority, or `id` does not match the key.

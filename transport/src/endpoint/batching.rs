@@ -110,6 +110,7 @@ impl Shared {
         let mut previous_bytes = 0;
 
         loop {
+            // If the batch is missing, `try_send` has sent it meanwhile.
             let Some(bytes) =
                 self.batches.lock().get(&destination).map(|batch| batch.contents.len())
             else {
@@ -183,8 +184,11 @@ impl AsyncUdpSocket for BatchingSocket {
             self.shared.send(destination, batch, batched_bytes)?;
         }
 
+        // No batch is pending at this point. Send at once, unless more packets are likely to
+        // follow.
+        let batched_bytes = 0;
         let packet_bytes = match segment_size {
-            Some(packet_bytes) if self.should_delay(transmit, 0) => packet_bytes,
+            Some(packet_bytes) if self.should_delay(transmit, batched_bytes) => packet_bytes,
             _ => return self.shared.socket.try_send(transmit),
         };
 
@@ -251,6 +255,7 @@ mod tests {
                 .unwrap();
         }
 
+        // Wait for the flush tasks, which send the remaining batches.
         while scope.task_count() > 0 {
             tokio::task::yield_now().await;
         }

@@ -101,6 +101,7 @@ impl QuicConfigs {
         let crypto = tls::server_config(identity, clock).map_err(|_| BindError::Authority)?;
         let crypto = QuicServerConfig::try_from(crypto)
             .expect("the provider has QUIC's initial cipher suite");
+        // Give clients no address-validation tokens for future connections.
         let mut tokens = ValidationTokenConfig::default();
         tokens.sent(0);
 
@@ -130,6 +131,8 @@ impl QuicConfigs {
     }
 
     /// Returns the configuration for an outgoing connection of this class.
+    ///
+    /// `large` is set if the connection sends large packets, each cut into several datagrams.
     pub(crate) fn client(
         &self,
         class: ConnectionClass,
@@ -146,17 +149,20 @@ impl QuicConfigs {
 
         let mut config = self.client.clone();
         // Allow no incoming streams: only the side that opened a connection may open streams on it.
+        let streams_max = 0;
         config.transport_config(Arc::new(self.transport(
             peer,
             large,
             idle_ms,
             Some(keep_alive_ms),
-            0,
+            streams_max,
         )));
         config
     }
 
     /// Returns the configuration for an incoming connection.
+    ///
+    /// `large` is set if the connection sends large packets, each cut into several datagrams.
     pub(super) fn server_for(
         &self,
         peer: SocketAddr,
@@ -164,11 +170,12 @@ impl QuicConfigs {
     ) -> Arc<ServerConfig> {
         let mut config = self.server.clone();
         // Use the longest idle timeout and no keep-alives, so that the peer's settings decide.
+        let keep_alive_ms = None;
         config.transport_config(Arc::new(self.transport(
             peer,
             large,
             BULK_IDLE_MS,
-            None,
+            keep_alive_ms,
             NEW_STREAMS_MAX,
         )));
         Arc::new(config)

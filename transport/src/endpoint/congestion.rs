@@ -211,6 +211,8 @@ impl PathHistory {
     /// delivered since the previous loss. Returns true after too many setbacks: the connection must
     /// then stop using large packets.
     fn handle_loss(&mut self, now: Instant, sent_at: Instant, window: u64) -> bool {
+        // Count all losses of one round trip once: skip packets sent before the last window
+        // reduction.
         let is_new_congestion = self.reduced_at.is_none_or(|reduced_at| sent_at > reduced_at);
         if is_new_congestion {
             let is_setback = !self.has_delivered || window < LARGE_WINDOW_BYTES_MIN;
@@ -315,7 +317,9 @@ impl Controller for ShortQueueCubic {
         // Treat the delay as congestion once it has lasted for a whole round trip.
         let delayed_since = *self.delayed_since.get_or_insert(now);
         if sent_at >= delayed_since && self.cubic.window() > WINDOW_PACKETS_MIN * mtu {
-            self.on_congestion_event(now, sent_at, false, 0);
+            let is_persistent = false;
+            let lost_bytes = 0;
+            self.on_congestion_event(now, sent_at, is_persistent, lost_bytes);
         }
     }
 
@@ -323,8 +327,9 @@ impl Controller for ShortQueueCubic {
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, _: bool, _: Option<u64>) {
         self.in_flight.store(in_flight, Ordering::Relaxed);
 
-        // Stop the delivery timeout for large packets once none is in flight. The count need not
-        // reach zero, because the last handshake packets are never acknowledged.
+        // Stop the delivery timeout for large packets once at most one datagram is in flight.
+        // Waiting for zero bytes would not work, because the last handshake packets are never
+        // acknowledged.
         if in_flight <= u64::from(self.mtu) {
             self.path.undelivered_since = None;
         }
@@ -414,7 +419,7 @@ mod tests {
         let mut path = PathHistory::default();
         let mut now = tokio::time::Instant::now().into_std();
 
-        let ends = |loss: &Loss| {
+        let abandons_large_packets = |loss: &Loss| {
             let window = loss.window_kib << 10;
             path.has_delivered = loss.has_delivered;
             now += 2 * MS;
@@ -423,7 +428,7 @@ mod tests {
             path.handle_loss(now, now - MS, window) | path.handle_loss(now, now - MS, window)
         };
 
-        losses.iter().position(ends).map(|index| index + 1)
+        losses.iter().position(abandons_large_packets).map(|index| index + 1)
     }
 
     /// Large packets are abandoned after four setbacks: losses that leave a window below 48 KiB, or
@@ -446,11 +451,12 @@ mod tests {
     fn large_packets_end_if_all_round_trips_are_long_but_not_after_one_pause() {
         let mut path = PathHistory::default();
         let start = tokio::time::Instant::now().into_std();
+        // Records one packet's round trip, and returns true if large packets must now be abandoned.
         let mut ends = |sent_ms: u32, round_trip_ms: u32| {
             path.handle_round_trip(start + (sent_ms + round_trip_ms) * MS, start + sent_ms * MS)
         };
 
-        // A single pause of 9 s, followed by a fast round trip, is tolerated.
+        // A single round trip of 9 s, followed by a fast one, is tolerated.
         assert!(!ends(0, 60) && !ends(10, 9000) && !ends(9010, 1));
 
         // Slow round trips are first seen at 10,080 ms, so a packet sent 2 s later hits the limit.

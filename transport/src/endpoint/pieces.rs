@@ -67,7 +67,7 @@ impl DatagramSize {
         usize::from(packet_bytes).div_ceil(self.piece_bytes())
     }
 
-    /// Cuts a packet into pieces, and returns the header and the content of each.
+    /// Cuts a packet into pieces that each fit one datagram, and returns each header and content.
     ///
     /// The packet must not exceed [`PACKET_BYTES_MAX`].
     pub(super) fn cut(self, packet: &[u8]) -> impl Iterator<Item = ([u8; HEADER_BYTES], &[u8])> {
@@ -136,6 +136,7 @@ pub(super) struct JoinedPacket {
 impl JoinedPacket {
     /// Starts to reassemble a packet, with every piece marked as missing.
     fn new(label: PacketLabel, arrival: RecvMeta) -> JoinedPacket {
+        // Set one bit for each piece.
         let missing = (1 << label.datagrams.pieces(label.bytes)) - 1;
         JoinedPacket { label, missing, arrival, bytes: Vec::with_capacity(label.bytes.into()) }
     }
@@ -161,6 +162,7 @@ impl JoinedPacket {
             self.bytes.extend_from_slice(piece.content);
         }
 
+        // If a router marked any piece with "congestion experienced", mark the whole packet.
         if ecn == Some(EcnCodepoint::Ce) {
             self.arrival.ecn = ecn;
         }
@@ -187,6 +189,8 @@ impl Joiner {
 
         for start in (0..datagrams.len()).step_by(stride) {
             let range = start..datagrams.len().min(start + stride);
+            // A piece starts with `MARKER`, and an ordinary datagram never does. Malformed pieces
+            // are dropped.
             if datagrams[start] != MARKER {
                 if ordinary_bytes < start {
                     datagrams.copy_within(range.clone(), ordinary_bytes);
@@ -200,7 +204,9 @@ impl Joiner {
         ordinary_bytes
     }
 
-    /// Adds a piece to its packet, and moves the packet to `complete` if no piece is missing.
+    /// Adds a received piece to the large packet that it is part of.
+    ///
+    /// The packet stays in `open` while pieces are missing, and then moves to `complete`.
     fn add(&mut self, piece: &Piece<'_>, arrival: &RecvMeta) {
         let is_from_peer = |packet: &JoinedPacket| packet.arrival.addr == arrival.addr;
 

@@ -93,7 +93,10 @@ impl ServerLimits {
         if has_capacity && suits_large_packets(ordinary.quic()) { Some(ordinary) } else { None }
     }
 
-    /// Takes a handshake permit. Only known nodes may take the reserved permits.
+    /// Takes a permit for a handshake with `ip`, or returns `None` if none is available to it.
+    ///
+    /// The last permits are reserved for the addresses from which cluster nodes have connected
+    /// before.
     fn admit_handshake(
         &self,
         ip: IpAddr,
@@ -186,8 +189,9 @@ pub(super) async fn serve(shared: Arc<Shared>, dispatch: Arc<dyn Dispatch>) {
             continue;
         }
 
-        let handshake =
-            limits.admit_handshake(address.ip(), free_handshakes > quarter_of_handshakes);
+        // The last quarter of the handshake permits is reserved for known cluster nodes.
+        let has_unreserved_permits = free_handshakes > quarter_of_handshakes;
+        let handshake = limits.admit_handshake(address.ip(), has_unreserved_permits);
         let connection_permit = limits.connections.clone().try_acquire_owned();
         let (Some(handshake), Ok(connection_permit)) = (handshake, connection_permit) else {
             shared.rejections.add(Rejection::Connection);
@@ -207,6 +211,9 @@ pub(super) async fn serve(shared: Arc<Shared>, dispatch: Arc<dyn Dispatch>) {
 }
 
 /// Completes the handshake of an incoming connection, and serves its requests until it closes.
+///
+/// `large` is set if this is the peer's second connection, for large packets. The `handshake`
+/// permit is released once the peer is admitted.
 async fn serve_connection(
     shared: Arc<Shared>,
     limits: Arc<ServerLimits>,
@@ -259,6 +266,7 @@ async fn serve_connection(
     };
     drop(handshake);
 
+    // Remember a node's address, so that it can use the reserved handshake permits next time.
     if !peer.role.is_client() {
         limits.nodes.lock().insert(peer.clone(), address.ip());
     }
@@ -317,9 +325,12 @@ async fn greet(
     let quic = connection.quic();
     let mut certificate = identify(shared, connection)?;
 
+    // Validates a certificate, and registers the connection to be closed if it later becomes
+    // invalid.
+    let watch = |certificate| shared.validator.watch(connection, certificate, Direction::Incoming);
+
     // If the certificate's issuer is revoked (`Superseded`), do not refuse the peer yet: it may be
     // connecting only to renew that certificate.
-    let watch = |certificate| shared.validator.watch(connection, certificate, Direction::Incoming);
     let is_superseded = match watch(certificate.clone()) {
         Ok(()) => false,
         Err(CertificateFault::Superseded) => true,
@@ -400,6 +411,7 @@ async fn serve_stream(session: Arc<Session>, mut exchange: Exchange) {
         peer: session.peer.clone(),
         key: session.key,
         signed_after: session.signed_after,
+        // The dispatcher fills in the next three fields if the request comes from an S3 gateway.
         signer: None,
         seen: None,
         key_user: None,

@@ -183,6 +183,7 @@ impl PacketSocket {
                 }
             }
 
+            // An empty buffer means that all pieces were sent.
             if buffer.is_empty() {
                 self.large_traffic
                     .sent
@@ -220,6 +221,7 @@ impl AsyncUdpSocket for PacketSocket {
             None => self.send_whole(transmit, packet_bytes, &mut datagrams_sent),
         };
 
+        // Remember how far a partly completed send got, so that the retry can resume there.
         if outcome.is_err() && datagrams_sent > 0 {
             interrupted.truncate(INTERRUPTED_MAX - 1);
             interrupted.push_front(InterruptedSend { tag, datagrams_sent });
@@ -242,7 +244,8 @@ impl AsyncUdpSocket for PacketSocket {
             count = ready!(self.socket.poll_recv(cx, buffers, arrivals))?;
         }
 
-        // Move the pieces into the joiner. Ordinary datagrams stay in their buffers.
+        // Move the pieces into `joiner`, which reassembles them. Ordinary datagrams stay in their
+        // buffers.
         for (buffer, arrival) in buffers.iter_mut().zip(&mut arrivals[..count]) {
             self.traffic.received.fetch_add(arrival.len as u64, Ordering::Relaxed);
             if let Some(joiner) = &mut joiner {
@@ -316,6 +319,7 @@ pub(super) mod tests {
 
         fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
             let mut sends = self.sends.lock();
+            // Simulate a full socket after `capacity` sends. A capacity of zero means no limit.
             if !sends.is_empty() && sends.len() == self.capacity.load(Ordering::Relaxed) {
                 return Err(io::ErrorKind::WouldBlock.into());
             }
@@ -362,6 +366,8 @@ pub(super) mod tests {
             src_ip: None,
         };
 
+        // Performs the send on a socket that is full after `calls` system calls (0 means never),
+        // and retries it without a limit if it was interrupted.
         let interrupted_after = |calls| {
             let recorder =
                 Arc::new(Recorder { sends: Mutex::default(), capacity: AtomicUsize::new(calls) });
@@ -388,8 +394,8 @@ pub(super) mod tests {
 
     #[test]
     fn an_oversized_send_is_split_between_packets() {
-        // `sends` takes the total bytes and the packet size, and returns this pair for each system
-        // call. One call carries less than 64 KiB.
+        // `sends(total bytes, packet size, None)` sends each packet as one datagram, and returns
+        // the (total bytes, packet size) of each system call. One call carries less than 64 KiB.
         assert_eq!(
             sends(10 * 9000, Some(9000), None),
             [(63_000, Some(9000)), (27_000, Some(9000))]
@@ -402,8 +408,8 @@ pub(super) mod tests {
 
     #[test]
     fn a_send_that_fits_is_left_alone() {
-        // `sends` takes the total bytes and the packet size, and returns this pair for each system
-        // call. One call carries almost 64 KiB.
+        // `sends(total bytes, packet size, None)` sends each packet as one datagram, and returns
+        // the (total bytes, packet size) of each system call. One call carries almost 64 KiB.
         assert_eq!(sends(10 * 6500, Some(6500), None), [(65_000, Some(6500))]);
         assert_eq!(sends(1200, None, None), [(1200, None)]);
     }

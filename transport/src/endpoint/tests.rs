@@ -21,11 +21,12 @@ async fn raw_connection(from: &Endpoint, to: &Destination) -> quinn::Connection 
     let hello =
         encode_frame(FrameKind::Message, &from.shared.hello(ConnectionClass::Control), 4096)
             .unwrap();
-    assert!(!ask(&connection, &hello, true).await.unwrap().is_empty());
+    let finish_stream = true;
+    assert!(!ask(&connection, &hello, finish_stream).await.unwrap().is_empty());
     connection
 }
 
-/// Sends `bytes` on a new stream, and returns the bytes of the response.
+/// Sends `bytes` on a new stream and returns the response. `finish` closes the sending side first.
 async fn ask(
     connection: &quinn::Connection,
     bytes: &[u8],
@@ -174,6 +175,7 @@ async fn malformed_requests_are_refused_and_counted() {
     let client = fixture.endpoint(Role::Client, "mallory");
     let connection = raw_connection(&client, &storage(1, &server)).await;
 
+    // `ask` sends raw bytes on a new stream. Its last argument says whether to end the stream.
     assert_eq!(ask(&connection, &[0; 16], true).await.unwrap(), refusal(&Refusal::Malformed));
     let unknown = RequestHeader { service: 99, ..header() }.encode();
     assert_eq!(ask(&connection, &unknown, true).await.unwrap(), refusal(&Refusal::UnknownMethod));
@@ -185,6 +187,7 @@ async fn malformed_requests_are_refused_and_counted() {
     let wrong_message = encode_request(header(), &(1u8, 2u8, 3u8), 100).unwrap();
     assert_eq!(ask(&connection, &wrong_message, true).await.unwrap(), refusal(&Refusal::Malformed));
 
+    // The zeros and the two truncated requests count as malformed.
     let rejections = [Rejection::Malformed, Rejection::UnknownService, Rejection::TooLarge];
     assert_eq!(rejections.map(|rejection| server.rejected(rejection)), [3, 1, 1]);
 
@@ -243,7 +246,8 @@ async fn an_invalid_hello_ends_the_connection() {
         let config = client.shared.configs.client(ConnectionClass::Control, to.address, None);
         let connection =
             client.shared.quinn.connect_with(config, to.address, "dfs").unwrap().await.unwrap();
-        assert!(ask(&connection, &hello, true).await.is_err());
+        let finish_stream = true;
+        assert!(ask(&connection, &hello, finish_stream).await.is_err());
         eventually("the connection ends", || connection.close_reason().is_some()).await;
         assert_eq!(server.rejected(Rejection::Hello), index as u64 + 1);
     }
@@ -264,9 +268,11 @@ async fn connections_and_messages_beyond_the_bounds_are_refused() {
         async move { peers.call(&to, ConnectionClass::Control, &Echo(vec![0; size]), within(5)).await }
     };
 
+    // Only the first of these two requests fits into `request_bytes_max`.
     assert!(call(&first, 1000).await.is_ok());
     assert_eq!(call(&first, 3000).await, Err(CallError::Refused(Refusal::Overloaded)));
 
+    // Alice already has the only connection that clients may use.
     let second = fixture.endpoint(Role::Client, "bob");
     let outcome = call(&second, 10).await;
     assert_eq!(outcome, Err(CallError::Unreachable(UnreachableReason::Hello(Refusal::Overloaded))));
@@ -280,6 +286,7 @@ async fn connections_and_messages_beyond_the_bounds_are_refused() {
     );
 }
 
+/// During a 64 MiB transfer on loopback, MTU discovery raises the packet size above 6,400 bytes.
 #[tokio::test]
 async fn packets_grow_to_the_mtu_of_the_path() {
     let fixture = Fixture::new();
@@ -382,6 +389,7 @@ async fn handshakes_that_never_continue_do_not_lock_out_clients() {
         client.peers().call(&to, ConnectionClass::Control, &Echo(vec![]), within(5)).await
     };
 
+    // Abandon twice as many handshakes as the server allows at once.
     let mut packet = [0; 2000];
     for _ in 0..16 {
         // Relay only the first packet of a handshake, and wait for the server's response.
@@ -426,6 +434,7 @@ async fn a_renewed_certificate_is_used_without_a_restart() {
     }
     call().await.unwrap_err();
 
+    // After a valid renewal, the same server accepts the call.
     assert!(identity.renew(&identity_in_years(0), now).unwrap());
     call().await.unwrap();
 }
@@ -445,7 +454,8 @@ async fn a_panic_before_held_packets_are_sent_fails_the_owner() {
         src_ip: None,
     };
 
-    scope.inject_panic(TaskName::PacketFlush, 0);
+    let polls_before_panic = 0;
+    scope.inject_panic(TaskName::PacketFlush, polls_before_panic);
     socket.try_send(&ten_packets).unwrap();
     scope.wait_until_idle().await;
 

@@ -100,6 +100,8 @@ impl ReceiveHalf {
     }
 
     /// Receives the next message without decoding it, and skips keep-alives.
+    ///
+    /// Returns `None` at the end of the stream.
     pub(crate) fn receive_encoded(
         &mut self,
     ) -> BoxFuture<'_, Result<Option<ReceivedMessage>, CallError>> {
@@ -108,6 +110,8 @@ impl ReceiveHalf {
                 let (level, bytes) = match self.receive_frame().await? {
                     None => return Ok(None),
                     Some((FrameKind::Message, bytes)) => (None, bytes),
+                    // This kind of message is in a newer format, and its header states the format
+                    // level.
                     Some((FrameKind::GrownMessage(level), bytes)) => {
                         (Some(FormatLevel(level.into())), bytes)
                     }
@@ -252,6 +256,8 @@ impl ReceiveHalf {
                 return Ok(part);
             }
 
+            // Collect the parts in `self.partial`, which survives a cancelled call. Cap the first
+            // allocation, because `length` is only the peer's claim.
             if self.partial.is_empty() {
                 self.partial.reserve(length.min(MESSAGE_BYTES_AHEAD));
             }
@@ -268,6 +274,7 @@ impl ReceiveHalf {
         }
 
         let mut chunks = [const { Bytes::new() }; CHUNKS_AT_ONCE];
+        // The outer result is that of the timeout, and the inner one that of the read.
         match self.timer.bound(self.stream.read_chunks(&mut chunks)).await {
             Err(_) => Err(CallError::TimedOut),
             Ok(Err(_)) => Err(self.timer.connection.broken()),

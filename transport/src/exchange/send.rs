@@ -100,13 +100,15 @@ impl SendHalf {
             return Err(CallError::Broken);
         }
 
-        // Assume the worst until the write completes: if it fails or is cancelled halfway, the
-        // stream is unusable.
+        // Set `torn` until the write completes. If it fails or is cancelled halfway, the flag stays
+        // set and blocks all further writes.
         self.torn = true;
 
         // Finish any partly sent keep-alive first.
         self.send_unsent().await?;
 
+        // quinn advances `rest` past the bytes that it accepts, and counts only fully written
+        // chunks.
         let length = payload.len() as u64;
         let mut rest = [payload];
         loop {
@@ -128,7 +130,7 @@ impl SendHalf {
         Ok(())
     }
 
-    /// Sends the rest of a keep-alive. This method is cancel safe.
+    /// Writes `unsent`, the queued bytes of a keep-alive. This method is cancel safe.
     async fn send_unsent(&mut self) -> Result<(), CallError> {
         while !self.unsent.is_empty() {
             let outcome = self.timer.bound(self.stream.write(&self.unsent)).await;
@@ -184,7 +186,7 @@ impl SendHalf {
 
     /// Runs `work` while sending empty keep-alive frames, which the peer's caller never sees.
     ///
-    /// They extend the peer's wait if it sent the request with
+    /// The keep-alives extend the peer's wait if it sent the request with
     /// [`Peers::open_patiently`](crate::peers::Peers::open_patiently).
     pub async fn keep_alive_while<T>(&mut self, work: impl Future<Output = T>) -> T {
         self.repeat_while(FrameKind::KeepAlive, Vec::new(), work).await
@@ -197,6 +199,8 @@ impl SendHalf {
         content: Vec<u8>,
         work: impl Future<Output = T>,
     ) -> T {
+        // `repeat` can only end with an error, which does not match `Ok` and so disables its
+        // branch.
         tokio::select! {
             biased;
             output = work => output,
@@ -208,6 +212,7 @@ impl SendHalf {
     async fn repeat(&mut self, kind: FrameKind, content: &[u8]) -> Result<Infallible, CallError> {
         let interval = Duration::from_millis(STILL_WORKING_INTERVAL_MS);
 
+        // `torn` means that an earlier write was cut off, which left the stream unusable.
         while !self.torn {
             // Send the frames that the previous iteration queued. Queuing them in `unsent` lets a
             // later write complete them if this future is cancelled.
@@ -275,6 +280,8 @@ impl SendHalf {
     /// If the peer stops reading first, resets the stream, because QUIC would otherwise still send
     /// the rest.
     pub async fn discard_if_unwanted(mut self) {
+        // `stopped` yields `Some(code)` if the peer stopped reading, and `None` if it received all
+        // data.
         if let Ok(Ok(Some(_))) = self.timer.bound(self.stream.stopped()).await {
             let _ = self.stream.reset(RESET);
         }

@@ -62,8 +62,9 @@ async fn a_reply_has_the_fields_that_the_build_of_its_receiver_knows() {
         exchange.reply(&[(1_u8, Added::<2, u8>(2), Added::<3, u8>(3)); 2]).await.unwrap();
     });
 
-    // The client knows format levels up to `newest`, and the server replies with levels up to
-    // `limit`.
+    // `ask(newest, limit)` sends a request from a client that knows the levels up to `newest`, and
+    // makes the server reply with levels up to `limit`. It returns the exchange and the client,
+    // which must stay alive.
     let ask = async |newest, limit| {
         let mut settings = loopback();
         settings.build.levels.newest = FormatLevel(newest);
@@ -120,6 +121,7 @@ async fn payload_arrives_between_messages_in_order() {
     assert_eq!(exchange.receive_message::<(u64, bool)>().await.unwrap(), (5 * MIB + 17, true));
 }
 
+/// The server's traffic counters include the bytes that it exchanged before calling `count_into`.
 #[tokio::test]
 async fn bytes_are_counted_including_those_before_counting_began() {
     let fixture = Fixture::new();
@@ -222,6 +224,7 @@ async fn a_cancelled_write_cannot_be_finished() {
     let mut exchange =
         peers.open(&to, ConnectionClass::Bulk, &request(), within(60)).await.unwrap();
 
+    // The server never reads, so flow control blocks this write until the timeout cancels it.
     let large = Bytes::from(vec![0; 32 * 1024 * 1024]);
     assert!(
         tokio::time::timeout(Duration::from_millis(100), exchange.send_payload(large))
@@ -280,6 +283,7 @@ async fn a_message_cannot_be_received_in_the_middle_of_payload() {
     assert_eq!(exchange.receive_message::<u8>().await, Err(CallError::Broken));
     assert_eq!(exchange.payload_left(), 6);
 
+    // Once the rest of the payload is consumed, the message can be received.
     assert_eq!(exchange.receive_payload(100).await.unwrap().unwrap().len(), 6);
     assert_eq!(exchange.receive_payload(100).await, Ok(None));
     assert_eq!(exchange.receive_message::<u8>().await, Ok(1));
@@ -441,6 +445,7 @@ async fn a_reply_arrives_although_its_work_ended_while_a_keep_alive_waited_for_f
     let (peers, to) = pair(&fixture, move |request, mut exchange| {
         let events = events.clone();
         async move {
+            // An empty request asks for a payload that is large enough to block on flow control.
             if request.0.is_empty() {
                 let _ = exchange.send_payload(vec![0; 32 * MIB as usize].into()).await;
                 return;
@@ -462,6 +467,7 @@ async fn a_reply_arrives_although_its_work_ended_while_a_keep_alive_waited_for_f
         );
     }
 
+    // Let the server finish three requests while it cannot send their keep-alives.
     let mut exchanges = Vec::new();
     for _ in 0..3 {
         exchanges
@@ -469,6 +475,7 @@ async fn a_reply_arrives_although_its_work_ended_while_a_keep_alive_waited_for_f
         finished_work.recv().await.unwrap();
     }
 
+    // Reopen the window, so that the replies can arrive.
     drop(unread_exchanges);
     for mut exchange in exchanges {
         assert_eq!(exchange.receive_message::<Echo>().await, Ok(request()));
@@ -488,6 +495,7 @@ async fn a_forwarded_reply_arrives_like_a_direct_one() {
         };
     });
 
+    // Node 2 forwards each request to the leader, and relays the response.
     let forwarder = fixture.endpoint(Role::Storage, "3").peers();
     let to_leader = storage(1, &leader);
     let (peers, to) = pair_at(&fixture, 2, move |request, exchange| {
@@ -499,6 +507,7 @@ async fn a_forwarded_reply_arrives_like_a_direct_one() {
         }
     });
 
+    // The leader takes longer than `silence`, so its keep-alives must be relayed too.
     let call = async |first_byte| {
         let request = Echo(vec![first_byte, 7]);
         let silence = Duration::from_millis(500);

@@ -1,7 +1,7 @@
 //! The timeouts for one direction of a stream.
 //!
-//! They are measured in running time, which excludes periods when this process is suspended.
-
+/// The timeouts are measured in running time, which excludes periods when this process is
+/// suspended.
 use crate::connection::{CHECKS_PER_LIMIT, CounterWatch, PeerConnection};
 use crate::world::{Expired, Stopwatch};
 use dfs_core::limit::LINK_BYTES_PER_SECOND_MIN;
@@ -42,7 +42,7 @@ impl From<TransferLimits> for WaitLimits {
 
 /// Applies [`WaitLimits`] to a series of reads or writes.
 ///
-/// They share one tokio timer, because a transfer waits every few packets.
+/// All these operations share one tokio timer, because a transfer waits every few packets.
 #[derive(Debug)]
 pub(super) struct WaitTimer {
     pub(super) connection: PeerConnection,
@@ -90,9 +90,12 @@ impl WaitTimer {
         }
     }
 
-    /// Waits for `future`. Fails with [`Expired`] once a limit is reached.
+    /// Waits for `future`. Fails with [`Expired`] once one of the stream's timeouts is reached.
     pub(super) async fn bound<F: Future>(&mut self, future: F) -> Result<F::Output, Expired> {
         let mut future = pin!(future);
+
+        // Track how long the connection has received no packet, and how long no transfer has
+        // advanced.
         let mut packets = CounterWatch::default();
         let mut progress = CounterWatch::default();
         self.has_waited = false;
@@ -138,6 +141,9 @@ impl WaitTimer {
     }
 
     /// Returns the time until the limits have to be checked again.
+    ///
+    /// The idle timeouts `silence` and `stall` are polled several times per period. A deadline on
+    /// its own needs only one check.
     fn until_check(&self) -> Duration {
         let WaitLimits { deadline, silence, stall } = self.limits;
         let shortest_timeout = silence.into_iter().chain(stall).min();

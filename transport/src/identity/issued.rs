@@ -49,8 +49,8 @@ impl Identity {
 
     /// Returns true if the certificate should be renewed now.
     ///
-    /// That is the case if its issuer is revoked, if the root signed it directly, or if it has
-    /// reached the renewal age.
+    /// That is the case if its issuer is revoked (`is_superseded`), if it has no issuer because the
+    /// root signed it directly, or if it is at least `RENEWAL_AGE_MS` old.
     #[must_use]
     pub fn is_due(&self, now: WallTime) -> bool {
         self.is_superseded()
@@ -64,7 +64,7 @@ impl Identity {
         *self.0.is_superseded.borrow()
     }
 
-    /// Records that a peer refused the local certificate because `issuer` is revoked.
+    /// Marks the local certificate as superseded: a peer refused it because `issuer` is revoked.
     ///
     /// Does nothing if another issuer has renewed the certificate in the meantime.
     pub(crate) fn note_superseded(&self, issuer: Option<KeyId>) {
@@ -134,6 +134,8 @@ pub fn public_key(certificate: &[u8]) -> Option<PublicKey> {
 }
 
 /// Returns the host name, if any, in a DER certificate that the root signed directly.
+///
+/// The root stores the host name in the subject's "organizational unit" field.
 #[must_use]
 pub fn certified_host(certificate: &[u8]) -> Option<String> {
     organizational_unit(certificate)

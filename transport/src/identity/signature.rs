@@ -79,7 +79,8 @@ mod tests {
             &issued.key_pem,
         );
 
-        // Its signature fails with its own certificate and with the leader's. So does an empty one.
+        // The forger's signature fails with the forger's certificate and with the leader's. An
+        // empty signature fails too.
         let forged = forger.sign(b"a").unwrap();
         let borrowed = CertifiedSignature { chain: signature.chain, ..forged.clone() };
         let empty = CertifiedSignature { chain: Vec::new(), bytes: Vec::new() };

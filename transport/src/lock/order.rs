@@ -27,6 +27,8 @@ impl HeldLock {
     #[inline]
     #[track_caller]
     pub fn before_wait(name: LockName) -> HeldLock {
+        // Check the order against each lock that this thread already holds. `try_with` fails only
+        // while the thread is exiting.
         if cfg!(debug_assertions) && HELD.try_with(|held| !held.borrow().is_empty()) == Ok(true) {
             for outer in HELD.with_borrow(Vec::clone) {
                 if let Err(conflict) = add_nesting(outer, name, Location::caller()) {
@@ -53,6 +55,7 @@ impl HeldLock {
 
 impl Drop for HeldLock {
     #[inline]
+    /// Removes the lock from this thread's list of held locks, which only debug builds keep.
     fn drop(&mut self) {
         if cfg!(debug_assertions) {
             let _ = HELD.try_with(|held| {
@@ -73,6 +76,7 @@ fn add_nesting(
     inner: LockName,
     location: &'static Location<'static>,
 ) -> Result<(), &'static Location<'static>> {
+    // Nesting two locks of the same type is always an error, because they have no defined order.
     if outer == inner {
         return Err(location);
     }

@@ -55,6 +55,7 @@ pub(super) async fn connect(
         }
     }
 
+    // The last attempt runs to its end even after a suspension. `None` selects ordinary packets.
     connect_once(shared, to, class, None).await
 }
 
@@ -72,6 +73,8 @@ pub(super) async fn connect_once(
 
     let address = quic_address(to.address, large.as_ref().map(|large| large.datagrams));
     let scope = &shared.world.scope;
+
+    // Remember our issuer now, because a renewal may replace the certificate during the attempt.
     let issuer = shared.identity.issuer();
 
     let attempt = async {
@@ -92,7 +95,7 @@ pub(super) async fn connect_once(
     let outcome =
         scope.timeout(HELLO_WAIT, attempt).await.unwrap_or(Err(UnreachableReason::Silent));
 
-    // Trigger a renewal if the peer reports that the local certificate's issuer is revoked.
+    // `Superseded` means that the peer found our certificate's issuer revoked. Trigger a renewal.
     if let Err(UnreachableReason::OwnCertificate(CertificateFault::Superseded)) = outcome {
         shared.identity.note_superseded(issuer);
     }
@@ -120,7 +123,9 @@ async fn introduce(
         return Err(UnreachableReason::WrongPeer { expected: to.kind(), found });
     }
 
-    // The refusal `OldHistory` means that this metadata node missed a recovery.
+    // The peer refuses our hello by closing the connection, so `loss_reason` reads the close reason
+    // after a stream error. `OldHistory` means that this metadata node missed a disaster recovery,
+    // which `note_if_outdated` records.
     let note_if_outdated = |reason: &UnreachableReason| {
         if *reason == UnreachableReason::Hello(Refusal::OldHistory) {
             shared.set_outdated(&peer);

@@ -110,6 +110,7 @@ impl LargeConnection {
 
     /// Returns the large-packet connection, or `None` if a new transfer must use the ordinary one.
     pub(super) fn for_transfer(&self) -> Option<PeerConnection> {
+        // Wake the background task, which monitors the path only while there are transfers.
         self.offer.new_transfer.notify_one();
         self.offer.connection.lock().clone()
     }
@@ -139,6 +140,8 @@ impl Offer {
                 Err(reason) => tracing::debug!("no large packets for {to}: {reason}"),
             }
 
+            // The attempt failed or the connection has ended. Back off for longer each time, but
+            // start over after a long-lived connection.
             failures = if started_at.elapsed() < LASTING_TIME { failures + 1 } else { 1 };
             sleep(BACKOFF.after(failures, shared.world.entropy.number())).await;
         }
@@ -207,6 +210,8 @@ impl Offer {
         loop {
             self.new_transfer.notified().await;
 
+            // Monitor the connection until it is idle. If it went silent, keep monitoring until a
+            // packet arrives, and then offer it to new transfers again.
             let stopwatch = large.scope().stopwatch();
             let mut packets = CounterWatch::default();
             let mut is_silent = false;

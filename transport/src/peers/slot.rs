@@ -173,6 +173,7 @@ impl ConnectionSlot {
             _ => {}
         }
 
+        // There is no usable connection, back-off or running attempt, so start a new attempt.
         let (sender, outcome) = watch::channel(None);
         *state = SlotState::Connecting(outcome.clone());
         shared.world.scope.spawn_request(open(self.clone(), shared.clone(), sender));

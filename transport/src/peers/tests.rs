@@ -35,6 +35,7 @@ async fn assert_refused(
     warnings.wait_for(server_warning).await;
 }
 
+/// A node can call a peer both before and after it learns their common cluster id.
 #[tokio::test]
 async fn peers_of_one_authority_and_cluster_talk() {
     let fixture = Fixture::new();
@@ -144,6 +145,7 @@ async fn a_name_of_another_domain_is_refused_on_both_sides() {
         .wait_for("refused the peer's certificate: it names a peer of another trust domain")
         .await;
 
+    // Conversely, a client refuses a server from the other domain.
     let server =
         bind(&fixture.world, forged(&fixture, &fixture.authority, domain, Role::Storage, "2"));
     serve(&fixture.world, &server, echo);
@@ -166,6 +168,7 @@ async fn an_expired_certificate_is_refused_on_both_sides() {
     let server_warning = "refused the peer's certificate: it has expired or is not valid yet";
     assert_refused(&client, &storage(1, &server), reason, client_warning, server_warning).await;
 
+    // Now the server has the expired certificate, and the client refuses it.
     let server = bind(&fixture.world, fixture.identity_at(Role::Storage, "2", past));
     serve(&fixture.world, &server, echo);
     let client = fixture.endpoint(Role::Client, "alice");
@@ -176,6 +179,7 @@ async fn an_expired_certificate_is_refused_on_both_sides() {
     assert_refused(&client, &storage(2, &server), reason, client_warning, server_warning).await;
 }
 
+/// A client whose injected clock is two years ahead considers the server's certificate expired.
 #[tokio::test]
 async fn validity_is_judged_by_the_wall_clock_of_the_world() {
     let fixture = Fixture::new();
@@ -305,6 +309,7 @@ async fn a_dead_peer_does_not_delay_calls_to_others() {
     let dead = storage_at(2, silent.local_addr().unwrap());
     let client = fixture.endpoint(Role::Client, "alice");
 
+    // Each future returns the time at which it finished.
     let to_dead = async {
         let deadline = Instant::now() + Duration::from_millis(700);
         let outcome =
@@ -330,6 +335,7 @@ async fn callers_share_one_attempt_and_fail_fast_while_backing_off() {
     let client = fixture.endpoint(Role::Client, "alice");
     let wrong_node = Destination { node: Some(NodeId(9)), ..storage(1, &server) };
 
+    // The server is node 1, so all 50 calls fail, after a single shared handshake.
     let calls = (0..50).map(|_| call(&client, &wrong_node));
     for outcome in futures_util::future::join_all(calls).await {
         assert!(matches!(
@@ -415,6 +421,7 @@ async fn the_restart_of_a_killed_peer_is_noticed_at_once() {
     };
     serve(&fixture.world, &server, echo);
 
+    // The old exchange breaks, and the next call reconnects.
     let start = Instant::now();
     exchange.send_message(&1u8).await.unwrap();
     assert_eq!(exchange.receive_message::<u8>().await, Err(CallError::Broken));

@@ -149,7 +149,8 @@ impl UnreachableReason {
     #[must_use]
     pub fn is_lasting(&self) -> bool {
         match self {
-            // A certificate from a revoked issuer is renewed automatically.
+            // `Superseded` means that the certificate's issuer is revoked, which an automatic
+            // renewal fixes.
             UnreachableReason::PeerCertificate(CertificateFault::Superseded)
             | UnreachableReason::OwnCertificate(CertificateFault::Superseded) => false,
             UnreachableReason::BadAddress

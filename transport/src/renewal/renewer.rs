@@ -110,6 +110,7 @@ impl Renewer {
             }
         }
 
+        // Pause even after a success, in case the new certificate is immediately due as well.
         *next_attempt = Instant::now() + BACKOFF.after(*failures + 1, world.entropy.number());
     }
 
@@ -127,8 +128,8 @@ impl Renewer {
         let leader =
             MetadataLeader::new(renewal_endpoint.clone(), seeds, Patience::only(CALL_WITHIN));
 
-        // A metadata node with a revoked issuer first asks its peers directly, because there may be
-        // no leader. In all other cases, ask the leader.
+        // `ask_members` applies only to a metadata node with a revoked issuer, which asks its peers
+        // directly because there may be no leader. If it yields no certificate, ask the leader.
         let request = RenewCertificate { chain: self.endpoint.credentials().chain() };
         let reply = match self.ask_members(&renewal_endpoint, &request).await {
             Some(chain) => Ok(chain),
@@ -146,8 +147,9 @@ impl Renewer {
 
     /// Sends the request to all other metadata nodes at once, and returns the first certificate.
     ///
-    /// Only a metadata node whose issuer is revoked does this. It cannot rely on a leader, because
-    /// the others may need its vote to elect one.
+    /// Only a metadata node whose issuer is revoked (`is_superseded`) does this, and all other
+    /// callers get `None`. Such a node cannot rely on a leader, because the others may need its
+    /// vote to elect one.
     async fn ask_members(
         &self,
         renewal_endpoint: &Endpoint,

@@ -96,6 +96,7 @@ async fn a_removed_metadata_node_cannot_connect_unless_it_is_a_member() {
     server.validator().revoke(&[Revoked::Member(NodeId(3))]);
     let connection = connect(&node, &to).await;
 
+    // Once node 3 leaves the membership, the revocation closes its connection and refuses new ones.
     server.validator().set_members(BTreeSet::new());
     assert_eq!(
         end(&connection).await,
@@ -110,6 +111,7 @@ async fn a_removed_metadata_node_cannot_connect_unless_it_is_a_member() {
         .await
         .expect("it can be added again");
 
+    // As a member again, node 3 can connect despite the revocation.
     server.validator().set_members(members);
     call(&fixture.endpoint(Role::Metadata, "3"), &to).await.unwrap();
 }

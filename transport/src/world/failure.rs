@@ -28,6 +28,7 @@ pub enum TaskFailure {
 }
 
 impl TaskFailure {
+    /// Creates a failure from a caught panic, whose message is either a `&str` or a `String`.
     pub(super) fn from_panic(task: TaskName, payload: &(dyn Any + Send)) -> TaskFailure {
         let literal = payload.downcast_ref::<&str>().copied();
         let formatted = payload.downcast_ref::<String>().map(String::as_str);

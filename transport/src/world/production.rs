@@ -123,6 +123,8 @@ fn buffer_warning(receive_bytes: usize, send_bytes: usize) -> Option<String> {
 struct Threads(Arc<JobBatches>);
 
 impl Offload for Threads {
+    /// Starts a thread that runs queued jobs in order, and delivers each result unless `scope` is
+    /// killed.
     #[allow(clippy::disallowed_methods, reason = "the one owner of threads")]
     fn worker(&self, scope: &Scope, name: &str) -> Arc<dyn WorkerQueue> {
         let (sender, receiver) = mpsc::channel();
@@ -164,6 +166,7 @@ impl Offload for Threads {
             Err(error) => drop(handle_sender.send(Err(error))),
         };
 
+        // `run_linked` reports a panic of the thread as a failure of the calling scope.
         let owner = scope.clone();
         std::thread::Builder::new()
             .name(name.to_owned())
@@ -237,6 +240,7 @@ mod tests {
             scope.spawn_request(std::future::pending::<()>()).await
         });
 
+        // There are three tasks: `task`, `nested`, and the one that `nested` spawns.
         tokio::task::yield_now().await;
         assert_eq!(world.scope.task_count(), 3);
 
@@ -253,6 +257,7 @@ mod tests {
         let scope = world.scope.clone();
         let steps = Arc::new(AtomicU32::new(0));
 
+        // Creates a task that increments `steps` each time that it runs.
         let count_steps = |steps: &Arc<AtomicU32>| {
             let steps = steps.clone();
             async move {
@@ -263,6 +268,7 @@ mod tests {
             }
         };
 
+        // Gives the other tasks ten chances to run, and then reads the counter.
         let steps_after_yielding = async || {
             for _ in 0..10 {
                 tokio::task::yield_now().await;
@@ -305,6 +311,8 @@ mod tests {
         let world = World::production("test");
         let worker = world.scope.worker(TaskName::ChunkWrites);
 
+        // `post` queues a job without waiting. `run` waits for its job, and so for all earlier
+        // ones.
         let (sender, receiver) = mpsc::channel();
         for number in 0..10 {
             let sender = sender.clone();

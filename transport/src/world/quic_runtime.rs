@@ -29,7 +29,8 @@ impl quinn::Runtime for QuicRuntime {
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        // The first task drives the endpoint. Each later task drives one connection.
+        // quinn's first task drives the endpoint, so its panic must fail the scope's owner. Each
+        // later task drives one connection, and its panic fails only that connection.
         if self.has_spawned.swap(true, Ordering::Relaxed) {
             self.scope.spawn_request(future);
         } else {

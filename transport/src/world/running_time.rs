@@ -250,6 +250,7 @@ mod tests {
             started_at.elapsed()
         );
 
+        // With no stopwatch left, the timer task that detects suspensions exits.
         sleep(2 * TICK).await;
         assert_eq!(scope.task_count(), 0, "an idle process does not tick");
     }

@@ -242,7 +242,8 @@ impl Scope {
         let future = ScopedFuture { name, future: Some(future), registration };
         let handle = tokio::spawn(CURRENT.scope(self.clone(), future));
 
-        // Store the abort handle. An earlier `kill` could not see it, so abort the task here then.
+        // Store the abort handle, unless the task has already ended. If the scope was killed before
+        // the handle was stored, `kill` has missed this task, so abort it here.
         let is_killed = {
             let mut tasks = self.inner.tasks.lock();
             if let Some(abort_handle) = tasks.alive.get_mut(&id) {
@@ -302,6 +303,8 @@ impl Scope {
         work: Box<dyn FnOnce() -> T + Send>,
     ) -> Result<T, Killed> {
         let (sender, receiver) = oneshot::channel();
+        // A job returns a callback that delivers its result. If the scope is killed, the callback
+        // is dropped instead, which closes the channel.
         self.inner.offload.blocking(
             self,
             Box::new(move || {
@@ -357,6 +360,7 @@ impl Scope {
     /// Paused tasks can still be killed. Blocking jobs on threads and futures run by
     /// [`Scope::enter`] continue.
     pub fn pause(&self) {
+        // Hold the lock, so that the flag cannot change while a task registers its waker.
         let _tasks = self.inner.tasks.lock();
         self.inner.paused.store(true, Ordering::Relaxed);
     }
@@ -439,6 +443,7 @@ impl<T> Future for ScopedFuture<T> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let ScopedFuture { name, future, registration: TaskRegistration { scope, id } } =
             &mut *self;
+        // The future is `None` only while this wrapper is being dropped.
         let Some(future) = future else { return Poll::Pending };
         if scope.must_wait(*id, cx) {
             return Poll::Pending;

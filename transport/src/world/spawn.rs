@@ -79,7 +79,7 @@ impl Scope {
     /// Spawns a task that serves one request or connection. A panic is counted, and fails only this
     /// task.
     ///
-    /// Nothing but that request may depend on the task: it must release what it holds when it is
+    /// Only that request may depend on the task. The task must release all its resources when it is
     /// dropped.
     pub fn spawn_request<T: Send + 'static>(
         &self,
@@ -154,6 +154,7 @@ impl Scope {
                 next_injection.set(injector.armed());
             }
 
+            // This panics if an injected panic is due for this task.
             injector.step(task);
             future.as_mut().poll(cx)
         })

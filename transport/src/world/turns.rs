@@ -118,6 +118,10 @@ mod tests {
                 starter.start(Box::pin(async move {
                     // `try_lock` fails if two tasks ever run at the same time.
                     start_order.try_lock().expect("no other task runs").push(number);
+
+                    // Yield, so that the rest runs on the runtime's thread while the other thread
+                    // starts more tasks. Hold the lock across a thread switch, to make an overlap
+                    // likely to show.
                     tokio::task::yield_now().await;
                     let guard = start_order.try_lock().expect("no other task runs");
                     std::thread::yield_now();

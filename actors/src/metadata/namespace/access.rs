@@ -16,7 +16,9 @@ use dfs_core::wire::request::NAMESPACE;
 use futures_util::FutureExt;
 
 impl NamespaceServer {
-    /// Runs a short, linearizable query with `caller`'s rights. After a cache miss, it runs twice.
+    /// Runs a short, linearizable query with `caller`'s rights.
+    ///
+    /// The query runs a second time if a record that it needs is not cached in memory.
     pub(super) fn look_up<T: Send + 'static>(
         &self,
         caller: &Caller,
@@ -78,6 +80,7 @@ impl NamespaceServer {
         client: &Caller,
     ) -> Result<ListEntry, Refusal> {
         let level = self.raft.state().level;
+        // Access control lists are enforced from the format level that introduced `CommonFacts`.
         let needed = Behaviour::CommonFacts.level();
         let changes_acl =
             request.request.extended.as_ref().is_some_and(|change| is_acl(&change.name));
@@ -117,6 +120,7 @@ impl NamespaceServer {
         let events = self.events.clone();
         let client = client.clone();
         let task = self.scope.spawn_request(async move {
+            // Work out the events before the write, which changes the state that they describe.
             let preview = proposal.clone();
             let caller = client.clone();
             let pending = raft.read(move |view| preview.pending_events(view, &caller)).await?;

@@ -43,6 +43,7 @@ impl NamespaceServer {
                 finished_upload = Some(open.clone());
                 Some(CheckedUpload::Open(open))
             }
+            // Changing an existing file without new data needs no check of the free space.
             None if matches!(commit.target, CommitTarget::Inode(_)) => None,
             // Check the metadata's free space. For a commit with an upload, this happened before
             // the data was sent.
@@ -54,12 +55,15 @@ impl NamespaceServer {
 
         let result = self.raft.write_for(client, key.of(commit.with_upload(upload))).await;
 
+        // The commit was refused for lack of replicas. Record its chunks, so that repair can copy
+        // them.
         if let (Err(Refusal::CopiesPending { .. }), Some(finished_upload)) =
             (&result, finished_upload)
         {
             self.record_reports(finished_upload, client).await?;
         }
 
+        // A committed blob no longer counts towards the client's limit of prepared blobs.
         if let (Ok(_), Some(blob)) = (&result, small_blob) {
             self.ids.handle_stored(client, blob);
         }
@@ -80,6 +84,7 @@ impl NamespaceServer {
     async fn record_reports(&self, upload: FinishedUpload, client: &Caller) -> Result<(), Refusal> {
         let FinishedUpload { blob, nonce, reports, .. } = upload;
         let Some(&GroupReport { group, epoch, .. }) = reports.first() else { return Ok(()) };
+        // With an empty node list, `PlaceGroup` only records the reports.
         let command = PlaceGroup { blob, nonce, group, epoch, reports, nodes: Vec::new() };
 
         match self.raft.write_for(client, command).await {

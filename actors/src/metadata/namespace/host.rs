@@ -42,7 +42,7 @@ struct HostContact {
 }
 
 impl NamespaceServer {
-    /// Drops expired reports, and runs `work` on the rest.
+    /// Runs `work` on the hosts' latest reports (`Contacts`), after dropping the expired ones.
     ///
     /// The second argument of `work` is true once every running service has had time to report to
     /// this leader.

@@ -77,10 +77,9 @@ impl NamespaceServer {
         sender: Sender,
         client: &Caller,
     ) -> Result<(), Refusal> {
-        // `true`: a host may always remove its own node.
-        let caller = self
-            .caller_for_node(sender, client, NodeName::metadata(request.request.node), true)
-            .await?;
+        let is_allowed_for_hosts = true;
+        let node = NodeName::metadata(request.request.node);
+        let caller = self.caller_for_node(sender, client, node, is_allowed_for_hosts).await?;
         self.remove_member(request, &caller).await
     }
 
@@ -218,6 +217,7 @@ impl NamespaceServer {
                 .read(move |view| meta::valid_invitation(view, sender.key, now))
                 .await
                 .map(drop),
+            // Other senders need no invitation, so only confirm the leadership.
             _ => self.raft.read_index().await,
         }
     }

@@ -32,6 +32,7 @@ impl MirrorReports {
         let mut reports = self.0.lock();
         reports.retain(|_, (received_at, _)| received_at.elapsed() < SILENCE);
 
+        // Only the target end of a mirror has a running process to report on.
         let activity = status
             .target()
             .and(reports.get(&status.place.root))
@@ -87,7 +88,7 @@ impl NamespaceServer {
         Ok(self.mirrors.add_to(status, self.raft.cluster_time()))
     }
 
-    /// Returns the mirrors for the cluster summary, faulty ones first.
+    /// Returns the mirrors for the cluster summary: faulty ones first, and targets before sources.
     pub(super) async fn worst_mirrors(&self) -> Result<Vec<MirrorStatus>, Refusal> {
         let mirrors = self.raft.read_local(|view| meta::all_mirrors(view)).await?;
         let mut mirrors: Vec<_> = mirrors

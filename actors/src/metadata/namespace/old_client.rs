@@ -25,6 +25,7 @@ impl NamespaceServer {
     /// The write runs in the background, so the request does not wait for it.
     pub(super) fn note_old_client(&self, inbound: &InboundRequest) {
         let reads_chunks = inbound.peer.role.is_client() || inbound.peer.role == Role::Gateway;
+        // Erasure coding does not exist at the first format level, in a client or in the cluster.
         let decodes_stripes = inbound.build.levels.newest > FormatLevel::FIRST;
         if decodes_stripes || !reads_chunks || self.raft.state().level == FormatLevel::FIRST {
             return;

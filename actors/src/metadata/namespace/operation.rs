@@ -42,6 +42,8 @@ impl NamespaceServer {
     }
 
     /// Changes the Raft membership, unless an earlier attempt of the request already did.
+    ///
+    /// `change` performs the change, and `decision` is the event that reports it to operators.
     async fn change_members(
         &self,
         key: RequestKey,

@@ -27,6 +27,8 @@ use tokio::time::Instant;
 
 impl NamespaceServer {
     /// Describes each Raft member, including its replication progress.
+    ///
+    /// `described` lists the nodes that each host has reported, and supplies the host names.
     fn metadata_nodes(&self, described: &DescribedNodes) -> Vec<MetadataNodeInfo> {
         let leadership = self.raft.leadership();
         let progress = self.raft.member_progress();
@@ -55,7 +57,10 @@ impl NamespaceServer {
         leadership.members.iter().copied().map(describe).collect()
     }
 
-    /// Describes storage nodes. `status` must be in the same order as `nodes`.
+    /// Combines each storage node's stored record, its current status and its disk into one report.
+    ///
+    /// `status` must be in the same order as `nodes`. `described` holds the disks that hosts have
+    /// reported.
     fn storage_nodes(
         &self,
         nodes: &[NodeRecord],
@@ -209,7 +214,7 @@ impl NamespaceServer {
         let storage = self.node_status(&records, deadline).await?;
 
         // Find the problems that affect whole hosts.
-        // Awaited nodes are on hosts that seem to be rebooting, so repair waits for them.
+        // Repair waits for nodes whose hosts seem to be rebooting (`awaited_nodes`).
         let awaited_nodes = records
             .iter()
             .zip(&storage)

@@ -55,7 +55,10 @@ impl<'n> ClusterNodes<'n> {
 }
 
 impl NamespaceServer {
-    /// Returns the problems that cannot be derived from the cluster summary's fields.
+    /// Returns the cluster's problems that need extra queries, such as full quotas or expiring
+    /// keys.
+    ///
+    /// `spread` is the repair scheduler's report on how well replicas are spread over hosts.
     pub(super) async fn problems(
         &self,
         nodes: ClusterNodes<'_>,
@@ -100,7 +103,8 @@ impl NamespaceServer {
         problems.extend(health::write_problems(&settings, quorum, totals.topology.hosts()));
         problems.extend(health::limit_problems(totals.revocations, totals.sessions));
         problems.extend(self.node_problems(nodes));
-        problems.extend(self.key_problems(nodes, cluster.history.number() > 0).await?);
+        let is_recovered = cluster.history.number() > 0;
+        problems.extend(self.key_problems(nodes, is_recovered).await?);
         Ok(problems)
     }
 
@@ -119,6 +123,7 @@ impl NamespaceServer {
             return Ok(Some(Refusal::QuotaExceeded(Box::new(excess))));
         }
 
+        // Try a placement on the storage nodes that are not being drained or removed.
         let candidates = self
             .watcher
             .candidates(self.raft.storage_nodes().staying().collect(), deadline)
@@ -147,6 +152,8 @@ impl NamespaceServer {
     }
 
     /// Returns the problems with issuers, keys and certificates.
+    ///
+    /// `is_recovered` is true if the metadata has ever been recovered.
     async fn key_problems(
         &self,
         nodes: ClusterNodes<'_>,
@@ -223,6 +230,7 @@ impl NamespaceServer {
                 }
             }
         });
+        // After a timeout, report on the quotas that were read so far.
         let _ = timeout(QUOTA_COUNT_WITHIN, scan).await;
 
         let mut problems = Vec::new();

@@ -21,9 +21,8 @@ impl NamespaceServer {
 
     /// Gives up on lost data: abandons one reference to it, such as a file or an old version.
     ///
-    /// The command lists the nodes whose replicas may still be readable: every node that is in
-    /// maintenance or not known to be dead. This includes nodes that have not yet reported to a new
-    /// leader.
+    /// The command's `present` field lists the nodes whose replicas may still be readable. It
+    /// leaves out only the nodes that are known to be dead and are not in maintenance.
     pub(super) async fn give_up(
         &self,
         once: Once<GiveUp>,

@@ -33,6 +33,8 @@ pub struct IdPool {
 
 impl IdPool {
     /// Returns an unused blob number that stays valid for at least [`COMMIT_WITHIN`].
+    ///
+    /// `random` is a random number, which is only used if a new range must be reserved.
     async fn draw(&self, raft: &RaftHandle, random: u64) -> Result<BlobNumber, Refusal> {
         let mut pool = self.unused.lock().await;
 
@@ -51,7 +53,7 @@ impl IdPool {
         Ok(number)
     }
 
-    /// Records that a client has committed a prepared blob.
+    /// Stops counting `blob` as prepared for `client`, because its commit has stored it.
     pub(super) fn handle_stored(&self, client: &Caller, blob: BlobNumber) {
         self.prepared.lock().handle_stored(&accounting_name(client), blob);
     }

@@ -22,6 +22,8 @@ use tokio::time::Instant;
 
 impl NamespaceServer {
     /// Chooses the storage nodes for a group of chunks. `size` is the blob's size in bytes.
+    ///
+    /// An empty blob has no chunks, and gets no nodes.
     pub(super) async fn choose(
         &self,
         replication: u8,
@@ -296,6 +298,8 @@ mod tests {
         };
         apply(&mut state, CreateUpload::new(request, Vec::new(), 0));
 
+        // The upload now exists, so the forged report fails for its missing proofs. The next blob
+        // number is still unassigned.
         assert_eq!(
             refusal_of_invented_copies(&state, blob),
             Some(Refusal::BadReport),

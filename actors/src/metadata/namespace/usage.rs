@@ -25,6 +25,8 @@ impl NamespaceServer {
         };
         let (cluster, counters, limits) = self.raft.look_up(read).await?;
         let (_, settings) = cluster.ok_or(Refusal::Unavailable)?;
+        // If the inode does not exist or is hidden from the caller, use no quotas and the cluster's
+        // replication factor.
         let WriteLimits { quotas, copies } =
             limits.unwrap_or(WriteLimits { quotas: Vec::new(), copies: settings.replication });
 

@@ -91,9 +91,11 @@ mod tests {
         // The (zone, host) of nodes 1 to 6.
         let places = [(1, 1), (1, 1), (1, 2), (2, 3), (2, 3), (2, 4)];
         // Sends a heartbeat from each node, and returns the nodes that are told to keep backups.
+        // Each zone has a single rack.
         let round = || -> Vec<u64> {
             let keeps = |(node, (zone, host))| {
-                nodes.choose(NodeId(node), Domains([zone, zone, host]), true).then_some(node)
+                let has_space = true;
+                nodes.choose(NodeId(node), Domains([zone, zone, host]), has_space).then_some(node)
             };
             (1..).zip(places).filter_map(keeps).collect()
         };
@@ -107,7 +109,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn others_take_over_from_nodes_that_are_silent_or_full() {
         let nodes = BackupNodes::default();
-        // Returns the backup nodes among nodes 1 to 5. If `silent_node` is 0, all send heartbeats.
+        // Sends heartbeats from nodes 1 to 5, except `silent_node`, and returns the nodes chosen to
+        // keep backups.
         let chosen = |has_space: fn(u64) -> bool, silent_node: u64| -> Vec<u64> {
             let live_nodes = || (1..=5).filter(|node| *node != silent_node);
             // Send two rounds of heartbeats, so that the second choice considers all nodes.
@@ -119,15 +122,18 @@ mod tests {
                 .collect()
         };
 
-        assert_eq!(chosen(|_| true, 0), [1, 2, 3]);
-        assert_eq!(chosen(|node| node != 2, 0), [1, 3, 4]);
+        let none_silent = 0;
+        assert_eq!(chosen(|_| true, none_silent), [1, 2, 3]);
+        // Node 4 replaces node 2, which is full.
+        assert_eq!(chosen(|node| node != 2, none_silent), [1, 3, 4]);
         assert_eq!(
-            chosen(|_| false, 0),
+            chosen(|_| false, none_silent),
             [1, 2, 3],
             "the metadata changes even if all disks are full"
         );
 
         tokio::time::advance(SILENCE_MAX).await;
-        assert_eq!(chosen(|_| true, 1), [2, 3, 4]);
+        let silent_node = 1;
+        assert_eq!(chosen(|_| true, silent_node), [2, 3, 4]);
     }
 }

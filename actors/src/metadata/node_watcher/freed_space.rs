@@ -94,13 +94,15 @@ impl Progress {
     ///
     /// Purged files and large overwrites are urgent. Returns `None` if no such blobs are waiting.
     fn urgent_backup_index(&self) -> Option<u64> {
-        // Also consider the nodes' positions. `released` starts at zero on a new leader, even if
-        // the nodes deleted the entries long ago.
+        // Nothing waits if nodes may delete (`released`) or have deleted the list of freed blobs
+        // past its last urgent entry. Check both, because `released` starts at zero on a new
+        // leader.
         let deleted_before = self.deleted.values().copied().min()?;
         if self.released.max(deleted_before) >= self.urgent_before {
             return None;
         }
 
+        // Find the part of the list that holds the last urgent entry.
         let part =
             self.parts.iter().find(|part| part.end >= self.urgent_before).or(self.parts.back())?;
         Some(part.index)
@@ -191,9 +193,11 @@ impl FreedSpace {
     /// Returns what is delaying the deletion of freed blobs. `nodes` are all storage nodes.
     pub fn wait(&self, nodes: impl IntoIterator<Item = NodeId>) -> Option<FreeingWait> {
         let progress = self.progress.lock();
+        // A node is behind if it has not yet deleted all the blobs that it may delete.
         let is_behind =
             |node: &NodeId| progress.deleted.get(node).copied().unwrap_or(0) < progress.released;
 
+        // `parts` holds the batches of freed blobs that nodes may not delete yet, oldest first.
         match progress.parts.front() {
             Some(part) if progress.backed_up < Some(part.index) => Some(FreeingWait::Backup),
             Some(_) => Some(FreeingWait::RepairCopies),
@@ -223,7 +227,7 @@ impl FreedSpace {
         self.deleted_before(nodes)
     }
 
-    /// Decides whether space is so low that deleted files must be freed early.
+    /// Returns true if the cluster is so short of space that deleted files must be freed early.
     ///
     /// This is the case if, even after deleting `freed_bytes`, most nodes are low on space and the
     /// others are too few for a new file.
@@ -248,6 +252,8 @@ impl FreedSpace {
     }
 
     /// Records that the list of freed blobs had grown to position `end` at Raft log index `index`.
+    ///
+    /// The new entries form one `Part`, which storage nodes are later allowed to delete as a unit.
     fn listed(&self, end: u64, index: u64) {
         let mut progress = self.progress.lock();
         let previous_end = progress.parts.back().map_or(progress.released, |part| part.end);
@@ -307,6 +313,7 @@ impl FreedSpace {
                 },
             );
 
+            // Pause in proportion to the batch's duration, so that clients have priority.
             sleep((started_at.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
             if !had_work {
                 timeout_at(started_at + INTERVAL, self.new_work.notified()).await.ok();
@@ -329,6 +336,7 @@ impl FreedSpace {
         has_space_reports: bool,
         had_work: bool,
     ) -> Result<bool, Refusal> {
+        // `pending_bytes` is the size of the freed blobs that live nodes have yet to delete.
         let live_position = self.deleted_by_live_nodes();
         let read = move |view: &StateView| {
             let replication = meta::cluster(view)?.map_or(1, |(_, settings)| settings.replication);
@@ -338,6 +346,7 @@ impl FreedSpace {
         };
         let (totals, applied_index, replication, pending_bytes) = raft.read_local(read).await?;
 
+        // Record how far the list of freed blobs has grown, and where its urgent entries end.
         let is_low_on_space = has_space_reports && self.check_space(replication, pending_bytes);
         self.listed(totals.next_deletable, applied_index);
         self.progress.lock().urgent_before = totals.urgent_before;
@@ -412,9 +421,11 @@ mod tests {
             [0, 0],
             "no backup contains it"
         );
+        // A backup at index 119 allows deleting the first 7 entries, and one at 120 allows all 9.
         assert_eq!([heartbeat(1, 0, Some(119)), heartbeat(2, 0, None)], [7, 7]);
         assert_eq!([heartbeat(1, 7, None), heartbeat(2, 5, Some(120))], [7, 9]);
 
+        // Node 2 is the slowest: it has deleted only 5 entries.
         assert_eq!(freed.deleted_before([NodeId(1), NodeId(2)]), 5);
         assert_eq!(freed.wait([NodeId(2)]), Some(FreeingWait::Node(NodeId(2))));
         assert_eq!(
@@ -444,7 +455,8 @@ mod tests {
         assert!(freed.progress.lock().parts.len() <= PARTS_MAX);
 
         tokio::time::advance(ORDERS_END_AFTER).await;
-        // A backup from halfway releases at most half of the entries. A current one releases all.
+        // A node reports a backup from halfway, and may delete at most half of the entries. After a
+        // current backup, it may delete all.
         let released = freed.record(NodeId(1), 0, Some(1000 + count / 2), None);
         assert!(released <= count / 2 && released > count / 4, "{released} of {}", count / 2);
         assert_eq!(freed.record(NodeId(1), 0, Some(1000 + count), None), count);
@@ -477,6 +489,7 @@ mod tests {
             "an order may still copy a chunk"
         );
 
+        // Once the repair orders have expired, only the backup's index limits the deletion.
         tokio::time::advance(ORDERS_END_AFTER).await;
         assert_eq!(
             freed.record(NodeId(2), 3, Some(119), None),
@@ -491,10 +504,10 @@ mod tests {
     fn space_is_short_if_too_few_nodes_have_enough() {
         let freed = FreedSpace::default();
         const GIB: u64 = 1 << 30;
-        let report_space = |node, chunks: u64, available: u64| {
+        let report_space = |node, used_gib: u64, free_gib: u64| {
             let load = StorageLoad {
-                chunk_bytes: chunks * GIB,
-                available_bytes: available * GIB,
+                chunk_bytes: used_gib * GIB,
+                available_bytes: free_gib * GIB,
                 ..Default::default()
             };
             freed.record_space(NodeId(node), &load);

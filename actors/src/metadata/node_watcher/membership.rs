@@ -53,7 +53,8 @@ impl WatcherArguments {
 
         // Accept a new key even if it cannot be recorded now. The handlers check the leadership and
         // the metadata's history themselves.
-        if let Err(refusal) = self.keys.check(&Sender::of(&inbound), true).await {
+        let may_stay_unlisted = true;
+        if let Err(refusal) = self.keys.check(&Sender::of(&inbound), may_stay_unlisted).await {
             return drop(inbound.exchange.refuse(refusal).await);
         }
 
@@ -105,6 +106,8 @@ impl WatcherArguments {
             return Err(Refusal::TooLarge);
         }
 
+        // `alive` lists the other nodes whose replicas count when deciding if this node's are
+        // surplus. With six hosts, each shard of a stripe must also have its own host.
         let is_newest = self.is_proven_newest(node, inbound.deadline).await?;
         let OtherNodes { alive, has_six_hosts } =
             self.repair.alive_without_copies_to(node, inbound.deadline).await?;
@@ -117,7 +120,8 @@ impl WatcherArguments {
         let reply = read.await?;
         self.raft.check_history()?;
 
-        // Declare no chunks garbage while the metadata could be outdated.
+        // If the metadata could be outdated, clear the garbage list, so that the node deletes
+        // nothing.
         Ok(if is_newest {
             reply
         } else {
@@ -158,6 +162,7 @@ impl WatcherArguments {
         let status = self.handle.status(nodes.clone(), deadline).await?;
 
         let is_settled = |(other, status): (&NodeId, &NodeStatus)| {
+            // `silent` is the time since the node's last heartbeat, or `None` if it has sent none.
             let has_reported = status.silent.is_some();
             has_reported || (*other != node && status.health == Health::Dead)
         };
@@ -214,7 +219,8 @@ impl WatcherArguments {
         self.check_position(node, request.position).await?;
 
         let Register { boot, store, address, load, .. } = request;
-        // If the same process registers again, nothing is written to the log.
+        // An unchanged `boot` id means that the same process is registering again, which needs no
+        // log entry.
         let existing_incarnation = match self.raft.storage_nodes().get(node) {
             Some(record) if record.boot == boot && record.mode != NodeMode::Removed => {
                 Some(record.incarnation)
@@ -317,6 +323,8 @@ impl WatcherArguments {
                     silent: status.silent.unwrap_or_default(),
                 })
             }
+            // The old process is gone, but a different store replaces its store only on explicit
+            // request.
             _ if record.store != request.store && !request.may_replace => Err(Refusal::OtherStore),
             Health::Suspect | Health::Dead => Ok(()),
         }
@@ -465,6 +473,7 @@ impl WatcherArguments {
                     issuer.issue(copy.target, &Permission::Copy { source, chunk, epoch, checksum });
             }
 
+            // Add a read token for each node that holds a shard of the order's stripes.
             let (blob, stripes) = match &mut order.task {
                 OrderTask::Rebuild { chunk, sources, .. } => {
                     (chunk.blob, std::slice::from_mut(sources))
@@ -497,6 +506,8 @@ impl WatcherArguments {
     ) -> Result<u32, Refusal> {
         let report_count = u32::try_from(reports.len()).unwrap_or(u32::MAX);
 
+        // Sort the reports into client writes, replicas that were stored late, and repair results
+        // (receipts).
         let mut writes = Vec::new();
         let mut copies = Vec::new();
         let mut receipts = Vec::new();
@@ -526,6 +537,7 @@ impl WatcherArguments {
             return Ok(report_count);
         }
 
+        // Keep only the reports with valid signatures, and write those to the log.
         let (copies, receipts) =
             self.raft.read_local(move |view| confirm(view, reporter, copies, receipts)).await?;
         if !copies.is_empty() {

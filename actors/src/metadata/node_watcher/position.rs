@@ -28,6 +28,7 @@ impl WatcherArguments {
             return Ok(());
         }
 
+        // The node claims to have seen newer metadata than this leader has. Verify the claim.
         let key = self.raft.storage_nodes().leader_key().ok_or(Refusal::Unavailable)?;
         // Ignore a position with an invalid signature: it is forged, or from before a recovery.
         let Some(position) = key.verify_position(&node_position) else { return Ok(()) };

@@ -33,6 +33,7 @@ impl Announcer {
 
     /// Adds events for the changes since the previous summary.
     pub fn observe(&mut self, summary: RepairSummary, now: Duration, events: &EventLog) {
+        // Announce nothing until this leader has listened for long enough to detect dead nodes.
         if !summary.listened {
             return;
         }
@@ -45,6 +46,8 @@ impl Announcer {
     /// Adds an event when rebalancing begins, and one with the amount moved when it ends.
     fn announce_rebalancing(&mut self, summary: &RepairSummary, events: &EventLog) {
         let BalanceSummary { state, moves, bytes } = summary.balance;
+        // `self.rebalancing` holds the totals from before the current rebalancing, if one is
+        // running.
         match (state, self.rebalancing) {
             (BalanceState::Moving, None) => {
                 self.rebalancing = Some(self.last.balance);

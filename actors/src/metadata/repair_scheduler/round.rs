@@ -97,6 +97,7 @@ fn read(
     let mut unindexed = Vec::new();
     if let Some(scan) = page {
         let (groups, cursor) = meta::scan_groups(view, &scan, REPAIR_PAGE_MAX)?;
+        // A full scan also checks that the indexes list each group.
         if scan.range == ScanRange::All {
             unindexed = meta::unindexed_groups(view, &groups)?;
         }

@@ -28,6 +28,7 @@ async fn a_gate_that_closes_waits_for_what_is_inside_and_lets_nothing_more_in() 
     assert!(matches!(gate.enter(Service::Replicas), Err(Refusal::Stopping)));
 }
 
+/// If a request never finishes, `close` returns false at its deadline and still refuses new ones.
 #[tokio::test(start_paused = true)]
 async fn a_gate_does_not_wait_for_ever() {
     let gate = Gate::new();

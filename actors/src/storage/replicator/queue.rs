@@ -204,8 +204,8 @@ impl TargetQueue {
     fn next_index(&self, is_throttled: bool) -> Option<usize> {
         let top_priority = self.waiting.front()?.copy.priority();
 
-        // While throttled, skip the non-urgent orders. The copies for uploads come right after
-        // them.
+        // While repair is throttled, skip past the leader's non-urgent orders, to the first copy
+        // for an upload.
         let index = if top_priority == Priority::Ordered && is_throttled {
             self.waiting_orders()
         } else {
@@ -220,7 +220,7 @@ impl TargetQueue {
         self.waiting.insert(index, WaitingCopy { queued_at, copy });
     }
 
-    /// Returns the number of waiting copies that the leader ordered. They are at the front.
+    /// Returns the number of copies at the front of `waiting` that the leader ordered.
     fn waiting_orders(&self) -> usize {
         self.waiting.partition_point(|entry| entry.copy.is_ordered())
     }
@@ -291,6 +291,7 @@ impl CopyQueue {
             let (index, target) = candidates.min_by_key(|(index, target)| target.rank(*index))?;
 
             let mut copy = target.waiting.remove(index)?.copy;
+            // Drop a copy that has waited past its deadline. The leader will order it again.
             if copy.deadline <= now {
                 self.forget(&copy);
                 continue;
@@ -336,6 +337,7 @@ impl CopyQueue {
             }
         }
 
+        // Divide the budget evenly among the waiting orders.
         let pause = pause.min(budget / order_count.max(1));
         let pause_start = self.throttled_until.map_or(now, |until| until.max(now));
         self.throttled_until = Some((pause_start + pause).min(now + budget));

@@ -103,6 +103,7 @@ impl ScrubArguments {
             pause = match self.take_inventory().await {
                 Ok(RemainingWork::Nothing) => INVENTORY_INTERVAL,
                 Ok(RemainingWork::ReadBacks) => READ_BACK_PAUSE,
+                // Some differences remain. Double the pause each time, within bounds.
                 Ok(RemainingWork::Recheck) => {
                     (2 * pause).clamp(FIRST_INVENTORY, INVENTORY_INTERVAL)
                 }
@@ -120,12 +121,15 @@ impl ScrubArguments {
     /// metadata count it again.
     async fn delete_surplus_until(&self, mut due: Instant) {
         let mut surplus_lists = self.handle.surplus.subscribe();
+        // An `Inventory` is used here only for its `drop_copies`. Creating one fails until the node
+        // has registered.
         let mut cached_inventory = None;
 
         loop {
             tokio::select! {
                 biased;
                 () = sleep_until(due) => return,
+                // Another task asked for an inventory right now.
                 () = self.handle.hurry.notified() => return,
                 _ = surplus_lists.changed() => {}
             }
@@ -199,6 +203,7 @@ impl ScrubArguments {
         }
         *self.handle.unknown.lock() = unknown;
 
+        // `kept` counts the surplus replicas that the leader did not let this node delete yet.
         let is_done =
             kept == 0 && missing == 0 && !inventory.is_partial && inventory.unverified.is_empty();
         let remaining_work = if is_done {
@@ -276,8 +281,8 @@ impl Inventory<'_> {
         let candidates: Vec<InventoryRecord> = keys.iter().map(to_inventory_record).collect();
         self.report_missing(&candidates).await?;
 
-        // Claim the replicas before asking, so that no write can confirm one that is about to be
-        // deleted.
+        // Claim the replicas before asking, which blocks writes to them. Otherwise a write could
+        // confirm a replica that is about to be deleted.
         let store = &self.arguments.node.store;
         let mut claim: ClaimedRecords = store.claim(keys).await?;
         let records: Vec<InventoryRecord> = claim.keys().map(to_inventory_record).collect();
@@ -285,6 +290,7 @@ impl Inventory<'_> {
         let request = DropCopies { incarnation: self.incarnation, records };
         let reply = self.leader.call(&request, |_| REQUEST_WITHIN).await?;
 
+        // Narrow the claim to the replicas that the leader dropped, and delete those.
         claim.keep_only(&reply.dropped);
         let counts = store.delete_claimed(claim).await?;
         self.deleted += counts.chunks;
@@ -333,6 +339,7 @@ impl Inventory<'_> {
             // Narrow the request to the range after the last missing replica.
             request.after = missing.last().copied();
             request.records.retain(|record| Some(*record) > request.after);
+            // A request's range ends at its last record, unless `is_last` leaves it open-ended.
             let has_more = request.is_last || !request.records.is_empty();
             if missing.len() < INVENTORY_PAGE_MAX || !has_more {
                 return Ok(());

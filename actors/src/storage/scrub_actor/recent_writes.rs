@@ -62,7 +62,7 @@ impl ScrubArguments {
             tracing::info!(chunks, bytes, "deleted chunks that uploads have left over");
         }
 
-        // Keep tracking only the writes that the leader could not decide on yet.
+        // Stop tracking each write that is not in the leader's `undecided` list.
         let mut writes = self.node.writes.lock();
         for (index, record) in (0..).zip(records) {
             if reply.undecided.binary_search(&index).is_err() {

@@ -55,6 +55,8 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
 /// Fails if the chunk store is stopping or has failed.
 async fn check(node: &StorageNode, request: &CheckCopies) -> Result<Vec<CopyState>, Refusal> {
     let mut states = Vec::new();
+    // The last intact chunk. After a read error, it is read again to test whether the whole disk is
+    // offline.
     let mut last_readable = None;
 
     for RecordedCopy { index, epoch } in &request.copies {

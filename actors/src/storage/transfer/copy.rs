@@ -126,6 +126,7 @@ async fn copy_once(
             }
             receive.receive_message().await?
         }
+        // The target already has different data under this chunk's id.
         Some(_) => return Err(CopyError::Conflict),
         None => {
             let is_broken =
@@ -161,6 +162,7 @@ pub async fn send_computed(
         node.peers.open_transfer(&destination(target), &request, LIMITS, STALL).await?.into_split();
 
     let confirmation: ReplicaWritten = match already_held(&mut receive).await? {
+        // The target already has the shard. The checksum in its confirmation is compared below.
         Some(_) => receive.receive_message().await?,
         None => {
             let sending = async {

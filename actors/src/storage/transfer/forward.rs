@@ -127,6 +127,8 @@ impl Forward {
 
     /// Adds data to the buffer. Waits while the buffer is full.
     pub async fn push(&self, payload: Bytes) {
+        // Take one permit per byte, capped at the buffer's size so that a large payload cannot wait
+        // forever.
         let bytes = u32::try_from(payload.len().min(FORWARD_BUFFER_BYTES)).unwrap_or(u32::MAX);
         // This fails if the task has ended. The primary then learns the reason from `events`.
         if let Ok(permit) = self.buffer_space.acquire_many(bytes).await {
@@ -208,6 +210,7 @@ async fn send_streaming(
     let existing_checksum = already_held(&mut receive).await?;
     on_accept();
 
+    // The replica's latency counts from the moment that the primary had the whole chunk.
     let mut latency_start = None;
     let sending = async {
         loop {

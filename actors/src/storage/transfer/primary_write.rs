@@ -85,6 +85,7 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
     };
 
     let outcome = write(&node, &request, &mut send, &mut receive).await;
+    // Remember even a failed write, so that its chunk is deleted if no file uses it.
     node.record_write(request.chunk, request.epoch);
 
     match outcome {
@@ -213,7 +214,7 @@ impl AcceptedWrite {
         CopyPermit::Upload { client: self.client.clone(), placement: self.placement.clone() }
     }
 
-    /// Returns true if this node and the replicas for which `holds` returns true are a write
+    /// Returns true if this node, together with the replicas that `holds` selects, forms a write
     /// quorum.
     fn has_quorum(&self, holds: impl Fn(NodeId) -> bool) -> bool {
         self.placement.has_quorum(|node| node == self.primary || holds(node))
@@ -223,6 +224,7 @@ impl AcceptedWrite {
     ///
     /// `holds` selects the replicas that count in addition to this node. The refusal says whether
     /// they are too few, or span too few failure domains.
+    /// `durable` (the number of stored replicas) and `failed` are only passed on to the client.
     fn refusal(
         &self,
         holds: impl Fn(NodeId) -> bool,
@@ -309,6 +311,8 @@ async fn replicate_stored_chunk(
         })
         .collect();
 
+    // Two timers can end the wait early: one if no data flows, and one shortly after a quorum is
+    // durable.
     let mut stall_timer = pin!(client.stalled(request.stall_timeout()));
     let mut straggler_timer = pin!(Fuse::terminated());
     loop {
@@ -462,11 +466,13 @@ impl<'a> Replication<'a> {
         let failed_nodes = replicas
             .filter(|node| !self.may_store(*node) && !self.blameless.contains(node))
             .collect();
-        self.request.refusal(|node| self.may_store(node), 0, failed_nodes).into()
+        let durable_count = 0;
+        self.request.refusal(|node| self.may_store(node), durable_count, failed_nodes).into()
     }
 
     /// Records an event from the task that forwards to the replica at `index`.
     fn handle_event(&mut self, index: usize, event: ForwardEvent) {
+        // Ignore late events from a replica that was already dropped.
         let Some(forward) = &mut self.forwards[index] else { return };
         let node = forward.node;
 
@@ -482,6 +488,8 @@ impl<'a> Replication<'a> {
                 if error.needs_new_token() || error == CallError::Rerouted {
                     self.blameless.push(node);
                 } else if error == CallError::TimedOut {
+                    // Record the timeout as the replica's latency, so that it can be reported as
+                    // slow.
                     self.node.record_latency(self.request.replicas[index], self.request.patience);
                 }
 
@@ -606,6 +614,7 @@ impl<'a> Replication<'a> {
         let node = self.node;
         let client = self.client;
         let start = Instant::now();
+        // Sealing makes the local replica durable. Both timers stay unarmed until it has finished.
         let mut seal = pin!(on_disk(node, writer.seal(sums)));
         let mut is_sealed = false;
         let mut stall_timer = pin!(Fuse::terminated());

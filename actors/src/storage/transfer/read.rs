@@ -126,6 +126,7 @@ async fn read(
                 %error,
                 "a stored copy is damaged and is not sent whole"
             );
+            // The reply has begun, so it is too late for a refusal. Break the stream instead.
             TransferError::Lost(CallError::Broken)
         })?;
         next_offset += payload.len() as u32;

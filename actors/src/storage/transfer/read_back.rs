@@ -77,6 +77,7 @@ pub async fn read_from_disk(
     let read = async |key| {
         let _ = node.store.drop_cached(key).await;
         let checksum = read_whole(node, key).await?;
+        // `found_intact` clears the chunk's damage mark, and returns true if it had one.
         if node.store.found_intact(&key) {
             tracing::warn!(chunk = %key, "a copy that was damaged can be read again");
             node.reports.add(Receipt::of_intact(key.chunk, key.epoch, checksum).into());
@@ -126,6 +127,7 @@ async fn read_whole(node: &StorageNode, key: RecordKey) -> Result<Digest, Refusa
     let reader = node.store.read_cold(key.chunk, key.epoch).await?;
     let mut hasher = ChunkHasher::new();
     while hasher.length() < reader.sums().length {
+        // Read the next piece. `u32::MAX` as the end means up to the end of the chunk.
         hasher.update(&reader.read(hasher.length(), u32::MAX).await?);
     }
 

@@ -105,6 +105,7 @@ async fn read_shards(
         sources.shards.iter().filter(|source| usize::from(source.shard) < SHARDS).collect();
     candidates.sort_by_key(|shard| shard.holders.iter().all(|holder| holder.node != node.id));
 
+    // `reads` is lazy. Start only as many as are needed, and keep the rest as replacements.
     let mut reads = candidates
         .into_iter()
         .map(|shard| async move { (shard.shard, read_shard(node, blob, sources, shard).await) });
@@ -186,6 +187,7 @@ async fn read_local(node: &StorageNode, request: &ReadChunk) -> Result<Vec<u8>, 
     let length = reader.sums().length.min(request.length);
 
     while bytes.len() < length as usize {
+        // Read the next piece. `u32::MAX` as the end means up to the end of the chunk.
         bytes.extend_from_slice(&on_disk(node, reader.read(bytes.len() as u32, u32::MAX)).await?);
     }
     Ok(bytes)

@@ -57,6 +57,7 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
     };
 
     let outcome = write(&node, &request, &mut send, &mut receive).await;
+    // Remember even a failed upload, so that its chunk is deleted if no file uses it.
     if matches!(request.permit, CopyPermit::Upload { .. }) {
         node.record_write(request.chunk, request.epoch);
     }
@@ -194,6 +195,8 @@ async fn store(
 async fn begin(node: &StorageNode, request: &WriteReplica) -> Result<BeginWrite, Refusal> {
     let begin = || node.store.begin_write(request.chunk, request.epoch, request.length);
     let outcome = begin().await?;
+    // Continue only if the chunk is already stored (`Held`), and this is a repair, which has an
+    // expected checksum.
     let BeginWrite::Held { .. } = outcome else { return Ok(outcome) };
     let Some(expected) = request.permit.expected() else { return Ok(outcome) };
 

@@ -35,6 +35,7 @@ impl Tables {
         }
 
         for (path, form) in forms {
+            // A variant's tag is its field with a constant value.
             let tag = form
                 .fields()
                 .find_map(|(name, field)| Some((child(&path, name), field.constant()?)));
@@ -119,6 +120,7 @@ struct Schema<'a> {
 }
 
 impl<'a> Schema<'a> {
+    /// Wraps a nested schema, keeping the root against which its references are resolved.
     fn part(self, value: &'a Value) -> Schema<'a> {
         Schema { value, ..self }
     }
@@ -168,6 +170,7 @@ impl<'a> Schema<'a> {
         let name = match (self.item(), declared_type.as_str().or(declared_type[0].as_str())) {
             (Some(item), _) => format!("array of {}s", item.type_name()),
             (None, Some(name)) => name.to_owned(),
+            // An enum declares no type of its own, so use that of its first variant.
             (None, None) => self.variants().next().expect("a type or variants").type_name(),
         };
 

@@ -89,6 +89,7 @@ impl GrantArgs {
                     outcome.map_err(|error| explain(error, &self.path))?;
                 note(format_args!("{principal} has {after} on {}", self.path));
 
+                // A grant to an unknown user succeeds, so warn in case the name is a typo.
                 if let Principal::User(name) = &principal
                     && let Err(ClientError::Refused(Refusal::UnknownUser { .. })) =
                         client.users().show(name).await
@@ -128,6 +129,7 @@ impl RevokeArgs {
         )
     }
 
+    /// Removes rights from a user's or group's grant on a directory, and prints what remains.
     async fn revoke(&self, client: &Client) -> Result<(), Failure> {
         let principal = self.from.principal();
         let path = &self.path;

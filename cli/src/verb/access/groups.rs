@@ -91,7 +91,9 @@ impl GroupsArgs {
             |world| cluster.client(world),
             async |world, client| match &self.verb {
                 GroupsVerb::Add { group, users, .. } => {
-                    let new_members = client.users().set_membership(group, users, true).await?;
+                    let is_member = true;
+                    let new_members =
+                        client.users().set_membership(group, users, is_member).await?;
                     note(format_args!(
                         "added {} to {group}",
                         count(new_members.len() as u64, "user", "users")
@@ -129,7 +131,8 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
 
 /// Removes `users` from `group`. Fails afterwards if one of them was not a member.
 async fn remove_members(client: &Client, group: &str, users: &[String]) -> Result<(), Failure> {
-    let removed_users = client.users().set_membership(group, users, false).await?;
+    let is_member = false;
+    let removed_users = client.users().set_membership(group, users, is_member).await?;
     note(format_args!(
         "removed {} from {group}",
         count(removed_users.len() as u64, "user", "users")
@@ -180,7 +183,8 @@ async fn remove_group(
     }
 
     client.grants().revoke_all(&principal).await?;
-    client.users().set_membership(group, &members, false).await?;
+    let is_member = false;
+    client.users().set_membership(group, &members, is_member).await?;
     note(format_args!("removed the group {group}, with {users} and {grants}"));
     Ok(())
 }

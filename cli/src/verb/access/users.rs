@@ -294,6 +294,7 @@ impl AddArgs {
 }
 
 impl IssueArgs {
+    /// Gives an existing user a new client file, or an invitation if the cluster signs keys itself.
     async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
         // Check that the user exists.
         client.users().show(&self.name).await?;
@@ -308,9 +309,9 @@ impl IssueArgs {
         self.report(&client_file.issue(client).await?)
     }
 
-    /// Fails if an option only applies to a client file, and not to an invitation.
+    /// Rejects the options that apply only to a client file.
     ///
-    /// In a cluster that signs certificates itself, users create their own keys.
+    /// Called when the user gets an invitation instead, with which they create their own key.
     fn check_invitation(&self) -> Result<(), Failure> {
         if self.json || self.file.names_a_file() {
             return Err(Failure::new(
@@ -327,9 +328,11 @@ impl IssueArgs {
 
     /// Creates and prints a single-use invitation for the user.
     async fn invite(&self, client: &Client) -> Result<(), Failure> {
-        invite(client, InvitedRole::User(self.name.clone()), 1, VALIDITY_DEFAULT).await
+        let uses = 1;
+        invite(client, InvitedRole::User(self.name.clone()), uses, VALIDITY_DEFAULT).await
     }
 
+    /// Prints the details of a new client file, as JSON or as text.
     fn report(&self, client_file: &IssuedClientFile) -> Result<(), Failure> {
         show(self.json, || client_file, || format!("{}\n", client_file.to_string().trim_end()))
     }
@@ -392,7 +395,10 @@ async fn describe(client: &Client, name: &str, as_json: bool) -> Result<(), Fail
     show(as_json, || &report, text)
 }
 
-/// Removes the user `name` permanently, and handles the credentials that the user created.
+/// Removes the user `name` permanently.
+///
+/// Also lists the user's descendants, which are the credentials that the user created. `descent`
+/// selects which of them are revoked.
 async fn remove(
     world: &World,
     client: &Client,

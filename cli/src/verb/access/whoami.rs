@@ -50,6 +50,7 @@ impl WhoamiArgs {
     }
 }
 
+/// Formats the output of `whoami`: the user's details, and then their rights.
 fn text(WhoamiReport { rights, admin, key, .. }: &WhoamiReport, expires: String) -> String {
     let UserRightsReport { user: UserReport { name, groups, .. }, grants } = rights;
     let user = if *admin { format!("{name} (administrator)") } else { name.clone() };

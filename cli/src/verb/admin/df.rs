@@ -64,7 +64,8 @@ impl DfArgs {
                     summary => SpaceReport::from(summary?),
                 };
 
-                // With `--keepers`, break the usage down into files, old versions, trash and so on.
+                // `references` is the option `--keepers`: break the usage down into files, old
+                // versions, trash and so on.
                 if self.references {
                     let root_usage =
                         client.tree().usage(FileTarget::Inode(InodeId::ROOT)).await?.usage;
@@ -87,6 +88,7 @@ impl DfArgs {
                 .hint("an administrator gives one with `dfs-cli grant`"));
         };
 
+        // The JSON has only the first directory, while the table has all of them.
         show(
             self.json,
             || BTreeMap::from([("usable", first)]),
@@ -95,6 +97,7 @@ impl DfArgs {
     }
 }
 
+/// Builds a table with one row for each label and its space. `>` aligns a column to the right.
 fn table<'a>(rows: impl IntoIterator<Item = (&'a str, &'a SpaceFigures)>) -> Table<5> {
     let mut table = Table::new(["SPACE", ">SIZE", ">USED", ">FREE", ">FULL"]);
     for (label, &SpaceFigures { total_bytes, used_bytes, free_bytes }) in rows {
@@ -111,6 +114,7 @@ fn table<'a>(rows: impl IntoIterator<Item = (&'a str, &'a SpaceFigures)>) -> Tab
     table
 }
 
+/// Formats the output of `df`: the space, a summary of the contents, and any breakdown of it.
 fn text(report: &SpaceReport) -> String {
     // "4+2" is the erasure code: four data shards and two parity shards.
     let stripes = if report.coded_bytes > 0 { ", or 4+2" } else { "" };
@@ -133,6 +137,7 @@ mod tests {
 
     #[test]
     fn the_space_for_files_comes_first() {
+        // The arguments are the total and the free bytes.
         let usable = SpaceFigures::new(4 << 30, 3 << 30);
         let disks = SpaceFigures::new(0, 0);
         let report = SpaceReport {

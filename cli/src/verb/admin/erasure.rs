@@ -104,6 +104,7 @@ impl ErasureArgs {
 }
 
 impl ErasureState {
+    /// Reads the settings, the progress and any obstacle of erasure coding from the cluster.
     async fn fetch(client: &Client) -> Result<ErasureState, Failure> {
         let settings = client.admin().settings().await?;
         let nodes = client.admin().nodes().await?.storage;
@@ -132,6 +133,7 @@ impl ErasureState {
             (true, true) => "on; some data is degraded, see `dfs-cli status`".to_owned(),
             (false, _) => "off".to_owned(),
         };
+        // `held_back` says what blocks the conversion. It matters only while there is work to do.
         let obstacle = match &report.held_back {
             Some(obstacle) if report.on || report.coded_bytes > 0 => obstacle.clone(),
             _ => String::new(),
@@ -161,6 +163,7 @@ impl ErasureState {
             ),
         };
 
+        // "Building" data is getting its parity, and "leaving" data is returning to full replicas.
         let size_if_any = |bytes: u64, remark: &str| {
             if bytes > 0 { format!("{}{remark}", ByteCount(bytes)) } else { String::new() }
         };
@@ -240,7 +243,8 @@ impl OnArgs {
             return Err(Failure::new(FailureKind::Other, "nothing was changed"));
         }
 
-        set_erasure(client, true, self.force).await?;
+        let is_on = true;
+        set_erasure(client, is_on, self.force).await?;
         note("erasure coding is on; `dfs-cli erasure status` shows its progress");
         Ok(())
     }
@@ -254,6 +258,8 @@ async fn turn_off(
     let status = client.admin().status().await?;
     // Stranded bytes are free, but the placement rules keep replicas from using them.
     let free_bytes = status.available_bytes.saturating_sub(status.usable.stranded_bytes);
+
+    // Full replicas need all the space that erasure coding now saves.
     if report.saved_bytes > free_bytes {
         let message = format!(
             "the copies need {} more disk space, and {} can be used",
@@ -263,7 +269,9 @@ async fn turn_off(
         return Err(Failure::new(FailureKind::Refused, message).hint("add disks, or delete files"));
     }
 
-    set_erasure(client, false, false).await?;
+    let is_on = false;
+    let is_forced = false;
+    set_erasure(client, is_on, is_forced).await?;
     note(format_args!(
         "erasure coding is off; {} get their copies back in the background",
         ByteCount(report.coded_bytes)

@@ -60,6 +60,9 @@ fn table(heading: &'static str, files: &ReferencesAtRisk) -> String {
     if files.is_empty() { String::new() } else { table.to_string() }
 }
 
+/// Formats the output of `fsck`: the files at risk, and the totals of all chunks.
+///
+/// `check.others` holds data such as the trash, which does not affect the exit code.
 fn text(check: &MetadataCheck) -> String {
     let table = table("FILE", &check.files) + &table("NOT COUNTED", &check.others);
     let truncation_note = if check.is_cut() { "more files are not listed\n" } else { "" };

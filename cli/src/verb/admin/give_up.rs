@@ -75,6 +75,7 @@ struct Target {
 impl GiveUpArgs {
     pub fn run(self) -> Result<(), Failure> {
         let path = self.target.name.clone().map(RemotePath::from).or(self.target.path.clone());
+        // Refuse the root as a path, so that abandoning everything takes an explicit `--all`.
         if let Some(path) = &path {
             path.below_root().map_err(|failure| failure.hint("use --all for the whole cluster"))?;
         }
@@ -132,6 +133,8 @@ impl GiveUpArgs {
 
             for loss in losses {
                 if let Some(fate) = client.admin().give_up(&loss).await? {
+                    // `NotLost` means that the leader refused, because a replica may still come
+                    // back.
                     refusals += u64::from(fate == ReferenceFate::NotLost);
                     self.show(&loss, Some(fate))?;
                 }
@@ -182,6 +185,7 @@ impl GiveUpArgs {
     }
 }
 
+/// Describes a lost file or version, with its number of unavailable chunks.
 fn line(loss: &LostReference) -> String {
     format!("{}: {} without a live copy", loss.reference, count(loss.chunks, "chunk", "chunks"))
 }

@@ -39,6 +39,7 @@ pub struct LocksArgs {
 
 impl LocksArgs {
     pub fn run(self) -> Result<(), Failure> {
+        // Listing needs no confirmation; only `--end` does.
         check_can_confirm(self.yes || self.end.is_none())?;
 
         run_with_client(
@@ -114,6 +115,7 @@ fn table(sessions: &[SessionReport]) -> Table<7> {
 
         for file in files {
             let name = format!("{}{}", file.name, if file.deleted { " (deleted)" } else { "" });
+            // A file without locks is listed because the mount holds it open.
             if file.locks.is_empty() {
                 table.row([session, user, &label, &"-", &"open", &"-", &name]);
             }

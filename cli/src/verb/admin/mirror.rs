@@ -191,7 +191,8 @@ impl DirectoryArgs {
 impl AllowArgs {
     /// Lets the other site read the directory, and prints an invitation for that site.
     async fn allow(&self, client: &Client, mirrors: &Mirrors) -> Result<(), Failure> {
-        // Invitations only work in a cluster that signs certificates itself.
+        // Invitations need a cluster that signs certificates itself. Only such a cluster has
+        // renewable credentials.
         if !client.joining().credentials().is_renewable() {
             return Err(ClientError::Refused(JoinRefusal::NoIssuer.into()).into());
         }
@@ -270,6 +271,8 @@ impl ConfirmedArgs {
     ) -> Result<(), Failure> {
         let directory = &self.place.directory;
         let status = mirrors.show().await?;
+        // Only a mirror's source can be demoted. `target()` is `Some` if this directory is the
+        // copy.
         if status.mirror.is_none() || status.target().is_some() {
             return Err(MirrorError::from(MirrorRefusal::NotSource).into());
         }
@@ -312,6 +315,8 @@ impl ConfirmedArgs {
             return Err(no_role(directory));
         }
 
+        // `target()` is `Some` if this directory is the copy, and `None` if it is the source. A
+        // copy has no checkpoint until its first round of copying has finished.
         let effect = match status.target() {
             Some(target) if target.checkpoint.is_none() => "leave an incomplete copy",
             Some(_) => "make the copy writable",

@@ -67,10 +67,10 @@ impl NodesArgs {
                 let nodes = match client.admin().nodes().await {
                     Ok(nodes) => nodes,
                     Err(error) => {
-                        let show = |state: &Leaderless| {
+                        let show_responders = |state: &Leaderless| {
                             show(self.json, || state.report(), || leaderless::table(state))
                         };
-                        return Err(leaderless::explain(client, error, show).await);
+                        return Err(leaderless::explain(client, error, show_responders).await);
                     }
                 };
 
@@ -107,6 +107,8 @@ fn tables(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
     format!("{metadata}\n{storage}\n{gateways}{}{}", hosts(&by_host), versions(nodes, members))
 }
 
+/// Builds the table of metadata nodes, with each node's last replicated log index (`matched`) and
+/// the time since the leader heard from it.
 fn metadata_table(nodes: &ClusterNodes) -> Table<7> {
     let mut table =
         Table::new(["METADATA", "ADDRESS", "ROLE", ">TERM", ">LOG INDEX", "LAST CONTACT", "HOST"]);
@@ -171,6 +173,7 @@ fn gateway_table(nodes: &ClusterNodes) -> Table<4> {
 ///
 /// The result is empty unless there are several hosts, and at least one has several disks.
 fn hosts(nodes: &[&StorageNodeInfo]) -> String {
+    // Group the storage nodes by host. Each storage node serves one disk.
     let hosts: Vec<_> = nodes.chunk_by(|one, other| one.location == other.location).collect();
     let mut table = Table::new(["HOST", "DISKS ALIVE", ">USED", ">FREE"]);
     for disks in &hosts {

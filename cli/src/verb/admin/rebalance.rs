@@ -84,6 +84,7 @@ async fn follow(client: &Client) -> Result<(), Failure> {
         }
 
         if balance.state == BalanceState::Balanced {
+            // Count the replicas on all nodes. `drop` discards the details of each file.
             return match client.admin().count_copies(None, drop).await?.misplaced {
                 0 => Ok(()),
                 chunks => Err(Failure::new(

@@ -81,6 +81,7 @@ impl SettingsArgs {
                 run_with_client(
                     |world| cluster.client(world),
                     async |_, client| {
+                        // Unless forced, refuse a replication factor above the number of zones.
                         let replication =
                             changes.iter().find(|change| change.key == SettingKey::Replication);
                         if !force && let Some(replication) = replication {
@@ -144,9 +145,9 @@ mod tests {
             let name = setting.name;
             let about = setting.about;
             let bounds = setting.bounds();
-            let row =
+            let expected_row =
                 format!("| `{name}` | {} | {bounds} | {about} |", setting.shown(setting.default()));
-            assert!(manual.contains(&row), "docs/REFERENCE.md lacks: {row}");
+            assert!(manual.contains(&expected_row), "docs/REFERENCE.md lacks: {expected_row}");
         }
     }
 
@@ -159,6 +160,7 @@ mod tests {
         assert!(screen.contains("2 of 2 copies"), "{screen}");
 
         let json = value(&SettingsReport::from(&settings));
+        // `dead_after_ms` is the fourth setting.
         let setting = &json["settings"][3];
         assert_eq!((&setting["key"], &setting["value"]), (&"dead_after_ms".into(), &90_000.into()));
         assert_eq!((&setting["default"], &setting["unit"]), (&30_000.into(), &"ms".into()));

@@ -66,6 +66,7 @@ impl StatusArgs {
         }
 
         let status = status?;
+        // A missing leader takes precedence over a failure to print.
         let print_result = print(if self.json { status.json() } else { status.screen() });
         match status.state {
             ClusterState::WithLeader { .. } => print_result,
@@ -77,14 +78,14 @@ impl StatusArgs {
 
     /// Prints the actors of all nodes, or only of the metadata nodes if there is no leader.
     async fn show_actors(&self, client: &Client) -> Result<(), Failure> {
-        let show = |nodes: &[NodeReport]| {
+        let print_nodes = |nodes: &[NodeReport]| {
             show(self.json, || node_report::processes(nodes), || node_report::actors_table(nodes))
         };
 
         match client.admin().nodes().await {
-            Ok(nodes) => show(&client.admin().node_reports(&nodes).await),
+            Ok(nodes) => print_nodes(&client.admin().node_reports(&nodes).await),
             Err(error) => {
-                Err(leaderless::explain(client, error, |state| show(&state.members)).await)
+                Err(leaderless::explain(client, error, |state| print_nodes(&state.members)).await)
             }
         }
     }

@@ -49,6 +49,7 @@ pub struct TopArgs {
 type Samples = BTreeMap<NodeName, NodeDescription>;
 
 impl TopArgs {
+    /// Refreshes the screen and handles key presses, until the user quits or `--count` is reached.
     pub fn run(self) -> Result<(), Failure> {
         run_with_client(
             |world| self.cluster.status_client(world),
@@ -71,7 +72,7 @@ impl TopArgs {
         world: &World,
         client: &Client,
         screen: &RefCell<Screen>,
-        takes_keys: bool,
+        shows_key_help: bool,
     ) -> Result<(), Failure> {
         // Take a baseline, because a rate needs two samples.
         let mut samples = Samples::new();
@@ -90,7 +91,7 @@ impl TopArgs {
 
             let head = format!("{} UTC\n{head}", utc(world.wall_clock.now()));
             screen.borrow_mut().update(Reading { head, nodes });
-            draw(&screen.borrow(), takes_keys)?;
+            draw(&screen.borrow(), shows_key_help)?;
         }
         Ok(())
     }
@@ -110,7 +111,8 @@ async fn follow_keys(
         }
 
         screen.borrow_mut().handle_key(key);
-        draw(&screen.borrow(), true)?;
+        let shows_key_help = true;
+        draw(&screen.borrow(), shows_key_help)?;
     }
 
     // Without keyboard input, never return: that would end the command.
@@ -123,9 +125,9 @@ fn terminal_size() -> Option<TerminalSize> {
 }
 
 /// Redraws the terminal with as much of `screen` as fits. Without a terminal, prints it all.
-fn draw(screen: &Screen, takes_keys: bool) -> Result<(), Failure> {
+fn draw(screen: &Screen, shows_key_help: bool) -> Result<(), Failure> {
     match terminal_size() {
-        Some(size) => print(screen.frame(size, takes_keys)),
+        Some(size) => print(screen.frame(size, shows_key_help)),
         None => print(screen.text() + "\n"),
     }
 }
@@ -151,8 +153,8 @@ async fn measure(client: &Client, samples: &mut Samples) -> Result<Reading, Clie
             continue;
         };
 
-        // Discard the previous sample if the node restarted, because its counters began at zero
-        // again.
+        // Use the previous sample only if the uptime has grown since. A restart resets the
+        // counters.
         let previous =
             samples.remove(&name).filter(|previous| previous.uptime_ms < sample.uptime_ms);
 

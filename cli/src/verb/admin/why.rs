@@ -61,6 +61,7 @@ impl WhyArgs {
             return node(client, client.admin().resolve(&choice).await?).await;
         }
 
+        // A chunk is written as `BLOB:INDEX`.
         if let Some((blob, index)) = subject.split_once(':')
             && let (Ok(blob), Ok(index)) = (blob.parse(), index.parse())
         {

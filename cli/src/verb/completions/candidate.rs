@@ -1,7 +1,7 @@
 //! Finds the candidates with which a shell completes an argument.
 //!
-//! They are local paths, names in a cluster, and names of clusters and nodes. If the cluster does
-//! not respond, there are no candidates and no error.
+//! Candidates are local paths, names in a cluster, and names of clusters and nodes. If the cluster
+//! does not respond, there are no candidates and no error.
 
 use crate::command::connect::{ClusterArgs, ClusterChoice};
 use crate::command::runtime::run_with_client;
@@ -46,7 +46,7 @@ pub fn with_completers(command: Command) -> Command {
     let verb = command.get_name().to_owned();
     command.mut_subcommands(with_completers).mut_args(|argument| {
         match ArgumentKind::of(&verb, &argument) {
-            Some(subject) => argument.add(ArgValueCompleter::new(subject)),
+            Some(kind) => argument.add(ArgValueCompleter::new(kind)),
             None => argument,
         }
     })
@@ -80,6 +80,7 @@ impl ArgumentKind {
 }
 
 impl ValueCompleter for ArgumentKind {
+    /// Returns the shell completions for the partly typed argument `input`.
     fn complete(&self, input: &OsStr) -> Vec<CompletionCandidate> {
         // Find out whether the first argument is being completed: `clap_complete` reports the same
         // index for the first two. The shell runs `dfs-cli -- dfs-cli VERB ARGUMENT`, so the first
@@ -163,6 +164,7 @@ fn node_names() -> impl Iterator<Item = String> {
 
 /// Returns up to one page of the directory entries whose names start with `input`.
 fn remote_names(input: &OsStr) -> Vec<CompletionCandidate> {
+    // Split off a leading `CLUSTER:`. Each candidate gets it back below.
     let input = input.as_bytes();
     let (cluster, prefix) =
         split_cluster(input, |name| name.path().is_ok()).unwrap_or((None, input));

@@ -62,6 +62,7 @@ impl SetupArgs {
         run_with_client(
             |world| self.cluster.client(world),
             async |world, client| {
+                // The driver needs the features of format level 2.
                 let needed = FormatLevel::SECOND;
                 let level = client.admin().status().await?.level;
                 if level < needed {
@@ -119,6 +120,7 @@ impl SetupArgs {
     ) -> Result<(), Failure> {
         for user in [controller, mounter] {
             match client.users().add(user, None).await {
+                // Accept an existing user, so that the command can be run again.
                 Err(ClientError::Refused(Refusal::UserExists { .. })) => {}
                 Err(error @ ClientError::Refused(Refusal::UserRemoved { .. })) => {
                     return Err(Failure::from(error).hint("choose other names with --users"));
@@ -138,8 +140,9 @@ impl SetupArgs {
                 .await?;
         }
 
-        // The controller may also take snapshots.
-        client.users().set_membership(SNAPSHOTTERS, &[controller.to_owned()], true).await?;
+        // Add the controller to the group that may take snapshots.
+        let is_member = true;
+        client.users().set_membership(SNAPSHOTTERS, &[controller.to_owned()], is_member).await?;
         Ok(())
     }
 
@@ -154,9 +157,10 @@ impl SetupArgs {
         path: &Path,
     ) -> Result<String, Failure> {
         if self.ca_dir.is_none() && needs_invitations(&self.cluster.choice, client) {
+            let uses = 1;
             let invitation = client
                 .joining()
-                .invite(InvitedRole::User(user.to_owned()), 1, INVITATION_VALIDITY)
+                .invite(InvitedRole::User(user.to_owned()), uses, INVITATION_VALIDITY)
                 .await?;
             // Pass a nonexistent machine directory, so that the key is not tied to this machine.
             // Otherwise it would be revoked when the machine leaves the cluster.

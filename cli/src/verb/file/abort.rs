@@ -87,6 +87,7 @@ async fn abort_selected(tree: &Tree, selection: &Selection) -> Result<u64, Clien
 
     loop {
         let mut page = tree.list_uploads_page(&request).await?;
+        // The listing matches by prefix, but a single file must match exactly.
         if let Selection::File(name) = selection {
             page.uploads.retain(|upload| upload.name == *name);
         }

@@ -64,6 +64,7 @@ impl AppendArgs {
     pub fn run(self) -> Result<(), Failure> {
         let file = self.source.clone().or(self.file.clone()).unwrap_or_default();
         let target = self.target();
+        // Reject a mistyped `CLUSTER:` prefix, which would become part of a new file's name.
         target.check_new()?;
         let Some(name) = target.file() else {
             return Err(Failure::new(
@@ -113,6 +114,7 @@ impl AppendArgs {
         failure.hint(format_args!("{advice} with `dfs-cli stat {}`", self.target()))
     }
 
+    /// Connects, uploads `source` with the append request, and rewords errors for the user.
     async fn append(
         &self,
         world: &World,

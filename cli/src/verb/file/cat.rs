@@ -29,6 +29,7 @@ pub struct CatArgs {
 }
 
 impl CatArgs {
+    /// Streams each file, or the byte range `--range` of it, to standard output.
     pub fn run(self) -> Result<(), Failure> {
         let paths = self.names.paths();
         let request =
@@ -39,9 +40,11 @@ impl CatArgs {
             async |world, client| {
                 for_each(&paths, async |path| {
                     let open = async |name: FileName| client.open(name, &request).await;
-                    let reader =
-                        path.with_file(client, "`dfs-cli ls` shows what is in it", open).await?;
-                    write_all(world, reader, StandardOutput, &(), Failure::output).await
+                    let hint_for_directory = "`dfs-cli ls` shows what is in it";
+                    let reader = path.with_file(client, hint_for_directory, open).await?;
+
+                    let no_progress = &();
+                    write_all(world, reader, StandardOutput, no_progress, Failure::output).await
                 })
                 .await
             },

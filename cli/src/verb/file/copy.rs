@@ -77,6 +77,7 @@ struct CopyClients<'a> {
 }
 
 impl CopyArgs {
+    /// Runs an upload, a download or a remote copy, depending on which paths are local.
     pub fn run(self) -> Result<(), Failure> {
         let locations =
             self.paths.iter().map(|path| Location::parse(path)).collect::<Result<Vec<_>, _>>()?;
@@ -194,6 +195,7 @@ impl CopyArgs {
 
         for_each(&copies, async |(source, name)| {
             let from = source.below_root()?;
+            // `file` is `None` for a directory. A source with a trailing slash must not be a file.
             let file = match clients.source.tree().find(from.clone()).await? {
                 Some(ListEntry::File(file)) if !source.is_directory() => Some(file),
                 Some(ListEntry::Directory(_)) => None,
@@ -266,7 +268,8 @@ impl CopyArgs {
         Ok(())
     }
 
-    /// Copies a directory to another cluster.
+    /// Copies a directory to another cluster, by running a `sync`. An existing target needs
+    /// `--overwrite`.
     async fn send_directory(
         &self,
         world: &World,
@@ -274,11 +277,11 @@ impl CopyArgs {
         source: RemotePath,
         target: RemotePath,
     ) -> Result<(), Failure> {
-        let is_refused = !self.overwrite
+        let has_conflict = !self.overwrite
             && target_client.tree().find(target.below_root()?.clone()).await?.is_some();
         let source = Location::Cluster(source);
         let target = Location::Cluster(target);
-        if is_refused {
+        if has_conflict {
             return Err(Failure::new(
                 FailureKind::AlreadyExists,
                 format_args!("{target} already exists"),
@@ -331,13 +334,13 @@ mod tests {
         let from = FileName::new("a").unwrap();
         let to = FileName::new("b/c").unwrap();
 
-        for (error, word) in [
+        for (error, expected_text) in [
             (ClientError::NameExists { name: to.clone() }, "b/c already exists"),
             (ClientError::Refused(Refusal::NameConflict), "below a file"),
         ] {
             let failure = explain(error, &from, &to);
             assert_eq!(failure.kind, FailureKind::AlreadyExists);
-            assert!(failure.message.contains(word) && failure.hint.is_some(), "{failure}");
+            assert!(failure.message.contains(expected_text) && failure.hint.is_some(), "{failure}");
         }
     }
 }

@@ -89,6 +89,8 @@ impl DeleteArgs {
 
                 if let Some(id) = self.target.id {
                     let file = tree.stat(FileTarget::Inode(id)).await?;
+                    // Pass the expected inode, so that another file that has taken the name is not
+                    // deleted.
                     let deleted_file = tree.delete(only_name(&file)?, Some(file.inode)).await?;
                     self.report(deletion_note(&deleted_file));
                     return Ok(());
@@ -141,7 +143,8 @@ impl DeleteArgs {
             return Ok(());
         }
 
-        check_can_confirm(false)?;
+        let is_confirmed = false;
+        check_can_confirm(is_confirmed)?;
         let totals = tree.count_all(prefixes).await?;
         if totals.files + totals.directories > 0
             && !confirmed(world, totals.question(prefixes)).await?
@@ -207,6 +210,7 @@ mod tests {
 
     #[test]
     fn an_inode_number_deletes_only_a_file_with_one_name() {
+        // The closure's argument is the file's number of hard links.
         let name = |links| {
             only_name(&FileInfo { links, ..file_info("a", 1) }).map_err(|failure| failure.kind)
         };

@@ -69,7 +69,9 @@ impl RemoveDirectoryArgs {
     /// Removes each directory. Fails for a directory that is not empty.
     pub fn run(self) -> Result<(), Failure> {
         self.common.change_each("removed", async |_, client, name| {
-            client.tree().remove_directory(name, false, None).await
+            let defers_until_empty = false;
+            let expected_inode = None;
+            client.tree().remove_directory(name, defers_until_empty, expected_inode).await
         })
     }
 }

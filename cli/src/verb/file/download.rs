@@ -112,6 +112,7 @@ impl SaveObserver for DownloadArgs {
         }
     }
 
+    /// Returns a progress bar for checking the local bytes of `file`.
     fn checking(&self, file: &FileInfo) -> Box<dyn Progress> {
         Box::new(ProgressDisplay::new("checking", &file.name.to_string(), self.is_quiet()))
     }
@@ -152,8 +153,9 @@ impl DownloadArgs {
 
     /// Downloads each source to a local path or to standard output, or only verifies it.
     pub fn run(self) -> Result<(), Failure> {
+        let writes_files = !self.verify_only;
         let operands =
-            Operands::of(&self.paths, self.name.as_ref(), self.out.as_deref(), !self.verify_only)?;
+            Operands::of(&self.paths, self.name.as_ref(), self.out.as_deref(), writes_files)?;
         if operands.is_standard_output() && (self.recursive || self.json) {
             let flag = if self.json { "--json" } else { "--recursive" };
             return Err(Failure::new(
@@ -162,8 +164,8 @@ impl DownloadArgs {
             ));
         }
 
-        // Count the bytes of partial downloads that stay on disk, so that an error can mention
-        // them.
+        // `kept` counts the bytes of partial downloads that are kept on disk for resuming. An error
+        // message mentions them.
         let kept = Kept::default();
         let outcome = run_with_client(
             |world| self.cluster.of(&operands.sources)?.client(world),
@@ -244,6 +246,8 @@ impl Download<'_> {
         let goal = if arguments.verify_only {
             Goal::Verify
         } else {
+            // The target gets the source directory's attributes only if it is named after the
+            // source.
             Goal::Add { sets_root: target.has_source_name }
         };
         let options = &Options {
@@ -369,6 +373,7 @@ impl Download<'_> {
         if let Some(out) = out {
             let write_failure = |cause: &io::Error| Failure::local_file("write", out, cause);
             let path = out.to_owned();
+            // Open two handles: `write_all` consumes one, and the other is synced afterwards.
             let open_job = blocking(self.world, move || {
                 let stream = open_stream(&path)?;
                 Ok((stream.try_clone()?, stream))
@@ -398,6 +403,7 @@ impl Download<'_> {
         path: Option<&'b Path>,
         result: &'b Result<Transferred, Failure>,
     ) -> FileResult<'b> {
+        // Report the length of `--range` if it was given, and the file's size otherwise.
         let bytes = file.and_then(|file| match self.arguments.range {
             Some(range) => range.resolve(file.size).ok().map(|span| span.length),
             None => Some(file.size),

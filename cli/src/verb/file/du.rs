@@ -78,8 +78,8 @@ struct UsageLines {
 impl DuArgs {
     /// Prints the space that each path uses.
     ///
-    /// With `--keepers`, breaks it down by what refers to the data: files, older versions, the
-    /// trash and so on.
+    /// With `--keepers` (`self.references`), the space is broken down by what refers to the data:
+    /// files, older versions, the trash and so on.
     pub fn run(self) -> Result<(), Failure> {
         let mut paths = RemotePath::all(&self.paths, self.name.as_ref());
         if paths.is_empty() {
@@ -128,6 +128,7 @@ async fn walk(
     depth: u16,
     lines: &mut UsageLines,
 ) -> Result<(), Failure> {
+    // Fetch all subdirectories, one page at a time.
     let mut children = Vec::<(NameBytes, Usage)>::new();
     let mut has_more = depth > 0 && usage.directories > 0;
     while has_more {
@@ -170,6 +171,7 @@ impl UsageLines {
         self.has_heading = true;
         print(page)?;
 
+        // Mention the bytes that are stored in addition to the current files (`kept_bytes`).
         for report in reports {
             if let Some(bytes) = report.kept_bytes.filter(|bytes| *bytes > 0).map(ByteCount) {
                 note(format_args!(

@@ -112,6 +112,9 @@ struct Format<'a, R> {
 
 impl<R> Format<'_, R> {
     /// Returns the JSON before and after the array of rows, without the braces of the object.
+    ///
+    /// `more` is true if `--limit` left out rows. An example result is `"entries":` and
+    /// `,"more":true`.
     fn around_rows(&self, more: bool) -> (String, String) {
         let object = (self.empty_json)(more);
         let (before, after) =
@@ -196,7 +199,7 @@ impl CommonArgs {
         selections: &[Selection],
         directory: &NameBytes,
     ) -> Result<(), Failure> {
-        // Fail if a name does not exist. Skip this check with `--all`, where it may name an open
+        // Check that each path exists, except with `--all`, where a path may name an unfinished
         // upload.
         let mut checked_selections = Vec::new();
         if !self.all {
@@ -207,6 +210,7 @@ impl CommonArgs {
         let selections =
             if checked_selections.is_empty() { selections } else { &checked_selections[..] };
 
+        // Returns one page of entries, and the position of the next page.
         let fetch_page = async |selection: &Selection, after: Option<&NameBytes>, limit| {
             let prefix = selection.text();
             let after = after.cloned();
@@ -266,6 +270,7 @@ impl CommonArgs {
                                 limit| {
             let request = ListUploads { prefix: selection.text(), after: after.cloned(), limit };
             let mut page = client.tree().list_uploads_page(&request).await?;
+            // The listing matches by prefix, but a single file must match exactly.
             if let Selection::File(name) = selection {
                 page.uploads.retain(|upload| upload.name == *name);
             }
@@ -317,6 +322,7 @@ impl CommonArgs {
                 selections = &selections[1..];
             }
 
+            // Print an empty page only if the whole listing is empty.
             let is_last = rows_left == 0 || selections.is_empty();
             let is_empty_listing = page.is_empty() && is_first && is_last;
             if !page.is_empty() || is_empty_listing {
@@ -350,16 +356,17 @@ impl CommonArgs {
                 return format!(",\n{rows}");
             }
 
+            // The argument only affects the text after the rows, which is unused here.
             let (before_rows, _) = format.around_rows(false);
             return format!("{opening}{before_rows}[\n{rows}");
         }
 
         if !is_first {
-            (format.text)(page, false)
+            (format.text)(page, is_first)
         } else if page.is_empty() {
             format!("{opening}{}", format.if_none)
         } else {
-            format!("{opening}{}", (format.text)(page, true))
+            format!("{opening}{}", (format.text)(page, is_first))
         }
     }
 }
@@ -404,6 +411,7 @@ fn entry_table(entries: &[ListEntry], directory: &NameBytes) -> Table<6> {
     table
 }
 
+/// Builds the table of trash items, with the time since each was removed and until it expires.
 fn deleted_table(files: &[DeletedFile]) -> Table<5> {
     let mut table = Table::new([">ID", ">SIZE", "WHAT HAPPENED", "RESTORABLE FOR", "NAME"]);
     for DeletedFile { entry, reason, removed_ms, left_ms, .. } in files {
@@ -548,8 +556,9 @@ mod tests {
             text: &|_, _| String::new(),
             if_none: "",
         };
+        let has_more = true;
         assert_eq!(
-            format.around_rows(true),
+            format.around_rows(has_more),
             (r#""entries":"#.to_owned(), r#","more":true"#.to_owned())
         );
     }

@@ -136,7 +136,8 @@ fn parse_cache_size(text: &str) -> Result<usize, String> {
 impl MountArgs {
     /// Mounts the cluster in the foreground or background, or changes an existing mount's options.
     pub fn run(mut self) -> Result<(), Failure> {
-        // Ignore an existing mount whose process has died.
+        // Look for a running mount on the directory. A status of `Ok(None)` means that its process
+        // has died.
         let live_mount =
             MountPoint::find(&self.directory).filter(|mount| !matches!(mount.status(), Ok(None)));
         if self.remount {
@@ -239,6 +240,8 @@ impl MountArgs {
                     return Err(failure);
                 }
 
+                // After the first failure, detach, so that the command returns while the retries
+                // continue.
                 if self.wait_in_background
                     && let Some(log) = log.take()
                 {
@@ -261,6 +264,7 @@ impl MountArgs {
                 self.directory.display()
             ));
         }
+        // A background process that still has its `log` has not detached from the terminal yet.
         match log {
             Some(log) => leave_terminal(log),
             None if self.detached => note(format_args!("mounted on {}", directory.display())),
@@ -289,6 +293,8 @@ impl MountArgs {
     /// Converts the options into the mount's settings. `cluster` is the cluster's absolute path.
     fn mount_settings(&self, cluster: &Path) -> Result<MountSettings, Failure> {
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        // A personal mount shows all files as owned by its user. That is the default, except for
+        // root and for mounts that other users share.
         let is_personal = self.personal
             || !(self.shared || self.allow_other || rustix::process::geteuid().is_root());
 
@@ -378,7 +384,8 @@ fn inject_panics(world: &World, task: Option<TaskName>) -> impl Future<Output = 
     async move {
         if let Some((task, mut signals)) = task.zip(signals) {
             while signals.recv().await.is_some() {
-                world.scope.inject_panic(task, 0);
+                let delay_steps = 0;
+                world.scope.inject_panic(task, delay_steps);
                 note(format_args!("injected a panic into {task}"));
             }
         }
@@ -402,9 +409,11 @@ fn absolute(path: &Path) -> Result<PathBuf, Failure> {
 
 /// Runs the same command in a child process, and waits until it is ready or has failed.
 fn start_in_background() -> Result<(), Failure> {
+    // Returns the child's exit code, 0 once it is ready, or `None` if a signal killed it.
     let start = || -> io::Result<Option<i32>> {
         let arguments = fstab::arguments().map_err(io::Error::other)?;
         let mut command = Command::new(std::env::current_exe()?);
+        // `arguments[2..]` is everything after `dfs-cli mount`.
         command.arg0("dfs-cli").args(["mount", "--detached"]).args(&arguments[2..]);
 
         // The child writes to standard output when it is ready. If the pipe closes first, the child

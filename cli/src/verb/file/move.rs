@@ -44,9 +44,10 @@ pub struct MoveArgs {
 }
 
 impl MoveArgs {
+    /// Renames or moves each source within one cluster. Rejects local paths.
     pub fn run(self) -> Result<(), Failure> {
-        // A mix of paths with and without a cluster prefix, or `.`, means that the user named a
-        // local path.
+        // A bare path has no `CLUSTER:` prefix. If only some paths are bare, or one is `.`, the
+        // user meant a local path.
         let looks_local = |path: &RemotePath| {
             path.is_bare() != self.paths[0].is_bare() || path.is_current_directory()
         };
@@ -61,6 +62,7 @@ impl MoveArgs {
             ));
         }
         if let Some(target) = self.paths.last() {
+            // Reject a mistyped `CLUSTER:` prefix.
             target.check_new()?;
         }
 
@@ -159,7 +161,7 @@ mod tests {
         let from = FileName::new("a").unwrap();
         let to = FileName::new("b/c").unwrap();
 
-        for (error, kind, word) in [
+        for (error, kind, expected_text) in [
             (
                 ClientError::NameExists { name: to.clone() },
                 FailureKind::AlreadyExists,
@@ -179,7 +181,7 @@ mod tests {
         ] {
             let failure = explain(error, &from, &to);
             assert_eq!(failure.kind, kind);
-            assert!(failure.message.contains(word), "{failure}");
+            assert!(failure.message.contains(expected_text), "{failure}");
             assert!(failure.hint.is_some());
         }
     }

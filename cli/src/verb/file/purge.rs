@@ -108,6 +108,7 @@ impl Target {
         let Some(path) = self.name.clone().map(RemotePath::from).or(self.path.clone()) else {
             return Ok(vec![Selection::Prefix(NameBytes::default())]);
         };
+        // Refuse the root directory: purging everything requires `--all`.
         path.below_root()
             .map_err(|failure| failure.hint("name a file or directory, or use --all"))?;
 
@@ -147,6 +148,7 @@ mod tests {
 
     #[test]
     fn the_question_says_what_would_be_purged() {
+        // The last argument of `selections` is `--recursive`.
         let totals = Removal { files: 3, bytes: 2048, ..Removal::default() };
         let question = totals.purge_question(&selections("a", false).unwrap());
         assert_eq!(

@@ -55,12 +55,14 @@ pub struct QuotaArgs {
 }
 
 impl QuotaArgs {
+    /// Changes a quota if the options ask for it, and prints the quotas that apply.
     pub fn run(self) -> Result<(), Failure> {
         let path = self.name.clone().map(RemotePath::from).or(self.path.clone());
         let quotas = run_with_client(
             |world| self.cluster.of(&path)?.client(world),
             async |_, client| self.change_and_fetch(client.tree(), path.as_ref()).await,
         )?;
+        // `None` means that the user may not read the usage, and the new quota was already printed.
         let Some(quotas) = quotas else { return Ok(()) };
 
         if self.json {
@@ -114,6 +116,7 @@ impl QuotaArgs {
                 files: self.files.unwrap_or(LimitChange::Keep),
             })
         } else if self.none {
+            // The default quota has no limits.
             Some(Quota::default().into())
         } else {
             None
@@ -156,6 +159,7 @@ fn table(quotas: &[QuotaInfo]) -> Table<7> {
     let mut table =
         Table::new([">FULL", ">STORED", ">RESERVED", ">FILES", ">TRASH", ">ID", "DIRECTORY"]);
     for info in quotas {
+        // Formats the usage of bytes or files as `USED of LIMIT`, or as `USED` without a limit.
         let usage_text = |kind, show: fn(u64) -> String| {
             let usage = show(info.used.of(kind));
             match info.quota.limit(kind) {
@@ -224,6 +228,7 @@ mod tests {
     #[test]
     fn options_change_only_their_own_limit_and_need_a_directory() {
         let old = Quota { bytes: Some(1), files: Some(2) };
+        // Each case has the arguments, and the byte and file limits after applying them to `old`.
         for (arguments, bytes, files) in [
             ("a --bytes 2KiB", Some(2048), Some(2)),
             ("a --files 1M --bytes none", None, Some(1_000_000)),
@@ -237,6 +242,7 @@ mod tests {
             );
         }
 
+        // Without options nothing changes. Invalid values and combinations are rejected.
         assert_eq!([change("").unwrap(), change("a").unwrap()], [None, None]);
         for wrong in [
             "--bytes 1KiB",

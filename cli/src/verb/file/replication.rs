@@ -57,6 +57,7 @@ pub struct ReplicationArgs {
 }
 
 impl ReplicationArgs {
+    /// Prints the replication factor of a path, or changes it with `--copies` or `--inherit`.
     pub fn run(self) -> Result<(), Failure> {
         let path =
             self.name.clone().map(RemotePath::from).or(self.path.clone()).unwrap_or_default();
@@ -80,6 +81,7 @@ impl ReplicationArgs {
 
     /// Sets the replication factor of `name`, and applies it to existing data unless `--new-only`.
     async fn change(&self, client: &Client, name: &FileName) -> Result<(), Failure> {
+        // Unless forced, refuse a factor above the number of zones.
         if !self.force
             && let Some(copies) = self.copies
         {
@@ -89,10 +91,11 @@ impl ReplicationArgs {
         let replication = match client.tree().set_replication(name.clone(), self.copies).await {
             // A deleted S3 key can still have older versions, so apply the change to those.
             Err(error @ ClientError::NotFound { .. }) if !self.new_only => {
+                let expected_copies = self.copies;
                 let outcome =
-                    client.tree().apply_replication(name, self.copies, self.copies).await?;
-                let has_no_references = outcome.changed.is_empty() && outcome.unchanged.is_empty();
-                return if has_no_references { Err(error.into()) } else { report(&outcome) };
+                    client.tree().apply_replication(name, self.copies, expected_copies).await?;
+                let found_nothing = outcome.changed.is_empty() && outcome.unchanged.is_empty();
+                return if found_nothing { Err(error.into()) } else { report(&outcome) };
             }
             result => result?,
         };
@@ -109,6 +112,8 @@ impl ReplicationArgs {
         } else if replication.is_directory {
             change_files(client, name, replication.copies).await
         } else {
+            // The file itself has the new factor. Apply it to its older versions and trash items
+            // too.
             report(
                 &client
                     .tree()
@@ -173,6 +178,7 @@ fn report(outcome: &AppliedReplication) -> Result<(), Failure> {
             | ReferenceKind::Snapshot => false,
         };
 
+        // Only the first error is returned. Print all other messages now.
         if is_error && failure.is_none() {
             failure = Some(Failure::new(FailureKind::Refused, message).hint(hint));
         } else if kind == ReferenceKind::Upload {

@@ -174,6 +174,8 @@ impl SnapshotArgs {
                         .map(|()| SnapshotEvent::Changed(name.to_owned(), action))
                 };
 
+                // Commands that change a snapshot yield an event to print. The others print their
+                // own output.
                 let event = match &self.verb {
                     Create(arguments) => {
                         SnapshotEvent::Created(snapshots.create(&arguments.name).await?.name)
@@ -275,7 +277,8 @@ impl RestoreArgs {
                 if differences.is_empty() {
                     note("nothing has changed since that snapshot");
                 }
-                return print_differences(differences, false);
+                let as_json = false;
+                return print_differences(differences, as_json);
             }
 
             check_can_confirm(self.yes)?;
@@ -291,11 +294,11 @@ impl RestoreArgs {
             note(format_args!("to undo this, restore the snapshot {undo_snapshot}"));
         }
 
-        let names = Cell::new(0_u64);
+        let finished_names = Cell::new(0_u64);
         let progress = || {
-            names.update(|names| names + 1);
-            if names.get().is_multiple_of(NAMES_PER_NOTE) {
-                note(format_args!("{} names are done", names.get()));
+            finished_names.update(|finished_names| finished_names + 1);
+            if finished_names.get().is_multiple_of(NAMES_PER_NOTE) {
+                note(format_args!("{} names are done", finished_names.get()));
             }
         };
         let rollback = snapshots.roll_back(&request, &progress).await?;

@@ -58,6 +58,8 @@ impl StatArgs {
         )
     }
 
+    /// Prints the attributes of a file or directory. A path with a trailing slash must be a
+    /// directory.
     async fn show(&self, client: &Client, path: &RemotePath) -> Result<(), Failure> {
         let target = path.target();
         match client.tree().find(target).await? {
@@ -83,8 +85,8 @@ impl StatArgs {
             .await;
         }
 
-        // Print the groups as they arrive, because a large file's groups may not fit in memory. So
-        // print the report without its closing brackets first.
+        // Stream the groups of chunks, because a large file's list may not fit in memory: print the
+        // JSON report without its closing `]}`, then each group, then the brackets.
         let empty_report =
             json::line(&StatReport { file: FileReport::from(file), groups: Vec::new() });
         print(empty_report.trim_end_matches("]}"))?;
@@ -101,6 +103,7 @@ impl StatArgs {
 fn heading(file: &FileInfo) -> String {
     let chunk_size = ByteCount(u64::from(file.chunk_size.bytes()));
     let acl = if file.extended.0.contains_key(ACCESS_ACL) { ", with an ACL" } else { "" };
+    // A file that was edited or appended to consists of extents, and has no chunk count.
     let layout_line = match chunk_count(file) {
         Some(chunks) => ("chunks", format!("{chunks} of {chunk_size}")),
         None => ("extents", file.extents.to_string()),
@@ -199,6 +202,7 @@ mod tests {
         );
         assert_eq!((&chunk["holders"], &chunk["verified"]), (&json!([1, 3]), &json!([1])));
 
+        // `stat` streams the groups into the JSON report, so they must be its last field.
         let opening = json::line(&StatReport { file: FileReport::from(&file), groups: Vec::new() });
         assert!(opening.ends_with(r#","extents":0,"groups":[]}"#), "{opening}");
     }

@@ -101,8 +101,8 @@ impl SyncArgs {
             ));
         }
 
-        // Count the bytes of partial downloads that stay on disk, so that an error can mention
-        // them.
+        // `kept` counts the bytes of partial downloads that are kept on disk for resuming. An error
+        // message mentions them.
         let kept = Kept::default();
         let outcome = run_interruptible(async |world| {
             synchronise(&world, &source, &target, &self.options, &self.cluster, &kept).await

@@ -57,6 +57,8 @@ impl UmountArgs {
         runtime::run_interruptible(async |_| {
             // Wait until the mount has flushed all changes to the cluster, and find its process.
             let mut last_message = String::new();
+            // If the process has died, unmount lazily: detach the mount even while programs use it.
+            let is_lazy = true;
             let process = loop {
                 let message = match mount.status() {
                     Ok(Some(status)) => match pending_writes_message(&status) {
@@ -69,11 +71,11 @@ impl UmountArgs {
                         note(
                             "the mount's process had died; changes that it had not stored are lost",
                         );
-                        return mount.unmount(true).map_err(unmount_failure);
+                        return mount.unmount(is_lazy).map_err(unmount_failure);
                     }
                     // The process died while this command was waiting for it.
                     Ok(None) => {
-                        mount.unmount(true).map_err(unmount_failure)?;
+                        mount.unmount(is_lazy).map_err(unmount_failure)?;
                         return Err(Failure::new(
                             FailureKind::Other,
                             "the mount's process died, and changes may be lost",
@@ -114,12 +116,13 @@ impl UmountArgs {
 ///
 /// A program that has just closed its file may keep the mount busy until it exits.
 async fn unmount_with_retries(mount: &MountPoint) -> std::io::Result<()> {
-    let mut result = mount.unmount(false);
+    let is_lazy = false;
+    let mut result = mount.unmount(is_lazy);
     let deadline = Instant::now() + BUSY_TIMEOUT;
 
     while result.is_err() && Instant::now() < deadline {
         sleep(RETRY_INTERVAL).await;
-        result = mount.unmount(false);
+        result = mount.unmount(is_lazy);
     }
     result
 }

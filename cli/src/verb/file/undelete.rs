@@ -99,6 +99,7 @@ fn parse_id(text: &str) -> Result<FileTarget, &'static str> {
 }
 
 impl UndeleteArgs {
+    /// Restores the deleted files that are selected by prefix, by id or by name.
     pub fn run(self) -> Result<(), Failure> {
         let paths = RemotePath::all(&self.target.paths, self.target.name.as_ref());
         if self.to.is_some() && paths.len() > 1 {
@@ -109,6 +110,8 @@ impl UndeleteArgs {
         run_with_client(
             |world| self.cluster.of(&paths)?.client(world),
             async |world, client| {
+                // Decide how far back a recursive restore goes. By default, it undoes only the last
+                // removal.
                 let scope = match (self.as_of, self.since) {
                     (Some(moment), _) => {
                         RestoreScope::AsOf(moment.age(world.wall_clock.now(), "--as-of")?)
@@ -139,7 +142,7 @@ impl UndeleteArgs {
     ) -> Result<(), Failure> {
         if let Some(name) = path.file() {
             // With `-r`, the name may have belonged to a file or to a directory. Restore whichever
-            // was deleted last.
+            // was deleted last. With `--as-of`, always treat it as a directory.
             let is_file = !self.recursive
                 || (self.as_of.is_none()
                     && client.tree().was_file_deleted_last(name, self.since).await?);
@@ -261,6 +264,7 @@ mod tests {
     #[test]
     fn an_id_is_an_inode_number_or_a_revision() {
         assert_eq!(parse_id("7"), Ok(FileTarget::Inode(InodeId(7))));
+        // The sample file is inode 7 at commit 230.
         assert_eq!(parse_id("7@230"), Ok(FileTarget::Revision(file_info("a", 1).revision())));
 
         for wrong in ["", "a", "7@", "@230", "7:3"] {

@@ -139,6 +139,8 @@ impl UploadArgs {
         }
     }
 
+    /// Uploads each source. If an upload of local files is interrupted, the error says how to
+    /// resume it.
     pub fn run(self) -> Result<(), Failure> {
         let paths = if self.file.is_some() { self.file.as_slice() } else { &self.paths[..] };
         let operands = Operands::of(paths, self.name.as_ref(), self.recursive)?;
@@ -249,6 +251,7 @@ impl UploadArgs {
             let message = format!("{} is a file", root.display());
             return Err(Failure::new(FailureKind::LocalFile, message).hint("upload it without -r"));
         }
+        // Fail early if the directory cannot be read.
         root.read_dir().map_err(|cause| Failure::local_file("read", root, &cause))?;
 
         let UploadRequest { chunk_size, replication, replace, resume, parallel, .. } =
@@ -339,8 +342,8 @@ impl UploadArgs {
                 Ok(file)
             }
             Err(error @ ClientError::NameExists { .. }) => {
-                // Check whether the existing file is this one: an earlier run may have succeeded
-                // but lost its last response.
+                // The upload fails in any case. Add a hint if the existing file equals the local
+                // one: an earlier run may have succeeded but lost its last response.
                 let local_file =
                     LocalFile { request: &request, size, path, links: Links::Followed };
                 let same_file = local_file.find_same(world, client).await;

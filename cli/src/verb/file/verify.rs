@@ -87,6 +87,8 @@ impl VerifyArgs {
         );
 
         let report = results.report();
+        // The report has results if it differs from an empty one in more than its `is_partial`
+        // flag.
         let has_results =
             report != VerificationReport { is_partial: report.is_partial, ..Default::default() };
         if outcome.is_ok()
@@ -152,6 +154,7 @@ impl VerifyArgs {
             progress.started(None);
         }
 
+        // Drive the verification and the count, and update the progress display at intervals.
         loop {
             tokio::select! {
                 biased;
@@ -237,6 +240,7 @@ mod tests {
     #[test]
     fn the_exit_code_says_whether_all_copies_are_intact() {
         let intact = CopyCounts { intact: 3, ..CopyCounts::default() };
+        // Returns the command's result for these replica counts and this number of lost chunks.
         let outcome = |copies, lost| {
             report(copies, lost).verdict().map_err(|failure| (failure.kind, failure.message))
         };

@@ -80,10 +80,10 @@ impl ChaosArgs {
             run(async |world| chaos.inject(&world, &self.directory.launcher(&world)?).await)?;
         show(self.json, || verdict.json(), || verdict.text(lay_out))?;
 
-        // A failed check takes precedence over an error that cut the run short.
+        // Report a failed check of the data first, and then any error that cut the run short.
         verdict.check()?;
         outcome?;
-        // Also fail if the data could not be checked.
+        // `unchecked` is the error that prevented checking the data, if there was one.
         verdict.totals.unchecked.map_or(Ok(()), Err)
     }
 }

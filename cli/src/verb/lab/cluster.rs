@@ -187,10 +187,10 @@ impl DirectoryArgs {
         Ok(())
     }
 
-    /// Forgets the cluster's name if it links to the directory that `cluster up` chose, and that is
-    /// missing.
+    /// Removes the name that `cluster up` registered, if the cluster's directory does not exist.
     ///
-    /// This happens after a failed start, and after `cluster down --purge`.
+    /// The directory is missing after a failed start, and after `cluster down --purge`. Names that
+    /// the user linked to other directories are kept.
     fn release_name(&self) -> Result<(), Failure> {
         let Some(name) = self.name() else { return Ok(()) };
 

@@ -36,6 +36,7 @@ impl DemoArgs {
         run_interruptible(async |world| self.demo(&world).await)
     }
 
+    /// Runs the demo on a new local cluster, and prints a table of its steps, even after a failure.
     async fn demo(&self, world: &World) -> Result<(), Failure> {
         let file = match &self.file {
             Some(file) => file.clone(),
@@ -53,8 +54,10 @@ impl DemoArgs {
             _ => FileName::new("file").map_err(|error| Failure::new(FailureKind::Other, error))?,
         };
 
-        let mut journal =
-            Journal::start(NOTES, |verb, name| Box::new(ProgressDisplay::new(verb, name, false)));
+        let mut journal = Journal::start(NOTES, |verb, name| {
+            let is_quiet = false;
+            Box::new(ProgressDisplay::new(verb, name, is_quiet))
+        });
         let outcome = demo::run(
             world,
             crate::command::build::current(),

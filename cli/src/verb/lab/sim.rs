@@ -66,6 +66,7 @@ mod tests {
     #[test]
     fn the_simulator_is_found_beside_the_program_and_then_on_the_path() {
         let root = tempfile::tempdir().unwrap();
+        // Creates a directory with an empty `dfs-sim` file that has the permissions `mode`.
         let make = |directory: &str, mode: u32| {
             let directory = root.path().join(directory);
             fs::create_dir_all(&directory).unwrap();
@@ -79,6 +80,7 @@ mod tests {
         let path_directory = make("listed", 0o755);
         let path = env::join_paths([&without_executable, &path_directory]).unwrap();
 
+        // `find` takes this program's directory and the value of `$PATH`.
         assert_eq!(
             find(Some(&program_directory), Some(&path)),
             Some(program_directory.join(PROGRAM))

@@ -109,6 +109,7 @@ impl DisksArgs {
         | DisksVerb::Remove { machine, .. }) = &self.verb;
         let directory = machine.open()?;
         let file = directory.read()?;
+        // Remember which node is being removed, for the hint after an interruption.
         let node_to_remove = match &self.verb {
             DisksVerb::Remove { disk, .. } => Some(disk.find(&directory, &file)?.name),
             _ => None,
@@ -119,6 +120,7 @@ impl DisksArgs {
             async |world, client| match self.verb {
                 DisksVerb::List { json, .. } => {
                     let (reports, failure) = disks::list(&directory, &file, client).await;
+                    // Print the disks even if part of the listing failed.
                     show(reports, json).and(failure.map_or(Ok(()), Err))
                 }
                 DisksVerb::Add { data, checks, .. } => {
@@ -172,8 +174,8 @@ impl DisksArgs {
 /// Describes how a node was removed, and whether its disk can be wiped.
 fn removal_text(node: NodeName, removal: Removal) -> String {
     match removal {
-        // Identify the disk by its label, not by its directory: another node's disk may be mounted
-        // there.
+        // Identify the disk by its label file `NODE`, because another node's disk may now be
+        // mounted on its directory.
         Removal::Drained => {
             format!("removed {node}; the disk whose file NODE names {node} can be wiped")
         }

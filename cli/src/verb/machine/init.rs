@@ -51,7 +51,7 @@ impl InitArgs {
         } = self;
         let is_address_guessed = host.address.is_none() && dfs_machine::network::has_choice();
 
-        let founding = Founding {
+        let new_cluster = Founding {
             data,
             same_disk,
             host: host.into(),
@@ -60,7 +60,7 @@ impl InitArgs {
             client_file: file.path()?,
         };
         let (file, admin) =
-            runtime::run_interruptible(async |world| founding.run(&world, &directory).await)?;
+            runtime::run_interruptible(async |world| new_cluster.run(&world, &directory).await)?;
 
         note(format_args!("created the cluster {} on {}:", file.cluster, file.name));
         super::report(&directory, &file)?;
@@ -73,13 +73,15 @@ impl InitArgs {
             ));
         }
 
+        // Report the client file as the calling user, who owns it, rather than as the service's
+        // user.
         directory.privileges.as_caller(|| {
-            own_client_file::report(&founding.client_file, &admin);
+            own_client_file::report(&new_cluster.client_file, &admin);
             Ok(())
         })?;
         note(format_args!(
             "wrote {}: move it to a safe place outside the cluster",
-            founding.recovery_key.display()
+            new_cluster.recovery_key.display()
         ));
         Ok(())
     }

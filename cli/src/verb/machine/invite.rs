@@ -188,6 +188,7 @@ pub async fn invite(
 
     print(invitation.reveal() + "\n")?;
 
+    // Only machines with disks need `--data` in the suggested command.
     let data_option = if matches!(invitation.role, InvitedRole::Storage | InvitedRole::Metadata) {
         " --data DIR…"
     } else {

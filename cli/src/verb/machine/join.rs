@@ -104,6 +104,8 @@ impl JoinArgs {
         super::report(&directory, &file)
     }
 
+    /// Reads the invitation from the argument or standard input. Fails if it was given after
+    /// `--data`.
     fn read_invitation(&self) -> Result<Invitation, Failure> {
         // `--data` takes any number of values, so it also consumes an invitation that follows it.
         let is_invitation = |text: &str| text.parse::<Invitation>().is_ok();
@@ -124,6 +126,7 @@ impl JoinArgs {
         let has_gateway_options = s3_listen.is_some() || tls_certificate.is_some() || *allow_http;
         let is_user = matches!(role, InvitedRole::User(_) | InvitedRole::Admin(_));
 
+        // For each mismatch, choose what the role implies and the advice for the user.
         let (cause, fix) = match role {
             InvitedRole::Storage if self.data.is_empty() => (
                 "a machine with disks",

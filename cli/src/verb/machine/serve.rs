@@ -43,6 +43,7 @@ impl ServeArgs {
             dfs_machine::node::end_with(parent)?;
         }
 
+        let audit_log = None;
         if let Some(root) = self.mirror {
             // Set the process name. The service starts it as `/proc/self/exe`, so `ps` would show
             // `exe`.
@@ -54,7 +55,7 @@ impl ServeArgs {
                     format!("mirror-{root}"),
                     &LogFilter::default(),
                     LogFormat::Text,
-                    None,
+                    audit_log,
                 )?;
                 let _reporting = report_repeats(&world.scope, repeated_log_lines);
                 let mut interrupt = Interrupt::listen()?;
@@ -67,7 +68,7 @@ impl ServeArgs {
 
         runtime::run(async |world| {
             let repeated_log_lines =
-                logging::start("service", &LogFilter::default(), LogFormat::Text, None)?;
+                logging::start("service", &LogFilter::default(), LogFormat::Text, audit_log)?;
             let _reporting = report_repeats(&world.scope, repeated_log_lines);
             let mut interrupt = Interrupt::listen()?;
             serve(&world, &directory, file, Arc::default(), async || interrupt.received().await)

@@ -42,15 +42,16 @@ impl SetAddressArgs {
         let client_file = default_path().ok();
         let change =
             AddressChange { own: self.address, is_translated: self.nat, metadata: self.metadata };
-        let (file, has_client_file) = run_interruptible(async |world| {
+        let (file, updated_client_file) = run_interruptible(async |world| {
             change.run(&world, &directory, client_file.as_deref()).await
         })?;
 
         let suffix =
-            if has_client_file { " these addresses, and your client file too" } else { "" };
+            if updated_client_file { " these addresses, and your client file too" } else { "" };
         note(format_args!("{} now has{suffix}:", file.name));
         super::report(&directory, &file)?;
 
+        // If this machine's address changed, other machines may no longer find its metadata node.
         if change.own.is_some() {
             for node in file.nodes_of(Role::Metadata) {
                 let address = file.address_of(node);

@@ -75,6 +75,7 @@ impl NodeArgs {
         let machine = self.machine()?;
         let mut settings =
             self.settings(machine.as_ref(), |sources| NodeSettings::load(self.role, sources))?;
+        // Only a new node may start with an empty data directory.
         settings.may_be_empty = self.join || self.init;
         let initialisation = self.initialisation(&settings)?;
 
@@ -137,8 +138,8 @@ impl NodeArgs {
 
     /// Reads the node's settings.
     ///
-    /// They come from the machine's directory if there is one, and otherwise from the configuration
-    /// file, the environment and the options.
+    /// The settings come from the machine's directory if there is one, and otherwise from the
+    /// configuration file, the environment and the options.
     fn settings<T>(
         &self,
         machine: Option<&MachineDirectory>,
@@ -153,6 +154,7 @@ impl NodeArgs {
         let _ = rustix::thread::set_name(c"dfs-cli");
 
         let file = directory.read()?;
+        // Find the node that the `--node` option names.
         let node = file
             .nodes_of(self.role)
             .find(|node| self.flags.0.contains(&("node", node.name.id.to_string())));
@@ -161,6 +163,7 @@ impl NodeArgs {
         directory.settings(&file, node, parse)
     }
 
+    /// Loads an S3 gateway's settings, starts logging, and runs the gateway until it exits.
     fn run_gateway(self) -> Result<(), Failure> {
         if self.join || self.init {
             return Err(Failure::new(FailureKind::Usage, "a gateway has no data directory")
@@ -175,8 +178,9 @@ impl NodeArgs {
         }
         runtime::avoid_huge_pages();
         let lock = machine.map(|machine| machine.node_lock(settings.name()));
+        let audit_log = None;
         let repeated_log_lines =
-            logging::start(settings.name(), &settings.log_level, settings.log_format, None)?;
+            logging::start(settings.name(), &settings.log_level, settings.log_format, audit_log)?;
 
         runtime::run(async |world| {
             let _reporting = report_repeats(&world.scope, repeated_log_lines);
@@ -206,6 +210,7 @@ mod tests {
     #[test]
     fn every_setting_has_a_flag() {
         for setting in SETTINGS {
+            // The value `-1` also checks that a leading dash is not mistaken for another option.
             let line = CommandLine::try_parse_from(["dfs-cli", "storage", &setting.flag(), "-1"]);
             assert_eq!(line.unwrap().node.flags.0, [(setting.key, "-1".to_owned())]);
         }

@@ -192,6 +192,7 @@ async fn remove(client: &Client, name: &BucketName, keeps_files: bool) -> Result
     }
 
     if let Err(error) = client.buckets().remove(bucket.directory, keeps_files).await {
+        // If the bucket is not empty, tell the user what it still contains.
         let explanation = client.buckets().explain_not_empty(bucket.directory, &error).await;
         return Err(
             explanation.map_or(error.into(), |text| Failure::new(FailureKind::Refused, text))

@@ -191,6 +191,7 @@ impl CreateArgs {
             result => result?,
         };
 
+        // Without `--endpoint`, use the gateway of the local test cluster, if there is one.
         let local_endpoint =
             || Some(DirectoryArgs::of(&self.cluster).launcher(world).ok()?.s3().ok()?.endpoint());
         let endpoint =
@@ -228,7 +229,8 @@ async fn create_with_user(client: &Client, user: &str) -> Result<AccessKey, Fail
         )));
     }
 
-    client.users().add(user, None).await?;
+    let home_directory = None;
+    client.users().add(user, home_directory).await?;
     let hint = format!("finish with `dfs-cli users set {user} --buckets {FIRST_BUCKETS}`");
     client
         .buckets()
@@ -240,6 +242,7 @@ async fn create_with_user(client: &Client, user: &str) -> Result<AccessKey, Fail
          rights of an administrator"
     ));
 
+    // `None` creates the key for the caller, who is now a user.
     Ok(client.access_keys().create(None).await?)
 }
 

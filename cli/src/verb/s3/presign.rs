@@ -67,6 +67,7 @@ impl PresignArgs {
     /// key.
     fn gateway(&self, world: &World) -> Result<(Endpoint, Credentials), Failure> {
         let endpoint = match &self.endpoint {
+            // The environment variable applies only without `--endpoint`, `--cluster` and `--dir`.
             None if !self.directory.has_option() => variable("AWS_ENDPOINT_URL")?,
             option => option.clone(),
         };

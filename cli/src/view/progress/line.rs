@@ -51,6 +51,8 @@ impl Position {
 
     /// Returns text such as `3 of 7 files, 512 MiB of 1 GiB`.
     fn figures(&self) -> String {
+        // `total.max(done)` keeps the text sensible if files were added or grew after they were
+        // counted.
         let files = match self.files {
             Some(Completion { done, total: Some(total) }) => {
                 format!("{done} of {}, ", count(total.max(done), "file", "files"))
@@ -81,6 +83,7 @@ impl Position {
         let mut figures = self.figures();
         let mut free_columns =
             columns.saturating_sub(width(title).min(TITLE_COLUMNS_MIN) + 1 + figures.len());
+        // Takes `part_width` from the free columns and returns true, if the part fits.
         let mut reserve = |part_width: usize| {
             let fits = part_width <= free_columns;
             if fits {
@@ -94,6 +97,7 @@ impl Position {
         if reserve(rate.len()) {
             figures += &rate;
         }
+        // A bar needs a known, non-zero total; `scaled_to` returns `None` otherwise.
         let has_bar = self.bytes.scaled_to(1).is_some() && reserve(BAR_COLUMNS_MIN + "[] ".len());
         if let Some(time_left) = self.time_left().map(|time| format!(", {} left", span(time)))
             && reserve(time_left.len())
@@ -136,9 +140,11 @@ mod tests {
 
     #[test]
     fn plain_lines_say_how_far_a_transfer_is() {
-        let of = |done, total| Position { bytes: Completion { done, total }, ..half() }.plain();
+        let text = |done, total| Position { bytes: Completion { done, total }, ..half() }.plain();
         assert_eq!(half().plain(), "512 MiB of 1 GiB (50 %)");
-        assert_eq!((of(3 << 20, None).as_str(), of(0, Some(0)).as_str()), ("3 MiB", "0 B"));
+
+        // An unknown or zero total gives no percentage.
+        assert_eq!((text(3 << 20, None).as_str(), text(0, Some(0)).as_str()), ("3 MiB", "0 B"));
 
         let files = Some(Completion { done: 3, total: Some(7) });
         assert_eq!(Position { files, ..half() }.plain(), "3 of 7 files, 512 MiB of 1 GiB (50 %)");
@@ -149,6 +155,8 @@ mod tests {
         let line = half().with_bar("uploading a", 62);
         assert_eq!(line, "uploading a [====    ] 512 MiB of 1 GiB, 128 MiB/s, 4.0 s left");
 
+        // A long title of wide characters never overflows. From 60 columns on, the figures are
+        // complete.
         let tree = Position { files: Some(Completion { done: 3, total: Some(7) }), ..half() };
         for columns in 0..200 {
             let line = tree.with_bar(&"写真/".repeat(30), columns);

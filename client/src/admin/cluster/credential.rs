@@ -62,6 +62,7 @@ impl Admin<'_> {
     async fn certified_keys(self) -> Result<Vec<CredentialInfo>, ClientError> {
         let revocations = self.revocations().await?;
         let describe = |(key, holder): (KeyId, KeyHolder)| {
+            // A key without a host belongs to a user, so revoking the user revokes it too.
             let is_revoked = revocations.contains(&Revoked::Key(key))
                 || (holder.host.is_none()
                     && revocations.contains(&Revoked::User(holder.name.clone())));
@@ -75,10 +76,10 @@ impl Admin<'_> {
         Ok(Joining(self.0).holders().await?.into_iter().map(describe).collect())
     }
 
-    /// Finds the credentials that a key, user or host created, directly or indirectly.
+    /// Collects the data needed to find the credentials that `ancestor` created, directly or not.
     ///
-    /// Call this before `ancestor` is revoked or removed. Descendants created at or after
-    /// `made_since` are selected for revocation too.
+    /// `ancestor` is a key, user or host; call this before it is revoked or removed. Credentials
+    /// that it created at or after `made_since` are selected for revocation too.
     pub async fn prepare_descent(
         self,
         ancestor: Ancestor,
@@ -112,7 +113,7 @@ impl Admin<'_> {
         self,
         mut prepared: PreparedDescent,
     ) -> Result<Vec<Descendant>, ClientError> {
-        // Records whether each attempted revocation succeeded.
+        // For each credential that was tried: true if it is now revoked.
         let mut outcomes = BTreeMap::new();
 
         for _ in 0..ROUNDS_MAX {
@@ -121,6 +122,7 @@ impl Admin<'_> {
                 prepared.credentials.entry(info.credential.id()).or_insert(info);
             }
 
+            // The plan gives each descendant a `fate`: it either ends (is revoked) or stays valid.
             let mut descendants = prepared.plan();
             let mut is_done = true;
             for Descendant { info, fate } in &mut descendants {
@@ -133,6 +135,7 @@ impl Admin<'_> {
                     outcomes.insert(id.clone(), self.revoke_credential(&info.credential).await?);
                     is_done = false;
                 }
+                // Report a credential that could not be revoked as still valid.
                 if outcomes.get(&id) == Some(&false) {
                     *fate = Fate::Stays;
                 }
@@ -183,6 +186,7 @@ impl Admin<'_> {
     /// Returns the revocation lists and key admissions that are still pending after a recovery.
     pub async fn admission_waits(self) -> Result<AdmissionWaits, ClientError> {
         match self.0.leader.ask(&ShowAdmission {}, Subject::Cluster).await {
+            // An older leader lacks this request, and has nothing pending.
             Err(ClientError::Refused(Refusal::UnknownMethod)) => Ok(AdmissionWaits::default()),
             waits => waits,
         }

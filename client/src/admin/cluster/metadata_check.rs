@@ -41,6 +41,8 @@ impl Admin<'_> {
     ) -> Result<MetadataCheck, ClientError> {
         let mut files = ReferencesAtRisk::new();
         let mut others = ReferencesAtRisk::new();
+        // `files` collects the items that count in the totals, and `others` the rest, such as the
+        // trash. An item can be reported in several parts, which are summed.
         let add = |file: FileAtRisk, is_counted: bool| {
             let list = if is_counted { &mut files } else { &mut others };
             let is_selected = !only_unavailable || file.totals.unavailable > 0;
@@ -55,6 +57,7 @@ impl Admin<'_> {
         let unchecked_nodes = unchecked_nodes(&self.nodes().await?.storage);
         let totals = self.count_all_copies(None, add).await?;
 
+        // Only administrators may check the usage, so skip that part for other callers.
         let wrong_usage = match self.check_usage().await {
             Err(ClientError::Refused(Refusal::NotPermitted)) => None,
             result => Some(result?),

@@ -60,7 +60,9 @@ impl Admin<'_> {
         futures_util::stream::iter(requests).buffered(REQUESTS_MAX).collect().await
     }
 
-    /// Asks each metadata node about itself. Returns `None` if the members are unknown.
+    /// Collects each metadata node's own report, to diagnose a cluster without a leader.
+    ///
+    /// Returns `None` if no node supplies the member list.
     pub async fn leaderless(self) -> Option<Leaderless> {
         let leadership = self.who_leads().await.ok()?;
         let requests: Vec<_> = leadership

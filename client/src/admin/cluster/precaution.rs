@@ -78,6 +78,8 @@ impl Admin<'_> {
         node: NodeName,
         force: bool,
     ) -> Result<Option<LastCopies>, PrecautionError> {
+        // Count the replicas as if the node were already gone, and keep one affected file as an
+        // example.
         let mut example = None;
         let remember_example = |file: FileAtRisk| {
             if file.totals.unavailable > 0 {
@@ -122,8 +124,8 @@ impl Admin<'_> {
 
     /// Checks that every node could renew its certificate after an issuer rotation.
     ///
-    /// The cluster must know the node's key. It may not if it was recovered from a backup that is
-    /// older than the node.
+    /// Renewal requires that the cluster knows the node's key. The key is missing after a recovery
+    /// from a backup that is older than the node.
     pub async fn check_renewable(self) -> Result<(), PrecautionError> {
         let nodes = self.nodes().await?;
         let holders = Joining(self.0).holders().await?;

@@ -63,6 +63,7 @@ impl Admin<'_> {
                     entry.chunks += totals.unavailable;
                 }
             }
+            // The reference has no lost chunk, is already abandoned, or is not wanted.
             Some(_) => {}
         };
         self.count_all_copies(None, add).await?;

@@ -81,6 +81,7 @@ impl Admin<'_> {
         let storage = self.nodes().await?.storage;
         let settings = self.settings().await?;
 
+        // Ignore the nodes that are already draining or removed.
         let (leaving_nodes, remaining_nodes): (Vec<_>, Vec<_>) = storage
             .iter()
             .filter(|info| info.mode.stays())
@@ -89,6 +90,8 @@ impl Admin<'_> {
             return Ok(());
         }
 
+        // Compute the write quorum from today's failure domains, and check that the remaining nodes
+        // still meet it.
         let domains = |nodes: Vec<&StorageNodeInfo>| {
             nodes.iter().map(|info| info.location.domains()).collect::<Vec<_>>()
         };
@@ -114,6 +117,7 @@ impl Admin<'_> {
             .filter(|info| info.mode.stays() && !nodes.contains(&info.address.node))
             .map(|info| info.location.domains())
             .collect();
+        // Count how many shards of one stripe the remaining failure domains may hold.
         let shards_max = SpreadLimit::of(remaining_domains.iter().copied())
             .shards_on(remaining_domains.iter().copied());
 
@@ -178,12 +182,14 @@ impl Admin<'_> {
         let may_have_unreported_chunks =
             has_uploads && !has_reported && matches!(info.health, Health::Alive | Health::Unknown);
 
+        // Collect examples: `files` still have chunks to move, and `oversized` files need more
+        // replicas than there are remaining nodes.
         let mut files = Vec::new();
         let mut oversized = Vec::new();
-        let mut skips_chunks = false;
+        let mut has_uncounted_chunks = false;
         let collect_examples = |file: FileAtRisk, is_counted: bool| {
             if !is_counted {
-                skips_chunks = true;
+                has_uncounted_chunks = true;
                 return;
             }
             if usize::from(file.copies) > remaining_nodes {
@@ -195,9 +201,9 @@ impl Admin<'_> {
 
         // The totals skip data that an operator has given up as lost. The drain may leave that data
         // behind only once the node is dead.
-        let is_suspect =
-            skips_chunks && find(&self.nodes().await?.storage, node)?.health != Health::Dead;
-        let awaits_heartbeat = may_have_unreported_chunks || is_suspect;
+        let must_wait_for_death = has_uncounted_chunks
+            && find(&self.nodes().await?.storage, node)?.health != Health::Dead;
+        let awaits_heartbeat = may_have_unreported_chunks || must_wait_for_death;
 
         Ok(DrainProgress {
             node: info,
@@ -311,7 +317,8 @@ impl Admin<'_> {
         let old_nodes = self.nodes().await?.storage;
         let mut changed_nodes = Vec::new();
 
-        // With an empty list, the request only returns the metadata nodes already in maintenance.
+        // To "excuse" a metadata node is to put it into maintenance. With an empty list, the
+        // request only returns the nodes that are already excused.
         let excused_before =
             if members.is_empty() { Vec::new() } else { self.excuse_members([], until).await? };
         self.check_members(members, &excused_before).await?;
@@ -436,6 +443,8 @@ impl Admin<'_> {
             let elapsed = start.elapsed();
             let nodes = self.nodes().await?;
 
+            // A node's state is certain if it is the leader, has timed out, or was heard from since
+            // `start`.
             let is_decided = |member: &MetadataNodeInfo| {
                 member.leads
                     || !member.responds()
@@ -449,6 +458,8 @@ impl Admin<'_> {
 
     /// Checks that chunks can still be read and written while a storage node is offline.
     async fn check_maintenance(self, node: NodeId) -> Result<(), ClientError> {
+        // Count the replicas as if the node were offline. Only the totals matter, so drop the
+        // affected files.
         let totals = self.count_copies(Some(node), drop).await?;
         match find_risk(node, &self.nodes().await?.storage, totals, &self.settings().await?) {
             Some(risk) => {

@@ -81,7 +81,8 @@ impl Walk<'_> {
         };
 
         if !copy.has_name {
-            self.target.link(copy.inode, path.clone(), false).await?;
+            let may_replace = false;
+            self.target.link(copy.inode, path.clone(), may_replace).await?;
         }
         Ok(())
     }
@@ -114,7 +115,8 @@ impl Walk<'_> {
 
     /// Brings the previous round's copy of a file up to date, and returns its inode.
     ///
-    /// The copy changes in place, so that all its hard links see the change.
+    /// `goal` is the source file now, and `known_file` its state in the previous round. The copy
+    /// changes in place, so that all its hard links see the change.
     async fn update_file(
         &self,
         goal: GoalFile<'_>,
@@ -139,7 +141,9 @@ impl Walk<'_> {
         Ok(live_file.inode)
     }
 
-    /// Copies a new file, or finishes the copy that an earlier run began.
+    /// Copies the new source file `goal`, or finishes an interrupted copy of it.
+    ///
+    /// The file is copied in pieces, with one commit each.
     async fn create_file(
         &self,
         path: &FilePath,
@@ -174,6 +178,8 @@ impl Walk<'_> {
             }
         };
 
+        // Unless the copy is already complete, write the remaining pieces and then the real
+        // attributes.
         if !has_equal_attributes(&file, goal.info) {
             if first_piece.end < goal.info.size {
                 self.write_pieces(file.inode, goal.info, None, first_piece.end).await?;
@@ -228,7 +234,10 @@ impl Walk<'_> {
         }
     }
 
-    /// Returns the changed ranges from `offset` on, as far as they fit into one commit.
+    /// Returns the ranges of the source file to copy next, from `offset` on, up to one commit's
+    /// worth.
+    ///
+    /// With `known_file`, the previous round's state, only changed ranges are included.
     async fn next_piece(
         &self,
         original: &FileInfo,
@@ -303,8 +312,9 @@ impl Walk<'_> {
         self.progress.bytes.fetch_add(bytes, Ordering::Relaxed);
 
         // Defragment the file if the commit left it in too many pieces.
+        let is_background = false;
         if let Some(mut merge) = FileMerge::after(&outcome)
-            && let Err(error) = Box::pin(merge.run(client, false)).await
+            && let Err(error) = Box::pin(merge.run(client, is_background)).await
         {
             tracing::warn!(
                 name = %outcome.file.name,
@@ -366,6 +376,7 @@ impl FileChange for RemoteCopy<'_> {
         let target = match &commit.target {
             CommitTarget::Path(path, _) if !spans.is_empty() => UploadTarget::Create(path.clone()),
             CommitTarget::Inode(inode) if !spans.is_empty() => UploadTarget::Inode(*inode),
+            // The commit has no data to upload.
             _ => return Ok(StagedUpload::default()),
         };
 

@@ -91,6 +91,7 @@ impl FilePair<'_> {
                 return Ok(lengths.source == lengths.target);
             }
 
+            // `None` means that the file has a hole here.
             let is_equal = match (source.take(length), target.take(length)) {
                 (Some(source_bytes), Some(target_bytes)) => source_bytes == target_bytes,
                 (Some(bytes), None) | (None, Some(bytes)) => bytes.iter().all(|byte| *byte == 0),
@@ -116,7 +117,9 @@ fn next_window(pages: &Sides<ExtentList>) -> FileSpan {
     FileSpan::from(start..pages_end.min(next_boundary))
 }
 
-/// Lists the chunks that a file's `extents` have in `window`.
+/// Lists the span and checksum of each chunk that a file's `extents` have in `window`.
+///
+/// Stops early, and sets `is_partial`, at an extent that uses only a part of a chunk.
 async fn list_chunks(
     tree: &Tree,
     file: &FileInfo,
@@ -138,6 +141,7 @@ async fn list_chunks(
             return Ok(ChunkList { is_partial: true, ..list });
         }
 
+        // Fetch the checksums page by page. A page starts at the first chunk of a group.
         while blob_offset < blob_end {
             let page_start = blob_offset;
             let chunk_index = (blob_offset / chunk_bytes) as u32;
@@ -188,6 +192,7 @@ impl Cursor {
             }
         }
 
+        // The buffer holds either a hole (`zeros`) or bytes, so one of the two lengths is 0.
         Ok(self.zeros.max(self.bytes.len() as u64))
     }
 

@@ -91,7 +91,7 @@ impl<'c> SourceRoot<'c> {
 
     /// Deletes this mirror's snapshots from before `checkpoint`, and returns the rest of them.
     ///
-    /// Held snapshots stay. So do newer ones, because another run may be copying one.
+    /// Keeps held snapshots. Also keeps newer ones, because another process may be copying one.
     async fn delete_snapshots_before(
         &self,
         mut snapshots: Vec<SnapshotInfo>,
@@ -249,6 +249,8 @@ impl Mirrors {
                     .await?;
             }
 
+            // The number of files to compare is known only for a full comparison. Zero means
+            // unknown.
             let total_files = if plan.changed_names.is_none() { goal_snapshot.files } else { 0 };
             progress.total_files.store(total_files, Ordering::Relaxed);
 
@@ -333,6 +335,7 @@ impl Mirrors {
         loop {
             let goal = self.run_round(source, limits, progress).await?;
             if find_snapshot(&old_snapshots, goal.id).is_none() {
+                // `is_last` is set on a snapshot that was taken while the source was demoted.
                 return if goal.is_last { Ok(()) } else { Err(MirrorError::NotDemoted) };
             }
         }
@@ -362,11 +365,13 @@ impl Mirrors {
             return Ok(());
         }
 
+        // Roll the target back to the last complete round (the base), if there is one.
         if role.base().is_some() {
             self.restore().await?;
         }
 
-        // Another run may have completed the round since the role was read.
+        // Keep the snapshot if another process completed the round meanwhile: the next round needs
+        // it.
         if self.role().await?.base().is_some_and(|base| base.goal.id == goal.id) {
             return Ok(());
         }
@@ -378,7 +383,8 @@ impl Mirrors {
         let request =
             RollbackRequest { snapshot: LATEST_SNAPSHOT.to_owned(), part: None, to: None };
         let restore = async |target: Snapshots| {
-            let report = target.roll_back(&request, &|| ()).await?;
+            let ignore_progress = || ();
+            let report = target.roll_back(&request, &ignore_progress).await?;
 
             // A mirror refusal means that this session no longer owns the round.
             if report
@@ -459,6 +465,7 @@ impl Mirrors {
         let session = sessions.open("mirror").await?;
         let tree = self.0.tree.in_operation(self.0.tree.operation()).in_session(Some(session.id()));
         let directory = self.0.target();
+        // Records a step of the round, such as its start or end, in the target's metadata.
         let advance = |step| {
             tree.ask_once(
                 AdvanceMirror { directory: directory.clone(), step },
@@ -478,6 +485,8 @@ impl Mirrors {
             Ok(advance(RoundStep::Complete).await?)
         };
 
+        // Renew the session's lease while the round runs. This future ends only if the session is
+        // lost.
         let renewals = async {
             loop {
                 match session.renew().await {

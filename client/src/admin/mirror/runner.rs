@@ -153,8 +153,9 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
             };
             last_warning = None;
 
-            // Start the first round at once: after a failback, the target's data is older than
-            // `lag` reports.
+            // A mirror that is caught up waits for its interval. Otherwise the round starts as soon
+            // as the retry pause allows. That includes this process's first round: after a
+            // failback, the target's data is older than `lag` reports.
             let is_caught_up =
                 has_run && retry.failures == 0 && target.round.is_none() && target.base().is_some();
             let wait = if is_caught_up {
@@ -185,13 +186,17 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         let may_abandon_goal = retry.may_abandon_goal();
         let round = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
             let outcome = mirrors.run_round(source, limits, progress).await;
+            // If the target keeps refusing this source snapshot (the goal), drop it, so that the
+            // next try copies a newer one.
             if may_abandon_goal && outcome.as_ref().is_err_and(MirrorError::is_caused_by_goal) {
                 mirrors.abandon_goal(source).await?;
             }
             outcome
         };
 
-        let Err(error) = self.perform(status, RunnerClaim::IfFree, false, |_| (), round).await
+        let is_verification = false;
+        let Err(error) =
+            self.perform(status, RunnerClaim::IfFree, is_verification, |_| (), round).await
         else {
             retry.failures = 0;
             return true;
@@ -218,12 +223,15 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         let last_verification = target.verified.map_or(target.added, |verdict| verdict.time);
 
         if status.now.since(last_verification) < self.verification_interval {
+            // A recent verification completed, so any earlier failure is obsolete.
             retry.verification_failure = None;
         } else if retry.verification_due <= Instant::now() {
             let verify = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
                 mirrors.verify(source, ComparedBytes::Sample, progress).await
             };
-            let outcome = self.perform(status, RunnerClaim::IfFree, true, |_| (), verify).await;
+            let is_verification = true;
+            let outcome =
+                self.perform(status, RunnerClaim::IfFree, is_verification, |_| (), verify).await;
 
             if let Ok(verification) = &outcome {
                 for (name, difference) in &verification.named {
@@ -233,8 +241,9 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
 
             retry.verification_due =
                 Instant::now() + VERIFICATION_RETRY.min(self.verification_interval);
+            let failed_tries = 1;
             retry.verification_failure =
-                outcome.err().and_then(|error| failure_of(error, 1, describe));
+                outcome.err().and_then(|error| failure_of(error, failed_tries, describe));
         }
 
         self.activity.failure.clone_from(&retry.verification_failure);
@@ -257,6 +266,8 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         let outcome = loop {
             let status = self.report(RunnerClaim::TakeOver, None).await?;
             match self.perform(&status, RunnerClaim::TakeOver, is_verification, show, &work).await {
+                // The previous runner may not have stopped yet. It notices the takeover at its next
+                // report.
                 Err(error) if tries < TAKE_OVER_TRIES && is_conflict(&error) => {
                     sleep(REPORT_INTERVAL).await
                 }
@@ -294,6 +305,7 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
             .target
             .mirrors(status.directory.as_ref().and_then(|name| FileName::new(name).ok()));
 
+        // Report periodically. This future ends only when `work` must be cancelled.
         let reports = async {
             let start = Instant::now();
             loop {
@@ -311,6 +323,7 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
                     |role: &TargetRole| role.pace == target.pace && role.source == target.source;
                 let may_continue = match self.report(claim, Some(counts)).await {
                     Ok(new_status) => self.runnable(&new_status).is_some_and(is_unchanged),
+                    // Keep working while the leader is merely unreachable.
                     Err(error) => error.kind() == ErrorKind::Unavailable,
                 };
                 if !may_continue && claim != RunnerClaim::TakeOver {

@@ -198,6 +198,8 @@ impl Comparison<'_> {
             after: None,
         }];
         let mut in_flight = FuturesUnordered::new();
+        // `links` remembers the hard-linked inodes seen so far, to check that both sides link the
+        // same names.
         let mut links = LinkedFiles::default();
 
         loop {
@@ -248,7 +250,10 @@ impl Comparison<'_> {
         }
     }
 
-    /// Compares the metadata of one name in the directories `parents`.
+    /// Compares the source's and the target's entry for one name in the directories `parents`.
+    ///
+    /// Returns any metadata difference, and a further step if the file's bytes or the directory's
+    /// entries must be compared too.
     fn compare_entries(
         &self,
         parents: Sides<Revision>,
@@ -374,6 +379,7 @@ impl Comparison<'_> {
         files: &Sides<FileInfo>,
     ) -> Result<Option<MirrorDifference>, MirrorError> {
         let Sides { source, target } = files;
+        // `trace` fetches the digests that are stored with each file. They count as attributes.
         let traces = at_both(
             self.trees.source.trace(source.revision()),
             self.trees.target.trace(target.revision()),
@@ -414,6 +420,7 @@ impl LinkedFiles {
     fn add(&mut self, original: InodeId, copy: InodeId) -> bool {
         match self.copy_of.insert(original, copy) {
             Some(earlier_copy) => earlier_copy == copy,
+            // The original is new, so its copy must be new too.
             None => self.copies.insert(copy),
         }
     }

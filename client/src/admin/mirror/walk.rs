@@ -205,6 +205,8 @@ impl<'p> Walk<'p> {
             Some(names) => {
                 names.within(&directory.path).cloned().map(StepAction::SyncName).collect()
             }
+            // Without a diff, list the source (`ListGoal`). Unless the directory is new, also list
+            // the target (`ListLive`) to find surplus names.
             None if directory.is_new => vec![StepAction::ListGoal { after: None }],
             None => {
                 vec![StepAction::ListGoal { after: None }, StepAction::ListLive { after: None }]
@@ -242,6 +244,8 @@ impl<'p> Walk<'p> {
         directory: &Arc<PlacedDirectory>,
         action: StepAction,
     ) -> Result<Vec<WalkStep>, MirrorError> {
+        // Find the name to synchronize and its entry in the source snapshot. `None` means that the
+        // source lacks it, so the target must remove it.
         let (name, goal_entry) = match action {
             StepAction::ListGoal { after } => return self.list_goal(directory, after).await,
             StepAction::ListLive { after } => return self.list_live(directory, after).await,
@@ -252,6 +256,7 @@ impl<'p> Walk<'p> {
             }
             StepAction::SyncEntry(entry) => (name_of(&entry), Some(*entry)),
             StepAction::RemoveIfSurplus(name) => {
+                // A name that the source also has is handled by the source's listing.
                 if self.find_at_source(directory.in_goal, Some(name.clone())).await?.is_some() {
                     return Ok(Vec::new());
                 }
@@ -306,6 +311,7 @@ impl<'p> Walk<'p> {
         let page = self.target.list_level_page(&request).await?;
         let work_path = self.work_directory_path()?;
 
+        // Push the next page first, so that it leaves the stack after this page's entries.
         let mut actions = Vec::new();
         if page.more
             && let Some(last) = page.entries.last()
@@ -346,7 +352,14 @@ impl<'p> Walk<'p> {
             }
             return Ok(Vec::new());
         };
-        let (known_entry, trace) = tokio::try_join!(biased; self.find_previous_copy(&goal_entry), self.trace_file(&goal_entry))?;
+
+        // `known_entry` is the previous round's copy of the source inode. `trace` has a source
+        // file's last commit and digests.
+        let (known_entry, trace) = tokio::try_join!(
+            biased;
+            self.find_previous_copy(&goal_entry),
+            self.trace_file(&goal_entry),
+        )?;
 
         // Free the name if the wrong inode has it.
         if let Some(entry) = &live_entry {
@@ -432,6 +445,7 @@ impl<'p> Walk<'p> {
             is_new,
         });
         let steps = self.first_steps(&directory);
+        // The directory's last step normally sets its attributes. Without steps, do that now.
         if steps.is_empty() {
             self.finish_directory(&directory).await?;
         }
@@ -484,6 +498,8 @@ impl<'p> Walk<'p> {
 
     /// Returns true if a target inode already existed at the end of the previous round.
     async fn is_in_checkpoint(&self, live_entry: &ListEntry) -> Result<bool, ClientError> {
+        // `common.checkpoint` is the target's snapshot of that round. `trace` looks the inode up in
+        // it.
         let Some(common) = self.plan.common else { return Ok(false) };
 
         let revision = Revision { inode: live_entry.inode(), commit: common.checkpoint };
@@ -533,10 +549,15 @@ impl<'p> Walk<'p> {
             limit: DELETED_AT_ONCE,
         };
 
+        // Always list the first page, because each pass removes the listed entries.
         loop {
             let entries = self.target.list_level_page(&request).await?.entries;
             if entries.is_empty() {
-                return Ok(self.target.remove_directory(path.clone(), false, Some(inode)).await?);
+                let when_empty = false;
+                return Ok(self
+                    .target
+                    .remove_directory(path.clone(), when_empty, Some(inode))
+                    .await?);
             }
 
             for entry in entries {
@@ -559,6 +580,8 @@ impl<'p> Walk<'p> {
             return Ok(true);
         };
 
+        // Check whether the snapshot being copied (the goal) still has the original, under any
+        // name.
         let in_goal = Revision { inode: original.inode(), ..self.plan.goal_root };
         Ok(self.source.trace(in_goal).await.map_err(MirrorError::Source)?.is_none())
     }
@@ -651,10 +674,12 @@ impl<'p> Walk<'p> {
             limit: DELETED_AT_ONCE,
         };
 
+        // Always list the first page, because each pass removes the listed entries.
         loop {
             let entries = self.target.list_level_page(&request).await?.entries;
             if entries.is_empty() {
-                return self.target.remove_directory(path, false, Some(inode)).await;
+                let when_empty = false;
+                return self.target.remove_directory(path, when_empty, Some(inode)).await;
             }
 
             let mut files = Vec::new();

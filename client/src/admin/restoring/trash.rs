@@ -29,8 +29,9 @@ impl Tree {
         for selection in selections {
             // Skip a name without trash items. Purging it needs rights on its parent, which the
             // owner of a directory of that name may lack.
-            if selection.is_file()
-                && TrashListing::new(self, selection.text(), true).next().await?.is_none()
+            let whole_name = selection.is_file();
+            if whole_name
+                && TrashListing::new(self, selection.text(), whole_name).next().await?.is_none()
             {
                 continue;
             }
@@ -55,6 +56,8 @@ impl Tree {
         name: &FileName,
         since: Option<Duration>,
     ) -> Result<bool, ClientError> {
+        // Returns the sequence number of the latest deletion in a listing. Later deletions have
+        // higher numbers.
         let last_deletion = async |mut trash: TrashListing<'_>| {
             let mut last_number = None;
             while let Some(DeletedFile { reason, removed_ms, number, .. }) = trash.next().await? {
@@ -67,13 +70,15 @@ impl Tree {
             Ok::<_, ClientError>(last_number)
         };
 
-        let file_deletion = last_deletion(TrashListing::new(self, name.into(), true)).await?;
+        let whole_name = true;
+        let file_deletion = last_deletion(TrashListing::new(self, name.into(), whole_name)).await?;
         if file_deletion.is_none() {
             return Ok(false);
         }
 
+        let whole_name = false;
         let directory_deletion =
-            last_deletion(TrashListing::new(self, name.prefix(), false)).await?;
+            last_deletion(TrashListing::new(self, name.prefix(), whole_name)).await?;
         Ok(file_deletion > directory_deletion)
     }
 }

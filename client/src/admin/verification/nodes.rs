@@ -57,6 +57,8 @@ impl CheckingNodes {
         let stopwatch = client.world.scope.stopwatch();
         let mut failures = 0;
         loop {
+            // Fail at once if the node timed out recently. After `SKIP_FOR`, one request probes it
+            // again.
             let skipped_since = *node.skipped_since.lock();
             if skipped_since.is_some_and(|start| start.elapsed() < SKIP_FOR) {
                 return Err(CallError::TimedOut);

@@ -151,14 +151,17 @@ impl Verification {
         self.0.lock().bytes += bytes;
     }
 
+    /// Counts a file that was permanently deleted during the verification.
     pub(super) fn add_gone(&self) {
         self.0.lock().gone += 1;
     }
 
+    /// Counts a reference that was skipped because the caller may not read it.
     pub(super) fn add_denied(&self) {
         self.0.lock().denied += 1;
     }
 
+    /// Records that only named files were checked, because the leader cannot list other references.
     pub(super) fn set_partial(&self) {
         self.0.lock().is_partial = true;
     }
@@ -251,6 +254,7 @@ impl GroupReplies<'_> {
     pub(super) fn lacks_replica_listed_in(&self, new_group: &GroupLocations) -> bool {
         let is_listed = |node: NodeId, slot: u32| {
             let chunk = self.locations.group.chunk(slot);
+            // If the group's parity was dropped meanwhile, none of its parity chunks is listed.
             if new_group.parity.is_none() && chunk.group().is_parity() {
                 return false;
             }
@@ -279,6 +283,7 @@ impl GroupReplies<'_> {
         match state {
             Some(CopyState::Intact { checksum }) => Some(*checksum) == expected_checksum,
             Some(CopyState::Damaged | CopyState::Missing) => false,
+            // The replica could not be checked, so assume that it survives.
             Some(CopyState::Unreadable) | None => true,
         }
     }
@@ -335,6 +340,7 @@ impl CheckedGroup {
             nodes.push((*node, counts));
         }
 
+        // Count the replicas that are still to be made, according to the metadata.
         let recorded_replicas =
             |slot: u32| group.holders.iter().filter(|holder| holder.held.has(slot)).count();
         let shortfalls = slots
@@ -381,11 +387,13 @@ impl CheckedGroup {
                 data.may_be_intact(chunk, node)
             }
         };
+        // `worth_in_copies` is 0 if a chunk can be neither read nor decoded.
         let lost_chunks = (0..shape.data_chunks())
             .map(|slot| data.locations.group.chunk(slot))
             .filter(|chunk| data.locations.worth_in_copies(*chunk, may_be_intact) == 0)
             .count() as u64;
 
+        // After an accepted loss, omit the per-node counts, which would report the damage again.
         let is_loss_accepted = is_given_up && lost_chunks > 0;
         CheckedGroup {
             lost_chunks: if is_given_up { 0 } else { lost_chunks },
@@ -415,11 +423,13 @@ impl CheckedGroup {
             }
         }
 
+        // Ignore the replicas of lost chunks, so that they count as neither damaged nor missing.
         for holder in &mut holders {
             holder.states.retain(|(slot, _)| intact_chunks.has(*slot));
         }
 
-        let summary = CheckedGroup::new(group, 0, &holders, length);
+        let expected_replicas = 0;
+        let summary = CheckedGroup::new(group, expected_replicas, &holders, length);
         CheckedGroup { lost_chunks: 0, given_up_chunks: summary.lost_chunks, ..summary }
     }
 
@@ -471,7 +481,10 @@ mod tests {
             node: NodeId(node),
             states: (0..).zip(states.iter().copied()).collect(),
         };
-        CheckedGroup::new(&group, 2, &(1..).zip(nodes).map(holder).collect::<Vec<_>>(), |_| 100)
+        let replies: Vec<_> = (1..).zip(nodes).map(holder).collect();
+        let replication = 2;
+        let chunk_length = |_| 100;
+        CheckedGroup::new(&group, replication, &replies, chunk_length)
     }
 
     #[test]
@@ -520,7 +533,8 @@ mod tests {
         let name = FileName::new("a").unwrap();
         let verification = Verification::default();
 
-        // Add 1000 files each whose only replica is intact, unchecked or damaged.
+        // Add three sets of 1000 files, each file with one replica: intact, unchecked (`None`) and
+        // damaged. Only the last set counts as affected.
         for state in [GOOD, None, Some(CopyState::Damaged)] {
             let problems = checked(&[[state]]).problems();
             for _ in 0..AFFECTED_FILES_MAX {

@@ -91,6 +91,7 @@ impl Client {
     /// # Errors
     /// Bytes cannot be read or stored. Another call continues the merge.
     pub async fn merge(&self, merge: &mut FileMerge) -> Result<(), ClientError> {
-        merge.run(&self.context, true).await
+        let is_background = true;
+        merge.run(&self.context, is_background).await
     }
 }

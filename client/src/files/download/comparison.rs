@@ -36,6 +36,8 @@ impl Comparison {
         length: u32,
         received: ReceivedBytes,
     ) -> Option<NodeId> {
+        // `before` is each read's progress when the current interval began, and `ends` is the
+        // interval's end.
         let are_same_reads = received.keys().eq(self.before.keys());
         if are_same_reads && self.ends.is_none_or(|ends| now < ends) {
             return None;
@@ -53,6 +55,7 @@ impl Comparison {
         let estimates = received.iter().filter_map(|(node, bytes)| {
             let bytes_per_interval = bytes.checked_sub(*self.before.get(node)?)?;
             let remaining_bytes = u64::from(length.saturating_sub(*bytes));
+            // Divide in fixed point. A stalled read has speed 0, so `checked_div` drops it.
             let remaining_intervals =
                 (remaining_bytes << FRACTION_BITS).checked_div(bytes_per_interval.into())?;
             Some((remaining_intervals, *node))

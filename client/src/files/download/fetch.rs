@@ -88,6 +88,7 @@ pub(super) async fn fetch_part(
 ) -> Result<Bytes, ClientError> {
     const CHUNK_MISSING: ClientError = ClientError::InvalidReply("a chunk of the file is missing");
 
+    // Wait for a transfer slot, and then for the bandwidth limit.
     let admission = client.receiving.admit(target.blocks().length).await;
     if let Some(pacer) = &client.receiving.pacer {
         pacer.pace(target.blocks().length.into()).await;
@@ -98,6 +99,7 @@ pub(super) async fn fetch_part(
     let mut failures = Failures::new();
     let mut location = locations.find(index, &client.peer_health.ranks()).ok_or(CHUNK_MISSING)?;
 
+    // Each round tries all replicas.
     for round in 1.. {
         if let Some(bytes) = race_once(client, target, &location, budget, &mut failures).await {
             if let Some(admission) = admission {
@@ -118,7 +120,7 @@ pub(super) async fn fetch_part(
         location = new_locations.find(index, &client.peer_health.ranks()).ok_or(CHUNK_MISSING)?;
     }
 
-    // List only real storage nodes in the error.
+    // List only real storage nodes in the error. `STRIPE` is the pseudo node for erasure decoding.
     failures.remove(&STRIPE);
     Err(ClientError::ChunkUnreadable {
         chunk: location.chunk,
@@ -143,6 +145,8 @@ async fn race_once(
         ..base_patience
     };
 
+    // `race` decides when to start another read. `comparison` picks the fastest of the running
+    // reads.
     let mut race = Race::new(&location.replicas, patience, client.settings.read_patience + delay);
     let stopwatch = client.world.scope.stopwatch();
     let mut comparison = Comparison::default();
@@ -203,7 +207,8 @@ async fn race_once(
                 {
                     read.abort_handle.abort();
                     race.handle_aborted(node);
-                    record_overtaken(client, node, false);
+                    let is_silent = false;
+                    record_overtaken(client, node, is_silent);
                 }
 
                 let progress = Arc::new(ReadProgress::new(stopwatch.clone()));
@@ -236,6 +241,8 @@ async fn race_once(
         running.remove(&node);
         match outcome {
             Ok((bytes, timing)) => {
+                // Lower the rank of the nodes that this read overtook. `STRIPE` stands for erasure
+                // decoding.
                 report_progress(&mut race, &running);
                 for slow_node in race.overtaken_by(node, now) {
                     tracing::debug!(
@@ -272,7 +279,7 @@ async fn race_once(
     }
 }
 
-/// Reads `target` from a replica, or decodes it if the replica is [`STRIPE`].
+/// Reads `target` from a replica, or decodes it from other shards for the pseudo node [`STRIPE`].
 ///
 /// Only a read from a real replica returns a timing.
 async fn read_or_decode(
@@ -306,7 +313,7 @@ async fn read_or_decode(
 /// then counts as failed, so that reads of its other chunks start decoding immediately.
 fn record_overtaken(client: &ClientContext, node: NodeId, is_silent: bool) {
     match node {
-        // Decoding involves no single node to blame.
+        // `STRIPE` is the pseudo node for erasure decoding, so there is no real node to blame.
         STRIPE => {}
         _ if is_silent => client.peer_health.record_failure(node),
         _ => client.peer_health.record_overtaken(node),
@@ -345,6 +352,7 @@ fn reserve_memory(
     budget: &MemoryBudget,
     length: u32,
 ) -> bool {
+    // With the new read there are `running_reads + 1` reads, which need `running_reads` permits.
     if running_reads > extra_memory.len() {
         extra_memory.extend(budget.try_take(length as usize));
     }

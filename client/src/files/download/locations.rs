@@ -164,8 +164,8 @@ impl Locations {
         others.sort_by_key(|other| other.location.replicas.first().map(rank));
 
         if others.len() >= stripe.shards_needed() {
-            // Rank decoding after slow nodes and before failed ones: its four reads cost more than
-            // one slow read, but less than a timeout.
+            // Add decoding as the pseudo replica `STRIPE`. Rank it after slow nodes and before
+            // failed ones: its four reads cost more than one slow read, but less than a timeout.
             let position =
                 location.replicas.partition_point(|replica| rank(replica) < PeerRank::Failed);
             location.replicas.insert(position, Replica { node: STRIPE, readable: None });
@@ -256,7 +256,8 @@ mod tests {
     #[test]
     fn a_chunk_is_found_with_the_addresses_of_its_holders() {
         // Groups 3 and 4 each have one chunk, on nodes 1 and 2. Only node 1 has an address.
-        let locations = add(3, &[3, 4]).unwrap();
+        let first_group = 3;
+        let locations = add(first_group, &[3, 4]).unwrap();
 
         let location = locations.find(GroupIndex(4).chunk(0), &BTreeMap::new()).unwrap();
         assert_eq!(location.replicas.len(), 2);

@@ -47,6 +47,8 @@ pub(crate) async fn verified_prefix(
     file: &FileInfo,
     mut copy: impl LocalCopy,
 ) -> Result<u64, ClientError> {
+    // `position` is how far the copy has been read. `verified_bytes` follows it after each matching
+    // chunk or hole.
     let mut verified_bytes = 0;
     let mut position = 0;
     let mut partial_chunk = None::<PartialChunk>;
@@ -59,6 +61,8 @@ pub(crate) async fn verified_prefix(
                 (blob, blob_size, chunk_size, span)
             }
             Segment::Hole(length) => {
+                // The copy must have zeros here. It moves to a blocking thread for the check, and
+                // then back.
                 let outcome = client
                     .world
                     .scope
@@ -96,6 +100,7 @@ pub(crate) async fn verified_prefix(
             let (Some(hasher), rest) = outcome else { return Ok(verified_bytes) };
             copy = rest;
             position += u64::from(part.length);
+            // Keep the unfinished hash, because the chunk may continue after a hole.
             if hasher.length() < chunk_size.chunk_length(blob_size, part.index) {
                 partial_chunk = Some(PartialChunk { blob, index: part.index, hasher });
                 continue;

@@ -154,6 +154,8 @@ impl Race {
 
     /// Records that the read from `node` has failed.
     pub(super) fn handle_failed(&mut self, node: NodeId) {
+        // The next read replaces this one, so it needs no permission. A refused hedge may be
+        // requested again too.
         self.needs_replacement |= self.running.remove(&node).is_some();
         self.is_hedge_refused = false;
     }
@@ -166,6 +168,7 @@ impl Race {
     /// Records that the read from `winner` proved the fastest, and that the others were aborted.
     pub(super) fn keep_only(&mut self, winner: NodeId) {
         self.running.retain(|node, _| *node == winner);
+        // Stop hedging: further reads would only slow the winner down.
         self.is_decided = true;
         self.is_hedge_refused = true;
         self.needs_replacement = false;
@@ -293,13 +296,15 @@ mod tests {
         let mut race = race(3);
         let start = Instant::now();
 
+        // The second argument of `next_step` decides whether an extra read may start.
         assert_eq!(race.next_step(start, no_hedge_expected), RaceStep::Start(replica(1)));
         assert_eq!(
             race.next_step(start, no_hedge_expected),
             RaceStep::Wait(Some(start + milliseconds(100)))
         );
 
-        race.handle_progress(NodeId(1), start + milliseconds(90), false);
+        let has_arrived = false;
+        race.handle_progress(NodeId(1), start + milliseconds(90), has_arrived);
         let now = start + milliseconds(100);
         assert_eq!(
             race.next_step(now, no_hedge_expected),
@@ -307,7 +312,7 @@ mod tests {
         );
 
         // A read that makes progress but takes far too long is also late.
-        race.handle_progress(NodeId(1), start + milliseconds(290), false);
+        race.handle_progress(NodeId(1), start + milliseconds(290), has_arrived);
         let now = start + milliseconds(299);
         assert_eq!(
             race.next_step(now, no_hedge_expected),
@@ -339,8 +344,10 @@ mod tests {
             RaceStep::Wait(Some(late + milliseconds(100)))
         );
 
+        // Node 2 delivers everything, and so overtakes node 1, which started earlier.
         let now = late + milliseconds(50);
-        race.handle_progress(NodeId(2), now, true);
+        let has_arrived = true;
+        race.handle_progress(NodeId(2), now, has_arrived);
         assert_eq!(race.overtaken_by(NodeId(2), now), [NodeId(1)]);
         assert!(race.overtaken_by(NodeId(1), now).is_empty());
     }
@@ -352,6 +359,8 @@ mod tests {
         let start = Instant::now();
         race.next_step(start, no_hedge_expected);
 
+        // `rescue_only` refuses a hedge for a merely late read, but permits a rescue for a stuck
+        // one.
         let late = start + milliseconds(100);
         assert_eq!(race.next_step(late, rescue_only), RaceStep::Wait(Some(start + STALL_MAX)));
 
@@ -362,7 +371,8 @@ mod tests {
         );
         assert_eq!(race.least_active(), Some(NodeId(1)));
 
-        // At `STALL_MAX`, the race asks for a rescue until the caller permits it.
+        // At `STALL_MAX`, the race asks for a rescue. The first callback refuses it, and the second
+        // permits it. Then no replica is left to start.
         let retry_at = start + STALL_MAX + RETRY_INTERVAL;
         assert_eq!(
             race.next_step(start + STALL_MAX, |_, _, _| false),
@@ -378,6 +388,8 @@ mod tests {
     /// With hedging refused, a slow but progressing read is backed up only if read times are known.
     #[tokio::test(start_paused = true)]
     async fn one_that_moves_is_replaced_without_leave_only_if_it_is_known_how_long_reads_take() {
+        // Returns the race's decision at `STALL_MAX`. `is_measured` says whether read times are
+        // known.
         let step = |is_measured| {
             let patience = ReadPatience { is_measured, ..PATIENCE };
             let mut race = Race::new(&[replica(1), replica(2)], patience, STALL_MAX);
@@ -386,7 +398,8 @@ mod tests {
 
             // The read makes progress just before `STALL_MAX`, which is 600 ms.
             let now = start + milliseconds(590);
-            race.handle_progress(NodeId(1), now, false);
+            let has_arrived = false;
+            race.handle_progress(NodeId(1), now, has_arrived);
             assert!(matches!(race.next_step(now, rescue_only), RaceStep::Wait(_)));
             race.next_step(start + STALL_MAX, no_hedge_expected)
         };

@@ -31,6 +31,7 @@ impl RecentBlocks {
             return None;
         }
 
+        // Take the block out of the LRU list, or create an empty one, and append it as the newest.
         let key = (target.blob, blocks);
         let entry = self
             .0

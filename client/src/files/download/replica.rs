@@ -118,6 +118,7 @@ pub(super) async fn read_replica(
         progress,
     };
 
+    // `spread` may run the transfer on another thread.
     let UnverifiedBlocks { bytes, sums, timing } =
         client.spread(blocks.length, move |client| Box::pin(read.receive(client))).await?;
     let bytes = check_bytes(&client.world.scope, bytes, blocks.offset, sums).await?;
@@ -153,6 +154,7 @@ impl ReplicaRead {
             match self.receive_once(client).await {
                 Err(TransferFailure::Call(CallError::Rerouted)) if may_repeat => {
                     may_repeat = false;
+                    // Restart the stall timer for the retry.
                     self.progress.record_progress();
                 }
                 outcome => return outcome,

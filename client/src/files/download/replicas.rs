@@ -75,6 +75,7 @@ mod tests {
     /// Reads of small files rotate through the nodes, with 256 consecutive blobs for each.
     #[test]
     fn all_holders_serve_small_files_and_neighbours_share_one() {
+        // Nodes 1, 2 and 3 each hold the only chunk (mask 1) of every blob.
         let holders = [holder(1, 1), holder(2, 1), holder(3, 1)];
         let first_node_for_blob =
             |blob| order_replicas(BlobNumber(blob), ChunkIndex(0), &holders, &BTreeMap::new())[0].0;
@@ -83,6 +84,7 @@ mod tests {
 
     #[test]
     fn nodes_that_were_slow_or_failed_lately_come_last() {
+        // `order` takes a chunk index and the ranks of unhealthy nodes, and returns node ids.
         // With all nodes healthy, the order is [2, 3, 1] for chunk 1, and [1, 2, 3] for chunk 0.
         assert_eq!(order(1, &[(2, PeerRank::Failed)]), [3, 1, 2]);
         assert_eq!(order(1, &[(2, PeerRank::Failed), (3, PeerRank::Slow)]), [1, 3, 2]);

@@ -63,7 +63,7 @@ impl FileRevision {
         Arc::new(FileRevision { info, cache: Mutex::default() })
     }
 
-    /// Returns the approximate number of cached extents.
+    /// Returns the approximate number of cached extents, or 0 while a reader has locked the cache.
     #[must_use]
     pub fn listed_extents(&self) -> usize {
         self.cache.try_lock().map_or(0, |cache| cache.size)
@@ -78,6 +78,7 @@ impl FileRevision {
         span: FileSpan,
     ) -> Result<Arc<ExtentList>, ClientError> {
         let mut cache = self.cache.lock().await;
+        // A file that is one whole blob, or has no extents, needs no request (`implicit_page`).
         if let Some(page) = cache.get(span.offset).or_else(|| self.implicit_page().map(Arc::new)) {
             return Ok(page);
         }
@@ -200,6 +201,7 @@ pub(crate) async fn list_all(
     let mut extents = Vec::new();
     let mut position = 0;
 
+    // The last page ends at `u64::MAX`.
     while position < u64::MAX {
         let page = list_page(client, revision, (position..u64::MAX).into()).await?;
         extents.extend(page.extents);

@@ -34,6 +34,7 @@ pub(super) fn segments(extents: &[Extent], span: FileSpan) -> Vec<Segment> {
     for &Extent { offset, blob, blob_size, chunk_size, from, length } in &extents[first..] {
         let Some(part) = span.overlap(FileSpan { offset, length }) else { break };
         segments.push(Segment::Hole(part.offset - position));
+        // Translate the file offset into the blob, where the extent begins at `from`.
         let span = FileSpan { offset: from + (part.offset - offset), ..part };
         segments.push(Segment::Uploaded { blob, blob_size, chunk_size, span });
         position = part.end();

@@ -55,6 +55,7 @@ pub(super) async fn decode_part(
     let decoding = Decoding { client, target, stripe, progress, patience };
     let mut shards: Vec<_> = location.others.iter().collect();
 
+    // Decode in steps, so that the inputs from all shards take no more memory than the output.
     let end = blocks.offset + blocks.length;
     let step_bytes = blocks.length.div_ceil(DATA_SHARDS as u32).next_multiple_of(BLOCK_BYTES);
     let mut output = BytesMut::with_capacity(blocks.length as usize);
@@ -124,8 +125,10 @@ impl Decoding<'_> {
     ) -> Result<ChunkSums, TransferFailure> {
         let parity: Vec<_> =
             location.others.iter().filter(|shard| shard.number >= DATA_SHARDS).collect();
-        let replies =
-            self.read_some(&parity, 1, |_| self.stripe.digests_of(location.shard)).await?;
+        let shards_needed = 1;
+        let replies = self
+            .read_some(&parity, shards_needed, |_| self.stripe.digests_of(location.shard))
+            .await?;
 
         let digests = replies
             .iter()

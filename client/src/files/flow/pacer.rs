@@ -42,6 +42,8 @@ impl Pacer {
         let now = Instant::now();
         let ready_at = {
             let mut paid_until = self.paid_until.lock();
+            // `paid_until` is when the rate will have covered all bytes granted so far. After an
+            // idle period, it may lag behind `now` by at most `BURST`.
             let earliest_start = now.checked_sub(BURST).unwrap_or(now);
             *paid_until = (*paid_until).max(earliest_start) + self.time_for(bytes);
             *paid_until
@@ -116,6 +118,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_long_pause_allows_only_a_short_burst() {
+        // At 1000 bytes per second, 1000 bytes take a second. A minute of idling saves only
+        // `BURST`.
         let pacer = pacer(1000);
         sleep(Duration::from_secs(60)).await;
 

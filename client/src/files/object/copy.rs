@@ -55,6 +55,8 @@ impl Objects<'_> {
         span: Option<FileSpan>,
         target: CommitTarget,
     ) -> Result<Option<StoredObject>, ClientError> {
+        // The commit names the source as its `base`. A whole copy inherits all the base's bytes, a
+        // partial copy lists one range of them, and an empty copy needs no base.
         let span = copied_span(source, span)?;
         let is_partial = span.length > 0 && span.length < source.summary.size;
         let range =
@@ -104,6 +106,7 @@ impl Objects<'_> {
         let target = async { Ok::<_, ClientError>(with_digests(source, span, target)) };
         let outcome = match self.read(source, span, download) {
             Some(reader) => Box::pin(self.put(reader, request, |_| target)).await,
+            // The source is a directory, which has no bytes.
             None => Box::pin(self.put(Bytes::new(), request, |_| target)).await,
         };
 
@@ -117,6 +120,7 @@ impl Objects<'_> {
 
 /// Returns the range of `source` to copy. Fails for a delete marker or an invalid range.
 fn copied_span(source: &OpenedObject, span: Option<FileSpan>) -> Result<FileSpan, ClientError> {
+    // Only a delete marker has no digests.
     if source.summary.digests.is_none() {
         return Err(ClientError::Refused(BucketRefusal::IsMarker.into()));
     }

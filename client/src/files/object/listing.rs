@@ -13,8 +13,10 @@ use dfs_core::wire::metadata::{
 impl Objects<'_> {
     /// Lists current objects.
     ///
-    /// The page has `keys.limit` items unless it is the last one. [`KeyPage::passed`] is never set.
+    /// The page has `keys.limit` items unless it is the last one. Its last item is always the
+    /// cursor for the next page, so [`KeyPage::passed`] is never set.
     pub async fn list(self, keys: KeySelection) -> Result<KeyPage<ObjectSummary>, ClientError> {
+        // Each key has only one current object, so the key alone identifies the position.
         self.join_pages(
             keys,
             None,
@@ -33,6 +35,7 @@ impl Objects<'_> {
         keys: KeySelection,
         after: Option<ObjectVersion>,
     ) -> Result<KeyPage<ObjectSummary>, ClientError> {
+        // The closures build each page's request, and return an item's position in the listing.
         self.join_pages(
             keys,
             after,
@@ -51,6 +54,7 @@ impl Objects<'_> {
         keys: KeySelection,
         after: Option<MultipartId>,
     ) -> Result<KeyPage<MultipartInfo>, ClientError> {
+        // The closures build each page's request, and return an item's position in the listing.
         self.join_pages(
             keys,
             after,
@@ -108,6 +112,7 @@ impl Objects<'_> {
     ) -> Result<KeyPage<T>, ClientError> {
         let limit = LIST_PAGE_MAX.min(keys.limit as usize);
         let mut items = Vec::new();
+        // The first file that the leader omitted from the listing, if any.
         let mut hidden = None;
 
         loop {

@@ -41,6 +41,7 @@ impl Objects<'_> {
         finish: impl FnOnce(S) -> F,
     ) -> Result<StoredObject, E> {
         let size = body.size();
+        // Only lend the body to the upload, because `finish` needs it afterwards.
         let body = Mutex::new(Some(body));
         let mut upload = BodyUpload::new(self.0, LentBody { size, body: &body }, request);
         let staged = match Box::pin(upload.stager.stage()).await {

@@ -57,6 +57,8 @@ impl<'a, S: Source> ChunkFeed<'a, S> {
         };
         let Some(chunk) = next else { return Ok(None) };
 
+        // If an interrupted upload stored this chunk, compare it with the recorded checksum.
+        // Otherwise it must be sent.
         let group = match &mut self.stored {
             Some(checksums) if self.resume_state.has(chunk.index) => {
                 checksums.group(chunk.index.group()).await?
@@ -98,6 +100,7 @@ impl<'a> StoredChecksums<'a> {
 
     /// Returns the stored chunks of one group. Groups must be requested in ascending order.
     async fn group(&mut self, index: GroupIndex) -> Result<&UploadGroup, ClientError> {
+        // Drop the cached groups before `index`, and fetch the next page if none is left.
         while self.page.front().is_some_and(|group| group.placement.group < index) {
             self.page.pop_front();
         }

@@ -78,6 +78,7 @@ impl<S: Source> Chunker<S> {
     /// The bytes stay in memory, outside of the budget. Call this before the first chunk is read.
     pub(super) async fn find_size(&mut self, size_max: u64) -> Result<Option<u64>, ClientError> {
         let mut size: u64 = self.ahead.iter().map(|piece| piece.len() as u64).sum();
+        // Read until an empty piece marks the end, or until one byte beyond `size_max`.
         while size <= size_max && !self.ahead.back().is_some_and(Bytes::is_empty) {
             let limit = (size_max + 1 - size).min(self.chunk_size.bytes().into());
             let piece = self.source.read(limit as usize).await.map_err(ClientError::of_source)?;
@@ -119,6 +120,7 @@ impl<S: Source> Chunker<S> {
 
         let index = self.next_index()?;
         self.chunks_read += 1;
+        // Hash a large chunk on another thread, so that it does not block the runtime.
         let (pieces, sums) = if length <= HASH_INLINE_BYTES {
             hash(pieces)
         } else {
@@ -240,6 +242,8 @@ mod tests {
         }
 
         let world = World::production("test");
+        // The source really has 100 bytes. The chunker stops at the first surplus byte, hence "at
+        // least".
         for (declared_size, size) in [(0, "at least 1"), (99, "at least 100"), (101, "100")] {
             let source = Liar(declared_size, Bytes::from(vec![1; 100]));
             let mut chunker = Chunker::new(

@@ -122,7 +122,7 @@ struct OpenGroup {
     /// When the first write failed since a chunk of the group last became durable.
     failing_since: Option<Instant>,
     /// Number of chunks of the group that have been read from the source or were already stored.
-    chunks_read: u32,
+    chunks_seen: u32,
     /// Chunks of the group that have been read but are not durable yet.
     pending: BTreeMap<ChunkIndex, PendingChunk>,
 }
@@ -139,14 +139,14 @@ struct PendingChunk {
 }
 
 impl OpenGroup {
-    fn new(epoch_to_request: Epoch, chunks_read: u32) -> OpenGroup {
+    fn new(epoch_to_request: Epoch, chunks_seen: u32) -> OpenGroup {
         OpenGroup {
             placement: None,
             changes: 0,
             epoch_to_request: Some(epoch_to_request),
             not_before: None,
             failing_since: None,
-            chunks_read,
+            chunks_seen,
             pending: BTreeMap::new(),
         }
     }
@@ -172,6 +172,7 @@ impl OpenGroup {
         // A group without pending chunks has yet to read some, and any node may be their primary.
         let may_send_to_it = self.pending.is_empty()
             || self.pending.keys().any(|index| self.has_primary_in(*index, blamed));
+        // Setting `epoch_to_request` schedules the request for the new placement.
         if self.epoch_to_request.is_none() && uses_blamed_node && may_send_to_it {
             self.epoch_to_request = Some(placement.epoch.next());
             self.not_before = None;
@@ -213,7 +214,8 @@ impl UploadPlan {
         }
     }
 
-    /// Returns what to do next. Requests for storage nodes exclude the nodes in `blamed`.
+    /// Returns what to do next. Requests for storage nodes exclude the recently failed nodes in
+    /// `blamed`.
     pub(super) fn next_step(&mut self, now: Instant, blamed: &[NodeId]) -> UploadStep {
         if let Some(request) = self.next_placement(now, blamed) {
             return UploadStep::Place(request);
@@ -245,6 +247,8 @@ impl UploadPlan {
         // Limit the number of placed groups, so that the reports of all of them fit into one
         // request.
         let placed_groups = self.groups.values().filter(|group| group.placement.is_some()).count();
+        // A group needs a placement if it has an `epoch_to_request`. Its running writes must finish
+        // first, because the leader refuses reports from an old epoch.
         let is_ready = |group: &OpenGroup| {
             let is_within_limit = group.placement.is_some() || placed_groups < REPORT_GROUPS_MAX;
             group.epoch_to_request.is_some()
@@ -273,6 +277,7 @@ impl UploadPlan {
             return None;
         }
 
+        // Skip the groups that are waiting for a new placement.
         for group in self.groups.values_mut().filter(|group| group.epoch_to_request.is_none()) {
             let Some(placement) = &group.placement else { continue };
             let is_ready = |chunk: &PendingChunk| !chunk.sending && is_due(chunk.not_before, now);
@@ -303,7 +308,7 @@ impl UploadPlan {
     pub(super) fn handle_missing(&mut self, index: ChunkIndex, length: u32) {
         let epoch_to_request = self.resume_state.epoch_wanted(index.group());
         let group = self.open_group(index.group(), epoch_to_request);
-        group.chunks_read += 1;
+        group.chunks_seen += 1;
         let pending = PendingChunk { length, sending: false, retries: 0, not_before: None };
         group.pending.insert(index, pending);
 
@@ -320,13 +325,17 @@ impl UploadPlan {
         }
     }
 
-    /// Records that the next chunk is already stored and need not be sent.
+    /// Records that the source's next chunk need not be sent, because an interrupted upload stored
+    /// it.
     pub(super) fn handle_stored(&mut self, index: ChunkIndex) {
         match self.groups.get_mut(&index.group()) {
+            // The chunk still counts towards the completion of its group.
             Some(group) => {
-                group.chunks_read += 1;
+                group.chunks_seen += 1;
                 self.close_if_done(index.group());
             }
+            // A group enters `groups` only when it needs storage nodes. Until then, count its
+            // stored chunks in `skipped`.
             None => self.skipped = Some((index.group(), self.skipped_chunks(index.group()) + 1)),
         }
     }
@@ -349,8 +358,8 @@ impl UploadPlan {
 
     /// Returns a group, and adds it if necessary. A new group requests a placement with `epoch`.
     fn open_group(&mut self, index: GroupIndex, epoch: Epoch) -> &mut OpenGroup {
-        let chunks_read = self.skipped_chunks(index);
-        self.groups.entry(index).or_insert_with(|| OpenGroup::new(epoch, chunks_read))
+        let chunks_seen = self.skipped_chunks(index);
+        self.groups.entry(index).or_insert_with(|| OpenGroup::new(epoch, chunks_seen))
     }
 
     /// Removes a group of chunks from the plan once all its chunks are durable.
@@ -358,7 +367,7 @@ impl UploadPlan {
         if self
             .groups
             .get(&index)
-            .is_some_and(|group| group.pending.is_empty() && group.chunks_read == CHUNKS_PER_GROUP)
+            .is_some_and(|group| group.pending.is_empty() && group.chunks_seen == CHUNKS_PER_GROUP)
         {
             self.groups.remove(&index);
         }
@@ -377,6 +386,7 @@ impl UploadPlan {
     /// # Errors
     /// The placement was not requested, or has too few nodes.
     pub(super) fn handle_placed(&mut self, placement: GroupPlacement) -> Result<(), ClientError> {
+        // `placing` is the group whose request is in flight, if any.
         if self.placing.take().is_some_and(|placing| placing != placement.group) {
             return Err(ClientError::InvalidReply("a placement that was not requested"));
         }
@@ -409,6 +419,7 @@ impl UploadPlan {
     pub(super) fn handle_written(&mut self, write: &ChunkWrite, written: ChunkWritten) {
         let index = write.request.index;
         self.writes_in_flight -= 1;
+        // The group made progress, so reset its failure tracking.
         if let Some(group) = self.groups.get_mut(&index.group()) {
             group.pending.remove(&index);
             group.failing_since = None;
@@ -440,6 +451,7 @@ impl UploadPlan {
         self.writes_in_flight -= 1;
         let Some(group) = self.groups.get_mut(&index.group()) else { return Ok(Vec::new()) };
 
+        // Fail only after both the timeout and a minimum number of placement changes.
         let is_first_failure = group.failing_since.is_none();
         let failing_since = *group.failing_since.get_or_insert(now);
         let waited = now.saturating_duration_since(failing_since);

@@ -57,6 +57,7 @@ mod tests {
         reports.add(Epoch(1), report(17));
         reports.add(Epoch(1), report(1));
 
+        // Expect one report per group, shown as (group index, number of chunks).
         let batch = reports.take(None);
         assert_eq!(
             batch.iter().map(|group| (group.group.0, group.chunks.len())).collect::<Vec<_>>(),

@@ -127,6 +127,7 @@ impl ResumeState {
 
     /// Returns true if the interrupted upload has stored the chunk.
     pub(super) fn has(&self, index: ChunkIndex) -> bool {
+        // A group with a placement is fully stored, unless `incomplete` lists it.
         self.is_placed(index.group())
             && self
                 .incomplete
@@ -222,6 +223,7 @@ async fn ask_nodes(
     interrupted: &InterruptedUpload<'_>,
     page: &[UploadGroup],
 ) -> BTreeMap<GroupIndex, Vec<(NodeId, HeldChunkList)>> {
+    // Collect the requests by node. Skip the groups whose chunks the leader has all recorded.
     let mut requests: BTreeMap<NodeAddress, Vec<HeldChunks>> = BTreeMap::new();
     for group in page {
         let all_chunks = resume::chunks_of(group, interrupted.chunk_size, interrupted.size);

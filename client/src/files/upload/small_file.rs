@@ -64,7 +64,7 @@ pub(super) async fn stage(
     // Wait for a send slot before asking for the leader's permit, which could expire meanwhile.
     let admission = client.sending.admit(size).await;
     let started_at = Instant::now();
-    let (prepared, origin) = match client.prepare(prepare).await {
+    let (prepared, into_uploaded_bytes) = match client.prepare(prepare).await {
         Err(ClientError::Refused(Refusal::TooManyUploads)) => return Ok(None),
         outcome => outcome?,
     };
@@ -74,12 +74,13 @@ pub(super) async fn stage(
         client.prepared.clear();
         return Ok(None);
     };
+    // Fall back if the transfer took so long that the leader's permit may have expired.
     if started_at.elapsed() > TIME_MAX {
         return Ok(None);
     }
 
     let upload = Box::new(SmallUpload { prepared, chunk_size, chunk: report });
-    Ok(Some(StagedUpload(Some(origin(upload)))))
+    Ok(Some(StagedUpload(Some(into_uploaded_bytes(upload)))))
 }
 
 /// Sends a file's only chunk, without retries. Returns `None` if that fails.
@@ -93,6 +94,7 @@ async fn send(
     let index = chunk.index;
     let length = chunk.sums.length;
     let (primary, _) = placement.primary_and_replicas(index)?;
+    // Do not wait for a primary that failed recently. A regular upload can choose other nodes.
     if client.peer_health.failed().contains(&primary.node) {
         return None;
     }

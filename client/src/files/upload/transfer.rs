@@ -48,10 +48,11 @@ pub(super) async fn write_chunk(
     let health = &client.peer_health;
     let primary = write.primary.node;
     let nodes = write.request.placement.nodes.iter().map(|assigned| assigned.node);
+    // `patience` is how long a node may be silent. Extend it for nodes that were slow before.
     let patience =
         write.patience.max(health.min_write_timeout(nodes).min(client.settings.stall_timeout));
 
-    // The transfer may run on another thread, so it needs its own clones.
+    // `spread` may run the transfer on another thread, so the transfer needs its own clones.
     let owned_write = write.clone();
     let owned_chunk = chunk.clone();
     let outcome = client
@@ -75,6 +76,7 @@ pub(super) async fn write_chunk(
     let written = outcome?;
     check_written(&write.request.placement, chunk, &written)?;
     health.record_write(primary, stopwatch.elapsed());
+    // Report the duration to flow control, which admitted this write.
     if let Some(admission) = admission {
         admission.succeed(stopwatch.elapsed());
     }
@@ -128,6 +130,7 @@ async fn deliver(
     let (mut to_primary, mut from_primary) = exchange.into_split();
     let is_eager = is_eager(chunk);
     if is_eager {
+        // A small (eager) chunk is sent before the primary asks for it.
         // Ignore errors here. If the primary rejects the bytes, its answer gives the reason.
         let _ = send_bytes(&mut to_primary, chunk, None).await;
     }

@@ -86,6 +86,7 @@ impl FileChange for FileCopy<'_> {
     }
 
     async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
+        // A copy cannot be appended to an existing file.
         if self.to.replace == Replace::Append {
             return Err(ClientError::Refused(Refusal::InconsistentCommit));
         }

@@ -181,6 +181,8 @@ impl Merger<'_> {
         let mut extent_count = 0;
         self.visit_extents(span, |page| extent_count += page.extents.len() as u64).await?;
 
+        // `RANGE_EXTENTS_CROWDED` extents trigger a merge. Skip it if fewer than half of that
+        // remain.
         let is_still_fragmented = extent_count >= RANGE_EXTENTS_CROWDED / 2;
         if is_still_fragmented { self.merge(span, plan_join).await } else { Ok(()) }
     }
@@ -271,6 +273,7 @@ impl Merger<'_> {
         }
 
         let merged_file = result?.file;
+        // A merge keeps the file's commit number, so a new number reveals another writer.
         self.has_concurrent_write = merged_file.commit != self.file.commit;
         self.file = merged_file;
         Ok(())

@@ -21,8 +21,8 @@ use std::collections::BTreeSet;
 #[derive(Debug)]
 pub struct CommitTries {
     id: RequestId,
-    /// A cluster time before which no commit of this write can have taken effect.
-    refused_at: ClusterTime,
+    /// The earliest cluster time at which a commit of this write may have taken effect.
+    earliest_effect: ClusterTime,
     /// The uploads of the failed commits that could still succeed. `None` stands for commits
     /// without an upload.
     undecided: BTreeSet<Option<BlobNumber>>,
@@ -34,7 +34,12 @@ impl CommitTries {
     /// Starts a write. `id` must be random.
     #[must_use]
     pub fn new(id: RequestId) -> CommitTries {
-        CommitTries { id, refused_at: ClusterTime(0), undecided: BTreeSet::new(), reported: None }
+        CommitTries {
+            id,
+            earliest_effect: ClusterTime(0),
+            undecided: BTreeSet::new(),
+            reported: None,
+        }
     }
 
     /// Returns true if a commit of the write may have taken effect, or still can.
@@ -52,7 +57,7 @@ impl CommitTries {
     /// That is `now`, the latest known cluster time, unless an earlier commit may still take
     /// effect.
     pub(super) fn first_tried(&self, now: ClusterTime) -> ClusterTime {
-        if self.undecided.is_empty() { now } else { self.refused_at }
+        if self.undecided.is_empty() { now } else { self.earliest_effect }
     }
 
     /// Returns `commit` without the chunk reports that the leader has already recorded.
@@ -69,6 +74,9 @@ impl CommitTries {
     }
 
     /// Records a failed commit. `before` is a cluster time from before it was sent.
+    ///
+    /// Adds the commit's blob to `undecided` if a delayed duplicate of the commit could still
+    /// succeed.
     pub(super) fn handle_refused(
         &mut self,
         commit: &Commit,
@@ -84,7 +92,7 @@ impl CommitTries {
 
         // A refusal proves that nothing took effect until `before`. A missing reply proves nothing,
         // so keep the time that this commit carried.
-        self.refused_at =
+        self.earliest_effect =
             if error.kind() == ErrorKind::Unavailable { self.first_tried(before) } else { before };
 
         match error {
@@ -169,8 +177,8 @@ mod tests {
 
     #[test]
     fn commits_after_one_without_a_reply_keep_its_time() {
-        // Blob 7 is committed at the times 1, 2 and 3. The outcomes of the last two are unknown, so
-        // retries keep the time 2.
+        // Blob 7 is committed at the times 1, 2 and 3. The first commit fails for good. The
+        // outcomes of the other two are unknown, so retries keep the time 2.
         let tries = after(&[
             (7, Refusal::Replaced),
             (7, Refusal::DeadlineExceeded),

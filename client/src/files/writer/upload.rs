@@ -70,6 +70,7 @@ impl<'a> ExpectedName<'a> {
         match self.precondition {
             // Only `Replace::Unchanged` has a precondition that can be updated.
             None => Err(conflict),
+            // The file to replace was deleted meanwhile, so create the file instead.
             Some(Expect::Revision(_)) if self.look_up().await? == Expect::Absent => {
                 self.precondition = Some(Expect::Absent);
                 Ok(())
@@ -209,6 +210,7 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
             Place::Range { offset, modified, .. } => (offset, modified),
         };
         if let Some(SparseLayout { size, data }) = &self.layout {
+            // A sparse source uploaded only its data ranges. The rest of the file is holes.
             commit.ranges = data.iter().copied().map(EditedRange::uploaded).collect();
             commit.size = *size;
         } else if staged.size() > 0 {

@@ -16,6 +16,7 @@ pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> 
 
     let responding = members.len();
     let total = leadership.members.len();
+    // A node counts as a voter unless it reports a fault, or that it has no vote.
     let voters = members
         .iter()
         .filter(|member| member.votes != Some(false) && member.fault.is_none())

@@ -508,6 +508,7 @@ fn rough_time(time_ms: u64) -> String {
 /// The command only lists candidates, because a suggested command must never destroy data.
 fn free_space(summary: &ClusterSummary) -> Remedy {
     let add_disk = "add a disk with `dfs-cli disks add`";
+    // Mention deleted data whose space cannot be freed yet, and why.
     let pending = match (summary.pending_deletion_bytes, summary.freeing_waits) {
         (bytes @ 1.., Some(wait)) => {
             format!("freeing {} waits for {wait}; for more, ", ByteCount(bytes))
@@ -573,6 +574,7 @@ fn incomplete(metadata_nodes: u64, storage_hosts: u64) -> (String, Remedy) {
         needs.push(count(missing_hosts, "more machine with disks", "more machines with disks"));
     }
 
+    // Suggest an invitation for the missing metadata nodes first, with one use for each machine.
     let (role, uses) =
         if missing_nodes > 0 { ("metadata", missing_nodes) } else { ("storage", missing_hosts) };
     (

@@ -89,6 +89,7 @@ fn hint(error: &ClientError) -> Option<String> {
              or choose another with --cluster"
         }
         ClientError::ClusterFile(_) => "a cluster file needs addresses, ca, certificate and key",
+        // This error's message already says what to do.
         ClientError::Identity(IdentityError::ExposedKey { .. }) => return None,
         ClientError::Identity(_) => "check ca, certificate and key in the cluster file",
         ClientError::Unreachable {

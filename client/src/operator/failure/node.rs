@@ -64,7 +64,7 @@ impl From<PrecautionError> for Failure {
     }
 }
 
-/// Returns the failure for a node that the cluster does not have.
+/// Returns the failure for an unknown node name.
 pub fn no_such_node(node: NodeName) -> Failure {
     NodeLookupError::NoSuchNode(node).into()
 }

@@ -61,6 +61,7 @@ mod tests {
 
     #[test]
     fn the_directories_follow_the_xdg_specification() {
+        // Resolves a directory with the given values of `XDG_STATE_HOME` and `HOME`.
         let directory = |which: BaseDirectory, state: Option<&str>, home: Option<&str>| {
             which.path_in(|name| match name {
                 "XDG_STATE_HOME" => state.map(OsString::from),
@@ -72,6 +73,7 @@ mod tests {
 
         assert_eq!(state(Some("/state"), Some("/home/a")).unwrap(), Path::new("/state/dfs"));
         assert_eq!(state(None, Some("/home/a")).unwrap(), Path::new("/home/a/.local/state/dfs"));
+        // A relative `XDG_STATE_HOME` is ignored.
         assert_eq!(state(Some("state"), Some("/h")).unwrap(), Path::new("/h/.local/state/dfs"));
         assert_eq!(state(None, None).unwrap_err().kind, FailureKind::Usage);
 

@@ -88,12 +88,14 @@ impl ClusterNames {
         // directory.
         match entry.read_link() {
             Ok(target) => Some(self.0.join(target)),
+            // The entry is not a link: it is the cluster's directory or file itself, or is missing.
             Err(_) => entry.exists().then_some(entry),
         }
     }
 
     /// Returns all names in alphabetical order, each with its path.
     pub fn all(&self) -> Vec<(ClusterName, PathBuf)> {
+        // A missing directory counts as empty, and unreadable entries are skipped.
         let entries = fs::read_dir(&self.0).into_iter().flatten().flatten();
         let names = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
 
@@ -180,6 +182,7 @@ mod tests {
         let prod = "prod".parse().unwrap();
         assert_eq!((names.find(&prod), names.all()), (None, Vec::new()));
 
+        // Adding a name again succeeds only with the same path.
         names.add(&prod, Path::new("/a")).unwrap();
         names.add(&prod, Path::new("/a")).unwrap();
         assert_eq!(names.add(&prod, Path::new("/b")).unwrap_err().kind, FailureKind::AlreadyExists);

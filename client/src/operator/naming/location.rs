@@ -25,6 +25,7 @@ pub enum Location {
 impl Location {
     /// Parses an argument. Fails if it is empty, or starts with an unknown cluster's name.
     pub fn parse(text: &OsStr) -> Result<Location, Failure> {
+        // Treat every well-formed `NAME:` prefix as a cluster. An argument without one is local.
         let Some((cluster, _)) = split_cluster(text.as_bytes(), |_| true) else {
             if text.is_empty() {
                 return Err(Failure::new(FailureKind::Usage, "a path must not be empty"));
@@ -32,6 +33,8 @@ impl Location {
             return Ok(Location::Local(text.into()));
         };
 
+        // Looking up the path fails for an unknown cluster. The user may have meant a file name
+        // with a colon, so extend the advice.
         if let Some(name) = cluster
             && let Err(failure) = name.path()
         {
@@ -87,6 +90,7 @@ mod tests {
             );
         }
 
+        // An empty path, a path with `..` and an unknown cluster are rejected.
         assert!(["", "dfs:../a", "no-such-cluster:a"].map(parse).iter().all(Result::is_err));
     }
 }

@@ -61,6 +61,7 @@ impl RemotePath {
             b"" | b"." => None,
             name => Some(FileName::new(name)?),
         };
+        // `./` is treated like `.`, so that `is_current_directory` recognizes both.
         let has_slash = text.ends_with(b"/") && text != b"./";
         Ok(RemotePath { cluster, name, has_slash, is_bare })
     }
@@ -96,6 +97,8 @@ impl RemotePath {
     /// Fails if the name looks like `CLUSTER:PATH` with an unknown cluster. For example, `prdo:x`
     /// is probably a typo.
     pub fn check_new(&self) -> Result<(), Failure> {
+        // Parsing has already split off a known cluster, so a `NAME:` prefix in a bare path is an
+        // unknown one.
         if self.is_bare
             && let Some(name) = &self.name
             && let Some((Some(cluster), _)) = split_cluster(name.as_bytes(), |_| true)
@@ -178,7 +181,7 @@ impl RemotePath {
         Ok(matches!(client.tree().find(name.clone()).await?, Some(ListEntry::Directory(_))))
     }
 
-    /// Returns the failure for this path if it does not exist.
+    /// Returns the "no such file or directory" failure for this path.
     pub fn not_found(&self) -> Failure {
         let kind = if self.has_slash { "directory" } else { "file or directory" };
         Failure::new(FailureKind::NotFound, format_args!("no such {kind}: {self}"))
@@ -194,6 +197,7 @@ impl RemotePath {
         hint: &str,
         action: impl AsyncFnOnce(FileName) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
+        // Return the action's result right away, unless the file was not found.
         let failure = match self.file() {
             Some(name) => match action(name.clone()).await {
                 Err(error @ ClientError::NotFound { .. }) => Failure::from(error),
@@ -249,6 +253,7 @@ impl RemotePath {
     /// `None` if there are none.
     pub async fn select_deleted(&self, client: &Client) -> Result<Option<Selection>, Failure> {
         for selection in self.selections() {
+            // Match a file by its whole name, and a directory by its prefix.
             let names = ReferenceNames { prefix: selection.text(), is_whole: selection.is_file() };
             if client.tree().references(names).next().await?.is_some() {
                 return Ok(Some(selection));

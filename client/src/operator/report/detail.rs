@@ -91,7 +91,7 @@ impl NodeDetail {
     }
 }
 
-/// Returns labelled lines with the leader's view of a storage node.
+/// Returns (label, text) pairs with the metadata leader's view of a storage node.
 fn storage_values(
     node: &StorageNodeInfo,
     history: &NodeHealthHistory,
@@ -158,6 +158,8 @@ fn storage_values(
 }
 
 /// Describes the latencies that the storage node `observer` measured for a slow peer.
+///
+/// `times` holds the slow peer's latencies, and `usual` holds the typical ones for comparison.
 fn slowness_line(observer: NodeId, peer: &SlowPeer) -> String {
     let SlowPeer { times, usual, .. } = peer;
     let copy = format!("{} ms per copy (usual: {} ms)", times.copy_ms, usual.copy_ms);
@@ -223,6 +225,7 @@ mod tests {
     /// A dead node's details show why it counts as dead, and mark missing values as unknown.
     #[test]
     fn a_node_that_is_gone_is_shown_with_the_evidence_and_nothing_invented() {
+        // Storage node 2 came alive at 1 s and was declared dead at 60 s. The time now is 91 s.
         let change = |at, from, to, cause| HealthChange { at: ClusterTime(at), from, to, cause };
         let changes = vec![
             change(
@@ -272,7 +275,9 @@ mod tests {
         assert!(json.node.state == "dead" && !json.process.responding, "{json:?}");
 
         // A metadata leader whose log index is unknown shows a question mark for it.
-        let leader_view = LeaderView::Metadata(metadata_node(1, true, None));
+        let is_leader = true;
+        let silent_ms = None;
+        let leader_view = LeaderView::Metadata(metadata_node(1, is_leader, silent_ms));
         let leader = NodeDetail { leader_view, report: report("metadata-1") };
         assert!(
             text(&leader).contains(

@@ -125,6 +125,8 @@ impl ErasureReport {
             survey.old_clients.iter().map(|(name, _)| name.clone()).collect();
         let waits_for_old_clients =
             !old_clients.is_empty() && settings.erasure_despite_old_clients == 0;
+        // `held_back` is the first reason that blocks coding: too few nodes, old clients, or the
+        // leader's obstacle.
         let held_back = match coding_shortage(nodes) {
             Some(shortage) => Some(shortage.to_string()),
             None if waits_for_old_clients => Some(format!(
@@ -134,6 +136,7 @@ impl ErasureReport {
             None => obstacle.map(|obstacle| obstacle.to_string()),
         };
 
+        // List the data that will stay replicated, by reason.
         let mut uncoded_data = Vec::new();
         for (reason, bytes) in survey.unsuitable_bytes.iter() {
             uncoded_data.push(UncodedData { reason: reason.to_string(), bytes: *bytes });
@@ -177,6 +180,8 @@ impl ErasureReport {
     pub fn duration(&self, age_min: Duration) -> String {
         let whole_seconds = |ms: u64| span(Duration::from_secs(ms.div_ceil(1000).max(1)));
 
+        // There is no estimate if the rebalancing bandwidth is zero, in which case coding never
+        // finishes.
         let mut text = match self.eta_ms {
             Some(eta_ms) => format!("at least {}", whole_seconds(eta_ms)),
             None => "for ever".to_owned(),

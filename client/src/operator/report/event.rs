@@ -276,6 +276,8 @@ fn sentence(decision: &Decision) -> String {
         }
         Decision::Joined { holder, key, nodes, invitation } => {
             let node_count = count((*nodes).into(), "node", "nodes");
+            // Without an invitation, the holder either used the recovery key, or is a known host
+            // that added nodes.
             match (invitation, *nodes) {
                 (None, 0) => format!("{holder} has joined by the recovery key, with key {key}"),
                 (None, _) => format!("{holder} has added {node_count}"),

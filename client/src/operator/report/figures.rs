@@ -76,6 +76,8 @@ fn space(summary: &ClusterSummary) -> String {
         ByteCount(summary.capacity_bytes)
     );
 
+    // Each replica needs a node of its own, so once the nodes in `limited_by` are full, the free
+    // space on the others is unusable ("stranded").
     if !usable.limited_by.is_empty() {
         let nodes = usable
             .limited_by
@@ -160,6 +162,8 @@ fn metadata(summary: &ClusterSummary) -> String {
         } else if let Some(fault) = node.fault {
             text += &format!("\n{name}: {}", fault.word());
         } else if node.responds() {
+            // An unhealthy node that responds is still copying the log. Compare its log index
+            // (`matched`) with the leader's.
             let percent =
                 node.matched.unwrap_or(0).min(summary.applied) * 100 / summary.applied.max(1);
             text += &format!("\n{name} is catching up ({percent} %) and has no vote yet");
@@ -197,6 +201,7 @@ fn storage(summary: &ClusterSummary) -> String {
         };
     }
 
+    // The summary lists a limited number of unhealthy nodes, and only counts the rest.
     match summary.storage_troubled_more {
         0 => text,
         more => text + &format!("\nand {more} more: see `dfs-cli nodes`"),
@@ -253,6 +258,8 @@ pub fn condition(node: &UnhealthyNode, now: ClusterTime) -> String {
 /// Never reports a healthy cluster before the leader has scanned all chunks for missing replicas.
 /// `listen_ms` is how long a new leader waits for reports from storage nodes.
 pub fn repair(repair: &RepairSummary, pending_copies: u64, listen_ms: u64) -> String {
+    // The new leader has neither finished waiting for reports (`listened`) nor completed a scan
+    // (`swept`).
     if !repair.listened && repair.swept.is_none() {
         let limit = Milliseconds(listen_ms);
         return format!(
@@ -285,6 +292,8 @@ pub fn repair(repair: &RepairSummary, pending_copies: u64, listen_ms: u64) -> St
         };
     }
 
+    // Report the chunks and files below their replication target. `more` means that the counts are
+    // lower bounds.
     let chunks = |number| count(number, "chunk", "chunks");
     let files = |number| count(number, "file", "files");
     let mut text = if repair.more { "more than ".to_owned() } else { String::new() };

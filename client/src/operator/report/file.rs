@@ -83,7 +83,9 @@ fn type_word(file_type: FileType) -> &'static str {
 #[must_use]
 pub fn chunk_count(file: &FileInfo) -> Option<u64> {
     match file.blob {
+        // The file was uploaded in one piece, as a single blob.
         Some(_) => Some(file.chunk_size.chunk_count(file.size)),
+        // A file with neither a blob nor extents is empty.
         None if file.extents == 0 => Some(0),
         None => None,
     }

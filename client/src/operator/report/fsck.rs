@@ -86,6 +86,8 @@ pub struct FileAtRiskReport {
 impl From<&FileAtRisk> for FileAtRiskReport {
     fn from(file: &FileAtRisk) -> FileAtRiskReport {
         FileAtRiskReport {
+            // The reference says what owns the data, such as a file or an older version. It is
+            // absent at format level 1.
             name: file.reference().map_or(&file.name, |reference| &reference.name).clone(),
             reference: file.reference().map(|reference| reference.role.into()).unwrap_or_default(),
             given_up: file.is_given_up(),

@@ -49,6 +49,7 @@ impl GroupReport {
     pub fn new(group: &GroupLocations, blob_size: u64, chunk_size: ChunkSize) -> GroupReport {
         let chunks =
             chunk_reports(group, |index| chunk_size.chunk_length(blob_size, index.0.into()));
+        // Only an erasure-coded group has parity chunks.
         let parity_chunks = match (group.parity.as_ref(), group.parity_group()) {
             (Some(parity), Some(parity_group)) => {
                 chunk_reports(&parity_group, |index| parity.shape.chunk_length(index))
@@ -69,6 +70,8 @@ impl GroupReport {
 
 /// Describes each chunk of a group. `length` returns a chunk's length in bytes.
 fn chunk_reports(group: &GroupLocations, length: impl Fn(ChunkIndex) -> u32) -> Vec<ChunkReport> {
+    // A slot is a chunk's position in the group. Each holder (a storage node) has one set of the
+    // slots that it stores, and one of those that it has verified.
     let chunks = (0_u32..).zip(&group.chunks).map(|(slot, chunk)| {
         let index = group.group.chunk(slot);
         let holders = group.holders.iter();

@@ -138,6 +138,7 @@ pub fn group_text(blob: &FileBlob, group: &GroupLocations) -> String {
     let mut text =
         format!("group {} of blob {} (epoch {}{stage})\n", group.group, blob.number, group.epoch);
 
+    // List the data chunks, and then the parity chunks if the group is erasure coded.
     text += &chunk_lines(group, |index| {
         (
             format!("{}:{index}", blob.number),
@@ -160,6 +161,8 @@ fn chunk_lines(group: &GroupLocations, describe: impl Fn(ChunkIndex) -> (String,
         let (name, length) = describe(group.group.chunk(slot));
         let size = ByteCount(length.into()).to_string();
 
+        // Name the nodes with a replica of this chunk, including replicas that were reported as
+        // bad.
         let holders =
             group.holders.iter().filter(|holder| holder.worth_trying().has(slot)).map(|holder| {
                 let remark = if holder.bad.has(slot) { " (damaged or missing)" } else { "" };

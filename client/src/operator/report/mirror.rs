@@ -95,6 +95,8 @@ impl MirrorVerifyReport {
 
 impl From<&MirrorStatus> for MirrorReport {
     fn from(status: &MirrorStatus) -> MirrorReport {
+        // `target` is `None` for a source. `activity` is `None` while no machine runs the mirror,
+        // and `work` is the progress of a running copy or verification.
         let target = status.target();
         let activity = status.activity.as_ref();
         let work = activity.and_then(|activity| activity.work);
@@ -169,6 +171,7 @@ pub fn mirror_line(status: &MirrorStatus) -> String {
         return format!("source for {}, {state}", users.join(", "));
     };
 
+    // A target gets its first checkpoint when it has copied a snapshot completely.
     let lag = if target.checkpoint.is_some() {
         format!("lag {}", span(target.lag(status.now)))
     } else {
@@ -182,6 +185,7 @@ pub fn mirror_line(status: &MirrorStatus) -> String {
 /// Returns the details of a mirror as labelled lines of text.
 #[must_use]
 pub fn mirror_details(status: &MirrorStatus) -> Vec<(&'static str, String)> {
+    // Lines whose text is `None` are left out at the end.
     let mut lines =
         vec![("directory", Some(mirror_name(status))), ("state", Some(mirror_line(status)))];
 

@@ -24,6 +24,7 @@ pub struct ReferenceReport {
 
 impl From<ReferenceRole> for ReferenceReport {
     fn from(role: ReferenceRole) -> ReferenceReport {
+        // Every report names the kind. Only versions, upload parts and held files also have ids.
         let report =
             ReferenceReport { reference: Some(role.kind().key()), ..ReferenceReport::default() };
         match role {

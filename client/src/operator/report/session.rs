@@ -78,6 +78,7 @@ impl From<Lock> for LockReport {
             kind: if kind == LockKind::Flock { "flock" } else { "fcntl" },
             mode: if mode == LockMode::Shared { "shared" } else { "exclusive" },
             offset: range.start,
+            // A lock that extends to the end of the file has no length.
             length: (range.end < Lock::WHOLE_FILE.end)
                 .then(|| range.end.saturating_sub(range.start)),
             process,

@@ -40,6 +40,7 @@ pub async fn reference_usage(
     names: ReferenceNames,
     files: &Usage,
 ) -> Result<Vec<ReferenceUsageReport>, Failure> {
+    // Keep one running total for each kind, indexed by the kind.
     let mut sums = ReferenceKind::ALL.map(|kind| empty_usage(&names.prefix, kind));
     let file_sum = &mut sums[ReferenceKind::File as usize];
     file_sum.count = files.files;
@@ -56,8 +57,8 @@ pub async fn reference_usage(
             None => 0,
         };
 
-        // Skip a reference without blobs of its own. For example, a partly overwritten blob still
-        // belongs to its file.
+        // Count a reference only if it has a listed size or owns some bytes. For example,
+        // overwritten data owns none while its file still uses the rest of the blob.
         if entry.stored_bytes.is_some() || bytes > 0 {
             let sum = &mut sums[entry.reference.role.kind() as usize];
             sum.count += 1;
@@ -83,6 +84,7 @@ fn empty_usage(name: &NameBytes, kind: ReferenceKind) -> ReferenceUsageReport {
         QuotaEffect::Exempt => "exempt",
     };
 
+    let (_singular, plural) = kind.words();
     let name = name.or_root().to_string();
     ReferenceUsageReport {
         name,
@@ -90,7 +92,7 @@ fn empty_usage(name: &NameBytes, kind: ReferenceKind) -> ReferenceUsageReport {
         count: 0,
         stored_bytes: 0,
         quota,
-        words: kind.words().1,
+        words: plural,
     }
 }
 

@@ -107,6 +107,8 @@ impl StatusReport {
                 ..summary.repair.balance.into()
             },
             pending_copies: summary.pending_copies,
+            // `listened` is true once a new leader has finished waiting for the storage nodes'
+            // reports.
             repair: summary.repair.listened.then(|| RepairStatus::from(&summary.repair)),
             cluster_time_ms: summary.cluster_time.0,
         }
@@ -154,6 +156,7 @@ pub struct MetadataStatus {
 
 impl From<&ClusterSummary> for MetadataStatus {
     fn from(summary: &ClusterSummary) -> MetadataStatus {
+        // Returns the names of the unhealthy metadata nodes that match a predicate.
         let names = |is_listed: fn(&MetadataNodeInfo) -> bool| -> Vec<String> {
             let nodes = summary.metadata_troubled.iter().filter(|node| is_listed(node));
             nodes.map(|node| NodeName::metadata(node.address.node).to_string()).collect()
@@ -355,6 +358,7 @@ pub struct RepairStatus {
 }
 
 impl From<&RepairSummary> for RepairStatus {
+    /// Converts the leader's repair counters to their names in the JSON report.
     fn from(repair: &RepairSummary) -> RepairStatus {
         let waiting = repair.held_back.iter();
         let waiting = waiting

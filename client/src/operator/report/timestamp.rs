@@ -59,6 +59,7 @@ mod tests {
             [1_795_305_600_000, 1_795_336_560_000, 1_795_336_565_000].map(|ms| Some(WallTime(ms)))
         );
 
+        // Rejected: incomplete or impossible values, other time zones, and dates before 1970.
         for text in [
             "",
             "2026-11",

@@ -71,6 +71,8 @@ impl UsageReport {
     /// Describes the usage of the file with this name, or of the directory with this prefix.
     #[must_use]
     pub fn new(name: &NameBytes, usage: &Usage) -> UsageReport {
+        // `unnamed` totals the data that has no directory entry: older versions, uploads and the
+        // trash.
         let Usage { files, directories, bytes, stored_bytes, quota, unnamed, .. } = *usage;
 
         UsageReport {

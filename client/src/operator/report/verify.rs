@@ -59,6 +59,7 @@ impl VerifyReport {
 
         VerifyReport {
             files: results.files,
+            // A result is partial if the leader's release can list only ordinary files.
             other_references: if results.is_partial {
                 None
             } else {

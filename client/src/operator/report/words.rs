@@ -27,6 +27,7 @@ pub fn chunk_range(extent: &Extent) -> ExplainChunks {
 
 /// Returns advice for the operator about a chunk's missing, misplaced or surplus replicas.
 pub fn next_for_chunk(explanation: &ChunkExplanation) -> &'static str {
+    // `waits` is the reason why a needed repair has not finished. `live` counts the live replicas.
     match explanation.waits {
         Some(reason) => repair_advice(reason),
         None if explanation.is_misplaced => {

@@ -13,6 +13,7 @@ impl MetadataCheck {
             self.totals,
             &self.files,
             &self.others,
+            // True if the list of files was truncated.
             self.is_cut(),
             &self.unchecked_nodes,
             self.wrong_usage.as_ref(),

@@ -36,6 +36,8 @@ impl Removal {
     /// The deletion is incomplete, or no name starts with `prefix`.
     pub fn summary(self, prefix: &NameBytes) -> Result<String, Failure> {
         let mut text = format!("deleted {}", self.format_counts("file", "files"));
+        // `gone` counts the names that another client deleted or replaced first. `stopped` is the
+        // error that ended the deletion early.
         let Removal { files, directories, gone, failed, stopped, .. } = self;
         if gone > 0 {
             text += &format!(", {gone} already gone or replaced");
@@ -82,21 +84,23 @@ mod tests {
     #[test]
     fn the_exit_code_says_whether_all_is_deleted() {
         let summary = |removal: Removal| removal.summary(&"a/".into());
-        let done = || Removal { files: 2, bytes: 2048, ..Removal::default() };
-        assert_eq!(summary(done()).unwrap(), "deleted 2 files (2 KiB)");
+        let two_deleted = || Removal { files: 2, bytes: 2048, ..Removal::default() };
+        assert_eq!(summary(two_deleted()).unwrap(), "deleted 2 files (2 KiB)");
 
+        // Files that another client has already deleted are not an error.
         let text = summary(Removal { files: 1, bytes: 1, gone: 3, ..Removal::default() }).unwrap();
         assert_eq!(text, "deleted 1 file (1 B), 3 already gone or replaced");
 
-        let failure = summary(Removal { failed: 1, ..done() }).unwrap_err();
+        let failure = summary(Removal { failed: 1, ..two_deleted() }).unwrap_err();
         assert_eq!(
             (failure.kind, failure.message.as_str()),
             (FailureKind::Other, "deleted 2 files (2 KiB); 1 could not be deleted")
         );
 
+        // A deletion also fails if nothing matched, or if an error stopped it early.
         assert_eq!(summary(Removal::default()).unwrap_err().kind, FailureKind::NotFound);
         let failure =
-            summary(Removal { stopped: Some(ClientError::NoSeeds), ..done() }).unwrap_err();
+            summary(Removal { stopped: Some(ClientError::NoSeeds), ..two_deleted() }).unwrap_err();
         assert_eq!(failure.kind, FailureKind::Refused);
         assert!(
             failure.message.starts_with("deleted 2 files (2 KiB), then stopped: "),

@@ -90,6 +90,7 @@ mod tests {
 
     #[test]
     fn earlier_operations_are_listed_with_their_age() {
+        // An operation that removed `items` names 250 seconds ago.
         let operation = |items| EarlierOperation { age: Duration::from_secs(250), items };
         assert_eq!(Restoration::default().earlier_operations(), None);
 
@@ -116,21 +117,24 @@ mod tests {
 
     #[test]
     fn the_exit_code_says_whether_all_is_restored() {
-        let done = || Restoration { files: 2, bytes: 2048, ..Restoration::default() };
-        assert_eq!(done().summary(&"a/".into()).unwrap(), "restored 2 files (2 KiB)");
+        let two_restored = || Restoration { files: 2, bytes: 2048, ..Restoration::default() };
+        assert_eq!(two_restored().summary(&"a/".into()).unwrap(), "restored 2 files (2 KiB)");
 
         let only_directory =
             Restoration { directories: 1, ..Restoration::default() }.summary(&"a/".into()).unwrap();
         assert_eq!(only_directory, "restored 0 files (0 B) and 1 directory");
 
-        let some_blocked = Restoration { blocked: 3, ..done() }.summary(&"a/".into()).unwrap();
+        // Files whose names are in use (`blocked`) are an error only if nothing else was restored.
+        let some_blocked =
+            Restoration { blocked: 3, ..two_restored() }.summary(&"a/".into()).unwrap();
         assert_eq!(some_blocked, "restored 2 files (2 KiB); skipped 3 files (name in use)");
         let all_blocked =
             Restoration { blocked: 1, ..Restoration::default() }.summary(&"a/".into()).unwrap_err();
         assert_eq!(all_blocked.kind, FailureKind::AlreadyExists);
 
+        // A restore also fails if a file failed, nothing matched, or an error stopped it early.
         assert_eq!(
-            Restoration { failed: 1, ..done() }.summary(&"a/".into()).unwrap_err().kind,
+            Restoration { failed: 1, ..two_restored() }.summary(&"a/".into()).unwrap_err().kind,
             FailureKind::Other
         );
         assert_eq!(
@@ -138,7 +142,7 @@ mod tests {
             FailureKind::NotFound
         );
 
-        let failure = Restoration { stopped: Some(ClientError::NoSeeds), ..done() }
+        let failure = Restoration { stopped: Some(ClientError::NoSeeds), ..two_restored() }
             .summary(&"a/".into())
             .unwrap_err();
         assert!(

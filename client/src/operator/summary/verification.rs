@@ -13,6 +13,8 @@ impl VerificationReport {
         let VerificationReport { files, gone, chunks, bytes, .. } = self;
         let copies = count(self.copies().checked(), "copy", "copies");
         let mut text = format!("checked {copies} of {} ", count(*chunks, "chunk", "chunks"));
+        // `others` counts the checked items that are not files, such as older versions. `words`
+        // returns a kind's name in the singular and the plural.
         let others = self
             .others
             .iter()

@@ -60,6 +60,7 @@ pub fn create(
     if owner != tx.request.user {
         user::existing(&tx.state, &owner)?;
     }
+    // The trash of the owner's removed buckets is limited too.
     if !tx.request.is_privileged {
         account::check_removed(&tx.state, &owner, user.settings.quota)?;
     }
@@ -74,6 +75,7 @@ pub fn create(
     };
     mark::change(tx, directory, |marks| marks.is_bucket = true)?;
 
+    // Give the owner all rights, on top of the requested ACL. Object lock also needs versioning.
     let name = request.name.clone();
     let created = tx.request.time;
     let mut bucket =
@@ -232,7 +234,8 @@ impl Access<'_> {
         }
 
         // Refuse early if the user may not have buckets, so that it cannot probe which names are
-        // taken. Through a gateway, S3 reveals those names anyway.
+        // taken. Requests through an S3 gateway (`is_signed`) are exempt: S3 reveals those names
+        // anyway.
         let limit = USERS.get(self.view, self.user().to_owned())?.unwrap_or_default().buckets_max;
         if limit == 0 && !self.requester.is_privileged && !self.is_signed() {
             return Err(
@@ -244,9 +247,9 @@ impl Access<'_> {
 
     /// Checks a right on a path in a bucket, and returns the bucket.
     ///
-    /// The path is empty, or ends with a slash. Bucket names are public in S3, so a refusal for a
-    /// gateway may name the bucket. Other callers learn nothing about an id on which they have no
-    /// right.
+    /// The path is empty, or ends with a slash. A caller who cannot see the bucket is told that it
+    /// does not exist. S3 gateway requests (`is_signed`) are denied openly, because S3 bucket names
+    /// are public.
     pub(super) fn require_in_bucket(
         &self,
         id: InodeId,
@@ -268,6 +271,7 @@ impl Access<'_> {
         }
     }
 
+    /// Checks that the caller has `manage` on the bucket's top directory (the empty path).
     pub(in crate::meta) fn may_manage_bucket(&self, id: InodeId) -> Result<Permit, MetadataError> {
         self.require_in_bucket(id, b"", Right::Manage).map(|_| Permit::ALL)
     }
@@ -275,13 +279,13 @@ impl Access<'_> {
     /// Looks up a bucket by name.
     ///
     /// # Errors
-    /// [`BucketRefusal::NoSuchBucket`], or a caller with a certificate has no right there.
+    /// [`BucketRefusal::NoSuchBucket`], or a native (non-S3) client may not see the bucket.
     pub fn find_bucket(
         &self,
         FindBucket { name }: &FindBucket,
     ) -> Result<FoundBucket, MetadataError> {
-        // Bucket names are public through an S3 gateway. Other callers must be able to see the
-        // directory.
+        // Bucket names are public through an S3 gateway (`is_signed`). Other callers must be able
+        // to see the directory.
         if !self.is_signed() {
             self.check_visible(&name.directory().into())?;
         }

@@ -98,6 +98,7 @@ fn set_locking(
         return Err(Refusal::Malformed.into());
     }
 
+    // Enabling object lock for the first time needs permission.
     if bucket.locking.is_none() {
         retention::permit(tx, bucket)?;
     }
@@ -123,6 +124,7 @@ pub fn set_versioning(
         if usage::of_tree(&tx.state, bucket.directory)?.linked > 0 {
             return Err(BucketRefusal::HasHardLinks.into());
         }
+        // Check that versioning would not conflict with a mirror.
         fence::check_versioning(tx, bucket.directory)?;
         tx.counters.versioned_buckets += 1;
     }
@@ -304,6 +306,8 @@ impl GrantEditor {
         policy_rights: Vec<PolicyRights>,
     ) -> Result<(), MetadataError> {
         for PolicyRights { directory, principal, added, .. } in policy_rights {
+            // A removed directory has no links. `mark::above` lists the enclosing buckets, among
+            // others.
             let is_in_tree =
                 inodes::get(&tx.state, directory)?.is_some_and(|record| record.links() > 0);
             if is_in_tree && mark::above(&tx.state, directory)?.0.contains(&bucket) {

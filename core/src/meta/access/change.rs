@@ -17,6 +17,7 @@ use crate::model::{
 };
 
 impl Access<'_> {
+    /// Checks that the caller has `write` on the parent directory of every file to delete.
     pub(in crate::meta) fn may_delete(
         &self,
         request: &DeleteFiles,
@@ -131,7 +132,10 @@ impl Access<'_> {
         }
     }
 
-    /// Requires `manage`, except that `write` can reset a file to its inherited replication.
+    /// Checks that the caller may change a replication factor.
+    ///
+    /// This needs `manage`. As an exception, `write` is enough to reset a file (an inode with a
+    /// `version`) to the factor that it inherits from its directory.
     pub(in crate::meta) fn may_set_replication(
         &self,
         request: &SetReplication,

@@ -34,6 +34,7 @@ pub fn record_revocations(
     tx: &mut Transaction<'_>,
     command: &RecordRevocations,
 ) -> Result<u64, MetadataError> {
+    // Note which entries are new before recording them. Older format levels delete nothing.
     let mut new_entries = Vec::new();
     if tx.has(Behaviour::AllCredentialsRevoked) {
         for entry in &command.entries {
@@ -57,6 +58,7 @@ fn delete_revoked(tx: &mut Transaction<'_>, entry: &Revoked) -> Result<(), Metad
         Revoked::Key(_) | Revoked::Member(_) | Revoked::IssuersBefore(_) => Ok(()),
         Revoked::User(name) => user::delete(tx, name),
         Revoked::AccessKey(id, salt) => {
+            // The salt tells the revoked key apart from another key with the same id.
             if let Some(key) =
                 tx.get(ACCESS_KEYS, id.as_str().to_owned())?.filter(|key| key.info.salt == *salt)
             {
@@ -180,6 +182,7 @@ impl CredentialPage<'_> {
             }
         };
 
+        // Some kinds record their own host or creator. A grant's path counts towards the page size.
         let mut name_bytes = 0;
         match &info.credential {
             Credential::NodeKey(_, holder) | Credential::HostKey(_, holder) => {
@@ -229,6 +232,7 @@ impl CredentialPage<'_> {
     fn add_issuers(&mut self) -> Result<(), StateError> {
         let mut issuers: Vec<KeyId> =
             issuer::issuers(self.view)?.iter().map(|issuer| issuer.id).collect();
+        // The last issuer is the one that signs, which `is_present` reports.
         let current_issuer = issuers.last().copied();
         issuers.sort_unstable();
 
@@ -258,6 +262,7 @@ impl CredentialPage<'_> {
         Ok(())
     }
 
+    /// Adds the S3 access keys that follow the cursor `after`, until the page is full.
     fn add_access_keys(&mut self, after: Option<&AccessKeyId>) -> Result<(), StateError> {
         let mut rows =
             ACCESS_KEYS.range(..).after_key(after.map(|id| id.as_str().to_owned())).scan();
@@ -294,6 +299,8 @@ impl CredentialPage<'_> {
                 let state =
                     if is_removed { CredentialState::Revoked } else { CredentialState::Valid };
 
+                // List one entry per origin, since different users may have granted different
+                // rights.
                 for (rights, origin) in grants::by_origin(self.view, directory, &principal, rights)?
                 {
                     let grant = Grant {

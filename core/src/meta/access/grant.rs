@@ -20,6 +20,8 @@ pub fn change(
     if has_unknown_rights {
         return Err(Refusal::Malformed.into());
     }
+
+    // Adding rights needs a user who was not removed. Otherwise, a valid name is enough.
     match principal {
         Principal::User(name) if !added.is_empty() => user::check_usable(&tx.state, name)?,
         _ => user::check_name(principal.name())?,

@@ -34,16 +34,18 @@ pub fn revoke(
 }
 
 impl Access<'_> {
-    /// Returns true if the request comes through an S3 gateway.
+    /// Returns true if the caller is a `Caller::Signed`: a request that comes through an S3
+    /// gateway.
     ///
-    /// Only such callers are members of the anonymous group, with or without an access key.
+    /// All such callers, and no others, are put in the `ANONYMOUS` group, so membership identifies
+    /// them.
     pub(super) fn is_signed(&self) -> bool {
         self.requester.groups.contains(ANONYMOUS)
     }
 
     /// Checks that the caller may manage the access keys of `user`.
     ///
-    /// Requests through a gateway are refused, so that a stolen key cannot create more keys.
+    /// S3 gateway requests (`is_signed`) are refused, so that a stolen key cannot create more keys.
     fn require_owner(&self, user: &str) -> Result<(), Refusal> {
         if self.owns(user) && !self.is_signed() { Ok(()) } else { Err(Refusal::NotPermitted) }
     }

@@ -24,8 +24,9 @@ impl Access<'_> {
     /// # Errors
     /// The caller may not list the directory, and has no grant below it.
     pub fn list_level(&self, request: &ListLevel) -> Result<EntryPage, MetadataError> {
+        let is_prefix = true;
         if self.supports_snapshots
-            && let Some(path) = self.snapshot_path(request.start, &request.prefix, true)?
+            && let Some(path) = self.snapshot_path(request.start, &request.prefix, is_prefix)?
         {
             return self.list_level_in_snapshots(&path, request.after.as_ref(), request.limit);
         }
@@ -70,8 +71,9 @@ impl Access<'_> {
     /// # Errors
     /// The caller may not list the directory of the prefix, and has no grant below it.
     pub fn list(&self, request: &ListFiles) -> Result<EntryPage, MetadataError> {
+        let is_prefix = true;
         if self.supports_snapshots
-            && let Some(path) = self.snapshot_path(InodeId::ROOT, &request.prefix, true)?
+            && let Some(path) = self.snapshot_path(InodeId::ROOT, &request.prefix, is_prefix)?
         {
             return self.list_in_snapshots(&path, request);
         }
@@ -101,6 +103,7 @@ impl Access<'_> {
         now: ClusterTime,
         request: &ListDeleted,
     ) -> Result<DeletedPage, MetadataError> {
+        // With `whole_name`, the request is for one exact path, so subtrees below it do not match.
         let prefixes = self.listable(&request.prefix)?.into_iter();
         let mut prefixes =
             prefixes.filter(|prefix| !request.whole_name || *prefix == request.prefix);

@@ -45,6 +45,8 @@ impl ClaimPass {
     /// Fails if the state cannot be read.
     pub fn advance(&mut self, view: &dyn StateReader) -> Result<TakeClaims, StateError> {
         if self.unchecked.is_empty() {
+            // Load the next pass. If not all claims fit, `last` records where the following pass
+            // resumes.
             self.unchecked =
                 CLAIMED_BY.range(..).after_key(self.last).keys(view, CLAIMS_PER_PASS_MAX)?;
             let is_truncated = self.unchecked.len() == CLAIMS_PER_PASS_MAX;
@@ -82,6 +84,7 @@ fn forbidden_locks(
     session: SessionId,
     inode: InodeId,
 ) -> Result<Option<Vec<Lock>>, StateError> {
+    // Administrators never lose their rights.
     let Some(record) = SESSIONS.get(view, session)?.filter(|record| !record.is_privileged) else {
         return Ok(None);
     };
@@ -90,7 +93,8 @@ fn forbidden_locks(
         return Ok(None);
     };
 
-    let access = Access::with(view, Requester::read(view, &record.user, false)?);
+    let is_privileged = false;
+    let access = Access::with(view, Requester::read(view, &record.user, is_privileged)?);
     let Some(rights) = access.on_inode(inode)?.map(|permit| permit.rights) else { return Ok(None) };
 
     let may_open = rights.has(Right::Read) || rights.has(Right::Write);

@@ -23,6 +23,7 @@ pub fn all_mirrors(view: &dyn StateReader) -> Result<Vec<MirrorStatus>, Metadata
     let mut roots = ROOTS.range(..).scan();
     let mut mirrors = Vec::new();
 
+    // Mirrors are recorded with the snapshot roots. Stop scanning once all have been found.
     while (mirrors.len() as u64) < mirror_count
         && let Some((root, record)) = roots.next(view)?
     {
@@ -78,6 +79,7 @@ impl Access<'_> {
         if !self.owns(&target.user) {
             return Err(MirrorRefusal::OtherUser.into());
         }
+        // Only an administrator may take the mirror over from the process that runs it.
         if claim == RunnerClaim::TakeOver {
             self.require_admin()?;
         }
@@ -92,6 +94,7 @@ impl Access<'_> {
         &self,
         TraceInode { revision }: TraceInode,
     ) -> Result<Option<TracedInode>, MetadataError> {
+        // `revision.commit` identifies the snapshot.
         let root = SNAPSHOTS.get(self.view, revision.commit)?.ok_or(Refusal::NotFound)?.root;
         self.require(&FileTarget::Inode(root), Right::List | Right::Read)?;
 

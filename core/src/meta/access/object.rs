@@ -28,6 +28,8 @@ impl Access<'_> {
         self.require_in_bucket(keys.bucket, directory_of(keys.prefix.as_bytes()), Right::List)
     }
 
+    /// Checks that the caller may write an object, and returns all its rights on the object's
+    /// directory.
     pub(in crate::meta) fn may_write_object(
         &self,
         key: &ObjectKey,

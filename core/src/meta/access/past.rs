@@ -75,7 +75,8 @@ impl PageBuilder {
     /// Adds an entry. Returns false if the page ends before it.
     fn add(&mut self, file: PastFile, name: &NameBytes, rights: Rights) -> bool {
         let Ok(file_name) = FileName::new(name.without_slash()) else {
-            // The snapshot's prefix makes the name too long. Report it on a page of its own.
+            // With the snapshot's prefix, the name is too long. End the page here. If the page is
+            // empty, report the name in `passed`, so that the client can resume after it.
             self.page.more = true;
             *self.page.passed =
                 self.page.entries.is_empty().then(|| PassedName::TooLong(name.clone()));
@@ -93,11 +94,13 @@ impl PageBuilder {
     }
 
     /// Skips a name that is not in the snapshot. Returns false if the page ends there.
+    ///
+    /// A page ends after too many such names, which bounds the work per request.
     fn skip_absent(&mut self, name: NameBytes) -> bool {
         self.absent_names += 1;
         self.page.more = self.absent_names >= ABSENT_NAMES_PER_PAGE_MAX;
 
-        // An empty page must tell the client where to resume.
+        // An empty page has no last entry to resume from, so `passed` gives the client a cursor.
         let needs_cursor = self.page.more && self.page.entries.is_empty();
         *self.page.passed = needs_cursor.then_some(PassedName::Absent(name));
         !self.page.more
@@ -115,6 +118,8 @@ impl Access<'_> {
         &self,
         request: &OpenInSnapshot,
     ) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError> {
+        // Without a name, the request is for the `start` inode itself. With one, `start` is the
+        // directory in which to look the name up.
         let entry = match (self.read_if_visible(request.start)?, &request.name) {
             (None, None) => NOT_FOUND,
             (None, Some(_)) => return Err(Refusal::DirectoryGone.into()),
@@ -149,7 +154,8 @@ impl Access<'_> {
         &self,
         Revision { inode, commit: number }: Revision,
     ) -> Result<Option<(PastFile, Rights)>, MetadataError> {
-        // Snapshots are not visible through S3 gateways.
+        // Reject ids of live inodes, and S3 gateway requests (`is_signed`), which cannot see
+        // snapshots.
         if !inode.is_in_snapshots() || self.is_signed() {
             return Ok(None);
         }
@@ -195,6 +201,8 @@ impl Access<'_> {
                 Some(name) => name == SNAPSHOTS_DIRECTORY.as_bytes(),
                 None => !is_prefix && component == SNAPSHOTS_DIRECTORY.as_bytes(),
             };
+            // The name is special only in a directory that has snapshots (`ROOTS`), and never for
+            // S3 gateway requests (`is_signed`).
             if is_snapshots_directory
                 && !self.is_signed()
                 && let Some(root) = path::directory_at(self.view, start, parent_path)?
@@ -203,6 +211,7 @@ impl Access<'_> {
                 if self.check_visible(&FileTarget::Inode(root))?.is_none() {
                     return Ok(None);
                 }
+                // `NOW` means that no snapshot is chosen yet: `rest` starts with its name.
                 let snapshot = Snapshot { root, number: CommitNumber::NOW };
                 return Ok(Some(SnapshotPath {
                     start,
@@ -230,6 +239,8 @@ impl Access<'_> {
             });
         }
 
+        // Split the path into a snapshot, a directory in it, and the `inner` path below that
+        // directory.
         let location = if path.rest.is_empty() {
             Some(SnapshotLocation {
                 snapshot: path.snapshot,
@@ -278,8 +289,8 @@ impl Access<'_> {
         let Snapshot { root, number } = file.snapshot;
         let mut entry = file.entry(name);
 
-        // The snapshots directory has its root's owner and permissions, but its own entry counts
-        // and times.
+        // `NOW` stands for the virtual directory that lists the snapshots of `root`. It has the
+        // owner and permissions of `root`, but its own entry counts and times.
         if let (CommitNumber::NOW, ListEntry::Directory(directory)) = (number, &mut entry) {
             let record = ROOTS.referred(self.view, root)?;
             directory.entries = record.snapshots.len() as u64;
@@ -300,6 +311,7 @@ impl Access<'_> {
         after: Option<&NameBytes>,
         limit: u32,
     ) -> Result<EntryPage, MetadataError> {
+        // If the prefix does not yet select a snapshot, list the snapshots themselves.
         if path.snapshot.number == CommitNumber::NOW && !path.rest.contains(&b'/') {
             return self.list_snapshots_directory(path, after, limit);
         }
@@ -481,7 +493,7 @@ impl Access<'_> {
         let mut snapshot = path.snapshot;
         let mut inner = path.rest;
 
-        // In the snapshots directory, the first component names the snapshot.
+        // `NOW` means that no snapshot is chosen yet, so the first path component is its name.
         if snapshot.number == CommitNumber::NOW {
             let name = inner.split(|byte| *byte == b'/').next().unwrap_or_default();
             let Ok(name) = str::from_utf8(name) else { return Ok(None) };
@@ -492,6 +504,8 @@ impl Access<'_> {
             inner = inner.get(name.len() + 1..).unwrap_or_default();
         }
 
+        // `outer` is the part of the path that is now resolved, and `inner` the rest, inside the
+        // snapshot.
         let outer = &path.text[..path.text.len() - inner.len()];
         Ok(Some(SnapshotLocation { snapshot, directory: path.directory, outer, inner }))
     }

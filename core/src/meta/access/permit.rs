@@ -61,6 +61,7 @@ impl Permit {
         }
     }
 
+    /// Clears the extended attributes, unless the caller has `list` or `read`.
     fn conceal_extended(self, extended: &mut ExtendedAttributes) {
         if (self.rights & (Right::List | Right::Read)).is_empty() {
             *extended = ExtendedAttributes::default();

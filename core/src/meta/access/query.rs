@@ -61,6 +61,9 @@ impl Access<'_> {
         // Report no rights for an expired inode, as if it had never existed.
         let is_known = entry.is_some() || matches!(target, FileTarget::Path(_));
         let rights = if is_known { permit.rights } else { Rights::NONE };
+
+        // `is_sealed` means inside a versioned bucket, and `is_read_only` inside a read-only
+        // mirror.
         let WriteRestrictions { is_sealed, is_read_only } =
             self.write_restrictions(target, rights)?;
         let rights = if is_read_only { rights.without(Right::Write.into()) } else { rights };
@@ -83,6 +86,7 @@ impl Access<'_> {
             return Ok(WriteRestrictions::default());
         }
 
+        // For a path, check the directory that it names, or else its deepest existing ancestor.
         let id = match target {
             FileTarget::Path(path) => {
                 match path::directory_at(self.view, path.start, &path.name.prefix())? {
@@ -110,7 +114,8 @@ impl Access<'_> {
     /// Looks up a path that leads into snapshots. Returns `None` for any other target.
     fn find_in_snapshot(&self, target: &FileTarget) -> Result<Option<FoundEntry>, MetadataError> {
         let FileTarget::Path(FilePath { start, name, .. }) = target else { return Ok(None) };
-        let Some(path) = self.snapshot_path(*start, name.as_bytes(), false)? else {
+        let is_prefix = false;
+        let Some(path) = self.snapshot_path(*start, name.as_bytes(), is_prefix)? else {
             return Ok(None);
         };
         self.find_in_snapshots(&path, name).map(Some)
@@ -179,7 +184,9 @@ impl Access<'_> {
         Ok((reply, groups))
     }
 
-    /// Locates a file's chunks if they fit in one group. Does not check rights.
+    /// Returns the chunk locations of a file that is a single blob with a single group of chunks.
+    ///
+    /// Returns nothing for any other file. Does not check rights.
     pub(super) fn locate_single_group(
         &self,
         file: &FileInfo,

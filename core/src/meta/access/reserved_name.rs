@@ -26,6 +26,7 @@ pub(super) fn check_bucket(
     create: &CreateBucket,
     user: &str,
 ) -> Result<(), MetadataError> {
+    // A reservation matters only if the request would create a new directory under that name.
     let is_new = !create.adopts
         && matches!(path::look(view, &create.name.directory().into())?, NameLookup::Free(_));
     if is_new && !former_name::is_free_for(view, &create.name, user)? {
@@ -64,8 +65,8 @@ pub(super) fn check_home(
 
 /// Returns true if the grant to `holder` would expose the home of `user` to others.
 ///
-/// That is a grant to another user who was not removed, or a group's grant that no administrator
-/// made.
+/// A user's grant does, unless that user is `user` or was removed. A group's grant does, unless an
+/// administrator made it.
 fn is_foreign(
     view: &dyn StateReader,
     directory: InodeId,

@@ -35,6 +35,7 @@ impl Access<'_> {
         &self,
         request: &ChangeSnapshot,
     ) -> Result<Permit, MetadataError> {
+        // A mirror needs only `list` to delete the snapshots that it took itself.
         if request.action == SnapshotAction::Delete && self.was_taken_by_own_mirror(request)? {
             return self.require(&request.directory, Right::List);
         }
@@ -58,7 +59,7 @@ impl Access<'_> {
         Ok(catalog::find(self.view, root, &request.name)?.is_some_and(|info| info.author == author))
     }
 
-    /// Returns one page of the snapshot roots that the caller may list or has a grant below.
+    /// Returns one page of the directories with snapshots ("roots") that the caller can see.
     ///
     /// # Errors
     /// Fails if the state cannot be read.

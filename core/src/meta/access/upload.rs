@@ -53,7 +53,8 @@ impl Access<'_> {
         small_file::preparation_state(self.view, request).map_err(|error| self.conceal_error(error))
     }
 
-    /// Returns true if a small blob was prepared with the wrong replication for its target.
+    /// Returns true if a small file's target needs a replication factor other than
+    /// `prepared_copies`.
     ///
     /// Returns false if the commit would be refused anyway, so that the caller learns nothing about
     /// a target on which it has no rights.
@@ -116,6 +117,7 @@ impl Access<'_> {
         copies: Option<u8>,
     ) -> Result<Permit, MetadataError> {
         let permit = self.may_upload(target, copies)?;
+        // Refuse an upload id (`nonce`) that belongs to another user.
         self.own_upload(nonce)?;
         Ok(permit)
     }
@@ -129,6 +131,7 @@ impl Access<'_> {
         let require = |right| match target {
             UploadTarget::Inode(id) => self.require(&FileTarget::Inode(*id), right),
             UploadTarget::Nameless(directory) => self.require_in(*directory, right),
+            // For an S3 gateway request, the path must also start at an existing bucket.
             UploadTarget::Replace(path) if self.is_signed() => {
                 self.require_in_bucket(path.start, directory_of(path.name.as_bytes()), right)?;
                 self.require_above(path, right)
@@ -157,6 +160,7 @@ impl Access<'_> {
         nonce: UploadNonce,
     ) -> Result<Permit, MetadataError> {
         let Some(UploadRecord { blob, name, marked, .. }) = self.own_upload(nonce)? else {
+            // The caller is an administrator, or there is no such upload and so nothing to protect.
             return Ok(Permit::ALL);
         };
 
@@ -183,6 +187,8 @@ impl Access<'_> {
         let Some(BlobState::Open(open)) =
             BLOBS.get(self.view, request.blob)?.map(|blob| blob.state)
         else {
+            // No such upload is open. Users get the same error as for an upload that is hidden from
+            // them.
             return if self.requester.is_privileged {
                 Ok(Permit::ALL)
             } else {
@@ -233,8 +239,8 @@ impl Access<'_> {
         };
         let permit = require(Right::Write)?;
 
-        // Refuse a user's merge in a read-only root. The later read-only check lets merges through,
-        // but the client supplies the bytes and could use a merge to change the file.
+        // In a read-only mirror, only administrators may defragment (`Merge`) a file. The client
+        // supplies the merged bytes, so a user could otherwise use a merge to change the content.
         if commit.mode == CommitMode::Merge
             && !self.requester.is_privileged
             && let CommitTarget::Inode(id) = commit.target
@@ -362,6 +368,7 @@ impl Access<'_> {
             return Ok(Some(marks));
         }
 
+        // The file itself is gone, so use the ancestors recorded with its old version in the trash.
         let Some(old_version) = version::find_old(self.view, None, base)? else { return Ok(None) };
         Ok(Some(TRASH.referred(self.view, old_version.trash)?.marked))
     }

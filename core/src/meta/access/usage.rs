@@ -23,8 +23,10 @@ impl Access<'_> {
     /// # Errors
     /// The caller may not list the target, or it does not exist.
     pub fn show_usage(&self, request: &ShowUsage) -> Result<TargetUsage, MetadataError> {
+        // Usage is not available for paths inside snapshots.
+        let is_prefix = false;
         if let FileTarget::Path(path) = &request.target
-            && self.snapshot_path(path.start, path.name.as_bytes(), false)?.is_some()
+            && self.snapshot_path(path.start, path.name.as_bytes(), is_prefix)?.is_some()
         {
             return Err(SnapshotRefusal::NoUsage.into());
         }

@@ -67,6 +67,7 @@ pub fn set_up(
     }
     grants::set(tx, home, &Principal::User(name.clone()), Rights::ALL)?;
 
+    // Newer format levels also record the home, and put it under the user's overall quota.
     if tx.has(Behaviour::UserSettings) {
         tx.put(USERS, name.clone(), &UserRecord { home: Some(home).into(), ..record });
         account::update(tx, name)?;
@@ -92,6 +93,7 @@ pub fn change(
     };
     check_settings(&after)?;
 
+    // A new home directory must exist.
     if let Some(home) = home {
         path::check_start(&tx.state, home)?;
     }
@@ -114,6 +116,7 @@ pub fn change(
     Ok(ChangedUser { before, after })
 }
 
+/// Fails if the user's maximum S3 object lock retention (`lock_days`) is too long.
 fn check_settings(settings: &UserSettings) -> Result<(), Refusal> {
     if u64::from(settings.lock_days) <= RETENTION_DAYS_MAX {
         Ok(())
@@ -140,6 +143,7 @@ pub(super) fn delete(tx: &mut Transaction<'_>, name: &str) -> Result<(), Metadat
     for id in access_key::of_user(&tx.state, name)? {
         access_key::remove(tx, name, &id);
     }
+    // Release the directories that the user's quota covered.
     Ok(account::update(tx, name)?)
 }
 
@@ -219,6 +223,7 @@ pub(super) fn existing(view: &dyn StateReader, user: &str) -> Result<UserRecord,
         .ok_or_else(|| Refusal::UnknownUser { user: user.to_owned() })?)
 }
 
+/// Converts a user's stored record into the form that replies use.
 fn info(name: String, record: UserRecord) -> UserInfo {
     let UserRecord { groups, buckets_max, settings, home, .. } = record;
     UserInfo { name, groups: groups.into_iter().collect(), buckets_max, settings, home }

@@ -62,19 +62,20 @@ impl GrantPaths {
         mut directory: InodeId,
         levels_max: usize,
     ) -> Result<usize, StateError> {
-        let mut way = Vec::new();
+        // Walk up towards the root, until a directory is already known.
+        let mut new_links = Vec::new();
         while !self.contains(directory)
             && let Some(link) = inodes::referred(view, directory)?.first_link()
         {
-            if way.len() == levels_max {
+            if new_links.len() == levels_max {
                 return Ok(levels_max);
             }
-            way.push((directory, link.clone()));
+            new_links.push((directory, link.clone()));
             directory = link.directory;
         }
 
-        let reads = way.len();
-        self.links.extend(way);
+        let reads = new_links.len();
+        self.links.extend(new_links);
         Ok(reads)
     }
 
@@ -129,6 +130,7 @@ impl Access<'_> {
         is_included: impl Fn(&Principal) -> bool,
     ) -> Result<GrantPaths, StateError> {
         let mut principals = vec![Principal::User(self.requester.user.clone())];
+        // A mirror's user gets no rights from groups.
         if !self.requester.is_mirror {
             let groups = self.requester.groups.iter().map(String::as_str).chain([EVERYONE]);
             principals.extend(groups.map(|group| Principal::Group(group.to_owned())));

@@ -123,6 +123,7 @@ fn requested_group(
     epoch: Epoch,
     open: &OpenBlob,
 ) -> Result<Option<GroupRecord>, MetadataError> {
+    // An existing group may advance by at most one epoch (the version of its placement).
     if index.0 < open.groups {
         let group = GROUPS.referred(view, (blob, index))?;
         let next_epoch = group.current().epoch.0.checked_add(1);
@@ -130,6 +131,7 @@ fn requested_group(
         return if is_valid { Ok(Some(group)) } else { Err(Refusal::Malformed.into()) };
     }
 
+    // A new group must be the next data group, and start at the first epoch.
     let is_next_group = index.0 == open.groups && epoch == Epoch::FIRST;
     let is_valid = is_next_group && index.0 < open.groups_max() && !index.is_parity();
     if is_valid { Ok(None) } else { Err(Refusal::Malformed.into()) }

@@ -33,6 +33,8 @@ pub fn put(
     let placed_chunks = u64::from(open.groups) * u64::from(CHUNKS_PER_GROUP);
     upload.charge.unreported_bytes = placed_chunks.saturating_sub(open.reported) * chunk_bytes;
 
+    // Charge the reservation to the quotas above the target (`marked`), and the allocated but
+    // unreported bytes to the user.
     tx.usage.charge(&upload.marked, reservation(&upload));
     tx.usage.credit = upload.charge.credit;
     allotment::add(

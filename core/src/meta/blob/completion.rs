@@ -76,6 +76,7 @@ fn check_copies(
 
     for index in 0..open.groups {
         let group = GROUPS.referred(view, (number, GroupIndex(index)))?;
+        // Repair adds nothing to a chunk that has all its replicas, but in too few failure domains.
         if generations.is_confined(view, &group, record.copies())? {
             return Err(Refusal::CopiesConfined.into());
         }

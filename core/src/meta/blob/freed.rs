@@ -38,13 +38,15 @@ pub fn free(tx: &mut Transaction<'_>, freed: FreedBlob) -> Result<(), StateError
 /// Marks all blobs freed so far as urgent, so that the leader has their chunks deleted soon.
 pub fn hurry(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     tx.counters.urgent_before = FREED.bounds(&tx.state)?.next;
+    // Restart the count of freed bytes that triggers the next urgent deletion.
     tx.counters.displaced_bytes = 0;
     Ok(())
 }
 
 /// Counts freed bytes, such as those of aborted uploads, that still occupy disks.
 ///
-/// Once they reach a fraction of the size of all files, their deletion becomes urgent.
+/// When their total (`displaced_bytes`) reaches a fraction of the size of all files, `hurry` makes
+/// their deletion urgent.
 pub fn count_waste(tx: &mut Transaction<'_>, bytes: u64) -> Result<(), StateError> {
     let (threshold_min, threshold_max) = DISPLACED_BYTES_PER_BACKUP.into_inner();
     let threshold =
@@ -64,6 +66,7 @@ pub fn freed_blobs(
     before: u64,
 ) -> Result<FreedBlobs, StateError> {
     let rows = FREED.rows(view, from..before, FREED_BLOBS_PER_HEARTBEAT_MAX)?;
+    // After a full page, continue behind its last blob. Otherwise the whole range is done.
     let next = match rows.last() {
         Some((last_position, _)) if rows.len() == FREED_BLOBS_PER_HEARTBEAT_MAX => {
             last_position + 1
@@ -87,6 +90,7 @@ pub fn listed_bytes(view: &dyn StateReader, from: u64) -> Result<u64, StateError
 
 /// Deletes the next group records of freed blobs. Returns false if there were none.
 pub fn delete_groups(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
+    // `next_deletable` is the position of the first blob in the queue that still has group records.
     let mut group_budget = FREED_GROUPS_PER_ENTRY_MAX;
     let rows = FREED.rows(
         &tx.state,
@@ -119,6 +123,8 @@ pub fn forget_deleted(
     tx: &mut Transaction<'_>,
     deleted_before: u64,
 ) -> Result<bool, MetadataError> {
+    // Nodes have deleted the chunks of the blobs before queue position `deleted_before`. A blob's
+    // group records must be gone too, which holds before `next_deletable`.
     let end = deleted_before.min(tx.counters.next_deletable);
     let rows = FREED.rows(&tx.state, 0..end, FREED_GROUPS_PER_ENTRY_MAX as usize)?;
 

@@ -23,7 +23,7 @@ pub struct StoreGenerations {
 }
 
 impl StoreGenerations {
-    /// Returns true if the node still has the store (data directory) with these replicas.
+    /// Returns true if a holder's replicas still count: its node has kept the same data directory.
     pub fn counts(
         &mut self,
         view: &dyn StateReader,
@@ -42,6 +42,8 @@ impl StoreGenerations {
         group: &GroupRecord,
         replication: u8,
     ) -> Result<bool, StateError> {
+        // Among the recorded chunks that lack a write quorum, look for one with enough valid
+        // replicas.
         let unsafe_chunks = group.known().without(self.safe(view, group, replication)?);
 
         for slot in unsafe_chunks.slots() {
@@ -136,7 +138,7 @@ impl StoreGenerations {
         Ok(self.node(view, id)?.map(|node| node.location.domains()).unwrap_or_default())
     }
 
-    /// Returns the minimum spread of a stripe's shards, given the nodes that stay in the cluster.
+    /// Returns how many shards of a stripe may share a zone, a rack or a host. Caches the result.
     pub fn spread_limit(&mut self, view: &dyn StateReader) -> Result<SpreadLimit, StateError> {
         if let Some(limit) = self.spread_limit {
             return Ok(limit);

@@ -101,6 +101,7 @@ impl Key for RecordedNeed {
 /// It does not consider whether nodes have died, restarted or registered with another store.
 fn need(index: GroupIndex, group: &GroupRecord, replication: u8) -> Option<RecordedNeed> {
     let is_converting = group.coding.is_some_and(|coding| coding.stage != CodingStage::Coded);
+    // During a conversion, the data group's index entry also stands for its parity group.
     if is_converting && index.is_parity() {
         return None;
     }

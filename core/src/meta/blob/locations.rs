@@ -52,6 +52,7 @@ fn of_group(
         .get(view, (blob.number, index))?
         .ok_or_else(|| GROUPS.damaged((blob.number, index)))?;
 
+    // `known` has the positions of the reported chunks. Stop at the first gap.
     let mut chunks = Vec::new();
     for (slot, _) in group.known().slots().zip(0..).take_while(|(slot, position)| slot == position)
     {
@@ -61,6 +62,7 @@ fn of_group(
         chunks.push(ChunkLocation { epoch: placement.epoch, checksum });
     }
 
+    // Omit holders whose data directory was replaced, for which `verified` returns `None`.
     let mut holders = Vec::new();
     for holder in group.holders() {
         if let Some(verified) = generations.verified(view, holder)? {
@@ -73,6 +75,7 @@ fn of_group(
         }
     }
 
+    // For erasure-coded data, also locate the parity chunks.
     let mut parity = None;
     if !index.is_parity()
         && let Some(Coding { stage, shape, .. }) = *group.coding

@@ -67,9 +67,9 @@ pub fn check_reports(
     Ok(reports)
 }
 
-/// Keeps only a primary's reports of chunks that are unrecorded and in their group's current epoch.
+/// Filters a storage node's reports of durable chunks, keeping those that are not recorded yet.
 ///
-/// Only these reports need a log entry.
+/// Only these need a log entry. Reports for an outdated placement (epoch) are dropped too.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -90,7 +90,7 @@ pub fn unrecorded_chunks(
     Ok(unrecorded)
 }
 
-/// Returns a primary's reports in which every replica has a valid proof.
+/// Keeps only the chunk reports in which every listed holder has signed a proof of its replica.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -136,6 +136,7 @@ pub fn confirmed_receipts(
 ) -> Result<Vec<Receipt>, StateError> {
     let mut valid_receipts = Vec::new();
     for (mut receipt, proof) in receipts {
+        // A successful copy to another node needs that node's signed proof.
         if let (OrderOutcome::Done { read_back }, Some(copy)) = (receipt.outcome, receipt.copy)
             && copy.target != reporter
         {
@@ -159,7 +160,9 @@ pub fn confirmed_receipts(
     Ok(valid_receipts)
 }
 
-/// Returns true if the reporter's replica is recorded, but unverified since the node started.
+/// Returns true if a node's report that it lacks a replica is plausible.
+///
+/// The replica must be recorded for that node and epoch, and not verified since the node started.
 fn may_be_missing(
     view: &dyn StateReader,
     reporter: NodeId,

@@ -72,6 +72,7 @@ impl ReportedChunk {
     /// The commit checks the cluster's current quorum later.
     fn has_quorum(&self, group: &GroupRecord, replication: u8) -> bool {
         let placement = group.placements().iter().find(|placement| placement.epoch == self.epoch);
+        // If the epoch is unknown, require the full quorum.
         let node_count = placement.map_or(usize::MAX, |placement| placement.nodes.len());
         let quorum = WriteQuorum::anywhere(write_quorum(replication)).for_placement(node_count);
         self.holders.len() >= quorum.copies.into()
@@ -85,6 +86,8 @@ impl ReportedChunk {
     /// Returns true if `node` is the chunk's primary, which received it from the client.
     fn is_of_primary(&self, group: &GroupRecord, node: NodeId) -> bool {
         let slot = self.index.slot();
+        // Use the placement in which the chunk was recorded, if the report is for that epoch.
+        // Otherwise use the group's current placement.
         let recorded_placement =
             group.placement_of(slot).filter(|placement| placement.epoch == self.epoch);
         recorded_placement.unwrap_or(group.current()).primary(slot) == Some(node)
@@ -144,6 +147,7 @@ impl OpenBlob {
         chunk_size: ChunkSize,
         is_new: bool,
     ) -> Result<(), Refusal> {
+        // `short` tracks the one chunk that may be shorter than the chunk size.
         let was_short = self.short.is_some_and(|short| short.index == index);
         if length == 0 || length > chunk_size.bytes() {
             return Err(Refusal::BadReport);
@@ -155,6 +159,7 @@ impl OpenBlob {
             }
             self.short = Some(ShortChunk { index, length });
         } else if was_short {
+            // The short chunk was rewritten at full length.
             self.short = None;
         }
 
@@ -188,6 +193,7 @@ pub fn take(
             if !reported_chunk.has_quorum(&group, record.copies()) {
                 return Err(Refusal::BadReport.into());
             }
+            // A repeated report only adds replicas to the recorded chunk.
             if reported_chunk.is_known(&group) {
                 reported_chunk.merge(
                     &mut group,
@@ -259,7 +265,10 @@ pub fn record_copies(
     Ok(())
 }
 
-/// Records one report from a primary. An outdated or invalid report is ignored.
+/// Records replicas that a storage node reports on its own, instead of through the client.
+///
+/// The reporter must be the chunk's primary, which received it from the client. An outdated or
+/// invalid report is ignored.
 fn record_late_report(
     tx: &mut Transaction<'_>,
     reporter: NodeId,
@@ -282,7 +291,8 @@ fn record_late_report(
     let length = record.chunk_length(chunk.index);
     let has_quorum = chunk.has_quorum(&group, record.copies());
     let outcome = if chunk.is_known(&group) {
-        // A closed group has deleted replicas, which a late report could wrongly bring back.
+        // A group is closed once replicas were deleted from it. A late report could bring them
+        // back.
         if group.is_closed() {
             return Ok(());
         }

@@ -40,6 +40,8 @@ impl BlobUsers {
         record: &BlobRecord,
         inodes: RangeInclusive<InodeId>,
     ) -> BlobUsers {
+        // One version is stored inline in the blob's record. The others are in `USES`, highest id
+        // first.
         let first =
             if let BlobState::Stored { first_user, .. } = record.state { first_user } else { None };
         let newest = VersionId { inode: *inodes.end(), created: CommitNumber(u64::MAX) };
@@ -122,6 +124,7 @@ pub fn remove(
         return Err(BLOBS.damaged(number).into());
     };
 
+    // The version is either stored inline in the blob's record, or has its own row.
     if first_user.take_if(|first| *first == user).is_some() {
         tx.put(BLOBS, number, &record);
     } else {

@@ -33,6 +33,7 @@ impl KeySecret {
     /// A placeholder for the secret where it must not appear, such as in backups.
     pub const HIDDEN: KeySecret = KeySecret([0; 32]);
 
+    /// Derives 32 bytes from this secret: the HMAC-SHA-256 of `message`.
     fn derive(&self, message: &impl Serialize) -> [u8; 32] {
         token::hmac(&self.0, message).finalize().into_bytes().into()
     }
@@ -79,7 +80,8 @@ impl SecretRecord {
 
     /// Returns the secrets to use after a recovery.
     ///
-    /// Access keys keep working if the restored state has real secrets, not placeholders.
+    /// The token secret is always replaced. The others are kept, so that access keys keep working,
+    /// unless the restored state has only the `HIDDEN` placeholders of a backup.
     pub fn recovered(restored: Option<SecretRecord>, tokens: TokenSecret) -> SecretRecord {
         match restored {
             Some(old) if old.tokens != TokenSecret::HIDDEN => SecretRecord { tokens, ..old },
@@ -132,10 +134,12 @@ pub fn usable(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKeyRecor
 pub fn access_key(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKey, MetadataError> {
     let AccessKeyRecord { info, fingerprint, encrypted } = usable(view, id)?;
     let secret = cluster_secret(view)?;
+    // The key was made with a different cluster secret, which a recovery has lost.
     if fingerprint != secret.fingerprint() {
         return Err(BucketRefusal::SecretLost.into());
     }
 
+    // An imported secret is stored encrypted. Any other is derived from the cluster secret.
     let text = if info.is_imported {
         String::from_utf8(secret.apply_stream(&info, &encrypted)).unwrap_or_default()
     } else {

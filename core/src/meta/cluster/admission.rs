@@ -46,7 +46,7 @@ pub struct RecordKeyUse {
     pub presented: PresentedKey,
 }
 
-/// Records the first use of a key that the cluster's recovery key has certified.
+/// Records the first use of a key certified directly by the cluster's root (recovery) key.
 ///
 /// The cluster renews its certificates from now on, and it replaces the current key of its node or
 /// host. But if the recovery key certified the current key more recently, the presented key is
@@ -68,7 +68,7 @@ pub enum KeyVerdict {
     Unknown,
 }
 
-/// Decides whether a request's key is known, new but acceptable, or in need of admission.
+/// Decides whether a request's key is already `Listed`, `New` but acceptable, or `Unknown`.
 ///
 /// After a recovery, an administrator must admit unknown keys. The key must not be revoked.
 ///
@@ -108,6 +108,7 @@ pub fn judge_key(
 
 /// Returns the holder of a key that the cluster accepts.
 fn accepted_holder(view: &dyn StateReader, key: KeyId) -> Result<Option<KeyHolder>, StateError> {
+    // `HOLDERS` has the keys whose certificates the cluster renews, and `USED_KEYS` the others.
     match HOLDERS.get(view, key)? {
         Some(holder) => Ok(Some(holder)),
         None => USED_KEYS.get(view, key),
@@ -150,8 +151,9 @@ pub fn record_use(tx: &mut Transaction<'_>, command: &RecordKeyUse) -> Result<bo
         KeyVerdict::Unknown => tx.put(WAITING_KEYS, *key, holder),
     }
 
-    // Attribute a key that an issuer certified to the oldest valid issuer, so that revoking this
-    // issuer invalidates the key.
+    // Without `signed_after`, the certificate is taken to be from an intermediate authority
+    // (issuer). Attribute the key to the oldest valid issuer, so that revoking that issuer
+    // invalidates it.
     let maker = match issuer::issuers(&tx.state)?.first() {
         Some(oldest) if verdict == KeyVerdict::New && presented.signed_after.is_none() => {
             Maker::Issuer(oldest.id)
@@ -162,7 +164,7 @@ pub fn record_use(tx: &mut Transaction<'_>, command: &RecordKeyUse) -> Result<bo
     Ok(verdict == KeyVerdict::New)
 }
 
-/// Records a key that the cluster's recovery key has certified. Returns true if it is accepted.
+/// Records a key certified by the cluster's root (recovery) key. Returns true if it is accepted.
 ///
 /// The key replaces the current key of its node or host, unless that one was certified later.
 pub fn record_root_key(
@@ -204,7 +206,9 @@ pub fn record_root_key(
     Ok(true)
 }
 
-/// Returns true if the recovery key certified the holder's current key after `signed_at`.
+/// Returns true if a key certified at `signed_at` has been superseded by the holder's current key.
+///
+/// That is the case if the cluster's recovery key certified the current key at a later time.
 fn is_replaced_later(
     view: &dyn StateReader,
     holder: &KeyHolder,
@@ -248,8 +252,8 @@ pub fn admit(
 
 /// Accepts a key that an operator vouches for.
 ///
-/// If it is a user's key and the cluster signs certificates, the cluster renews its certificate
-/// from now on.
+/// If it is a user's key and the cluster signs certificates, `put_holder` also enrols it for
+/// certificate renewal. Any other key just moves from the waiting list to `USED_KEYS`.
 fn accept(tx: &mut Transaction<'_>, key: KeyId, holder: &KeyHolder) -> Result<(), StateError> {
     if matches!(holder.role, Role::Client | Role::Admin) && !issuer::issuers(&tx.state)?.is_empty()
     {
@@ -296,7 +300,10 @@ pub fn is_ended(
         || is_user && is_revoked(view, &Revoked::User(holder.name.clone()))?)
 }
 
-/// Returns the revocation lists and the admissions that are pending after a recovery.
+/// Returns what the cluster still waits for after a metadata recovery.
+///
+/// `lists` are the storage nodes that have not returned their revocation lists. `keys` counts the
+/// unrevoked keys that wait for an administrator to admit them.
 ///
 /// # Errors
 /// The state cannot be read.

@@ -40,6 +40,7 @@ pub fn enter(tx: &mut Transaction<'_>, leadership: LeadershipId) {
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn has_position(view: &dyn StateReader, position: LogPosition) -> Result<bool, StateError> {
+    // Check the current leader's entries first, and then where an earlier leader's entries ended.
     if query::counters(view)?.history.position.covers(position) {
         return Ok(true);
     }

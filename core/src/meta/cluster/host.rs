@@ -73,7 +73,8 @@ pub struct RecordHolder {
 pub fn enrol(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Enrolment, MetadataError> {
     let Enrol { sender, holder, nodes, now, .. } = command;
 
-    // A host that adds disks needs no invitation, unless it runs only gateways.
+    // `sender` is normally an invitation's key. A known host that adds disks sends its own key
+    // instead, which is refused if the host runs only gateways.
     let invitation = if sender == holder {
         None
     } else {
@@ -268,10 +269,10 @@ pub fn record_holder(
                 return Err(JoinRefusal::NameInUse.into());
             }
 
-            // Retire the old key, unless it is a metadata node's. Such a key has signed the
-            // revocation lists that storage nodes return after a recovery, so its record stays.
-            // From format level 2 on it is revoked, but its signatures stay valid for now. At level
-            // 1, an operator must revoke it.
+            // Retire the old key. A metadata node's key is special, because it signed the
+            // revocation lists that storage nodes return after a recovery. From format level 2 on
+            // it is revoked, but those signatures stay valid for now. At level 1, an operator must
+            // revoke it.
             if holder.role != Role::Metadata {
                 retire_key(tx, old_key)?;
             } else if tx.has(Behaviour::AllCredentialsRevoked)
@@ -309,6 +310,7 @@ pub fn present_key(
 /// Adds a key to `HOLDERS`, so that the cluster renews its certificates.
 pub fn put_holder(tx: &mut Transaction<'_>, key: KeyId, holder: &KeyHolder) {
     tx.put(HOLDERS, key, holder);
+    // A key belongs in only one table, so remove it from the other two.
     if tx.has(Behaviour::KeyAdmission) {
         tx.delete(USED_KEYS, key);
         tx.delete(WAITING_KEYS, key);
@@ -329,6 +331,7 @@ fn reserve_id(
 /// Allocates the next unused id for a role.
 fn allocate_id(tx: &mut Transaction<'_>, role: Role) -> Result<NodeId, MetadataError> {
     let mut id = NodeId(tx.get(LAST_NUMBERS, role.to_string())?.unwrap_or(0).saturating_add(1));
+    // Skip ids under which a storage node has already registered.
     while role == Role::Storage && NODES.contains(&tx.state, id)? {
         id.0 += 1;
     }
@@ -342,6 +345,7 @@ fn allocate_id(tx: &mut Transaction<'_>, role: Role) -> Result<NodeId, MetadataE
 /// Skips the ids that may have been assigned since the state was saved. Drops the invitations,
 /// which may have been used up or revoked since.
 pub fn forget_recent(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
+    // Ids need skipping only if this cluster has ever assigned one to a host.
     if LAST_NUMBERS.contains(&tx.state, Role::Host.to_string())? {
         for role in NUMBERED {
             let last = tx.get(LAST_NUMBERS, role.to_string())?.unwrap_or(0);
@@ -438,6 +442,7 @@ pub fn remove(
     RemoveHost { name }: &RemoveHost,
 ) -> Result<(), MetadataError> {
     let host = tx.get(HOSTS, name.clone())?.ok_or(JoinRefusal::UnknownHost)?;
+    // The host's storage nodes must be removed first.
     for node in host.nodes.keys().filter(|node| node.role == Role::Storage) {
         if tx.node(node.id)?.is_some_and(|record| record.mode != NodeMode::Removed) {
             return Err(JoinRefusal::HostHasNode(*node).into());
@@ -452,6 +457,7 @@ pub fn remove(
     let user_keys = origin::forget_host(tx, name)?;
     if !removes_itself {
         for key in user_keys {
+            // Do not let callers lock themselves out.
             if tx.request.credential == Some(CredentialId::Key(key)) {
                 return Err(Refusal::OwnKeyOnHost.into());
             }
@@ -474,7 +480,7 @@ pub fn remove(
 
 /// Revokes the key of a node or host.
 ///
-/// The key stays listed, without a host, because other credentials may have been made with it.
+/// Its record moves to `USED_KEYS`, so that the credentials it created can still be traced to it.
 fn retire_key(tx: &mut Transaction<'_>, key: KeyId) -> Result<(), MetadataError> {
     revocation::revoke(tx, &Revoked::Key(key))?;
     if tx.has(Behaviour::CredentialOrigins)

@@ -22,6 +22,7 @@ use crate::refusal::Refusal;
 pub fn set(tx: &mut Transaction<'_>, command: &SetIssuer) -> Result<(), MetadataError> {
     let SetIssuer { certificate, id, key } = command.clone();
     let mut issuers = issuers(&tx.state)?;
+    // An issuer's key must be new: neither in use nor revoked.
     if issuers.iter().any(|issuer| issuer.id == id) || is_revoked(&tx.state, &Revoked::Key(id))? {
         return Err(JoinRefusal::ForeignIssuer.into());
     } else if issuers.len() >= ISSUERS_MAX {
@@ -51,8 +52,8 @@ pub fn revoke_earlier(
         revoke(tx, &Revoked::Key(*id))?;
     }
 
-    // After a recovery, also revoke the issuers of earlier histories, which this state may not
-    // know.
+    // Each recovery starts a new `history`, and may have lost the records of issuers. So also
+    // revoke all issuers from earlier histories.
     let history = ISSUER.referred(&tx.state, ())?.history;
     if history != History::default() {
         revoke(tx, &Revoked::IssuersBefore(history))?;

@@ -226,6 +226,8 @@ pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), M
         (NodeMode::Removed, NodeMode::Active) => tx.counters.storage_nodes += 1,
         (NodeMode::Removed, _) => return Err(Refusal::NodeRemoved.into()),
         (_, NodeMode::Removed) => {
+            // A new generation invalidates the node's replicas, and a new incarnation its reports.
+            // `losses` makes open uploads recheck their replicas at commit.
             record.generation += 1;
             record.incarnation.0 += 1;
             tx.counters.storage_nodes -= 1;
@@ -239,7 +241,7 @@ pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), M
     if joins_or_leaves { count_domains(tx) } else { Ok(()) }
 }
 
-/// Returns the metadata nodes or the gateways that are in maintenance at the time `now`.
+/// Returns the metadata nodes or gateways that are in maintenance ("excused") at the time `now`.
 ///
 /// # Errors
 /// The state cannot be read.

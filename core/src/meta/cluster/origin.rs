@@ -121,6 +121,7 @@ pub fn forget_host(tx: &mut Transaction<'_>, host: &str) -> Result<Vec<KeyId>, S
     Ok(keys)
 }
 
+/// Returns the user keys that were created on `host`.
 fn keys_made_on(view: &dyn StateReader, host: &str) -> Result<Vec<KeyId>, StateError> {
     let row = |byte| (host.to_owned(), KeyId([byte; 16]));
     // Read beyond the limit, because a recovery can add one key to a host that is full.

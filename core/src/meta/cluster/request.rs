@@ -84,7 +84,8 @@ fn stored_result(
         return Ok(Some(record));
     }
 
-    // If the first try is this old, its result may have been evicted already.
+    // The result may have expired, or been evicted like those stored before `forgotten_before`.
+    // Then the request may already have run, and must not run again.
     let counters = &tx.counters;
     if has_expired(counters.time, first_tried) || first_tried < counters.forgotten_before {
         return Err(Refusal::OutcomeUnknown.into());
@@ -165,6 +166,7 @@ fn forget_oldest(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     let counters = &mut tx.counters;
     counters.oldest_request = next.map(|(_, next)| next.at);
     counters.request_bytes = counters.request_bytes.saturating_sub(kept_bytes(&record));
+    // Record how far eviction has reached, so that a retry of this request is not executed again.
     counters.forgotten_before =
         counters.forgotten_before.max(ClusterTime(record.at.0.saturating_add(1)));
     Ok(())
@@ -179,10 +181,12 @@ fn request_at(
     Ok((request, REQUESTS.referred(&tx.state, request)?))
 }
 
+/// Returns true if a request result stored at `since` is now too old to keep for retries.
 fn has_expired(now: ClusterTime, since: ClusterTime) -> bool {
     now.0.saturating_sub(since.0) > REQUEST_KEPT_MS
 }
 
+/// Returns the space that a stored request result takes, including its keys.
 fn kept_bytes(record: &RequestRecord) -> u64 {
     OVERHEAD_BYTES + encoding::size(record) as u64
 }

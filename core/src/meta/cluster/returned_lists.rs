@@ -35,7 +35,8 @@ impl RecordListReport {
     /// Returns true if the cluster still waits for this node's report on its revocation list.
     ///
     /// It waits after a recovery, and after a key that signed the list was replaced. In the second
-    /// case, the report counts only if the node has saved the list up to that key's revocation.
+    /// case, the report counts only if the node has saved the first `listed` entries, which include
+    /// that key's revocation.
     ///
     /// # Errors
     /// The state cannot be read.
@@ -120,7 +121,8 @@ pub fn await_all(tx: &mut Transaction<'_>, at: WallTime) -> Result<(), StateErro
 
 /// Keeps accepting a revoked key's signatures on the revocation list for now.
 ///
-/// This ends when all storage nodes have saved a copy of the list that a valid key signed.
+/// This ends when all storage nodes (`awaited`) have saved the list's current entries (`listed`)
+/// with a valid key's signature.
 pub fn keep_signatures(tx: &mut Transaction<'_>, key: KeyId) -> Result<(), StateError> {
     let mut keys = REPLACED_SIGNERS.get(&tx.state, ())?.unwrap_or_default().keys;
     let awaited = storage_nodes(&tx.state)?;

@@ -141,6 +141,7 @@ pub fn revocations_up_to(
     level: FormatLevel,
     first: u64,
 ) -> Result<Vec<Revoked>, StateError> {
+    // A reader at this level knows every kind of entry, so nothing needs filtering.
     if level.has(Behaviour::AllCredentialsRevoked) {
         return revocations(view, first);
     }

@@ -47,6 +47,8 @@ impl ChargedTarget {
         view: &dyn StateReader,
         target: &UploadTarget,
     ) -> Result<ChargedTarget, MetadataError> {
+        // An existing file's credit is its stored size, unless it is in the trash and uses no
+        // quota.
         let of_file = |id: InodeId| {
             let file = inodes::referred(view, id)?;
             let is_charged = !matches!(file.place, InodePlace::Trash(_));
@@ -113,7 +115,9 @@ impl ChargedTarget {
     }
 }
 
-/// Fails if an upload's target is read-only, unless `user` is running a mirror round there.
+/// Fails if an upload's target is inside a read-only mirror.
+///
+/// The user whose session is currently updating that mirror is exempt.
 pub fn check_writable(
     view: &dyn StateReader,
     target: &UploadTarget,

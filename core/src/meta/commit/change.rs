@@ -204,9 +204,9 @@ fn edit(
 
 /// Returns true if a merge only compacts its file, and may therefore exceed quotas.
 ///
-/// The client chooses the merged bytes, so the merge must neither add data nor store more than
-/// twice the data. The caller still needs a limit: a file can use one blob many times, and so have
-/// any amount of data.
+/// The client chooses the merged bytes, so check that the file gains no data, and occupies at most
+/// twice its data afterwards. The caller must still cap the excess, because a file that repeats one
+/// blob can have any amount of data.
 fn only_compacts(before: ExtentTotals, after: ExtentTotals) -> bool {
     after.data_bytes <= before.data_bytes
         && after.stored_bytes <= after.data_bytes.saturating_mul(2)

@@ -149,7 +149,7 @@ fn credit_replaced(tx: &mut Transaction<'_>, key: &ObjectKey) -> Result<(), Meta
     Ok(())
 }
 
-/// Returns the description and the version of the part that is stored in the file `id`.
+/// Returns the description and the content of a multipart upload's part, stored in the file `id`.
 pub fn read_part(
     view: &dyn StateReader,
     number: u16,
@@ -322,10 +322,12 @@ pub fn free_ended(tx: &mut Transaction<'_>) -> Result<bool, StateError> {
 
     for position in bounds.first..bounds.next {
         let freed_parts = free_parts(tx, ENDED_MULTIPARTS.referred(&tx.state, position)?)?;
+        // A short batch means that this upload has no parts left, so it leaves the queue.
         if freed_parts < FREED_PARTS_PER_ENTRY_MAX {
             ENDED_MULTIPARTS.pop(&mut tx.state, position)?;
         }
 
+        // Even an upload without parts counts as work, which bounds the loop.
         work += freed_parts.max(1);
         if work >= FREED_PARTS_PER_ENTRY_MAX {
             break;

@@ -52,6 +52,8 @@ impl<'c> NewContent<'c> {
             NewContent { commit, number, blob, added: Vec::new(), row_budget: COMMIT_EXTENTS_MAX };
         let base = if commit.copies_ranges() { content.base(tx)? } else { None };
 
+        // `previous_end` is where the last range ended in the file. Uploaded ranges take
+        // consecutive bytes of the blob, and `blob_offset` is the next unused one.
         let mut previous_end = 0;
         let mut blob_offset = 0;
         for &EditedRange { span, source } in &commit.ranges {

@@ -160,7 +160,8 @@ impl<'c> NewFile<'c> {
             facts.attributes.mode.get_or_insert(OBJECT_MODE.into());
         }
 
-        let body = version::set(tx, id, None, version, redundancy, false)?;
+        let replaces_all_content = false;
+        let body = version::set(tx, id, None, version, redundancy, replaces_all_content)?;
         let NewAttributes { attributes, extended } = facts;
         let record = InodeRecord {
             attributes,
@@ -203,12 +204,16 @@ impl<'c> NewFile<'c> {
 
         match (self.properties, source) {
             (None, None) => {}
+            // A plain copy keeps the source's extended attributes, except any that an edit makes
+            // stale.
             (None, Some(source)) => {
                 facts.extended = source.extended;
                 if !is_exact_copy {
                     facts::drop_outdated(tx, &mut facts.extended);
                 }
             }
+            // An S3 copy keeps the source's mode, owner and non-S3 attributes. The S3 ones come
+            // from the request.
             (Some(properties), source) => {
                 if let Some(NewAttributes { attributes, mut extended }) = source {
                     facts.attributes.mode = attributes.mode.map(|mode| mode.without_set_id());
@@ -233,6 +238,7 @@ impl<'c> NewFile<'c> {
     ) -> Result<(), MetadataError> {
         let bucket = bucket::versioned_above(tx, link.directory)?;
         if let Some(bucket) = &bucket {
+            // A versioned bucket refuses (as `Sealed`) any file that has no valid S3 key.
             let key =
                 versioning::key_of(bucket, &description::whole_name(&tx.state, link)?, file_type);
             object.has_id = versioning::begin(tx, bucket, &key.ok_or(BucketRefusal::Sealed)?)?;
@@ -252,11 +258,14 @@ fn attributes_at(
     tx: &Transaction<'_>,
     revision: Revision,
 ) -> Result<Option<NewAttributes>, MetadataError> {
+    // Read the inode from its snapshot, if the revision is in one, and otherwise from the live
+    // tree.
     let file = match PastFile::of_revision(&tx.state, revision)? {
         Some(past) => Some(past.record),
         None => tx.get(INODES, revision.inode)?,
     };
 
+    // For a superseded revision, prefer the attributes that were saved with the old version.
     let is_current = file
         .as_ref()
         .and_then(InodeRecord::version)
@@ -326,7 +335,7 @@ fn check_digests(digests: &Digests) -> Result<(), Refusal> {
     if is_short { Ok(()) } else { Err(Refusal::Malformed) }
 }
 
-/// Fails if a file is in the trash, and would not fit into its quotas.
+/// Fails if a nameless file, which is stored in the trash, would not fit into its quotas.
 ///
 /// The trash does not count against quotas, so a file could otherwise grow there without limit.
 pub fn check_nameless(
@@ -386,6 +395,7 @@ fn copies(
     let existing_copies = upload_copies.max(base_copies);
 
     match (requested_copies, existing_copies) {
+        // The upload's own factor needs no validation if it was checked, or the file is nameless.
         (Some(count), _) if Some(count) == upload_copies && (is_checked || !is_listed) => Ok(count),
         (Some(count), _) => replication::allowed(&tx.state, Some(count), inherited()?),
         (None, Some(count)) if !is_listed => Ok(count),

@@ -49,6 +49,7 @@ pub fn list_uploads(
     Ok(page)
 }
 
+/// Describes an open upload for a listing.
 fn open_upload(
     UploadRecords { upload, blob, open }: UploadRecords,
     now: ClusterTime,

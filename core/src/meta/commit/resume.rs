@@ -167,6 +167,7 @@ fn difference(
     if upload.size_hint != Some(request.size) {
         Some(UploadDifference::Size)
     } else if upload.source_time != Some(request.source_time) && !request.compared {
+        // A changed modification time matters only if the client does not compare the contents.
         Some(UploadDifference::Modified)
     } else if blob.chunk_size != request.chunk_size {
         Some(UploadDifference::ChunkSize)
@@ -215,6 +216,7 @@ fn open_group(
         chunks.push(RecordedChunk { index, epoch: placement.epoch, length, checksum });
     }
 
+    // List only the assigned nodes that still have the same data directory.
     let nodes = generations.present(view, &group)?;
     let allocation =
         Allocation { nodes, ..allocation::allocation(view, number, record, index, &group)? };

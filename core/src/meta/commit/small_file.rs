@@ -83,7 +83,7 @@ pub fn small_file_placement(
     Allocation { blob, group: GroupIndex(0), epoch: Epoch::FIRST, chunk_size, write_quorum, nodes }
 }
 
-/// Reserves the next blob numbers.
+/// Reserves a range of blob numbers that the leader can give to small files without a log entry.
 pub fn reserve(tx: &mut Transaction<'_>, _: &ReserveIds) -> Result<ReservedIds, MetadataError> {
     let counters = &mut tx.counters;
     let next = BlobNumber(counters.next_blob.0 + RESERVED_IDS);
@@ -165,8 +165,8 @@ pub fn confirm_small_file(
         mut chunk,
     } = upload;
     let key = nodes.leader_key().ok_or(Refusal::Unavailable)?;
-    // Check only the signature here. Expiry is checked when the log entry is applied, after all
-    // earlier tries.
+    // Pass time zero, to check only the signature. Expiry is checked when the log entry is applied,
+    // after all earlier tries of the commit.
     key.check(&placement.permission(client), &permit, ClusterTime(0))?;
 
     let placed_nodes = placement.nodes.iter().map(|address| {

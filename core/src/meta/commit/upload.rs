@@ -187,6 +187,7 @@ pub fn copies(
         _ => Err(MetadataError::from(Refusal::NotRegularFile)),
     };
 
+    // An edit or append keeps the existing file's factor. A new file inherits its directory's.
     let default = match target {
         UploadTarget::Inode(id) => of_file(*id)?,
         UploadTarget::Nameless(id) => {
@@ -220,6 +221,7 @@ pub fn whole_name(
 
     match target {
         UploadTarget::Inode(id) => Ok(name_of(*id)?),
+        // A nameless file is shown under a placeholder name in its directory.
         UploadTarget::Nameless(id) => {
             join(inodes::directory_or_root(view, *id)?.0, &FileName::of_nameless(*id))
         }
@@ -233,6 +235,7 @@ pub fn whole_name(
 pub fn abort(tx: &mut Transaction<'_>, request: &AbortUpload) -> Result<bool, MetadataError> {
     let Some(record) = tx.get(BLOBS, request.blob)? else { return Ok(false) };
     let BlobState::Open(open) = &record.state else { return Ok(false) };
+    // A different nonce means that another client run owns the upload now.
     if request.nonce.is_some_and(|nonce| nonce != open.nonce) {
         return Ok(false);
     }

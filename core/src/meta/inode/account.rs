@@ -76,6 +76,7 @@ pub fn update(tx: &mut Transaction<'_>, user: &str) -> Result<(), StateError> {
 
     // Detach the directories that the quota has covered so far.
     for directory in directories(&tx.state, user)? {
+        // Keep only removed buckets that still have trash. The default quota means no quota.
         if quota == Quota::default() || removed_trash(&tx.state, directory)?.files == 0 {
             tx.delete(ACCOUNT_DIRECTORIES, (user.to_owned(), directory));
         }

@@ -39,7 +39,9 @@ pub fn versioned_above(
     }
 }
 
-/// Fails with [`BucketRefusal::Sealed`] if a directory is in a bucket with versioning.
+/// Checks that a directory is open to edits, links and moves of its files.
+///
+/// In a bucket with versioning it is not, and the check fails with [`BucketRefusal::Sealed`].
 pub fn check_open(tx: &Transaction<'_>, directory: InodeId) -> Result<(), MetadataError> {
     if versioned_above(tx, directory)?.is_some() {
         Err(BucketRefusal::Sealed.into())
@@ -48,12 +50,14 @@ pub fn check_open(tx: &Transaction<'_>, directory: InodeId) -> Result<(), Metada
     }
 }
 
-/// Fails with [`BucketRefusal::Sealed`] if a file is an older version or a part, or is in a bucket
-/// with versioning.
+/// Fails with [`BucketRefusal::Sealed`] if S3 semantics make a file immutable ("sealed").
 pub fn check_unsealed(tx: &Transaction<'_>, file: &InodeRecord) -> Result<(), MetadataError> {
     match &file.place {
+        // `Kept` files are older object versions and multipart parts, which never change.
         InodePlace::Kept(_) => Err(BucketRefusal::Sealed.into()),
+        // A file with a name is sealed if its directory is in a bucket with versioning.
         InodePlace::Linked { first, .. } => check_open(tx, first.directory),
+        // The root and deleted files are never sealed.
         InodePlace::Root | InodePlace::Trash(_) | InodePlace::Held(_) => Ok(()),
     }
 }

@@ -42,6 +42,8 @@ pub fn name_of(
     record: &InodeRecord,
 ) -> Result<FileName, StateError> {
     let name = match &record.place {
+        // These have no path: the root, deleted files that are still open (`Held`), and older S3
+        // versions or multipart parts (`Kept`).
         InodePlace::Root | InodePlace::Held(_) | InodePlace::Kept(_) => None,
         InodePlace::Linked { first, .. } => Some(whole_name(view, first)?),
         InodePlace::Trash(key) => TRASH.referred(view, *key)?.origin.map(|origin| origin.name),

@@ -97,9 +97,9 @@ pub fn page(
     // A full page ends with its last extent.
     let mut end = extents.get(limit - 1).map_or(span.end(), |last| last.span.end().min(span.end()));
 
-    // For an earlier revision, drop the extents that were added since, and bring back the
-    // overwritten (displaced) ones. These are indexed by fixed-size file range, with one extra list
-    // for extents that span several ranges.
+    // For an earlier revision, `undone` is the first commit after it. Drop the extents that were
+    // added since, and bring back the overwritten (displaced) ones. These are indexed by fixed-size
+    // file range, with one extra list for extents that span several ranges.
     if let Some(undone) = *undone {
         extents.retain(|extent| extent.commit < undone);
         let mut displaced_scan =
@@ -162,6 +162,7 @@ struct DisplacedScan<'s> {
 impl DisplacedScan<'_> {
     /// Returns the first of these numbered file ranges that may have overwritten extents.
     fn first_range(&mut self, ranges: std::ops::Range<u64>) -> Result<Option<u64>, MetadataError> {
+        // A key is (version, range, overwriting commit, offset).
         let keys = (self.version, ranges.start, self.undone, 0)
             ..(self.version, ranges.end, CommitNumber(0), 0);
         let first = DISPLACED.range(keys).keys(self.view, 1)?;

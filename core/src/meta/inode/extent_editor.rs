@@ -89,7 +89,8 @@ impl ExtentEditor {
     ) -> Result<ExtentEditor, MetadataError> {
         let rows = VersionWriter::of(tx, id)?;
 
-        // A version that is one whole blob has no extent rows yet, so write them first.
+        // A version that is one whole blob has no extent rows yet. Write its only extent, an extent
+        // count of 1 for the range in which it ends, and its use of the blob.
         if let Some(only_extent) = extent::whole(version) {
             rows.set_extent(tx, version.size, Some(&only_extent))?;
             tx.put(RANGES, (id.created, version.size.saturating_sub(1) / RANGE_BYTES), &1);
@@ -192,7 +193,9 @@ impl ExtentEditor {
         let crowded = self.write_counts(tx)?;
         let unused_bytes = self.write_shares(tx, redundancy)?;
 
-        // Record an edit in the trash, so that its displaced extents are removed when it expires.
+        // `self.before` is the previous revision, which a new version lacks. Queue the edit in the
+        // trash, so that the overwritten extents are removed when it expires. Until then, charge
+        // the user for the blobs that only they need.
         if let Some(before) = self.before {
             let id = ChangeId { inode: self.version.inode, before, commit: Reverse(self.commit) };
             let item = TrashRecord::new(TrashItem::Change(id), MarkedDirectories::default());

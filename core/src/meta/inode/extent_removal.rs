@@ -88,6 +88,8 @@ pub fn remove_change(
     let created = change.version;
     let commit = id.commit.0;
 
+    // Work through the file ranges that the edit overwrote. A `share` counts the bytes of a blob
+    // that the version uses, so the blob is released when it drops to zero.
     while let Some(&range) = change.ranges.last() {
         let mut unused_blobs = Vec::new();
         let keys = (created, range, commit, 0)..=(created, range, commit, u64::MAX);
@@ -110,6 +112,7 @@ pub fn remove_change(
         }
         release(tx, unused_blobs, VersionId { inode: id.inode, created }, row_budget)?;
 
+        // Save the remaining ranges for the next call.
         if *row_budget == 0 {
             tx.put(CHANGES, id, &change);
             return Ok(false);

@@ -39,6 +39,7 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     for root in std::mem::take(&mut tx.changed_roots) {
         let Some(mut record) = tx.get(ROOTS, root)? else { continue };
         match &record.mirror {
+            // The request comes from this mirror's own sync round.
             Some(mirror) if is_own(tx, mirror) => round_root = Some(root),
             Some(mirror) => mirror.check_writable()?,
             None => {}
@@ -82,6 +83,8 @@ fn record_exceeded_quotas(tx: &mut Transaction<'_>, root: InodeId) -> Result<(),
             return Err(refusal.into());
         }
 
+        // List the directory in the running round's `overdrawn` set. Without a round, the quota
+        // applies as usual.
         let Some(Mirror {
             role: MirrorRole::Target(TargetRole { round: Some(round), .. }), ..
         }) = &mut record.mirror
@@ -134,7 +137,7 @@ pub fn has_read_only(
 
 /// Returns true if the request is from a mirror round whose target contains both directories.
 ///
-/// Such a request may move and link files across marked directories.
+/// Such a request may move and link files across directories with quotas, grants or snapshots.
 pub fn is_round_in(
     tx: &Transaction<'_>,
     first: InodeId,
@@ -156,6 +159,7 @@ pub fn check_versioning(tx: &Transaction<'_>, bucket: InodeId) -> Result<(), Met
     while *tx.counters.mirrors > 0
         && let Some((root, RootRecord { mirror, .. })) = roots.next(&tx.state)?
     {
+        // Refuse if the target is the whole file system, or lies at or below the bucket.
         if mirror.is_some_and(|mirror| mirror.target().is_some())
             && (root == InodeId::ROOT || super::mark::above(&tx.state, root)?.0.contains(&bucket))
         {

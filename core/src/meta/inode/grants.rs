@@ -31,6 +31,7 @@ pub fn by_author(
     principal: &Principal,
     after: Option<String>,
 ) -> RowScan<(Principal, String, InodeId), Rights> {
+    // A key is (grantee, author, directory). `char::MAX` sorts after every author.
     let last_of = |author| (principal.clone(), author, InodeId(u64::MAX));
     let first = (principal.clone(), String::new(), InodeId(0));
     GRANTED_BY.range(first..=last_of(char::MAX.to_string())).after_key(after.map(last_of)).scan()
@@ -82,6 +83,7 @@ fn record_change(
     before: Rights,
     after: Rights,
 ) -> Result<(), MetadataError> {
+    // `origin` records who granted each right.
     let withdrawn_rights = before.without(after);
     let time = tx.counters.time;
     for id in origin_ids(directory, principal, withdrawn_rights) {

@@ -57,7 +57,9 @@ pub fn release(
         return Ok(());
     };
     let needs_item = match file.place {
+        // Only the claims kept the file: its trash item is already gone.
         InodePlace::Held(_) => true,
+        // The file's data is already being removed.
         InodePlace::Trash(TrashKey { retention: Retention::Expired, .. }) => false,
         InodePlace::Trash(key) => {
             RemovalGrace::read(&tx.state, tx.counters.time)?.left(key)

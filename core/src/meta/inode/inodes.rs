@@ -13,12 +13,10 @@ use crate::time::{ClusterTime, FileTime};
 pub fn get(view: &dyn StateReader, id: InodeId) -> Result<Option<InodeRecord>, StateError> {
     let record = INODES.get(view, id)?;
     if record.is_none() && id == InodeId::ROOT {
-        return Ok(Some(new_directory(
-            InodePlace::Root,
-            FileTime::default().into(),
-            FileTime::default(),
-            true,
-        )));
+        // The root stays even when it is empty.
+        let is_kept = true;
+        let epoch = FileTime::default();
+        return Ok(Some(new_directory(InodePlace::Root, epoch.into(), epoch, is_kept)));
     }
     Ok(record)
 }
@@ -63,6 +61,7 @@ pub fn usable(
     let Some(record) = get(view, id)? else { return Ok(None) };
     let InodePlace::Trash(key) = record.place else { return Ok(Some(record)) };
 
+    // Only files have a version.
     let is_usable = record.version().is_some() && !hold::is_gone(view, now, id, key)?;
     Ok(is_usable.then_some(record))
 }
@@ -105,6 +104,7 @@ pub fn put(tx: &mut Transaction<'_>, id: InodeId, record: &InodeRecord) -> Resul
 
 /// Deletes an inode. The caller has removed its names and its extents.
 pub fn delete(tx: &mut Transaction<'_>, id: InodeId) -> Result<(), StateError> {
+    // Only a marked directory (one with settings of its own) can have grants.
     if INODES.get(&tx.state, id)?.is_some_and(|record| record.is_marked()) {
         grants::delete_all(tx, id)?;
     }
@@ -148,6 +148,7 @@ fn count(counters: &mut Counters, record: &InodeRecord, change: fn(u64, u64) -> 
         Some(version) if matches!(record.place, InodePlace::Kept(_)) => {
             counters.file_bytes = change(counters.file_bytes, version.size);
         }
+        // A file without a name has been deleted.
         Some(version) if record.links() == 0 => {
             counters.removed_bytes = change(counters.removed_bytes, version.removed_bytes())
         }
@@ -155,6 +156,7 @@ fn count(counters: &mut Counters, record: &InodeRecord, change: fn(u64, u64) -> 
             counters.files = change(counters.files, 1);
             counters.file_bytes = change(counters.file_bytes, version.size);
         }
+        // Directories are not counted.
         None => {}
     }
 }

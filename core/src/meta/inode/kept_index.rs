@@ -14,7 +14,9 @@ use crate::name::NameBytes;
 use std::cmp::Reverse;
 
 impl KeptAs {
-    /// Returns the index row for the older version that the commit `created` wrote.
+    /// Returns the index row for the older S3 version that the commit `created` wrote.
+    ///
+    /// `is_null` selects S3's null version, which is written while versioning is not enabled.
     pub fn version(
         bucket: InodeId,
         key: NameBytes,
@@ -68,7 +70,7 @@ pub fn catch_up(tx: &mut Transaction<'_>) -> Result<bool, StateError> {
     let Some(mut progress) = UNINDEXED.get(&tx.state, ())? else { return Ok(false) };
     let mut row_budget = INDEXED_REFERENCES_PER_ENTRY;
 
-    // Index the older versions first.
+    // Index the older versions first. Delete markers have no file, and need no index row.
     let versions =
         KEPT_VERSIONS.range(..).after(Some(&progress.version)).rows(&tx.state, row_budget)?;
     for (row, KeptVersion { is_null, item, .. }) in versions {
@@ -84,6 +86,7 @@ pub fn catch_up(tx: &mut Transaction<'_>) -> Result<bool, StateError> {
         let Some(row) =
             MULTIPARTS.range(..).after(Some(&progress.multipart)).keys(&tx.state, 1)?.pop()
         else {
+            // The index is complete, so delete the progress record.
             tx.delete(UNINDEXED, ());
             return Ok(true);
         };

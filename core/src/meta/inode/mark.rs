@@ -119,6 +119,7 @@ pub fn check_move(
 
     let moves_hard_links = match record.body {
         InodeBody::File(..) => record.links() > 1,
+        // `usage.linked` counts the hard-linked files below the directory.
         // A marked directory can always move, because its files keep their nearest marked
         // directory.
         InodeBody::Directory(state) => {

@@ -118,6 +118,7 @@ impl BlobNeeds {
         while let Some(reference) = references.next(view, &self.grace)? {
             let demand = reference.demand(view)?;
             highest_demand = highest_demand.max(Some(demand));
+            // A file or an older S3 version that asks for more replicas lifts the cap.
             if demand == Demand::AllCopies && reference.record.copies() > possible_copies {
                 copies = requested_copies;
             }
@@ -136,7 +137,10 @@ impl BlobNeeds {
         Ok(BlobNeed { status, copies, is_given_up: highest_demand == Some(Demand::GivenUp) })
     }
 
-    /// Returns the number of replicas that one reference needs.
+    /// Returns the number of replicas that one reference to a blob needs.
+    ///
+    /// Files and older S3 versions need all that they request. For other references, the count is
+    /// capped so that they cannot block a drain.
     pub fn copies_of(
         &mut self,
         view: &dyn StateReader,
@@ -230,11 +234,13 @@ pub fn lower(
     number: BlobNumber,
     group_budget: &mut u64,
 ) -> Result<(), MetadataError> {
+    // Only a committed blob has a length.
     let Some(record) = tx.get(BLOBS, number)?.filter(|record| record.length().is_some()) else {
         return Ok(());
     };
     let replication = highest_replication(&tx.state, number, &record, record.copies(), |_| true)?;
 
+    // A result of zero means that no version uses the blob, which is then left alone.
     if (1..record.copies()).contains(&replication) && u64::from(record.groups()) <= *group_budget {
         uses::set_redundancy(tx, number, record, Redundancy::Copies(replication), group_budget)?;
     }

@@ -44,8 +44,10 @@ impl VersionWriter {
         VersionWriter { version, homes: Vec::new() }
     }
 
-    /// Returns a writer for an existing version, and finds the snapshots that still read its
-    /// extents.
+    /// Returns a writer for an existing version.
+    ///
+    /// Collects `homes`: for each directory with snapshots, the newest snapshot that still reads
+    /// the version's extents. The writer saves old rows under these snapshots.
     pub fn of(tx: &mut Transaction<'_>, version: VersionId) -> Result<VersionWriter, StateError> {
         let mut homes = Vec::new();
 
@@ -76,6 +78,7 @@ impl VersionWriter {
         extent: Option<&ExtentRecord>,
     ) -> Result<(), StateError> {
         let key = (self.version.created, end);
+        // `homes` lists the snapshots that still read this version.
         if !self.homes.is_empty() {
             let old = EXTENTS.get(&tx.state, key)?;
             self.save(tx, &PastKey::Extent(key.0, end), old.as_ref(), extent)?;
@@ -99,6 +102,7 @@ impl VersionWriter {
         share: Option<BlobShare>,
     ) -> Result<(), StateError> {
         let key = (self.version.created, blob);
+        // `homes` lists the snapshots that still read this version.
         if !self.homes.is_empty() {
             // Snapshots need only the bytes that the version uses now, not the overwritten ones.
             let visible_part = |share: BlobShare| {
@@ -120,7 +124,7 @@ impl VersionWriter {
         Ok(())
     }
 
-    /// Saves a row's old value for the snapshots that still read this version.
+    /// Saves a row's old value for `self.homes`, the snapshots that still read this version.
     fn save<V: Record>(
         &self,
         tx: &mut Transaction<'_>,
@@ -144,6 +148,7 @@ pub fn set_entry(
     target: Option<EntryTarget>,
 ) -> Result<(), StateError> {
     let (directory, name) = &key;
+    // Each ancestor with snapshots saves the old entry under its newest snapshot.
     for root in roots_above(tx, *directory)? {
         tx.changed_roots.insert(root);
         let Some(home) = newest(&tx.state, root)? else { continue };
@@ -174,10 +179,12 @@ pub fn save_inode(
     old: Option<&InodeRecord>,
     new: Option<&InodeRecord>,
 ) -> Result<(), StateError> {
+    // Find the ancestors with snapshots before and after the change, and visit each once.
     let old_roots = roots_of(tx, id, old)?;
     let new_roots = roots_of(tx, id, new)?;
 
     for root in old_roots.iter().chain(new_roots.iter().filter(|root| !old_roots.contains(root))) {
+        // Note the change, so that it is refused later if the directory is a read-only mirror.
         if fence::is_change(old, new) {
             tx.changed_roots.insert(*root);
         }
@@ -214,7 +221,9 @@ fn save<V: Record>(
 
     // Find the snapshots from `home` on that already have a saved value for the key.
     match *numbers(&tx.state, key, home.root)?.since(home.number) {
+        // The first change since the snapshot.
         [] if old != new => add_row(tx, key, home, &PastRow { value: old, owner }),
+        // A later change, which may restore the saved value.
         [number] => {
             let last = PAST.referred(&tx.state, (key.clone(), home.root, number))?;
             if last.value == new {
@@ -223,6 +232,7 @@ fn save<V: Record>(
                 Ok(())
             }
         }
+        // The row is unchanged, or several snapshots already have their values saved.
         _ => Ok(()),
     }
 }
@@ -237,6 +247,7 @@ pub fn rewrite_inode(
     record: &InodeRecord,
 ) -> Result<bool, StateError> {
     let key = PastKey::Inode(id);
+    // A snapshot reads the first record that was saved for it or for a later snapshot.
     let Some(&number) = numbers(&tx.state, &key, root)?.since(number).first() else {
         return Ok(false);
     };
@@ -258,11 +269,13 @@ pub fn add_row(
     Snapshot { root, number }: Snapshot,
     row: &PastRow,
 ) -> Result<(), StateError> {
+    // Add the snapshot to the key's sorted list of snapshots with a saved value.
     let mut snapshots = numbers(&tx.state, key, root)?;
     let position = snapshots.0.len() - snapshots.since(number).len();
     snapshots.0.insert(position, number);
     tx.put(PAST_NUMBERS, (key.clone(), root), &snapshots);
 
+    // Store the row, and index it by snapshot and by blob.
     tx.put(PAST, (key.clone(), root, number), row);
     tx.put(PAST_BY, (root, number, key.clone()), &());
     if let Some(blob) = kept_blob(key, row) {

@@ -184,6 +184,8 @@ fn collect_changes(
     candidates: &mut BTreeSet<(Snapshot, InodeId)>,
 ) -> Result<(), StateError> {
     for (root, numbers) in past::numbers_of_inode(view, inode)? {
+        // A listed snapshot may be in the middle of its deletion. `covered_by` then returns the
+        // next older one.
         for number in numbers.0 {
             candidates.extend(
                 covered_by(view, Snapshot { root, number })?.map(|snapshot| (snapshot, inode)),
@@ -255,6 +257,7 @@ pub fn can_read_blob(
     inode: InodeId,
     blob: BlobNumber,
 ) -> Result<bool, StateError> {
+    // Search the snapshots of every directory that contains the file now, or contained it earlier.
     let mut roots: BTreeSet<InodeId> = past::former_roots(view, inode)?.into_iter().collect();
     if let Some(link) = INODES.get(view, inode)?.as_ref().and_then(InodeRecord::first_link) {
         roots.extend(past::find_roots(view, link.directory)?);

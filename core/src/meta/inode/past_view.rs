@@ -41,8 +41,8 @@ pub struct PastView<'v> {
     snapshot: Snapshot,
     /// Caches for each directory whether it is currently at or below the root.
     inside: RefCell<BTreeMap<InodeId, bool>>,
-    /// The root and the directories above it. Empty until they are needed.
-    way: RefCell<BTreeSet<InodeId>>,
+    /// The snapshot's root and the directories above it. Filled on first use.
+    ancestors: RefCell<BTreeSet<InodeId>>,
     /// True if scans return the names that the snapshot lacks, with the target [`ABSENT`].
     shows_absent: bool,
 }
@@ -53,7 +53,7 @@ impl<'v> PastView<'v> {
             live,
             snapshot,
             inside: RefCell::new([(snapshot.root, true)].into()),
-            way: RefCell::default(),
+            ancestors: RefCell::default(),
             shows_absent: false,
         }
     }
@@ -114,7 +114,7 @@ impl<'v> PastView<'v> {
 
     /// Returns true for the snapshot's root and for its current ancestors.
     pub fn leads_to_root(&self, directory: InodeId) -> Result<bool, StateError> {
-        let mut ancestors = self.way.borrow_mut();
+        let mut ancestors = self.ancestors.borrow_mut();
 
         // Collect the ancestors on first use. Stop at a duplicate, in case the directories form a
         // cycle.
@@ -135,6 +135,8 @@ impl<'v> PastView<'v> {
         let root = self.snapshot.root;
         let saved = self.saved(&PastKey::Inode(id))?;
 
+        // `Some(Some(_))` is a record that was saved for the snapshot. `Some(None)` means that the
+        // snapshot lacks the inode, and `None` that nothing was saved.
         if let Some(Some(value)) = &saved {
             if id != root {
                 return Ok(Some(value.clone()));
@@ -195,6 +197,7 @@ impl<'v> PastView<'v> {
         end: Bound<&[u8]>,
         limit: usize,
     ) -> Result<Vec<SavedKey>, StateError> {
+        // These build bounds just before and just after all `PAST_NUMBERS` rows of one key.
         let before_rows = |key: &[u8]| [&[PAST_NUMBERS.number()][..], key].concat();
         let after_rows =
             |key: &[u8]| [&[PAST_NUMBERS.number()][..], key, &AFTER_ALL_ROWS[..]].concat();
@@ -227,6 +230,7 @@ impl StateReader for PastView<'_> {
         }
 
         match PastKey::read(&mut { key }) {
+            // Snapshots do not save this table.
             None => self.live.get(key),
             Some(PastKey::Inode(id)) => self.inode(id),
             Some(past_key) => match self.saved(&past_key)? {
@@ -257,6 +261,8 @@ impl StateReader for PastView<'_> {
         let shows_live = self.shows_live(first)?;
         let mut pairs = Pairs::new();
         let mut start = start.map(<[u8]>::to_vec);
+        // A listing gets a placeholder for each name that the snapshot lacks, so that it can limit
+        // its work.
         let shows_absent = self.shows_absent && first.first() == Some(&ENTRIES_TABLE);
         let placeholder =
             || shows_absent.then(|| EntryTarget::File(ABSENT).to_bytes(FormatLevel::NEWEST));

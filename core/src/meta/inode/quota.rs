@@ -48,6 +48,8 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
         return Ok(());
     }
 
+    // Check each directory's own quota. A user's quota spans several directories, so sum their
+    // changes in `by_user` and check those last.
     let mut by_user = BTreeMap::<String, AccountChange>::new();
     for (directory, change) in changes {
         let charges = usage::charges(&tx.state, directory)?;
@@ -191,6 +193,7 @@ pub fn is_within_twice(view: &dyn StateReader, directory: InodeId) -> Result<boo
         let exceeds = |kind, limit: Option<u64>| {
             limit.is_some_and(|limit| used.of(kind) > 2 * i128::from(limit))
         };
+        // The file limit is raised by one before it is doubled.
         if exceeds(QuotaKind::Bytes, bytes)
             || exceeds(QuotaKind::Files, files.map(|files| files.saturating_add(1)))
         {
@@ -228,6 +231,8 @@ pub fn check_displaced(tx: &Transaction<'_>, file: InodeId) -> Result<(), Metada
     } else {
         allotment::of_caller(tx, Resource::DisplacedBytes)?
     };
+    // Every user has a fixed allowance. Above that, the limit is a multiple of the file's lowest
+    // quota.
     if bytes > DISPLACED_BYTES_ALLOWED {
         let marked = mark::of_inode(&tx.state, file, &inodes::referred(&tx.state, file)?)?;
         let limit = lowest_bytes(&tx.state, &marked)?;
@@ -250,6 +255,7 @@ fn check_stored(
     added_bytes: i128,
 ) -> Result<(), Refusal> {
     let Some(limit) = quota.bytes.map(i128::from) else { return Ok(()) };
+    // Nameless files (`held`) are part of `discarded_bytes`, so do not count them twice.
     let tree_bytes = (usage.used - charges.held).bytes;
     let stored_bytes = charges.discarded_bytes() + tree_bytes.min(limit) + added_bytes.min(limit);
     if stored_bytes > STORED_QUOTAS_MAX * limit { Err(Refusal::TrashFull) } else { Ok(()) }
@@ -328,6 +334,8 @@ fn check(
         let total_exceeds_limit = more_used + more_reserved > 0 && total > used.max(limit.into());
 
         if usage_exceeds_limit || total_exceeds_limit {
+            // In the error, a growing reservation counts as needed, and a shrinking one lowers
+            // `reserved`.
             let needed = more_used + more_reserved.max(0) - credit.of(kind);
             let excess = QuotaExcess {
                 inode: directory,

@@ -38,7 +38,7 @@ pub enum ReferenceRecord {
 }
 
 impl ReferenceRecord {
-    /// Reads a version, if it still has a record.
+    /// Reads a version from its file's inode if it is current, and otherwise from the old versions.
     pub fn of_version(
         view: &dyn StateReader,
         VersionId { inode, created }: VersionId,
@@ -201,6 +201,7 @@ impl FoundReference {
     /// Returns true if an administrator has abandoned the reference as lost.
     pub fn is_given_up(&self, view: &dyn StateReader) -> Result<bool, StateError> {
         let Some(version) = self.record.version() else { return Ok(false) };
+        // Files in snapshots are recorded in a separate table.
         if let ReferenceRecord::Past(file) = &self.record {
             return PAST_GIVEN_UP.contains(view, (file.snapshot.root, version.created));
         }
@@ -229,6 +230,7 @@ impl FoundReference {
                 // An old version needs rights both where its file is now and where it was replaced.
                 let current_rights = match inodes::get(view, *inode)? {
                     Some(file) => requester.at_first_name(view, *inode, &file)?,
+                    // The file is gone, so only the second location restricts the rights.
                     None => Rights::ALL,
                 };
                 Ok(current_rights & requester.on_old_version(view, old)?)
@@ -240,7 +242,8 @@ impl FoundReference {
 
     /// Returns the full path that the reference has, had or will get.
     ///
-    /// A nameless file is shown as its inode number inside its nearest marked directory.
+    /// A nameless file is shown as its inode number, inside the nearest former ancestor that is a
+    /// bucket or has grants, a quota or snapshots.
     pub fn name(&self, view: &dyn StateReader) -> Result<FileName, StateError> {
         let (inode, file) = match &self.record {
             ReferenceRecord::Upload(upload, _) => return Ok(upload.name.clone()),
@@ -287,6 +290,7 @@ impl FoundReference {
         if let ReferenceRecord::Past(file) = &self.record {
             return file.keeps(view, blob);
         }
+        // Only an upload has no version.
         let Some(version) = self.record.version() else {
             return Ok(self.id == ReferenceId::Upload(blob));
         };
@@ -357,6 +361,7 @@ impl BlobReferences {
         view: &dyn StateReader,
         grace: &RemovalGrace,
     ) -> Result<Option<FoundReference>, StateError> {
+        // An open upload is returned first, and only once.
         if std::mem::take(&mut self.is_open) {
             return FoundReference::read(view, grace, ReferenceId::Upload(self.blob));
         }
@@ -369,6 +374,7 @@ impl BlobReferences {
             // The blob is displaced if edits have overwritten all of its bytes in this version.
             let is_displaced = has_extents
                 && SHARES.get(view, (created, self.blob))?.is_some_and(|share| share.current == 0);
+            // Remember the file for the search of snapshots below, which may share its extents.
             if has_extents && self.edited.len() < PAST_USES_READ_MAX {
                 self.edited.push(inode);
             }

@@ -69,8 +69,10 @@ impl Requester {
     pub fn is(&self, principal: &Principal) -> bool {
         match principal {
             Principal::User(user) => *user == self.user,
+            // A mirror's service user gets no rights from groups.
             Principal::Group(_) if self.is_mirror => false,
             Principal::Group(group) => {
+                // `EVERYONE` includes all users except the anonymous one, `NOBODY`.
                 (group == EVERYONE && self.user != NOBODY) || self.groups.contains(group)
             }
         }
@@ -109,7 +111,7 @@ impl Requester {
         Ok(rights)
     }
 
-    /// Returns the rights on a file outside the tree, from the grants on its former ancestors.
+    /// Returns the rights on a nameless file, from the grants on its former ancestors `marked`.
     ///
     /// Directories in the trash give no rights, because their grants can no longer be changed.
     /// Grants on the root always apply, even if `marked` does not list it.
@@ -148,6 +150,7 @@ impl Requester {
             return self.below(view, &mark::of_inode(view, id, record)?);
         }
 
+        // A file (which has a version) gets the rights of its parent directory.
         match record.first_link() {
             Some(link) if record.version().is_some() => self.in_directory(view, link.directory),
             _ => self.in_directory(view, id),

@@ -42,6 +42,7 @@ pub fn use_id(
 ) -> Result<InodeId, MetadataError> {
     let Some(id) = requested_id else { return Ok(tx.draw_inode()) };
 
+    // Find the id's bit in the reservation's bitmap of used ids.
     let key = key_of(&tx.request.user, id);
     let position = id.0 % RESERVED_INODES;
     let word = (position / IDS_PER_WORD) as usize;

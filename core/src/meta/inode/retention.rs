@@ -31,6 +31,7 @@ fn in_force(
         return Ok(None);
     }
 
+    // A retention ends only when both the caller's clock and cluster time say so.
     let is_in_force =
         WallTime::from(tx.request.time) < retention.until || remaining_ms(tx, object)? > 0;
     Ok(is_in_force.then_some(retention))
@@ -158,5 +159,6 @@ pub fn start(
     };
 
     object.lock.legal_hold = requested_lock.legal_hold;
-    set(tx, object, requested_lock.retention.or(default_retention), false)
+    let bypasses_governance = false;
+    set(tx, object, requested_lock.retention.or(default_retention), bypasses_governance)
 }

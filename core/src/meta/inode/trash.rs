@@ -31,11 +31,13 @@ pub fn put(tx: &mut Transaction<'_>, key: TrashKey, record: &TrashRecord) {
     *oldest_removal = key.at.min(*oldest_removal);
 
     tx.put(TRASH, key, record);
+    // Index the item by path, if users can list it.
     if let Some(index_key) = record.listed_as(key) {
         tx.put(REMOVED, index_key, &key.at);
     }
 
     tx.usage.charge(&record.marked, charges(key, record));
+    // Index the item by directory too, so that a directory's trash can be purged.
     if can_purge(key) {
         for directory in &record.marked.0 {
             tx.put(TRASH_BELOW, (*directory, key.number), &key);
@@ -81,6 +83,7 @@ pub fn set_bytes(
     Ok(())
 }
 
+/// Returns true unless the trash item is already purged or is being removed.
 fn can_purge(key: TrashKey) -> bool {
     matches!(key.retention, Retention::Grace | Retention::Brief)
 }
@@ -115,7 +118,7 @@ impl RemovalGrace {
         Ok(RemovalGrace { now, skipped, length: Duration::from_millis(settings.delete_grace_ms) })
     }
 
-    /// Returns the time since `removed_at`, excluding the time that recoveries skipped.
+    /// Returns the time since `removed_at`, without the jumps of cluster time at recoveries.
     pub fn age(&self, removed_at: ClusterTime) -> Duration {
         let later_gaps = self.skipped.iter().filter(|gap| removed_at <= gap.start);
         let skipped_time: Duration = later_gaps.map(|gap| gap.end.since(gap.start)).sum();

@@ -122,6 +122,7 @@ pub fn handle_inode(
             InodePlace::Linked { first, .. } => {
                 tx.usage.add_below(first.directory, if is_new { usage } else { -usage })
             }
+            // A file without a name still counts against the quotas of its former ancestors.
             InodePlace::Held(marked) | InodePlace::Kept(marked) => {
                 tx.usage.charge(marked, if is_new { held } else { -held })
             }
@@ -235,6 +236,7 @@ pub fn write(tx: &mut Transaction<'_>) -> Result<BTreeMap<InodeId, QuotaUsage>, 
             sum => tx.put(USAGE, directory, &sum),
         }
 
+        // Only a marked directory (one with settings of its own) can have a quota.
         if ancestor.is_marked && account::lowest_limits(&tx.state, directory)?.is_some() {
             quota_changes
                 .insert(directory, QuotaUsage::of(ancestor.difference, Charges::default()));

@@ -65,6 +65,7 @@ pub fn set(
         let retention = if record.origin.is_some() { Retention::Grace } else { Retention::Brief };
         let trash = trash::add(tx, retention, &record);
 
+        // Older format levels do not keep the extended attributes of old versions.
         let extended = tx.has(Behaviour::CommonFacts).then(|| old.extended.clone()).into();
         let old_version = OldVersion {
             version: replaced.clone(),
@@ -158,6 +159,7 @@ pub fn find_old(
     now: Option<ClusterTime>,
     Revision { inode, commit }: Revision,
 ) -> Result<Option<OldVersion>, StateError> {
+    // Several versions can end with the same revision. The index returns the newest first.
     let key = |created| (inode, commit, Reverse(CommitNumber(created)));
     match OLD_REVISIONS.range(key(u64::MAX)..=key(0)).keys(view, 1)?.pop() {
         Some((.., Reverse(created))) => readable_old(view, now, VersionId { inode, created }),

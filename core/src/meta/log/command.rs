@@ -146,6 +146,7 @@ macro_rules! commands {
                 match self { $(Command::$command(_) => FormatLevel::$level),+ }
             }
 
+            /// Runs the function that the command table lists for this command.
             pub(super) fn run(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
                 Ok(match self { $(Command::$command(command) => Outcome::$command($execute(tx, command)?)),+ })
             }
@@ -283,6 +284,7 @@ impl Command {
             Command::RecordRevocations(RecordRevocations { entries }) => {
                 entries.iter().map(Revoked::level).max().unwrap_or_default()
             }
+            // The command is older, but the outcome `Disagrees` was added at the second level.
             Command::RecordReceipts(RecordReceipts { receipts, .. })
                 if receipts.iter().any(|receipt| receipt.outcome == OrderOutcome::Disagrees) =>
             {

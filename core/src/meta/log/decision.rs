@@ -52,6 +52,8 @@ impl Command {
             return Ok(None);
         }
 
+        // Read the actor's name and the bucket now, because the command may delete the access key
+        // or the bucket.
         let by = match caller {
             Caller::Signed { signer: Signer::Key(..), .. } => {
                 access::user_of(state_before, caller)?

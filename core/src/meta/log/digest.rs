@@ -30,10 +30,13 @@ mod tests {
 
     #[test]
     fn a_digest_depends_on_every_change_before() {
+        // `put` writes one fixed key. `digest` covers two log entries, of which only the first
+        // varies.
         let put = |value: &[u8]| vec![(vec![1], Some(value.to_vec()))];
         let digest = |first: &Changes| extend_digest(extend_digest(0, 1, first), 2, &put(b"b"));
 
         assert_eq!(digest(&put(b"a")), digest(&put(b"a")));
+        // Another value, an empty value, a deletion, no change, and a repeated change.
         let others =
             [put(b"b"), put(b""), vec![(vec![1], None)], vec![], [put(b"a"), put(b"a")].concat()];
         assert!(others.iter().all(|other| digest(other) != digest(&put(b"a"))));

@@ -101,6 +101,7 @@ impl Entry {
     pub fn request_digest(&self) -> Digest {
         let mut command = self.command.clone();
         match &mut command {
+            // Blank out the fields that the leader fills in.
             Command::CreateUpload(CreateUpload { nodes, random, .. }) => {
                 nodes.clear();
                 *random = 0;
@@ -254,6 +255,7 @@ pub fn apply(view: &dyn StateReader, entry: &Entry) -> Result<AppliedEntry, Stat
         return Ok(AppliedEntry { changes: Changes::new(), outcome: Err(Refusal::RecoveryNeeded) });
     }
 
+    // Every entry records its leader's term, advances time, and expires old request results.
     history::enter(&mut tx, entry.leadership);
     tx.advance(entry.time);
     request::expire(&mut tx)?;

@@ -33,12 +33,14 @@ pub fn put_directory(
     let make =
         MakeDirectory { path: key.path(), attributes: tx.request.time.into(), is_exclusive: false };
     let id = match directory::make(tx, &make) {
+        // An existing directory is accepted, so the name must belong to a file.
         Err(MetadataError::Refused(Refusal::NameExists)) => {
             return Err(Refusal::NameConflict.into());
         }
         result => result?.inode,
     };
 
+    // Replace the S3 attributes, and keep all other extended attributes.
     let mut record = inodes::referred(&tx.state, id)?;
     record.extended.0.retain(|name, _| !name.starts_with(S3_ATTRIBUTES));
     record.extended.0.extend(extended.0.clone());
@@ -77,6 +79,7 @@ pub fn change(
         }
     }
 
+    // A delete marker has no inode.
     let (id, mut record) = target.inode.ok_or(BucketRefusal::IsMarker)?;
     let is_manager = rights_above(tx, key)?.has(Right::Manage);
     match (change, &mut record.body) {

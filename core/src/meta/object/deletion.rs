@@ -64,8 +64,10 @@ fn delete_checked(
         target.check(condition)?;
     }
 
+    // A deletion must succeed even above the quota.
     tx.usage.allowance = QuotaAllowance::Unlimited;
     match target {
+        // As in S3, deleting a missing directory or version succeeds.
         None if key.is_directory || version.is_some() => Ok(None),
         Some(_) if key.is_directory => {
             directory::remove(
@@ -82,6 +84,7 @@ fn delete_checked(
             bypasses_governance && rights.has(Right::Manage),
         ),
         target => {
+            // No version was named. Only older versions and delete markers have a `row`.
             let has_current = target.is_some_and(|target| target.row.is_none());
             delete_latest(tx, bucket, key, has_current)
         }
@@ -90,7 +93,8 @@ fn delete_checked(
 
 /// Deletes a key without naming a version.
 ///
-/// Returns the new delete marker if the bucket has versioning.
+/// `has_current` says whether the key has a current file. Returns the new delete marker if the
+/// bucket has versioning.
 pub fn delete_latest(
     tx: &mut Transaction<'_>,
     bucket: &BucketInfo,
@@ -105,6 +109,7 @@ pub fn delete_latest(
         return Ok(None);
     }
 
+    // Deleting a current file has already added the marker. Otherwise add it here.
     if !has_current {
         // Check the quota, because a client could otherwise add any number of markers for missing
         // objects. A marker that replaces a file is never refused.
@@ -133,11 +138,13 @@ pub fn delete_version(
     let marker = if target.inode.is_none() { Some(target.version()) } else { None };
 
     match target {
+        // Removing an older version leaves the current one unchanged.
         FoundObject { row: Some(row), is_latest: false, .. } => {
             versioning::remove(tx, bucket, key, row, bypasses_governance)?
         }
         FoundObject { row: Some(row), .. } => {
-            // The next older version becomes current. If it is a file, it needs its name back.
+            // The target is the latest of the key's rows, so the second row becomes current. If
+            // that is a file, it needs its name back.
             let older_version = versioning::latest(&tx.state, key, 2)?.into_iter().nth(1);
             let needs_name =
                 matches!(older_version, Some((_, KeptVersion { item: KeptItem::File(_), .. })));

@@ -64,6 +64,7 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
         after: &[u8],
         older_than: Option<CommitNumber>,
     ) -> Result<VersionWalk<'v, 'p>, StateError> {
+        // Rows sort by name and then newest first, so `u64::MAX` is the start of a name's rows.
         let row_key =
             |name: &[u8], number| (bucket, NameBytes::from(name), Reverse(CommitNumber(number)));
         let range = KEPT_VERSIONS.range(row_key(prefix, u64::MAX)..=row_key(&[LAST_BYTE], 0));
@@ -193,6 +194,7 @@ pub fn multiparts(
     let mut newer_than = *upload;
     let row_key = |name: &[u8], id| (keys.bucket, NameBytes::from(name), id);
 
+    // `start` opens a scan after a key. Only its first call resumes within that key's uploads.
     let start = |after: &[u8]| {
         let resume_key = row_key(after, newer_than.take().unwrap_or(MultipartId(u64::MAX)));
         Ok(MULTIPARTS
@@ -200,6 +202,7 @@ pub fn multiparts(
             .after_key(Some(resume_key))
             .scan())
     };
+    // `next` reads one upload, and ends the scan at the first key outside the prefix.
     let next = |rows: &mut RowScan<(InodeId, NameBytes, MultipartId), MultipartRecord>| {
         let row = rows.next(view)?.filter(|((_, name, _), _)| name.starts_with(prefix));
         Ok(row.map(|((_, name, id), record)| (name, Some((id, record)))))

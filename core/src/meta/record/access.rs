@@ -81,6 +81,7 @@ impl Key for Resource {
             Buckets, DisplacedBytes, ExpiredLocks, InodeReservations, LargeResultBytes, Locks,
             Sessions, UnreportedBytes,
         };
+        // The key stores the variant's index, so this list must follow the order of declaration.
         [
             Sessions,
             Locks,

@@ -186,6 +186,7 @@ impl BlobRecord {
 impl Record for BlobRecord {
     const VERSION: u8 = 2;
 
+    /// Returns false if an open upload has placed more chunk groups than it may.
     fn is_sound(&self) -> bool {
         match &self.state {
             BlobState::Open(open) => open.groups <= open.groups_max(),

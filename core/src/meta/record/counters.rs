@@ -49,8 +49,8 @@ pub struct Counters {
     /// When the oldest request with a kept result was executed, in cluster time. Absent if none is
     /// kept.
     pub oldest_request: Option<ClusterTime>,
-    /// Results of requests that were executed before this cluster time may no longer be kept. A
-    /// retry of such a request is refused.
+    /// Stored request results are complete only from this cluster time on. A retry of an older
+    /// request is refused if its result is gone.
     pub forgotten_before: ClusterTime,
     /// Number of replicas that repair has created.
     pub copies_made: u64,
@@ -163,7 +163,7 @@ pub struct HistoryProgress {
     pub position: LogPosition,
     /// The node that has proved that this metadata lacks committed entries, if any.
     pub outdated_by: Option<NodeName>,
-    /// An operator discarded the chunks that a recovery left unknown, for blob numbers below this
-    /// one.
+    /// Unknown chunks with a blob number below this one may be deleted: an operator discarded them
+    /// after a recovery.
     pub discarded_before: BlobNumber,
 }

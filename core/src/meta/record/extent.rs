@@ -93,6 +93,7 @@ impl ExtentRecord {
 impl Record for ExtentRecord {
     const VERSION: u8 = 1;
 
+    /// Returns true if the extent has bytes, and its end fits in a `u64` in both file and blob.
     fn is_sound(&self) -> bool {
         self.span.length > 0
             && self.from.max(self.span.offset).checked_add(self.span.length).is_some()

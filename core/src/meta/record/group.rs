@@ -221,6 +221,7 @@ impl GroupRecord {
         }
 
         let mask = ChunkMask::of(slot);
+        // A higher generation means a newer store.
         for placed in nodes {
             match self.holders.iter_mut().find(|holder| holder.node == placed.node) {
                 Some(holder) if holder.generation > placed.generation => {}
@@ -245,13 +246,21 @@ impl GroupRecord {
         }
     }
 
-    /// Marks a node's replica of a chunk as bad.
+    /// Marks the replica of the chunk at position `slot` on the node `placed` as damaged or
+    /// missing.
     ///
-    /// `checked_in` is the node's incarnation if the node checked the replica on the leader's
-    /// order.
-    pub fn mark_bad(&mut self, slot: u32, placed: PlacedNode, checked_in: Option<Incarnation>) {
+    /// If the node found this in a check that the leader ordered, `checker_incarnation` is the
+    /// node's incarnation at that time.
+    pub fn mark_bad(
+        &mut self,
+        slot: u32,
+        placed: PlacedNode,
+        checker_incarnation: Option<Incarnation>,
+    ) {
         let Some(holder) = self.recorded_on(slot, placed) else { return };
 
+        // Move the chunk from the node's good replicas to its bad ones, and forget any earlier
+        // check.
         let mask = ChunkMask::of(slot);
         if holder.held.has(slot) {
             holder.held = holder.held.without(mask);
@@ -259,7 +268,8 @@ impl GroupRecord {
             holder.bad = holder.bad.union(mask);
         }
 
-        if let Some(incarnation) = checked_in {
+        // Record that this incarnation has checked the replica, although the check failed.
+        if let Some(incarnation) = checker_incarnation {
             holder.mark_checked(mask, incarnation);
         }
     }
@@ -336,7 +346,9 @@ impl NodeCopies {
         self.held.union(self.bad)
     }
 
-    /// Adds `chunks` to `verified`, and discards the checks of other incarnations.
+    /// Records that the node checked `chunks` during `incarnation` (one run of its process).
+    ///
+    /// Checks from other incarnations are dropped from `verified`.
     fn mark_checked(&mut self, chunks: ChunkMask, incarnation: Incarnation) {
         self.verified = self.verified_by(incarnation).union(chunks);
         self.verified_in = incarnation;
@@ -384,6 +396,7 @@ impl Record for GroupRecord {
     const VERSION: u8 = 1;
     const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::SECOND)];
 
+    /// Returns true if the placements, checksums and replicas agree on which chunks exist.
     fn is_sound(&self) -> bool {
         let reported_chunks = self.known();
         let placed_chunk_count: u32 =

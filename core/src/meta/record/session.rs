@@ -24,8 +24,8 @@ pub struct SessionRecord {
     pub files: u32,
     /// Number of locks that the session holds. Each claimed file counts as at least one.
     pub locks: u64,
-    /// The sequence number of the last claim request in each slot, to detect retries and late
-    /// requests.
+    /// For each request slot, the sequence number of the last request to lock or hold a file. It
+    /// detects retries and late requests.
     pub slots: [u64; SESSION_SLOTS],
 }
 

@@ -131,6 +131,7 @@ impl Key for PastKey {
     }
 
     fn read(key: &mut &[u8]) -> Option<PastKey> {
+        // The first byte is the table's number. `TABLES` lists those in the order of the variants.
         let table = *key.split_off_first()?;
         Some(match PastKey::TABLES.iter().position(|number| *number == table)? {
             0 => PastKey::Entry(Key::read(key)?, Key::read(key)?),

@@ -90,6 +90,7 @@ impl TrashRecord {
 
         let name = &self.origin.as_ref()?.name;
         let is_directory = matches!(self.item, TrashItem::Entry(EntryTarget::Directory(_)));
+        // A directory is listed with a trailing slash.
         Some((if is_directory { name.prefix() } else { name.into() }, Reverse(key.number)))
     }
 }

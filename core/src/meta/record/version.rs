@@ -96,6 +96,7 @@ impl VersionRecord {
     /// These are its stored bytes, or its size if it was last changed at format level 1.
     pub fn removed_bytes(&self) -> u64 {
         let totals = self.totals();
+        // Format level 1 does not record `unused_bytes`.
         if totals.unused_bytes.is_some() { totals.stored_bytes } else { self.size }
     }
 

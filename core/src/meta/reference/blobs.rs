@@ -43,6 +43,7 @@ pub fn page(
     };
     let view = snapshot_view.as_ref().map_or(view, |snapshot_view| snapshot_view);
 
+    // `SHARES` has one row for each blob that the version uses.
     let key = |blob| (version.created, blob);
     let shares = SHARES.range(key(BlobNumber(0))..=key(BlobNumber(u64::MAX)));
     let shares = shares.after_key(after.map(key)).rows(view, LIST_PAGE_MAX)?;

@@ -61,7 +61,8 @@ pub fn set(
     let inode = match reference.record {
         ReferenceRecord::Current(inode, file) => {
             if copies < before {
-                retention::check_unlocked(tx, &file, false)?;
+                let bypasses_governance = false;
+                retention::check_unlocked(tx, &file, bypasses_governance)?;
             }
             inodes::put(
                 tx,

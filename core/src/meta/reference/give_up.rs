@@ -91,7 +91,8 @@ fn existing(tx: &Transaction<'_>, id: ReferenceId) -> Result<FoundReference, Met
 /// Returns true if a retention or a legal hold protects the reference.
 fn is_locked(tx: &Transaction<'_>, reference: &FoundReference) -> Result<bool, MetadataError> {
     let ReferenceRecord::Current(_, file) = &reference.record else { return Ok(false) };
-    match retention::check_unlocked(tx, file, false) {
+    let bypasses_governance = false;
+    match retention::check_unlocked(tx, file, bypasses_governance) {
         Ok(()) => Ok(false),
         Err(MetadataError::Refused(_)) => Ok(true),
         Err(error) => Err(error),
@@ -109,6 +110,7 @@ fn remove(
             // In a versioned bucket this adds a delete marker, so that an older version does not
             // silently become current.
             removal::delete(tx, &DeleteFile { path: name.into(), expected: reference.id.inode() })?;
+            // There, the lost file survives as an older version, which must be removed too.
             let deleted_file = existing(tx, reference.id)?;
             if let ReferenceRole::OlderVersion(version) = deleted_file.role {
                 remove_version(tx, &deleted_file, version)?;
@@ -135,6 +137,7 @@ fn remove(
             else {
                 return Err(Refusal::NotFound.into());
             };
+            // A snapshot cannot change, so only record that the version is abandoned.
             tx.put(PAST_GIVEN_UP, (file.snapshot.root, version.created), &());
             Ok(ReferenceFate::InSnapshot)
         }
@@ -157,5 +160,6 @@ fn remove_version(
     let key = ObjectKey { bucket: *bucket, name, is_directory: false };
 
     let row = versioning::find(&tx.state, &key, version)?.ok_or(Refusal::NotFound)?;
-    versioning::remove(tx, &bucket_info, &key, row, false)
+    let bypasses_governance = false;
+    versioning::remove(tx, &bucket_info, &key, row, bypasses_governance)
 }

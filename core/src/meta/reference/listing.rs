@@ -44,6 +44,7 @@ pub fn list(
     names: &ReferenceNames,
     position: ReferenceCursor,
 ) -> Result<ReferencePage, MetadataError> {
+    // No path can match a prefix that exceeds the longest name plus its slash.
     if names.prefix.len() > NAME_BYTES_MAX + 1 {
         return Ok(ReferencePage::default());
     }
@@ -101,6 +102,7 @@ impl Listing<'_> {
             (keys.bucket(), keys.names.prefix.clone(), Reverse(CommitNumber(u64::MAX))),
         );
 
+        // A row's key is (bucket, object key, version). Delete markers have no data to refer to.
         while let Some((row, version)) = self.next(&mut rows)?
             && keys.has(row.0, &row.1)
         {
@@ -112,6 +114,7 @@ impl Listing<'_> {
                 }
                 KeptItem::Marker { .. } => None,
             };
+            // `add` returns true if the cursor may move past this row.
             if self.add(reference)? {
                 self.position.row = cursor;
             }
@@ -154,6 +157,8 @@ impl Listing<'_> {
 
     /// Lists the deleted files that sessions still hold.
     fn held_files(&mut self) -> Result<(), StateError> {
+        // Scan all files that are open or locked. `add` lists only the deleted ones, and returns
+        // true if the cursor may move past the row.
         let mut rows = self.scan(CLAIMS, InodeId(0));
         while let Some((inode, _)) = self.next(&mut rows)? {
             let reference = self.read(self.current(inode)?)?;
@@ -181,6 +186,7 @@ impl Listing<'_> {
             }
 
             let reference = self.read(self.of_item(key, record.item)?)?;
+            // `add` returns true if the cursor may move past this row.
             if self.add(reference)? {
                 self.position.row = REMOVED.encode(&row);
             }
@@ -219,6 +225,7 @@ impl Listing<'_> {
             }
 
             let reference = self.read(Some(ReferenceId::Upload(*blob)))?;
+            // `add` returns true if the cursor may move past this row.
             if self.add(reference)? {
                 self.position.row = OPEN_UPLOADS.encode(&row);
             }
@@ -231,6 +238,8 @@ impl Listing<'_> {
     /// Omits files whose version is still in the live tree, because the listing of named files
     /// covers them.
     fn snapshots(&mut self) -> Result<(), StateError> {
+        // Scan the inodes that were saved for snapshots. A row without a value means that the file
+        // did not exist.
         let mut rows = self.scan(PAST, (PastKey::Inode(InodeId(0)), InodeId(0), CommitNumber(0)));
         while let Some((row @ (PastKey::Inode(inode), root, number), past)) =
             self.next(&mut rows)?
@@ -242,6 +251,8 @@ impl Listing<'_> {
                 _ => None,
             };
 
+            // A live file covers the snapshot's file if it has the same version and at least as
+            // many replicas.
             let live_file = inodes::get(self.view, inode)?.filter(|record| record.links() > 0);
             let differs_from_live = |file: &PastFile| {
                 let covers = |live_file: &InodeRecord| {
@@ -378,6 +389,7 @@ impl Listing<'_> {
             let name = reference.name(self.view)?;
             if self.is_selected(&reference, &name)? {
                 let blob = blobs::whole(&reference);
+                // The version's totals do not describe its overwritten (displaced) bytes.
                 let is_displaced = matches!(reference.id, ReferenceId::Displaced(..));
                 let totals = if is_displaced {
                     None
@@ -432,6 +444,7 @@ impl SelectedKeys {
         self.only_bucket.unwrap_or(InodeId(0))
     }
 
+    /// Returns true if the listing covers this object key in this bucket.
     fn has(&self, bucket: InodeId, key: &NameBytes) -> bool {
         self.only_bucket.is_none_or(|only_bucket| only_bucket == bucket) && self.names.has(key)
     }

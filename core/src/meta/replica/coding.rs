@@ -109,6 +109,7 @@ impl RecordedStripe {
             let record = if chunk.group() == own_index { group } else { &partner_group };
             let mut replicas = Vec::new();
             for holder in record.holders().iter().filter(|holder| holder.held.has(chunk.slot())) {
+                // `None` means that the node has replaced the data directory that held the replica.
                 if let Some(verified_chunks) = generations.verified(view, holder)? {
                     let domains = generations.domains(view, holder.node)?;
                     replicas.push(ShardReplica {
@@ -168,6 +169,7 @@ pub fn advance(
 
     for &(group_id, ref step) in steps {
         let (number, index) = group_id;
+        // Skip blobs that are not committed, or were freed meanwhile.
         let Some(blob) = tx.get(BLOBS, number)?.filter(|blob| blob.length().is_some()) else {
             continue;
         };
@@ -210,6 +212,7 @@ pub fn advance(
                 Coding { stage: CodingStage::Leaving, ..coding },
                 blob.copies(),
             )?,
+            // Drop the parity only once the data chunks are fully replicated again.
             (CodingStep::Finish, CodingStage::Leaving)
                 if stripes.iter().all(|stripe| stripe.has_copies(blob.copies(), alive)) =>
             {
@@ -255,6 +258,7 @@ fn begin(
     let coding =
         Coding { stage: CodingStage::Building, shape, epoch, encoder, agreed: ChunkMask::EMPTY };
 
+    // Record the parity chunks' checksums only. Repair creates their replicas later.
     let mut parity = GroupRecord::new(epoch, Vec::new());
     for (slot, checksum) in (0..).zip(checksums) {
         parity.put_chunk(slot, *checksum);
@@ -352,6 +356,8 @@ pub fn survey_coding(
                 (u128::from(coded_size) * u128::from(group_bytes) / u128::from(bytes)) as u64;
             let saving = (group_bytes * u64::from(blob.copies())).saturating_sub(coded_group_bytes);
 
+            // `saved_bytes` is the space saved already, and `saving_bytes` the space still to be
+            // saved.
             match GROUPS.referred(view, (number, index))?.coding.map(|coding| coding.stage) {
                 Some(CodingStage::Coded) => survey.saved_bytes += saving,
                 Some(CodingStage::Building) => survey.saving_bytes += saving,

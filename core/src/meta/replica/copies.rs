@@ -40,12 +40,14 @@ pub fn known_chunks(
     let mut previous_blob: Option<BlobId> = None;
 
     for ((number, index), group) in GROUPS.range(..).after_key(after).rows(view, limit)? {
+        // Read a blob's record only once for all its groups.
         let blob = match previous_blob {
             Some(blob) if blob.number == number => blob,
             _ => BLOBS.referred(view, number)?.id(number),
         };
         previous_blob = Some(blob);
 
+        // Leave out replicas in data directories that have since been replaced.
         let mut current_holders = Vec::new();
         for holder in group.holders() {
             if generations.counts(view, holder)? {

@@ -53,6 +53,7 @@ pub fn count_copies(
 
     let mut page = CountedCopies { next, ..CountedCopies::default() };
     let mut budget = PageBudget::new(u32::MAX);
+    // Counts the scanned groups that are fully reported, to place the cursor if the page fills up.
     let mut finished_groups = 0;
     for blob_groups in groups.chunk_by(|a, b| a.blob == b.blob) {
         let first_group = &blob_groups[0];
@@ -72,6 +73,8 @@ pub fn count_copies(
             if is_upload { other_totals.unavailable } else { other_totals.under_replicated };
         let is_at_risk = totals.under_replicated > 0 || totals.misplaced > 0;
 
+        // Lists the files that use this blob, together with its first group that has an unavailable
+        // chunk.
         let list_references = |groups: &[GroupFacts], totals| {
             let lost_group = groups
                 .iter()
@@ -201,6 +204,8 @@ fn count(
             continue;
         }
 
+        // When a node's departure is simulated, replicas on other draining nodes do not count
+        // either.
         let other_holders =
             || holders().filter(|node| Some(*node) != without).filter_map(|node| live.get(&node));
         let counts_as_replica = |mode: NodeMode| without.is_none() || mode.stays();
@@ -260,6 +265,8 @@ fn at_risk(
     let mut needs = BlobNeeds::read(view)?;
     let mut files = Vec::new();
 
+    // A reference's `Demand` ranks how strongly it needs the blob. Set the threshold from the
+    // blob's status, which reflects its strongest reference.
     let demand_min = match group.purpose {
         FileStatus::Visible => Demand::Alarm,
         _ if needs.of(view, group.blob, &record)?.is_given_up => Demand::GivenUp,

@@ -126,6 +126,7 @@ fn copies(
 ) -> Result<Vec<CopyFacts>, StateError> {
     let mut replicas = Vec::new();
     for holder in holders.iter().filter(|holder| holder.recorded().has(slot)) {
+        // This is `None` if the node has replaced the data directory that held the replica.
         let verified_chunks = generations.verified(view, holder)?;
         let is_on_current_store = verified_chunks.is_some();
         let is_bad = holder.bad.has(slot);

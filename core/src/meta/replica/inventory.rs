@@ -62,7 +62,9 @@ pub fn check_inventory(
     others: OtherCopies<'_>,
     request: &CheckInventory,
 ) -> Result<CheckedInventory, StateError> {
-    let mut checker = InventoryChecker::new(view, owner, others, 0)?;
+    // A queue position of zero leaves all freed blobs to their regular deletion.
+    let deleted_before = 0;
+    let mut checker = InventoryChecker::new(view, owner, others, deleted_before)?;
     let drops = query::node(view, owner)?.map_or(0, |node| node.drops);
     let missing = checker.missing(request)?;
     let is_partial = others.alive.is_empty();
@@ -92,6 +94,7 @@ pub fn check_writes(
     owner: NodeId,
     request: &CheckWrites,
 ) -> Result<CheckedWrites, StateError> {
+    // With no live nodes, the checker never reports a replica as surplus.
     let alive = BTreeSet::new();
     let mut reply = CheckedWrites::default();
     let mut checker =
@@ -152,6 +155,7 @@ impl<'v> InventoryChecker<'v> {
         let blob = replica.chunk.blob;
         let index = replica.chunk.index;
         let epoch = replica.epoch;
+        // This metadata never issued the number, so it may come from a history that was lost.
         if blob.number >= self.counters.next_blob {
             return Ok(Verdict::Unknown);
         }
@@ -202,6 +206,7 @@ impl<'v> InventoryChecker<'v> {
             let can_be_recorded = is_open && epoch >= group.current().epoch;
             return Ok(if can_be_recorded { Verdict::Pending } else { Verdict::Garbage });
         }
+        // The upload is not committed yet.
         if record.length().is_none() {
             return Ok(Verdict::Pending);
         }

@@ -91,6 +91,7 @@ fn apply_receipt(
     }
 
     let old_group = group.clone();
+    // `receipt.copy` is the copy order. Without one, the node only checked its own replica.
     let change = match (receipt.outcome, receipt.copy) {
         (OrderOutcome::Done { read_back }, _) if group.checksum(slot) != Some(read_back) => {
             return Ok(false);
@@ -155,6 +156,7 @@ fn record_change(
     change: CopyChange,
 ) -> Result<(), StateError> {
     match change {
+        // The node already had this replica on its disk, so repair copied nothing.
         CopyChange::Made { reason: CopyReason::Found, .. } => {}
         CopyChange::Made { .. } => tx.counters.copies_made += 1,
         CopyChange::Missing | CopyChange::Damaged => tx.counters.losses += 1,
@@ -212,6 +214,7 @@ fn count_spread_shards(
         coding.shape,
     )?;
     let holders = stripe.holders(|shard, node, _| (shard, Some(node)) != (chunk.index, without));
+    // `assign` gives each shard a disk of its own where possible, and `None` otherwise.
     Ok(generations.spread_limit(&tx.state)?.assign(&holders).iter().flatten().count())
 }
 
@@ -232,6 +235,7 @@ fn add_replica(
     order: &CopyOrder,
     replication: u8,
 ) -> Result<Option<AddedReplica>, MetadataError> {
+    // `drops` counts the times that the node was allowed to delete surplus replicas.
     let is_current =
         |node: &NodeRecord| (node.incarnation, node.drops) == (order.incarnation, order.drops);
     let Some(target) = tx.node(order.target)?.filter(is_current) else { return Ok(None) };

@@ -134,7 +134,8 @@ pub fn uncount(
     tx: &mut Transaction<'_>,
     command: &UncountCopies,
 ) -> Result<DroppedCopies, MetadataError> {
-    drop_copies(tx, command, false)
+    let is_one_per_host = false;
+    drop_copies(tx, command, is_one_per_host)
 }
 
 /// Removes a node's surplus replicas from the records, but keeps a stripe's shards on separate
@@ -143,6 +144,7 @@ pub fn uncount_spread(
     tx: &mut Transaction<'_>,
     command: &UncountSpreadCopies,
 ) -> Result<DroppedCopies, MetadataError> {
+    // `true` requires a separate host for each shard.
     drop_copies(tx, &command.0, true)
 }
 
@@ -165,7 +167,8 @@ fn drop_copies(
         }
     }
 
-    // Invalidate the receipts of earlier orders, which could add the deleted replicas again.
+    // Raising the node's `drops` counter invalidates the results of earlier copy orders, which
+    // could add the deleted replicas again.
     if !dropped.is_empty() {
         owner.drops += 1;
         tx.put(NODES, *node, &owner);

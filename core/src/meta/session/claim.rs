@@ -124,7 +124,8 @@ pub(super) fn restore(
         return Err(Refusal::SessionEnded.into());
     }
 
-    recount(tx, record, 0, count(&locks))?;
+    let old_count = 0;
+    recount(tx, record, old_count, count(&locks))?;
     claims.0.insert(session, locks);
     tx.put(CLAIMS, inode, &claims);
     tx.put(CLAIMED_BY, (session, inode), &());
@@ -145,6 +146,7 @@ fn check_space(
     let total = new_count + other_claims.0.values().map(|locks| count(locks)).sum::<usize>();
 
     // A user must leave as many locks free as it holds, so that it cannot use up the limit alone.
+    // This `reserve` matters only once more than half of the limit is used.
     let mut reserve = 0;
     if !tx.request.is_privileged && 2 * total > FILE_LOCKS_MAX {
         reserve = new_count;
@@ -273,6 +275,7 @@ pub fn list_claims(
             .ok_or_else(|| CLAIMS.damaged(inode))?;
         let (name, is_linked) = match inodes::get(view, inode)? {
             Some(file) => (description::name_of(view, inode, &file)?, file.links() > 0),
+            // The claim can be on a file that has no stored inode.
             None => (FileName::of_nameless(inode), false),
         };
 

@@ -30,6 +30,7 @@ pub fn expire(
 ) -> Result<Option<String>, MetadataError> {
     let Some(record) = tx.get(SESSIONS, session)? else { return Ok(None) };
 
+    // Split the session's files into locked ones, and ones that it only held open.
     let mut locked_files = Vec::new();
     let mut held_files = Vec::new();
     let files = CLAIMED_BY.range((session, InodeId(0))..=(session, InodeId(u64::MAX)));
@@ -47,7 +48,8 @@ pub fn expire(
 
     let label = lifetime::end(tx, &EndSession { session })?;
 
-    // Remember the session only if it had locks, none were revoked, and they fit its user's limit.
+    // The session cannot be resumed if it had no locks, if some were revoked, or if remembering
+    // them would exceed its user's limit.
     let has_lost_claims = locked_files.len() + held_files.len() < record.files as usize;
     let remembered_locks =
         tx.get(ALLOTMENTS, (record.user.clone(), Resource::ExpiredLocks))?.unwrap_or(0);
@@ -96,6 +98,7 @@ pub fn resume(
         }
     }
 
+    // Reopen the session with zero totals. Restoring each claim counts it again.
     forget(tx, session)?;
     let mut record = SessionRecord {
         files: 0,

@@ -58,6 +58,7 @@ pub fn end(
     &EndSession { session }: &EndSession,
 ) -> Result<Option<String>, MetadataError> {
     let Some(record) = tx.get(SESSIONS, session)? else {
+        // The session may have expired. Make sure that it can no longer be resumed.
         expired::forget(tx, session)?;
         return Ok(None);
     };

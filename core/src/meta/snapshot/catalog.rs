@@ -145,6 +145,7 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeSnapshot) -> Result<(), 
         SnapshotAction::Delete if info.is_held => Err(SnapshotRefusal::Held.into()),
         SnapshotAction::Delete => {
             delete(tx, &info)?;
+            // Start cleaning up the snapshot's saved rows at once.
             deletion::advance_one(tx, root, info.number)
         }
         SnapshotAction::Hold | SnapshotAction::Release => {

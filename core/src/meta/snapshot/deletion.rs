@@ -47,14 +47,14 @@ pub fn advance_one(
     let mut group_budget = REPLICATED_GROUPS_MAX;
     for (.., key) in &keys {
         let row = PAST.referred(&tx.state, (key.clone(), root, number))?;
-        let home = next_reading_snapshot(tx, snapshot, &record, key, &row)?;
-        if let Some(number) = home {
+        let older_snapshot = next_reading_snapshot(tx, snapshot, &record, key, &row)?;
+        if let Some(number) = older_snapshot {
             past::add_row(tx, key, Snapshot { root, number }, &row)?;
         }
         past::remove_row(tx, key, snapshot, &row)?;
 
         // If the row is gone, its blob may need fewer replicas.
-        if home.is_none() {
+        if older_snapshot.is_none() {
             if let Some(blob) = past::kept_blob(key, &row) {
                 need::lower(tx, blob, &mut group_budget)?;
             }
@@ -79,6 +79,8 @@ fn next_reading_snapshot(
     key: &PastKey,
     row: &PastRow,
 ) -> Result<Option<CommitNumber>, StateError> {
+    // Find the candidate, `home`. Rows about a version's data matter only to snapshots that contain
+    // that version.
     let home = match *key {
         PastKey::Entry(..) | PastKey::Inode(_) => record.newest_before(number),
         PastKey::Extent(created, _) | PastKey::Share(created, _) => past::home_of_extents(

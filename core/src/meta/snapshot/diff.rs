@@ -46,6 +46,7 @@ pub fn page(
         earlier: Snapshot { root, number: from },
         later: Snapshot { root, number: to },
     };
+    // `PAST_BY` indexes the saved rows by snapshot. This builds the lowest key of one snapshot.
     let first_key_of = |number| (root, number, PastKey::Entry(InodeId(0), NameBytes::default()));
     let mut cursor = request.after.as_ref().map(|after| after.row.clone());
     let mut rows =

@@ -40,6 +40,7 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
     let is_unconfirmed =
         !decides_role && old_mirror.as_ref().is_some_and(|old_mirror| old_mirror.is_unconfirmed);
 
+    // Compute the new role from the change and the old role. `None` ends the mirroring.
     let role = match (&request.change, old_mirror.map(|old_mirror| old_mirror.role)) {
         (Allow(_) | Add(_) | Demote, Some(Target(_))) => return Err(MirrorRefusal::IsTarget.into()),
         (Allow(user), Some(Source(source))) => Some(allow(tx, root, source, user)?),
@@ -97,6 +98,7 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
     set(tx, root, role.map(|role| Mirror { role, is_unconfirmed }))?;
     catalog::record_event(tx, root, SnapshotEvent::Mirror(request.change.clone()))?;
 
+    // Give a new target the default snapshot schedule, if requested and if it has none.
     if matches!(request.change, Add(NewTarget { needs_schedule: true, .. }))
         && ROOTS.referred(&tx.state, root)?.schedule.tiers().next().is_none()
     {
@@ -153,6 +155,7 @@ fn allow(
 /// checkpoint, because it may have left a file half changed.
 fn resync(tx: &mut Transaction<'_>, target: TargetRole) -> Result<TargetRole, MetadataError> {
     let Some(checkpoint) = target.checkpoint else {
+        // No sync has completed yet, so the next one is a full one anyway.
         return Ok(TargetRole { round: None, ..target });
     };
     let info = SNAPSHOTS.referred(&tx.state, checkpoint.number)?;
@@ -309,6 +312,7 @@ pub fn set(
 pub fn mark_all_unconfirmed(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     for (root, record) in ROOTS.range(..).rows(&tx.state, usize::MAX)? {
         let Some(mut mirror) = record.mirror else { continue };
+        // Detach a running sync round from its session, so that it can no longer write.
         if let MirrorRole::Target(TargetRole { round: Some(round), .. }) = &mut mirror.role {
             round.session = None;
         }

@@ -43,6 +43,7 @@ pub fn prepare(
 
     let LinkCheckPage { crossing_files, next_file } = check_links(&tx.state, root, first_file)?;
     if !crossing_files.is_empty() {
+        // Undo the preparation, because this directory cannot have snapshots.
         release_if_unused(tx, root)?;
         return Ok(RootReadiness::CrossingLinks(crossing_files));
     }
@@ -192,6 +193,8 @@ fn check_links(
         }
         link_count += 1;
 
+        // Compare each additional link with the file's first one. They cross the boundary if
+        // exactly one is inside the root.
         let record = inodes::referred(view, file)?;
         let link = Link { directory, component };
         let first_link = record.first_link().unwrap_or(&link);

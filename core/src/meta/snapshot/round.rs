@@ -94,6 +94,7 @@ pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), 
     let is_restoring = target.is_restoring();
 
     target.round = match (request.step, target.round.take(), target.checkpoint) {
+        // The caller wants to sync from a snapshot that is not the current base.
         (RoundStep::Begin { from, .. }, ..) if from != base.map(|base| base.goal.id) => {
             return Err(MirrorRefusal::Superseded.into());
         }
@@ -151,12 +152,16 @@ fn complete(
     MirrorRound { goal, overdrawn, .. }: &MirrorRound,
 ) -> Result<CommitNumber, MetadataError> {
     // The mirror must remove its work directory first.
-    if ENTRIES.contains(&tx.state, path::entry_key(root, goal.work_directory().as_bytes(), true))? {
+    let is_directory = true;
+    if ENTRIES.contains(
+        &tx.state,
+        path::entry_key(root, goal.work_directory().as_bytes(), is_directory),
+    )? {
         return Err(MirrorRefusal::RoundOpen.into());
     }
 
-    // Check the quotas that the round exceeded, except when an administrator rolls back. A lowered
-    // quota must not prevent a failover to this target.
+    // Check the quotas that the round exceeded (`overdrawn`), except when an administrator rolls
+    // back. A lowered quota must not prevent a failover to this target.
     let is_admin_restore =
         tx.request.is_privileged && target.checkpoint.is_some_and(|old| old.goal.id == goal.id);
     if !is_admin_restore {
@@ -194,6 +199,7 @@ pub fn set_facts(
 ) -> Result<(), MetadataError> {
     let (id, _, mut record) =
         path::resolve(&tx.state, Some(tx.counters.time), &FileTarget::Inode(request.inode))?;
+    // The inode must be inside the target of the caller's sync round.
     let directory = if record.directory().is_some() {
         Some(id)
     } else {

@@ -40,6 +40,7 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetSnapshotSchedule) -> Result<()
 
     let (root, mut record) = root::ready(tx, &request.directory)?;
     let had_schedule = record.schedule.tiers().next().is_some();
+    // A new schedule takes its first snapshot at once, and its lateness is measured from now.
     if !had_schedule {
         record.scheduled_at = None;
         record.since = tx.counters.time;
@@ -121,8 +122,8 @@ pub fn late_schedules(view: &dyn StateReader) -> Result<u64, StateError> {
     let mut late_count = 0;
 
     while let Some((_, record)) = roots.next(view)? {
-        // Skip a mirror target during a round: it takes no snapshots then, and its lag is reported
-        // separately.
+        // Count a mirror target only while it is fully synced. During a sync round it takes no
+        // snapshots, and its lag is reported separately.
         let is_complete = record.target().is_none_or(|target| target.check_complete().is_ok());
         if is_complete
             && let Some((shortest_tier, _)) = record.schedule.tiers().next()
@@ -154,6 +155,7 @@ fn is_due(record: &RootRecord, now: ClusterTime, wall_time: WallTime) -> bool {
 
 /// Returns the scheduled snapshots that the schedule no longer keeps, except held ones.
 fn expired(view: &dyn StateReader, record: &RootRecord) -> Result<Vec<SnapshotInfo>, StateError> {
+    // Without a schedule, nothing expires.
     let mut snapshots = if record.schedule.tiers().next().is_some() {
         catalog::all(view, record)?
     } else {

@@ -28,6 +28,7 @@ const SINGLE_BYTE_MAX: u8 = u8::MAX - size_of::<u64>() as u8;
 /// A small number is one byte. A larger one is a length byte, followed by big-endian bytes without
 /// leading zeros.
 impl Key for u64 {
+    /// Writes a small number as one byte, and a larger one as a length byte plus big-endian bytes.
     fn write(&self, key: &mut Vec<u8>) {
         match u8::try_from(*self) {
             Ok(small) if small <= SINGLE_BYTE_MAX => key.push(small),
@@ -45,6 +46,7 @@ impl Key for u64 {
             return Some(first_byte.into());
         }
 
+        // A higher first byte encodes how many big-endian bytes follow.
         let digit_count = usize::from(first_byte - SINGLE_BYTE_MAX);
         let digits = key.split_off(..digit_count)?;
         Some(digits.iter().fold(0, |number, digit| number << 8 | u64::from(*digit)))
@@ -77,6 +79,7 @@ impl Key for NameBytes {
 }
 
 impl Key for Revoked {
+    /// Writes a number for the variant, followed by the variant's fields.
     fn write(&self, key: &mut Vec<u8>) {
         match self {
             Revoked::User(name) => (0_u64, NameBytes::from(name.as_bytes())).write(key),
@@ -90,6 +93,7 @@ impl Key for Revoked {
         }
     }
 
+    /// Reads the variant's number, and then that variant's fields.
     fn read(key: &mut &[u8]) -> Option<Revoked> {
         match u64::read(key)? {
             0 => String::from_utf8(NameBytes::read(key)?.to_vec()).ok().map(Revoked::User),

@@ -55,6 +55,7 @@ mod tests {
             (0..100_000).take_while(|_| budget.take(name_bytes)).count()
         };
 
+        // The entry limit applies exactly, and a name as large as the page still fits alone.
         assert_eq!([capacity(0, 1), capacity(7, 1), capacity(7, LIST_PAGE_BYTES_MAX)], [0, 7, 1]);
         assert_eq!(capacity(u32::MAX, 1), LIST_PAGE_MAX);
         // Only three quarter-page names fit, because each entry also has a fixed overhead.

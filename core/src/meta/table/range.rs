@@ -89,6 +89,7 @@ pub struct RowScan<K, V> {
 impl<K: Key, V: Record> RowScan<K, V> {
     /// Returns the next row, or `None` at the end of the range.
     pub fn next(&mut self, view: &dyn StateReader) -> Result<Option<(K, V)>, StateError> {
+        // Read the next batch. It is stored in reverse, so that `pop` returns rows in key order.
         if self.batch.is_empty() && !self.is_last_batch {
             self.batch = self.rest.pairs(view, self.batch_size)?;
             self.is_last_batch = self.batch.len() < self.batch_size;

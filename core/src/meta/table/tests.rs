@@ -92,6 +92,7 @@ fn a_table_of_a_later_level_is_never_changed() {
     let table = NUMBERS.since(FormatLevel::SECOND);
     let mut state = StateOverlay::new(&memory);
 
+    // The state is at level 1, so a delete is ignored and a put panics.
     table.delete(&mut state, 1);
     assert!(!table.is_changed_in(&state));
 
@@ -102,6 +103,7 @@ fn a_table_of_a_later_level_is_never_changed() {
 #[test]
 fn no_cursor_leads_out_of_a_range() {
     let memory = filled();
+    // Returns the first key after `cursor`. `NEIGHBOURS` are the tables before and after `NUMBERS`.
     let first = |cursor: &[u8]| NUMBERS.range(10..20).after(Some(cursor)).keys(&memory, 1).unwrap();
 
     assert_eq!(first(&NUMBERS.encode(&10)), [11]);
@@ -139,6 +141,7 @@ fn a_queue_keeps_its_newest_rows_and_never_reads_removed_ones() {
             QUEUE.push_within(state, &Number(number), 3).unwrap();
         }
     });
+    // Remove row 97, and add a row at position 500, after a gap.
     change(&mut memory, |state| {
         QUEUE.pop(state, 97).unwrap();
         QUEUE.skip_to(state, 500).unwrap();

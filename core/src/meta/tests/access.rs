@@ -167,6 +167,7 @@ fn rights_are_the_union_of_the_grants_along_the_path() {
         ["a/b group team", "/ group everyone"],
         "only a manager sees the grants of others"
     );
+    // The admin sees all four grants on the path to `a/b`, so skipping two leaves two.
     assert_eq!(
         machine
             .access()
@@ -181,6 +182,7 @@ fn rights_are_the_union_of_the_grants_along_the_path() {
 fn a_refusal_does_not_show_whether_a_name_or_an_id_exists() {
     let (mut machine, file) = with_homes();
 
+    // Mallory has no rights in alice's home. Existing and missing names get the same refusal.
     for text in
         ["home/alice/pay", "home/alice/none", "home/alice/pay/below", "home/alice", "home/nobody"]
     {
@@ -196,6 +198,7 @@ fn a_refusal_does_not_show_whether_a_name_or_an_id_exists() {
         );
     }
 
+    // Alice's inodes look exactly like inode 999, which does not exist.
     for id in [file.inode, machine.inode("home/alice"), InodeId(999)] {
         let lookup =
             machine.query_as("mallory", |access| access.find_entry(&FileTarget::Inode(id)));
@@ -251,6 +254,7 @@ fn without_list_an_id_shows_no_name_and_without_read_no_bytes() {
 
     for (user, rights) in [("reader", "read"), ("writer", "write"), ("lister", "list")] {
         machine.grant("home/alice", self::user(user), rights).unwrap();
+        // Only the lister sees the name. Only the writer cannot see the extended attributes.
         let info = machine.query_as(user, |access| access.stat(&by_id)).unwrap();
         assert_eq!(
             (info.name == hidden_name, info.extended.0.is_empty()),
@@ -264,6 +268,7 @@ fn without_list_an_id_shows_no_name_and_without_read_no_bytes() {
         assert_eq!([!groups.is_empty(), locations.is_ok()], [user == "reader"; 2], "{user}");
     }
 
+    // The reply to a write hides the name and the extended attributes too.
     let truncated =
         machine.as_user("writer", |machine| machine.once(rewrite(&file, 0))).unwrap().file;
     assert_eq!((truncated.name, truncated.extended.0.len()), (hidden_name, 0));
@@ -280,6 +285,7 @@ fn a_link_gives_no_new_right_and_a_file_is_judged_at_any_of_its_names() {
         machine.query_as("mallory", |access| access.stat(&FileTarget::Inode(file.inode))).unwrap();
     assert_eq!(info.name, FileName::of_nameless(file.inode), "the first name stays hidden");
 
+    // Once the file is in the trash, mallory still cannot link it into her own home.
     machine.remove("home/alice/pay");
     machine.remove("home/alice/shared/pay");
     let result =
@@ -293,6 +299,8 @@ fn only_a_manager_chooses_the_number_of_copies() {
     machine.grant("home/alice", user("mallory"), "list,read,write").unwrap();
     machine.user = "mallory";
 
+    // Setting a replica count needs the manage right. Only resetting a file's count (`None`) does
+    // not.
     let set = |text, copies| SetReplication { target: by_name(text), copies };
     assert_eq!(
         machine.once(set("home/alice/pay", Some(1))),
@@ -339,6 +347,7 @@ fn locks_need_rights_and_nobody_locks_the_future_files_of_others() {
     machine.user = "mallory";
     let own_ids = machine.once(ReserveInodes).unwrap();
     let session = machine.once(OpenSession { label: "".into() }).unwrap();
+    // Sets the session's lock on the bytes `0..end` of `inode`.
     let claim = |machine: &mut Machine, inode, mode, end| {
         let locks = Some(vec![Lock { kind: LockKind::Record, mode, range: 0..end, process: 1 }]);
         machine.apply(SetClaim { session, inode, number: machine.log.len() as u64, locks })
@@ -367,6 +376,7 @@ fn locks_need_rights_and_nobody_locks_the_future_files_of_others() {
         Ok(ClaimOutcome::Granted(None))
     );
 
+    // Alice sees neither mallory's session nor its locks, and mallory sees no file names.
     let sessions = |user| {
         machine
             .query_as(user, |access| access.list_sessions(&ListSessions { after: None }))
@@ -446,6 +456,7 @@ fn a_directory_with_a_grant_stays_and_its_grants_rest_while_it_is_in_the_trash()
     machine.grant("a", user("bob"), "all").unwrap();
     machine.remove("a/file");
 
+    // Returns true if bob can see the deleted file, which needs his grant on its directory.
     let sees = |machine: &Machine| {
         machine.query_as("bob", |access| access.stat(&FileTarget::Inode(file.inode))).is_ok()
     };
@@ -454,6 +465,7 @@ fn a_directory_with_a_grant_stays_and_its_grants_rest_while_it_is_in_the_trash()
     machine.remove_directory(1, "a", false).unwrap();
     assert!(!sees(&machine));
 
+    // Restoring the directory, under the name `b`, reactivates the grant.
     machine.link(directory, "b").unwrap();
     assert!(sees(&machine));
 
@@ -474,6 +486,7 @@ fn an_observer_sees_a_name_only_with_list() {
     let decision = Decision::GrantChanged { by: ADMIN.to_owned(), principal: user("bob"), change };
     machine.apply(RecordEvents { events: vec![Event { at: START, decision }] }).unwrap();
 
+    // Returns the names that `user` sees in the first event and in the report on replica counts.
     let visible_names = |machine: &Machine, user| {
         let request = CountCopies { without: None, after: None };
         let (events, counts) = machine.query_as(user, |access| {
@@ -524,6 +537,7 @@ fn a_check_reads_a_few_keys_per_level_however_many_users_and_grants_there_are() 
         "{user_cost:?} for {admin_cost:?}"
     );
 
+    // Adding 500 users with a grant each must not change alice's cost.
     for number in 0..500 {
         let other = format!("user-{number}");
         let shared_directory = format!("a/user-{number}");

@@ -38,6 +38,7 @@ fn lists_in_commands_have_a_limit() {
     let mut machine = Machine::with_nodes(1);
     machine.once(AddUser { name: "alice".to_owned(), home: None }).unwrap();
 
+    // Send three commands whose lists are exactly at their limit, and then one item too long.
     for excess in [0, 1] {
         let users = vec!["alice".to_owned(); CHANGED_MEMBERS_MAX + excess];
         let membership_result =
@@ -67,12 +68,14 @@ fn lists_in_commands_have_a_limit() {
 #[test]
 fn sessions_reserved_ranges_and_issuers_have_a_limit() {
     let mut machine = Machine::with_nodes(0);
+    // Leave space for one more session, and try to open two.
     let nearly_full_counters =
         Counters { sessions: SESSIONS_MAX - 1, ..counters(&machine.state).unwrap() };
     machine.tamper(|state| COUNTERS.put(state, (), &nearly_full_counters));
     let refusals = [0, 1].map(|_| machine.once(OpenSession { label: String::new() }).err());
     assert_eq!(refusals, [None, Some(Refusal::TooManyLocks)]);
 
+    // One reservation too many succeeds, but the stored list does not grow beyond its limit.
     for _ in 0..=RESERVED_RANGES_MAX {
         machine.apply(ReserveIds { random: 0 }).unwrap();
     }
@@ -135,6 +138,7 @@ fn a_host_has_a_valid_name_and_a_limited_number_of_nodes() {
     );
     machine.apply(first).unwrap();
 
+    // Adds one storage node to the host for each key number.
     let mut add_disks = |numbers: Range<usize>| {
         let nodes = numbers.map(|number| (Role::Storage, key(number))).collect();
         machine.apply(Enrol { nodes, ..enrolment(10, 10, &[]) }).map(drop)
@@ -163,6 +167,8 @@ fn a_revoked_key_does_not_join_and_a_taken_host_name_gets_a_number() {
     assert_eq!(machine.apply(enrolment(1, 10, &[])), Err(Refusal::Revoked));
     assert_eq!(machine.apply(enrolment(1, 11, &[])).unwrap().holders[0].role, Role::Admin);
 
+    // `enrolment` takes the invitation's key, the host's key and the host's nodes. The third host
+    // asks for the taken name `oak`, and gets a suffix that is still unused.
     invite(&mut machine, 2, InvitedRole::Storage, 9);
     for (holder, requested_name, assigned_name) in
         [(20, "oak", "oak"), (30, "oak-3", "oak-3"), (40, "oak", "oak-4")]
@@ -197,6 +203,7 @@ fn a_removed_node_can_only_become_active_and_a_location_has_valid_names() {
     let results = modes.map(|mode| machine.once(SetNodeMode { node: NodeId(4), mode }).err());
     assert_eq!(results, [None, None, Some(Refusal::NodeRemoved), None]);
 
+    // Repeat node 1's registration with a space in the host name.
     let Command::RegisterNode(register) = machine.log[1].command.clone() else {
         panic!("a node has registered")
     };
@@ -207,6 +214,7 @@ fn a_removed_node_can_only_become_active_and_a_location_has_valid_names() {
 #[test]
 fn requests_about_what_does_not_exist_change_nothing() {
     let mut machine = Machine::with_nodes(3);
+    // `Ok(false)` and `Ok(None)` mean that the command had no effect.
     assert_eq!(machine.once(RaiseLevel { level: FormatLevel::FIRST }), Ok(false));
     assert_eq!(machine.apply(EndSession { session: SessionId(99) }), Ok(None));
     let abort = |blob| AbortUpload { blob, nonce: None };
@@ -223,6 +231,7 @@ fn requests_about_what_does_not_exist_change_nothing() {
     let grant = ChangeGrant { directory, principal: user("alice"), added, removed: Rights::NONE };
     assert_eq!(machine.once(grant), Err(Refusal::Malformed));
 
+    // To an ordinary user, another user's upload looks the same as a missing one.
     machine.user = "mallory";
     assert_eq!(
         [BlobNumber(99), open].map(|blob| machine.apply(abort(blob))),

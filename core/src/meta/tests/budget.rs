@@ -33,6 +33,7 @@ pub fn upload_groups(machine: &mut Machine, text: &str, groups: u32, nodes: &[u6
     let chunk_size = ChunkSize::try_from(CHUNK_BYTES_DEFAULT).unwrap();
     let blob =
         machine.create(CreateBlob { chunk_size, ..create_request(1, text) }, nodes).unwrap().blob;
+    // A full group has 16 chunks. The upload's nonce and each group's placement epoch are 1.
     let reports = |group: u32| {
         let chunks = (0..16).map(|slot| chunk(group * 16 + slot, CHUNK_BYTES_DEFAULT, 0, nodes));
         vec![report(group, 1, chunks.collect())]
@@ -70,6 +71,7 @@ fn a_chunk_of_a_full_group_costs_at_most_100_bytes() {
 
 #[test]
 fn a_file_and_its_directory_cost_at_most_300_bytes_besides_their_names() {
+    // The cases: short names in the root, one directory per file, and the longest allowed names.
     for (directory, padding) in [("", 8), ("one for each ", 8), ("", COMPONENT_BYTES_MAX - 3)] {
         let mut machine = Machine::with_nodes(3);
         let names: Vec<String> = (0..100)
@@ -105,6 +107,7 @@ fn a_plain_small_file_takes_one_entry_and_at_most_400_bytes_besides_its_name() {
         }
         let first_blob = machine.apply(ReserveIds { random: 0 }).unwrap().ids.start.0 + 100_000;
 
+        // Measure the results that are stored for retries separately, because they expire.
         let request_tables = [REQUESTS.number(), REQUEST_ORDER.number()];
         let other_tables: Vec<u8> =
             (0..ENGINE_TABLES).filter(|table| !request_tables.contains(table)).collect();

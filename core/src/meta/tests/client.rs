@@ -26,6 +26,7 @@ pub fn new_inode() -> NewInode {
     FileAttributes::from(START).into()
 }
 
+/// Returns a commit that appends `size` uploaded bytes to the file named `text`.
 pub fn append(text: &str, size: u64) -> CheckedCommit {
     Commit { mode: CommitMode::Append, ..new_file(text, Expect::Any, size) }
 }
@@ -237,6 +238,7 @@ impl Machine {
         self.delete_tried_at(request, text, self.now)
     }
 
+    /// Deletes the file named `text`, in a request whose first attempt was at `first_tried_ms`.
     pub fn delete_tried_at(
         &mut self,
         request: u128,
@@ -254,6 +256,7 @@ impl Machine {
         self.once(DeleteFile { path: path(text), expected: None }).unwrap()
     }
 
+    /// Renames `from` to `to`. Calls with the same `request` id count as retries.
     pub fn rename(&mut self, request: u128, from: &str, to: &str) -> Result<MovedName, Refusal> {
         self.apply(self.key(request).of(move_of(from, to)))
     }
@@ -262,12 +265,15 @@ impl Machine {
         self.once(MakeLink { inode, path: path(text), replaces: false })
     }
 
+    /// Creates the directory named `text`. Calls with the same `request` id count as retries.
     pub fn make_directory(&mut self, request: u128, text: &str) -> Result<DirectoryInfo, Refusal> {
         let make =
             MakeDirectory { path: path(text), attributes: WallTime(7).into(), is_exclusive: false };
         self.apply(self.key(request).of(make))
     }
 
+    /// Sends `RemoveDirectory` for the name `text`. Calls with the same `request` id count as
+    /// retries.
     pub fn remove_directory(
         &mut self,
         request: u128,
@@ -320,6 +326,7 @@ impl Machine {
         blob: BlobNumber,
     ) -> Result<Vec<GroupLocations>, Refusal> {
         let request = LocateGroups { inode, blob, first: GroupIndex(0), limit: 64 };
+        // Only the `Access` layer resolves the ids of files inside snapshots.
         query(if inode.is_in_snapshots() {
             self.access().locate(&request)
         } else {

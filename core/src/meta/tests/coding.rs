@@ -47,6 +47,8 @@ struct Leader {
 impl Leader {
     /// Uploads the file `f` with replicas on nodes 1, 2 and 6, and enables erasure coding.
     fn on(mut machine: Machine) -> Leader {
+        // The file has two groups of chunks. `create` places group 0, and `allocate` places
+        // group 1.
         let blob = machine.create(create_request(1, "f"), &[1, 2, 6]).unwrap().blob;
         machine.allocate(allocate_request(blob, 1, 1, 1), &[1, 2, 6]).unwrap();
         let report_group = |group: u32, chunks: Range<u32>| {
@@ -236,6 +238,8 @@ impl Leader {
         let group = task.key().0.index.group();
 
         let outcome = match *task {
+            // An encode order only computes the parity's checksums. They go to the converter,
+            // without a receipt.
             OrderTask::Encode { .. } => {
                 let shape =
                     GroupShape::of((CHUNKS * CHUNK).into(), CHUNK.try_into().unwrap(), group);
@@ -244,6 +248,7 @@ impl Leader {
                     .collect();
                 return self.converter.handle_encoded((self.blob, group.data()), node, checksums);
             }
+            // The node's rebuilt shard does not have the expected checksum.
             OrderTask::Rebuild { checksum, .. } if checksum != self.computed(node, chunk.index) => {
                 self.converter.handle_disagreement((self.blob, group.data()), node);
                 OrderOutcome::Disagrees
@@ -273,6 +278,7 @@ impl Leader {
             alive,
         };
 
+        // If stripes must span six hosts, use the command that also preserves that spread.
         let outcome = if needs_six_hosts(&nodes) {
             self.machine.apply(UncountSpreadCopies(command))
         } else {
@@ -334,6 +340,7 @@ impl Leader {
     }
 }
 
+/// Returns the record by which a storage node lists this chunk in its inventory.
 fn stored(chunk: &ChunkFacts) -> InventoryRecord {
     InventoryRecord { chunk: chunk.chunk, epoch: chunk.epoch }
 }
@@ -359,6 +366,7 @@ fn a_file_is_coded_and_gets_its_copies_back() {
 /// A replica is deleted only once coding is complete, and only if each shard keeps its own disk.
 #[test]
 fn a_copy_goes_only_if_all_shards_keep_a_disk_of_their_own() {
+    // Without metadata backups, coding does not complete by itself.
     let mut leader = Leader {
         makes_backups: false,
         ..Leader::on(on_hosts(&["a", "a", "a", "b", "b", "c", "c"]))
@@ -368,6 +376,7 @@ fn a_copy_goes_only_if_all_shards_keep_a_disk_of_their_own() {
     leader.delete_all();
     assert_eq!(leader.replica_count(), replicas_before, "nothing goes while the parity is built");
 
+    // Put every shard on all seven nodes, and complete the coding by hand.
     for chunk in leader.chunks() {
         for target in 1..=7 {
             leader.copy(&chunk, target, false);
@@ -388,11 +397,13 @@ fn a_copy_goes_only_if_all_shards_keep_a_disk_of_their_own() {
 fn a_copy_stays_while_another_shard_is_on_a_dead_disk() {
     let mut leader = Leader::coded(&["a", "a", "b", "b", "c", "c", "d"]);
     let chunks = leader.chunks();
+    // The first six chunks form a stripe. Give its shard 0 an extra replica on the one unused node.
     let spare_node = (1..=7)
         .find(|node| chunks[..6].iter().all(|shard| leader.holders(shard) != [*node]))
         .unwrap();
     leader.copy(&chunks[0], spare_node, false);
 
+    // `delete` returns the number of replicas that the node may delete.
     leader.dead = leader.holders(&chunks[1]);
     assert_eq!(leader.delete(spare_node, vec![stored(&chunks[0])]), 0);
 
@@ -403,6 +414,7 @@ fn a_copy_stays_while_another_shard_is_on_a_dead_disk() {
 #[test]
 fn six_hosts_get_one_shard_each() {
     let mut leader = Leader::coded(&["a", "a", "b", "c", "d", "e", "f"]);
+    // Each of the file's 30 shards has one replica, and any two disks or hosts may fail.
     assert_eq!(
         (leader.replica_count(), leader.margin()),
         (30, Some(Margin { disks: 2, hosts: 2 }))
@@ -448,7 +460,9 @@ fn two_zones_keep_their_copies_and_three_get_two_shards_each() {
 fn a_copy_beside_another_shard_replaces_nothing() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     let chunks = leader.chunks();
-    leader.copy(&chunks[0], leader.holders(&chunks[1])[0], true);
+    let occupied_node = leader.holders(&chunks[1])[0];
+    let replaces_source = true;
+    leader.copy(&chunks[0], occupied_node, replaces_source);
     assert_eq!((leader.replica_count(), leader.margin()), (31, HEALTHY_MARGIN));
 }
 
@@ -473,6 +487,7 @@ fn a_drain_moves_each_shard_once() {
 fn with_avoided_host() -> Leader {
     let mut leader = Leader::coded(&["a", "a", "b", "c", "d", "e", "f"]);
     join_at(&mut leader.machine, 8, Location { host: "g".to_owned(), ..Location::default() });
+    // Recent read failures make the leader avoid the new node for every chunk.
     leader.unreadable = leader.chunks().into_iter().map(|chunk| (NodeId(8), chunk)).collect();
     leader
 }
@@ -485,6 +500,7 @@ fn a_drained_shard_waits_for_a_host_of_its_own() {
     leader.run();
     assert_eq!(leader.margin(), Some(Margin { disks: 2, hosts: 2 }));
 
+    // Clearing the read failures makes the spare host usable. Afterwards node 7 is not needed.
     leader.unreadable.clear();
     leader.run();
     leader.dead = vec![7];
@@ -530,6 +546,8 @@ fn the_only_host_of_a_new_zone_gets_one_shard_of_each_stripe() {
     );
 }
 
+/// If one host computes wrong parity, it is noticed, and fully coded groups have only correct
+/// shards.
 #[test]
 fn wrong_parity_of_one_host_is_never_relied_on() {
     let mut disagreements = 0;
@@ -624,12 +642,15 @@ fn parity_that_a_recovery_has_forgotten_is_kept() {
 #[test]
 fn a_chunk_is_lost_only_below_four_shards() {
     let mut leader = Leader::coded(&THREE_HOSTS);
+    // Each of the six nodes holds one shard of each stripe. The margin is the number of further
+    // failures that the file survives, or `None` if data is lost.
     leader.dead = vec![1, 3, 5];
     assert_eq!(leader.margin(), None);
 
     leader.dead = vec![1, 3];
     assert_eq!(leader.margin(), Some(Margin { disks: 0, hosts: 0 }));
 
+    // With two replacement nodes, repair restores all 30 shards.
     for (node, host) in [(7, "a"), (8, "b")] {
         join_at(
             &mut leader.machine,
@@ -647,6 +668,7 @@ fn the_shards_of_a_lost_host_get_stand_ins() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     leader.dead = vec![5, 6];
     leader.run();
+    // All 30 shards exist again, but some share a disk, so the groups still count as degraded.
     assert_eq!((leader.replica_count(), leader.margin().map(|margin| margin.disks)), (30, Some(1)));
 
     let nodes = leader.nodes();
@@ -669,6 +691,7 @@ fn parity_stays_until_all_copies_are_back() {
     }
     leader.delete_all();
     leader.advance(CodingStep::Finish);
+    // All 40 data replicas and 10 parity chunks remain.
     assert_eq!(
         (leader.stages(), leader.replica_count()),
         (vec![Some(CodingStage::Leaving); 2], 50)
@@ -693,6 +716,7 @@ fn parity_goes_with_its_blob() {
 
     assert_eq!(scan(&leader.machine, ScanRange::All, 9), []);
     assert_eq!(*counters(&leader.machine.state).unwrap().coding, Default::default());
+    // The parity chunk, at position 0 of its holder's inventory, is now garbage.
     assert_eq!(leader.inventory(leader.holders(&parity)[0], &parity).garbage, [0]);
 }
 
@@ -718,6 +742,7 @@ fn an_old_client_holds_coding_back_for_a_week_unless_it_is_forced() {
 #[test]
 fn whatever_holds_coding_back_is_a_problem() {
     type Change = fn(&mut Leader);
+    // Each case has the nodes' hosts, a change to the cluster, and the expected obstacle.
     let cases: [(&[&str], Change, _); 5] = [
         (&THREE_HOSTS, |_| {}, None),
         (&["a", "a", "a", "b", "b", "c"], |_| {}, Some(CodingObstacle::Disks)),
@@ -776,6 +801,7 @@ fn backups_come_sooner_only_until_one_has_the_parity() {
     leader.run();
     assert!(leader.converter.awaits_backup());
 
+    // Backups resume, but a dead node keeps the coding from completing.
     leader.makes_backups = true;
     leader.dead = vec![4];
     leader.run();
@@ -829,6 +855,7 @@ fn a_stripe_that_has_begun_to_move_is_spread_over_six_hosts() {
 #[test]
 fn copies_on_one_host_do_not_replace_parity() {
     let mut leader = Leader::coded(&["a", "a", "a", "b", "b", "c", "c"]);
+    // Start the return to replication, and copy all data chunks to nodes 1 to 3, on host `a`.
     leader.advance(CodingStep::Leave);
     for chunk in leader.chunks().iter().filter(|chunk| !chunk.is_parity()) {
         for target in 1..=3 {
@@ -839,6 +866,7 @@ fn copies_on_one_host_do_not_replace_parity() {
     leader.dead = vec![4, 5, 6, 7];
     let parity =
         Vec::from_iter(leader.chunks().iter().filter(|chunk| chunk.is_parity()).map(stored));
+    // No node gets permission to delete any parity chunk.
     assert!((1..=7).all(|node| leader.delete(node, parity.clone()) == 0));
 }
 
@@ -853,6 +881,7 @@ fn a_disk_in_a_second_rack_does_not_degrade_stripes() {
     leader.dead = vec![1];
     leader.run();
 
+    // Repair rebuilt node 1's shards, so all 30 exist and no group needs further repair.
     assert_eq!((leader.replica_count(), leader.margin()), (30, HEALTHY_MARGIN));
     assert!(leader.groups().iter().all(|group| !assess(group, &leader.nodes()).is_needy()));
 }

@@ -243,6 +243,7 @@ impl Tables {
                 (entries, subdirectories),
                 "directory {id}"
             );
+            // Only a directory with `is_kept` may exist without entries.
             assert!(state.is_kept || state.entries > 0, "directory {id} should be gone");
         }
 
@@ -260,6 +261,7 @@ impl Tables {
             .iter()
             .flat_map(|(inode, claims)| claims.0.keys().map(|session| (*session, *inode)));
         assert_eq!(self.claimed_by, expected_index.collect());
+        // A claim that the cluster took away is no longer active, but its session still exists.
         assert!(self.lost_claims.is_disjoint(&self.claimed_by));
         assert!(self.lost_claims.iter().all(|(session, _)| self.sessions.contains_key(session)));
 
@@ -329,6 +331,7 @@ impl Tables {
                 key.at >= self.counters.first_in_trash[key.retention as usize],
                 "{key:?} would never expire"
             );
+            // An item in its grace period can be restored, so it must record where it came from.
             assert!(key.retention != Retention::Grace || record.origin.is_some());
         }
     }
@@ -360,6 +363,7 @@ impl Tables {
                 }
             };
 
+            // Expect all data groups, followed by one parity group for each erasure-coded one.
             let data = (0..group_count).map(|index| (*number, GroupIndex(index)));
             let parity = data
                 .clone()
@@ -387,6 +391,8 @@ impl Tables {
 
     /// Recomputes the cluster's counters, and checks the inode reservations.
     fn check_totals(&self) {
+        // Returns the sizes of the files whose `place` (linked, in the trash, ...) passes the
+        // filter.
         let sizes = |is_counted: fn(&InodePlace) -> bool| {
             let files = self.inodes.values().filter(move |record| is_counted(&record.place));
             files.filter_map(|record| Some(record.version()?.size))
@@ -397,10 +403,13 @@ impl Tables {
             counters.files,
             sizes(|place| matches!(place, InodePlace::Linked { .. })).count() as u64
         );
+        // `Kept` inodes are older S3 versions and multipart parts. Only their bytes count.
         let file_sizes =
             sizes(|place| matches!(place, InodePlace::Linked { .. } | InodePlace::Kept(_)));
         assert_eq!(counters.file_bytes, file_sizes.sum::<u64>());
 
+        // Removed bytes are old versions, files in the trash, and deleted files that are still
+        // open.
         let old_version_bytes = self.old_versions.values().map(|old| old.version.removed_bytes());
         let removed_files = self
             .inodes

@@ -10,6 +10,7 @@ fn a_copied_range_keeps_its_bytes_when_the_source_is_gone() {
     let (mut machine, source) = with_100_byte_file_a();
     let source = machine.send(write(&source, 120..130)).unwrap();
     let file = machine.send(new_file("b", Expect::Absent, 200)).unwrap();
+    // The expected content: bytes 5..40 of `b` come from bytes 90..125 of the source.
     let mut bytes = machine.byte_origins(&file).unwrap();
     bytes[5..40].copy_from_slice(&machine.byte_origins(&source).unwrap()[90..125]);
 
@@ -31,6 +32,7 @@ fn a_blob_that_a_file_has_already_counts_once_and_is_freed_with_it() {
     for start in [10, 20] {
         file = machine.send(copy_range(&source, 0, &file, start..start + 5)).unwrap();
         file = machine.send(copy_range(&file, 0, &file, start + 5..start + 10)).unwrap();
+        // The file uses its own blob of 10 bytes, and the source's of 100.
         assert_eq!(file.stored_bytes, 110);
     }
 

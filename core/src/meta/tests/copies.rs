@@ -63,6 +63,7 @@ fn a_page_of_files_at_risk_fits_a_message_however_long_their_names_are() {
         machine.upload(&format!("{directory}/{number}"), 1);
     }
 
+    // Every file has too few replicas, so the pages must list all of them.
     let mut request = CountCopies { without: None, after: None };
     let mut files = 0;
     let mut chunks = 0;

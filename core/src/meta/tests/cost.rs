@@ -60,6 +60,8 @@ fn a_name_that_was_often_used_costs_no_more_than_a_new_one() {
     // Upload one file first, because the first name also updates the root's bound on name lengths.
     machine.upload("b", 0);
 
+    // Each step searches the open uploads of `a` (and finds one that does not match), then creates
+    // and deletes a file with that name.
     costs_the_same(&mut machine, 0..MANY / 10, |machine, number| {
         let outcome = machine.apply(resume_request(2, "a", 9)).unwrap();
         assert!(matches!(outcome, FoundUpload::Other(_)), "{outcome:?}");
@@ -81,6 +83,7 @@ fn freeing_a_file_costs_the_same_after_many_others() {
         );
     };
 
+    // Run once as a warm-up, outside the measurement.
     free(&mut machine, 0);
     costs_the_same(&mut machine, 1..100, free);
 }
@@ -101,6 +104,7 @@ fn links_cost_the_same_however_many_a_file_has() {
 fn creating_parents_takes_a_few_reads_for_each() {
     let mut machine = Machine::with_nodes(0);
     machine.state.gets.set(0);
+    // Create 500 nested directories in one request.
     machine.make_directory(1, &format!("d{}", "/d".repeat(499))).unwrap();
     assert!(machine.state.gets.get() < 20 * 500, "{:?}", machine.state.gets);
 }

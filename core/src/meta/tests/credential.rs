@@ -44,6 +44,7 @@ impl Machine {
     where
         Once<R>: LogCommand<Outcome = T>,
     {
+        // The high bit keeps the request id apart from the small ids that tests choose.
         let request = self.key(1 << 126 | self.log.len() as u128).of(request);
         let outcome =
             self.execute(Entry { caller: self.caller_with(sender), ..self.entry(request) })?;
@@ -104,6 +105,7 @@ impl Machine {
         self.once_with_key(sender, ChangeGrant { directory, principal, added, removed }).unwrap();
     }
 
+    /// Revokes the key `revoked_key`, in a request authenticated with the key `sender`.
     fn revoke_with(&mut self, sender: u8, revoked_key: u8) {
         self.once_with_key(sender, CheckedRevokeKey { key: key(revoked_key), sender: key(sender) })
             .unwrap();
@@ -143,6 +145,7 @@ impl Machine {
         }
     }
 
+    /// Returns the state of the key `number` in the list of credentials, if it is listed.
     fn state_of(&self, number: u8) -> Option<CredentialState> {
         let is_match =
             |info: &CredentialInfo| info.credential.id() == CredentialId::Key(key(number));
@@ -190,6 +193,8 @@ fn short_name(credential: &Credential) -> String {
 /// Returns a cluster in which a thief has used key 2, which belongs to the administrator `carol`.
 fn with_stolen_key() -> Machine {
     let mut machine = founded();
+    // Numbers stand for keys. Each helper takes the acting key first, and then the key that it
+    // creates.
     machine.invite_and_enrol(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
 
     // Before the theft, the key makes an access key and a user.
@@ -216,6 +221,7 @@ fn with_stolen_key() -> Machine {
 #[test]
 fn each_kind_of_credential_is_listed_with_its_maker() {
     let mut has_sample = [false; 7];
+    // In this fixture, key 2 made one credential of each of the seven kinds at time 1000.
     for info in
         with_stolen_key().credentials().iter().filter(|info| info.maker.key() == Some(key(2)))
     {
@@ -229,6 +235,7 @@ fn each_kind_of_credential_is_listed_with_its_maker() {
             Credential::AccessKey(_) => 5,
             Credential::Grant(_) => 6,
         };
+        // Only node keys and host keys belong to a host.
         assert_eq!(info.host.as_deref(), matches!(kind_index, 1 | 2).then_some("oak"));
         has_sample[kind_index] |= info.made == Some(WallTime(START.0 + 1000));
     }
@@ -291,6 +298,7 @@ fn only_invitations_and_access_keys_end_with_their_maker_unless_a_time_is_given(
     let plan = |since| machine.plan(Ancestor::Key(key(2)), since, ROOT);
     assert_eq!(plan(None), expected.map(|(name, fate, _)| (name.to_owned(), fate)).into());
     assert_eq!(plan(Some(1000)), expected.map(|(name, _, fate)| (name.to_owned(), fate)).into());
+    // The caller's own key (key 3, `ghost`) is never revoked.
     assert_eq!(machine.plan(Ancestor::Key(key(ROOT)), Some(0), 3)["admin ghost"], Fate::OwnKey);
     assert_eq!(
         machine.plan(Ancestor::User("carol".into()), None, ROOT)["admin carol"],
@@ -305,6 +313,7 @@ fn a_revoked_key_does_not_hide_its_descendants() {
     machine.invite_and_enrol(3, 4, InvitedRole::Admin("ghost2".into()), &[]);
     machine.revoke_with(4, 3);
 
+    // The plan for revoking key 2 omits the already revoked `ghost`, but still reaches `ghost2`.
     let plan = machine.plan(Ancestor::Key(key(2)), None, ROOT);
     assert_eq!((plan.get("admin ghost"), plan["admin ghost2"]), (None, Fate::Stays));
 }
@@ -312,6 +321,7 @@ fn a_revoked_key_does_not_hide_its_descendants() {
 /// An access key stops working when the key that created it is revoked, or its creator is removed.
 #[test]
 fn an_access_key_ends_with_the_key_and_with_the_user_that_made_it() {
+    // Key 2 belongs to the administrator carol.
     let endings: [fn(&mut Machine); 2] = [
         |machine| machine.revoke_with(ROOT, 2),
         |machine| machine.once_with_key(ROOT, RemoveUser { name: "carol".into() }).unwrap(),
@@ -341,6 +351,7 @@ fn an_access_key_ends_with_the_key_and_with_the_user_that_made_it() {
             "its request was on the way"
         );
 
+        // A new access key with the same id does not revive the old one.
         let recreated_key = machine.access_key_with(ROOT, "stolen");
         assert_eq!((machine.accepts(&stolen_key), machine.accepts(&recreated_key)), (false, true));
     }
@@ -365,10 +376,12 @@ fn a_grant_that_an_access_key_makes_descends_from_the_maker_of_that_key() {
 #[test]
 fn the_key_of_a_user_ends_with_its_host_unless_that_leaves_by_itself() {
     let mut machine = founded();
+    // Enrol the hosts `oak` (key 10) and `oak-2` (key 20), and the administrator carol (key 2).
     machine.invite_and_enrol(ROOT, 10, InvitedRole::Gateway, &[(Role::Gateway, 11)]);
     machine.invite_and_enrol(ROOT, 20, InvitedRole::Gateway, &[(Role::Gateway, 21)]);
     machine.invite_and_enrol(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
 
+    // Records that root's key is stored on `host`.
     let set_host = |machine: &mut Machine, host: &str| {
         machine.execute(Entry {
             caller: machine.caller_with(ROOT),
@@ -435,6 +448,7 @@ fn a_key_is_listed_at_its_first_use_but_is_not_renewed_and_keeps_its_name() {
 #[test]
 fn users_cannot_fill_the_revocation_list_and_an_old_client_gets_the_entries_that_it_knows() {
     let mut machine = founded();
+    // Creates and revokes an access key, and returns the length of the revocation list.
     let revoke_new_key = |machine: &mut Machine| {
         machine.access_key_with(ROOT, "brief");
         machine.once(RevokeAccessKey { id: "brief".parse().unwrap() }).unwrap();
@@ -445,6 +459,7 @@ fn users_cannot_fill_the_revocation_list_and_an_old_client_gets_the_entries_that
     for number in [7, 8] {
         machine.revoke_with(ROOT, number);
     }
+    // A level-1 client does not see the access key's entry, so its entry 1 is key 8.
     assert_eq!(
         revocations_up_to(&machine.state, FormatLevel::FIRST, 1).unwrap(),
         [Revoked::Key(key(8))]

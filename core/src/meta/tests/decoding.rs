@@ -94,6 +94,7 @@ proptest! {
         let mut encodings: Vec<Vec<u8>> = machine.state.pairs.values().cloned().collect();
         encodings.extend(machine.log.iter().map(wire::encode));
 
+        // Pick one encoding, and damage it at one position.
         let bytes = &mut encodings[pick.index(machine.state.pairs.len() + machine.log.len())];
         let place = place.index(bytes.len());
         match operation {
@@ -210,6 +211,8 @@ fn every_pair_of_the_state_belongs_to_a_table() {
     }
 
     assert_eq!(kinds.len(), 36, "{kinds:?}");
+    // Table numbers from `ENGINE_TABLES` on belong to Raft and are skipped. An unused lower number
+    // is an error.
     assert_eq!(inspect::record(&[ENGINE_TABLES], b"anything"), Ok(None));
     assert!(inspect::record(&[ENGINE_TABLES - 1], b"anything").is_err());
     assert!(inspect::record(&[], &[]).is_err());

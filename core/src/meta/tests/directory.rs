@@ -5,6 +5,7 @@ use super::*;
 #[test]
 fn a_created_directory_stays_when_it_is_empty_until_it_is_removed() {
     let mut machine = Machine::checked();
+    // The numbers are request ids. With `false`, `remove_directory` refuses a non-empty directory.
     machine.make_directory(1, "a/b").unwrap();
     assert_eq!(machine.names(), ["a/b/"]);
 
@@ -95,6 +96,7 @@ fn the_pages_of_a_listing_have_all_directories() {
         }
     }
 
+    // The `make_directory` helper gives each directory the modification time 7.
     let page = machine.list("a/d/", None, 9);
     let expected = DirectoryInfo {
         snapshot: Default::default(),

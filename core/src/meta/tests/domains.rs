@@ -45,6 +45,7 @@ fn commit(machine: &mut Machine, blob: BlobNumber, holders: &[u64]) -> Result<()
 #[test]
 fn a_commit_needs_copies_on_two_hosts() {
     let mut machine = on_hosts(&["a", "a", "b"]);
+    // `commit` takes the nodes that hold the chunk. Nodes 1 and 2 share host `a`.
     let blob = machine.open(1, "f");
     assert!(commit(&mut machine, blob, &[1, 2]).is_err());
     assert_eq!(commit(&mut machine, blob, &[1, 3]), Ok(()));
@@ -58,6 +59,7 @@ fn chunks_on_one_host_are_neither_committed_nor_resumed_after_a_second_host_has_
     machine
         .allocate(AllocateGroup { reports, ..allocate_request(blob, 1, 0, 1) }, &[1, 2, 3])
         .unwrap();
+    // While `a` is the only host, three replicas on it are enough.
     assert_eq!(commit(&mut machine.clone(), blob, &[1, 2, 3]), Ok(()));
 
     join(&mut machine, 4, "b");
@@ -74,6 +76,7 @@ fn the_only_copy_on_a_second_host_is_not_deleted() {
     copy(&mut machine, blob, 0, 3, 1);
     copy(&mut machine, blob, 0, 4, 1);
 
+    // Node 2 asks to delete its replica, and is not allowed to.
     let records = vec![InventoryRecord { chunk: chunk_id(blob, ChunkIndex(0)), epoch: Epoch(1) }];
     let alive = ids(&[1, 3, 4]).into_iter().collect();
     let outcome = machine.apply(UncountCopies {
@@ -93,5 +96,6 @@ fn the_last_node_of_a_second_host_cannot_be_drained_but_can_be_removed() {
     };
     assert!(matches!(set(1, NodeMode::Draining), Err(Refusal::DomainNeeded(_))));
     assert_eq!(set(2, NodeMode::Removed), Ok(()));
+    // With one host left, a write of three replicas needs any two nodes.
     assert_eq!(quorum(&machine.state, 3).unwrap(), WriteQuorum::anywhere(2));
 }

@@ -59,6 +59,7 @@ fn a_commit_returns_the_revision_that_its_file_had() {
     let (mut machine, file) = with_100_byte_file_a();
     let commit = machine.stage(append("a", 1));
     assert_eq!(machine.once(commit).unwrap().previous, Some(file.revision()));
+    // Replacing the name creates a new inode, which has no previous revision.
     assert_eq!(machine.once(new_file("a", Expect::Any, 0)).unwrap().previous, None);
 }
 
@@ -68,6 +69,7 @@ fn the_cost_of_an_edit_in_place_does_not_grow() {
     let mut costs = BTreeSet::new();
     file = machine.send(write(&file, 99..100)).unwrap();
 
+    // Measure each edit in a dry run, then apply it. All edits must read the same number of keys.
     for offset in 1..49 {
         let commit = machine.stage(write(&file, 2 * offset..2 * offset + 1));
         machine.state.touched.set(0);
@@ -91,6 +93,7 @@ fn a_nameless_file_changes_no_file_until_it_is_the_base_of_an_edit() {
     let draft = machine.send(nameless_file(200)).unwrap();
     assert_eq!((machine.stat("a"), machine.trash(), draft.links), (Ok(file.clone()), vec![], 0));
 
+    // Give `a` the draft's 200 bytes, except for a newly uploaded first byte.
     let edit = Commit {
         base: Some(draft.revision()),
         ranges: write(&file, 0..1).ranges,
@@ -110,6 +113,7 @@ fn a_nameless_file_changes_no_file_until_it_is_the_base_of_an_edit() {
 
 #[test]
 fn a_reader_keeps_its_revision_for_15_minutes_after_the_next_change() {
+    // Two ways to replace all of the file's bytes: with a new version, or with a merge.
     let successor = |file: &FileInfo| Commit { base: Some(file.revision()), ..rewrite(file, 100) };
     for change in [successor as fn(&FileInfo) -> CheckedCommit, |file| merge_of(file, 0..100)] {
         let (mut machine, first) = with_100_byte_file_a();
@@ -120,6 +124,7 @@ fn a_reader_keeps_its_revision_for_15_minutes_after_the_next_change() {
         let third = machine.send(change(&second)).unwrap();
         assert_eq!(machine.trash(), [""; 0]);
 
+        // The first revision stays readable until `DISPLACED_KEPT_MS` (15 minutes) have passed.
         machine.wait(DISPLACED_KEPT_MS - 1);
         machine.reclaim_all();
         assert_eq!(machine.byte_origins(&first), bytes);
@@ -140,6 +145,7 @@ fn a_revision_that_a_file_never_had_is_not_found() {
     let second = machine.send(write(&first, 0..1)).unwrap();
     let later = machine.upload("c", 1);
 
+    // Combine `a`'s inode with commit numbers of other files, or of no file.
     for is_replaced in [false, true] {
         if is_replaced {
             machine.send(rewrite(&second, 1)).unwrap();
@@ -168,6 +174,7 @@ fn extended_attributes_are_limited_and_stay_with_the_file() {
             })
             .map(drop)
     };
+    // The second attribute would exceed the limit on the file's total.
     assert_eq!([set(65_536), set(9000)], [Ok(()), Err(Refusal::TooLarge)]);
 
     let file = machine.send(rewrite(&file, 1)).unwrap();
@@ -207,6 +214,7 @@ proptest! {
             history.push((machine.log.last().unwrap().clone(), file.clone(), bytes.clone()));
         }
 
+        // The totals are [files, bytes, open uploads, storage nodes].
         prop_assert_eq!(machine.totals(), [1, file.size, 0, 3]);
         for (entry, file, bytes) in history {
             let Ok(Outcome::CheckedCommit(retry_outcome)) = machine.execute(entry) else { panic!("a retry is refused") };

@@ -52,9 +52,11 @@ fn a_retry_a_refusal_and_a_request_that_changes_nothing_have_no_event() {
     let mut machine = Machine::with_nodes(3);
     let add = || AddUser { name: "alice".to_owned(), home: None };
 
+    // Only the first request adds the user. The second has the same request id, so it is a retry.
     for _ in 0..2 {
         machine.apply(machine.key(1).of(add())).unwrap();
     }
+    // A new request for the same user is refused, and the purge finds nothing.
     machine.once(add()).unwrap_err();
     machine.purge("a");
 

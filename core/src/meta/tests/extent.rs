@@ -24,6 +24,7 @@ fn an_append_extends_the_file_that_has_the_name_at_the_commit() {
     // The totals are [files, bytes, open uploads, storage nodes].
     assert_eq!(machine.totals(), [1, second.size, 0, 3]);
 
+    // Each extent is (blob, offset in the blob, length).
     let [(head, 0, 100), (tail, 0, length)] = machine.extents(second.revision()).unwrap()[..]
     else {
         panic!()
@@ -72,6 +73,7 @@ fn a_copy_stays_when_the_original_is_deleted() {
     assert!(machine.locate_in(copy.inode, blob).is_ok());
     assert_eq!(status(&machine, blob), FileStatus::Visible);
 
+    // The copy can itself be copied, even onto its own name.
     let second_copy = machine.send(copy_of(&copy, "d/b", Expect::Any)).unwrap();
     assert!(second_copy.inode > copy.inode && machine.locate_in(second_copy.inode, blob).is_ok());
     assert_eq!(machine.names(), ["d/b"]);
@@ -81,6 +83,7 @@ fn a_copy_stays_when_the_original_is_deleted() {
 #[test]
 fn a_copy_has_at_least_the_copies_of_its_source_and_of_its_directory() {
     let mut machine = Machine::checked();
+    // `set` sets the replication factor of a name, and `copies` returns that of a blob.
     let set = |machine: &mut Machine, text, copies| {
         machine.once(SetReplication { target: by_name(text), copies: Some(copies) }).unwrap();
     };
@@ -115,6 +118,7 @@ fn an_upload_does_not_replace_bytes_that_were_appended_since_it_began() {
     let blob = machine.create(replace_request(1, "a"), &[1, 2, 3]).unwrap().blob;
     let grown_file = machine.send(append("a", 3)).unwrap();
 
+    // The upload (nonce 1, 5 bytes) still expects the revision from before the append.
     let reports = vec![report(0, 1, vec![chunk(0, 5, 0, &[1, 2])])];
     assert_eq!(machine.commit(finished_upload(blob, 1, 5, reports)), Err(Refusal::Replaced));
     assert_eq!(machine.stat("a").unwrap(), grown_file);
@@ -129,6 +133,7 @@ fn appended_bytes_have_as_many_copies_as_the_file() {
     let file = machine.commit(finished_upload(upload.blob, 7, 0, Vec::new())).unwrap();
     assert_eq!(file.replication, 2);
 
+    // Later uploads to `two` inherit its two replicas. A new file gets the default of three.
     assert_eq!(machine.create(append_request(8, "two"), &[1, 2]).unwrap().replication, 2);
     assert_eq!(machine.create(append_request(9, "other"), &[1, 2, 3]).unwrap().replication, 3);
     let edit = CreateBlob { target: UploadTarget::Inode(file.inode), ..create_request(10, "two") };
@@ -173,6 +178,7 @@ proptest! {
                 Change::Copy => (0..0, copy_of(&file, "a", Expect::Any)),
             };
 
+            // The changed range now comes from the newly uploaded blob.
             expected.resize(expected.len().max(range.end as usize), None);
             for (offset, from) in range.zip(0..) {
                 expected[offset as usize] = Some((blob, from));

@@ -28,6 +28,7 @@ fn a_full_range_takes_no_more_extents_until_it_is_merged() {
     let file =
         machine.send(write(&file, RANGE_BYTES..RANGE_BYTES + 1)).expect("other ranges have room");
 
+    // Merging ten extents into one lets the first range take a new extent.
     machine.send(merge_of(&file, 0..10)).unwrap();
     machine.send(write(&file, RANGE_EXTENTS_MAX..RANGE_EXTENTS_MAX + 1)).unwrap();
 }
@@ -46,6 +47,7 @@ fn one_commit_reports_that_a_range_has_become_crowded() {
 
 #[test]
 fn a_write_and_a_read_cost_the_same_in_a_file_with_many_extents() {
+    // Count the keys that one write and two reads touch, with 10 and with 20,000 extents.
     let costs = [10, 20_000].map(|count| {
         let (mut machine, file) = with_extents(count, RANGE_BYTES / 100);
         let commit = machine.stage(write(&file, 0..2));
@@ -70,6 +72,7 @@ fn an_extent_or_a_hole_over_many_ranges_takes_few_rows() {
     super::budget::upload_groups(&mut machine, "a", 40, &[1, 2, 3]);
     let original = machine.stat("a").unwrap();
 
+    // Write the last possible byte, then punch out everything but the first and the last byte.
     let sparse =
         machine.send(write(&original, EDITED_FILE_BYTES_MAX - 1..EDITED_FILE_BYTES_MAX)).unwrap();
     let punched = machine.send(punch(&sparse, 1..EDITED_FILE_BYTES_MAX - 1)).unwrap();
@@ -80,6 +83,7 @@ fn an_extent_or_a_hole_over_many_ranges_takes_few_rows() {
         [2, 2, 1]
     );
 
+    // The original revision is still readable, from the single row for overwritten extents.
     let span = FileSpan { offset: 7 * RANGE_BYTES, length: 9 };
     let page =
         list_extents(&machine.state, &ListExtents { revision: original.revision(), span }).unwrap();
@@ -111,6 +115,7 @@ fn the_pages_of_a_revision_have_its_extents_whatever_was_changed_since() {
 #[test]
 fn a_blob_that_is_overwritten_piece_by_piece_is_freed_without_a_merge() {
     let (mut machine, mut file) = with_100_byte_file_a();
+    // Five writes of 20 bytes cover the original blob, so only their five blobs remain in the end.
     for start in (0..100).step_by(20) {
         file = machine.send(write(&file, start..start + 20)).unwrap();
     }
@@ -124,6 +129,7 @@ fn a_blob_that_is_overwritten_piece_by_piece_is_freed_without_a_merge() {
 /// A truncation that would remove too many extents is refused with a byte range to punch out first.
 #[test]
 fn a_commit_that_overwrites_too_many_extents_names_those_to_remove_first() {
+    // In four commits, build a file with four more extents than one commit may touch.
     let count = COMMIT_EXTENTS_MAX as u64 / 4 + 1;
     let distance = RANGE_BYTES / 1000;
     let (mut machine, mut file) = with_extents(count, distance);

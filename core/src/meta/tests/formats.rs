@@ -228,6 +228,7 @@ fn add_tables(catalog: &mut Catalog) {
         );
     }
 
+    // Sample both ends of the variable-length number encoding, and the point where it grows.
     for number in [0, 247, 248, u64::MAX] {
         catalog.bytes(format!("table INODES key {number}"), key_bytes(INODES, &InodeId(number)));
     }

@@ -8,6 +8,7 @@ fn the_planner_sees_every_chunk_with_its_length_and_the_copies_that_count() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.open(1, "a");
     machine.now = 7;
+    // At time 7, the upload reports a full chunk on nodes 1 and 2, and a 9-byte chunk on 1 and 3.
     let chunks = vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(1, 9, 0, &[1, 3])];
     let request =
         AllocateGroup { reports: vec![report(0, 1, chunks)], ..allocate_request(blob, 1, 0, 1) };

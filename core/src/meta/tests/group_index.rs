@@ -55,6 +55,7 @@ fn damage(machine: &mut Machine, blob: BlobNumber, node: u64) {
 #[test]
 fn the_groups_of_a_node_are_paged_and_those_of_others_are_not_in_it() {
     let mut machine = Machine::with_nodes(4);
+    // Each file has one group, which is placed on nodes 1 to 3 but stored only on 1 and 2.
     let blobs: Vec<BlobNumber> = (0..5).map(|i| machine.upload_blob(&format!("f{i}"), 1)).collect();
     let open = machine.open(1, "open");
 
@@ -68,6 +69,7 @@ fn the_groups_of_a_node_are_paged_and_those_of_others_are_not_in_it() {
     let all = scan(&machine, ScanRange::All, 4);
     assert_eq!((all.len(), all.last()), (6, Some(&(open, GroupIndex(0)))));
 
+    // A scan caps its page size, whatever the caller asks for.
     machine.state.scan_limit_max.set(0);
     scan_groups(
         &machine.state,
@@ -115,6 +117,7 @@ fn groups_with_missing_or_unchecked_copies_are_indexed_until_they_are_repaired()
     record(&mut machine, 4, vec![verified_receipt(complete.0, 0)]);
     assert_eq!(needing(&machine, RecordedNeed::Checks), []);
 
+    // Freeing a file also removes its group from the repair index.
     machine.delete(1, "few").unwrap();
     machine.now += delete_grace_ms();
     machine.apply(ReclaimSpace::default()).unwrap();
@@ -135,6 +138,7 @@ fn copies_on_replaced_stores_are_found_until_they_are_replaced() {
     assert_eq!(replaced(&machine), groups);
 
     machine.register(1, 51, 778).unwrap();
+    // A group is listed once per replaced store: first node 1's groups, then node 3's.
     let on_both = [groups[0], groups[1], groups[2], later, groups[0], groups[1], groups[2]];
     assert_eq!(replaced(&machine), on_both);
 
@@ -201,6 +205,7 @@ fn first_search(machine: &Machine, dead: &[u64]) -> (BTreeSet<GroupId>, usize) {
 
     let mut needy_groups = BTreeSet::new();
     let mut pages = 0;
+    // `swept` returns a value once the first search is complete.
     while schedule.swept().is_none() {
         let page = schedule.next(Duration::ZERO).expect("a scan has not ended");
         let (groups, next) = scan_groups(&machine.state, &page, REPAIR_PAGE_MAX).unwrap();
@@ -225,6 +230,7 @@ fn a_new_leader_finds_all_missing_copies_without_reading_all_groups() {
             upload_on(&mut machine, &format!("{number}"), &[1, 2, third])
         })
         .collect();
+    // With no dead nodes, the search finds nothing to repair, and reads two pages.
     assert_eq!(first_search(&machine, &[]), (BTreeSet::new(), 2));
 
     // Some replicas are damaged, node 4 gets a new store, and node 5 dies.

@@ -35,6 +35,7 @@ fn the_positions_of_all_earlier_leaderships_are_known() {
         positions.push(position(&machine));
     }
 
+    // `confirm` returns true if the position is part of this cluster's history.
     for position in positions {
         assert_eq!(confirm(&mut machine, position), Ok(true), "{position:?}");
     }
@@ -68,6 +69,7 @@ fn an_old_copy_lacks_a_position_however_long_its_log_grows() {
 #[test]
 fn an_old_copy_changes_nothing_until_it_is_recovered() {
     let (machine, mut copy) = with_old_copy();
+    // A storage node reports a log position that the outdated `copy` never reached.
     assert_eq!(confirm(&mut copy, position(&machine)), Ok(false));
 
     let rows_before = copy.state.pairs.clone();

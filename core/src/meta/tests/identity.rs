@@ -41,6 +41,8 @@ fn a_revision_of_a_lost_history_is_not_found() {
     let lost_file = lost_history.upload("b", 1);
     recover(&mut machine, 1_800_000_000);
 
+    // Checks that the lost revisions cannot be read, copied or edited, while the original is
+    // readable.
     let check = |machine: &mut Machine| {
         for file in [&lost_edit, &lost_file] {
             assert_eq!(machine.byte_origins(file), Err(Refusal::NotFound));
@@ -78,11 +80,13 @@ fn a_reserved_id_can_be_used_once_and_only_by_its_client() {
     machine.user = "stranger";
     assert_eq!(create_as(&mut machine, "b", ids.start), Err(Refusal::InodeNotReserved));
 
+    // Back as the user who reserved the ids.
     machine.user = "client";
     assert_eq!(create_as(&mut machine, "a", ids.start), Err(Refusal::NameExists));
     assert_eq!(create_as(&mut machine, "b", ids.start), Ok(ids.start), "a refusal does not use it");
     assert_eq!(create_as(&mut machine, "c", ids.start), Err(Refusal::InodeNotReserved));
 
+    // The id stays used even after its file is freed.
     machine.remove("b");
     machine.wait(delete_grace_ms());
     machine.reclaim_all();
@@ -126,6 +130,7 @@ fn the_oldest_reservation_of_a_user_ends_if_it_has_too_many() {
 fn a_recovery_ends_all_reservations() {
     let mut machine = Machine::checked();
     let early_ids = machine.once(ReserveInodes).unwrap();
+    // The clone plays the changes that the recovery loses. It may have used any reserved id.
     let mut lost_history = machine.clone();
     create_as(&mut lost_history, "lost", early_ids.start).unwrap();
     let late_ids = lost_history.once(ReserveInodes).unwrap();

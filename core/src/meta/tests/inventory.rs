@@ -68,6 +68,7 @@ fn chunks_that_no_file_can_use_are_found() {
     machine.apply(ReclaimSpace::default()).unwrap();
     assert_eq!(judge(&machine, &stored_chunks), "+++++", "they are listed as freed");
 
+    // Once the freed blob is released for deletion, all its chunks are garbage.
     machine.apply(ReclaimSpace { deleted_before: 1, ..ReclaimSpace::default() }).unwrap();
     assert_eq!(judge(&machine, &stored_chunks), "-----");
 }
@@ -90,6 +91,7 @@ fn chunks_of_another_history_are_kept() {
         InventoryRecord { chunk: ChunkId { blob: other, index: ChunkIndex(0) }, epoch: Epoch(1) };
     assert_eq!(check(&machine, record).unknown, [0]);
 
+    // `DiscardChunks` must name the current history. It turns the unknown chunks into garbage.
     let history = cluster(&machine.state).unwrap().unwrap().0.history;
     assert_eq!(
         machine.apply(DiscardChunks { history: Default::default() }),
@@ -121,6 +123,7 @@ fn a_node_asks_about_a_write_until_a_file_uses_it_or_none_can() {
         let verdict = check_writes(&machine.state, NodeId(2), &request).unwrap();
         (verdict.left_over, verdict.undecided)
     };
+    // A small blob has only one chunk, so record 4 can never be used.
     assert_eq!(ask(&machine, 0), (vec![4], vec![0, 1, 2, 3]));
 
     machine
@@ -132,6 +135,7 @@ fn a_node_asks_about_a_write_until_a_file_uses_it_or_none_can() {
         1,
         "aborting in turn must not fill the disks"
     );
+    // The aborted blob is the first freed one, so it may be deleted once `deleted_before` is 1.
     assert_eq!(ask(&machine, 0), (vec![1, 4], vec![2, 3]), "a backup may still need a freed blob");
     assert_eq!(ask(&machine, 1), (vec![1, 2, 4], vec![3]));
 }

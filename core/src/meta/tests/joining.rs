@@ -61,8 +61,8 @@ pub fn issuer(number: u8) -> SetIssuer {
 #[test]
 fn a_use_is_counted_once_and_the_same_keys_get_the_same_names() {
     let mut machine = Machine::with_nodes(2);
-    // Invitation 1 has two uses. Hosts have the keys 10, 20 and so on, and their nodes 11, 12,
-    // 21...
+    // Invitation 1 has two uses. `join` takes the authorising key, the host's key (10, 20, ...) and
+    // the keys of the host's nodes.
     invite(&mut machine, 1, InvitedRole::Storage, 2);
     let disks = [(Role::Storage, 11), (Role::Storage, 12)];
 
@@ -98,6 +98,8 @@ fn a_use_is_counted_once_and_the_same_keys_get_the_same_names() {
 /// recovery.
 #[test]
 fn an_invitation_ends_with_its_time_its_revocation_its_author_and_a_recovery() {
+    // Each case invalidates invitation 1, which `root` made with key 98, and gives the expected
+    // refusal.
     type Ending = fn(&mut Machine, &mut Enrol);
     let endings: [(Ending, JoinRefusal); 5] = [
         (|_, command| command.now.0 += 1, JoinRefusal::Expired),
@@ -158,6 +160,7 @@ fn only_a_known_key_that_is_not_barred_is_renewed() {
         [Err(JoinRefusal::UnknownKey.into()), Ok("storage-4".into()), Ok("client alice".into())]
     );
 
+    // The host can be removed only after its storage node, number 4.
     machine.register(4, 4, 4).unwrap();
     let remove = || RemoveHost { name: "oak".into() };
     assert!(matches!(machine.once(remove()), Err(Refusal::Join(JoinRefusal::HostHasNode(_)))));
@@ -178,6 +181,7 @@ fn only_a_known_key_that_is_not_barred_is_renewed() {
 #[test]
 fn a_removed_metadata_node_exposes_the_issuers_until_they_are_revoked() {
     let mut machine = Machine::with_nodes(0);
+    // Returns, for each issuer, whether a removed node knows its private key.
     let exposed = |machine: &Machine| {
         issuers(&machine.state)
             .unwrap()
@@ -218,6 +222,7 @@ fn a_removed_metadata_node_exposes_the_issuers_until_they_are_revoked() {
 #[test]
 fn keys_that_the_root_has_certified_become_those_of_their_host() {
     let mut machine = Machine::with_nodes(0);
+    // Records that key `id` belongs to the node or host `name` on the machine `oak`.
     let record = |machine: &mut Machine, id, role, name: &str| {
         let holder = KeyHolder { role, name: name.into(), host: Some("oak".into()) };
         machine.apply(RecordHolder { key: key(id), holder })
@@ -244,6 +249,7 @@ fn keys_that_the_root_has_certified_become_those_of_their_host() {
     assert_eq!(record(&mut machine, 10, Role::Host, "3"), Err(Refusal::Revoked));
     assert_eq!(record(&mut machine, 11, Role::Storage, "7"), Err(Refusal::Revoked));
 
+    // Key 34 replaces key 14 of metadata node 2.
     for id in [14, 34] {
         record(&mut machine, id, Role::Metadata, "2").unwrap();
     }
@@ -284,6 +290,8 @@ fn founded(disks: &[(Role, u8)]) -> Machine {
 
 #[test]
 fn one_copy_is_enough_only_until_the_cluster_has_had_a_second_disk() {
+    // `founded` enrols a host with these disks, and registers the first. The quorum is one only if
+    // exactly one disk was enrolled.
     let write_quorum = |machine: &Machine| quorum(&machine.state, 3).unwrap();
     assert_eq!(
         write_quorum(&founded(&[(Role::Storage, 11), (Role::Storage, 12)])),
@@ -317,6 +325,7 @@ fn uploads_to_the_only_disk_go_on_after_a_second_one_has_registered_but_need_two
         Err(Refusal::CopiesLost)
     );
 
+    // The large upload keeps its one-node placement, but its commit waits for a second replica.
     let allocation = machine.create(create_request(1, "large"), &[1]).unwrap().first_group.unwrap();
     assert_eq!((allocation.nodes.len(), allocation.write_quorum), (1, WriteQuorum::anywhere(1)));
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1])])];

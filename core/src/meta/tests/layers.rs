@@ -67,5 +67,6 @@ fn imports_are_found_in_every_form() {
     let source = "use crate::meta::log::Entry;\nuse crate::meta::{a, b};\n/// \
                   [`crate::meta::Tick`]\nuse super::path;\nuse super::super::tree::list;\nfn f() \
                   { crate::meta::stat() }";
+    // In a file two levels below `meta`, `super::super` is `meta`. A `{..}` import yields "".
     assert_eq!(imports(source, 2), ["log", "", "stat", "tree"]);
 }

@@ -146,6 +146,8 @@ fn open_uploads_are_listed_by_name_newest_first_until_they_are_committed() {
     machine.now = 5_000;
     machine.upload("b/e", 1);
 
+    // `uploads` takes a prefix, a cursor and a limit. It returns (name, blob number) pairs, and
+    // whether more follow.
     let all_uploads = [("a", 2), ("b", 4), ("b/c", 3), ("b/c", 1), ("b/c/d", 5)]
         .map(|(text, id)| (text.to_owned(), id));
     assert_eq!(uploads(&machine, "", None, 10), (all_uploads.to_vec(), false));
@@ -197,6 +199,7 @@ fn the_pages_of_open_uploads_have_all_of_them() {
             }
         }
 
+        // The order is by name, then by descending blob number.
         assert!(
             listed_uploads.is_sorted_by(
                 |(a, i), (b, j)| (a, std::cmp::Reverse(i)) < (b, std::cmp::Reverse(j))

@@ -67,6 +67,7 @@ fn an_overwrite_of_one_name_leaves_the_others_and_keeps_mode_and_owner() {
 
     let new = machine.send(new_file("a", Expect::Revision(file.revision()), 5)).unwrap();
     assert_ne!(new.inode, file.inode);
+    // The new file inherits the owner and the mode, but not the setuid bit.
     assert_eq!(
         (new.links, new.attributes.mode, new.attributes.owner),
         (1, Some(0o600.into()), owner)
@@ -123,6 +124,7 @@ fn a_link_replaces_a_file_only_on_request() {
     let mut replace = |text| {
         machine.once(MakeLink { inode: file.inode, path: path(text), replaces: true }).map(drop)
     };
+    // A directory cannot be replaced. Replacing `d/b` a second time changes nothing.
     assert_eq!(["d", "d/b", "d/b"].map(&mut replace), [Err(Refusal::NameConflict), Ok(()), Ok(())]);
     assert_eq!([file.inode, other.inode].map(|inode| machine.by_id(inode).unwrap().links), [2, 0]);
 }
@@ -140,6 +142,7 @@ fn a_directory_and_an_unknown_inode_get_no_link() {
 fn a_file_has_a_limited_number_of_names() {
     let mut machine = Machine::with_nodes(3);
     let inode = machine.upload("a", 0).inode;
+    // Pretend that the file is one name below the limit.
     let record = INODES.referred(&machine.state, inode).unwrap();
     let place =
         InodePlace::Linked { first: record.first_link().unwrap().clone(), count: LINKS_MAX - 1 };

@@ -21,7 +21,8 @@ fn a_marked_directory_never_disappears_by_itself() {
     machine.store("q/a", 1).unwrap();
     machine.once(SetQuota { target: by_name("q"), change: bytes(9).into() }).unwrap();
 
-    machine.remove_directory(1, "q", true).unwrap();
+    let when_empty = true;
+    machine.remove_directory(1, "q", when_empty).unwrap();
     machine.remove("q/a");
     assert_eq!(machine.names(), ["q/"]);
 }

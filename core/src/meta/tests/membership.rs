@@ -17,6 +17,7 @@ fn a_cluster_is_initialised_once() {
     };
 
     let rows_before = machine.state.pairs.clone();
+    // Repeating the command for cluster 1 succeeds but changes nothing. Another id is refused.
     assert_eq!(machine.apply(initialise(1)), Ok(()));
     assert_eq!(machine.apply(initialise(2)), Err(Refusal::WrongCluster));
     assert_eq!(machine.state.pairs, rows_before);
@@ -58,6 +59,7 @@ fn settings_change_together_or_not_at_all() {
         heartbeat_interval_ms: 500,
         ..ClusterSettings::default()
     };
+    // `change` takes a request id, the time of its first attempt, and the settings.
     let outcome = machine.apply(change(1, 0, &["heartbeat_interval_ms=500ms", "replication=4"]));
     assert_eq!(outcome, Ok(new_settings.clone()));
     assert_eq!(cluster(&machine.state).unwrap(), Some((ClusterId(1).into(), new_settings.clone())));
@@ -73,6 +75,7 @@ fn settings_change_together_or_not_at_all() {
         assert_eq!(machine.apply(change(4, 0, malformed_changes)), Err(Refusal::Malformed));
     }
 
+    // The refusals changed nothing. An uninitialised cluster refuses every change.
     assert_eq!(settings(&machine), new_settings);
     assert_eq!(
         Machine::default().apply(change(5, 0, &["replication=1"])),
@@ -90,6 +93,7 @@ fn a_retried_change_of_settings_does_not_undo_a_later_one() {
     assert_eq!(machine.apply(first.clone()), outcome, "the answer that was kept");
     assert_eq!(settings(&machine).dead_after_ms, 120_000);
 
+    // Once its stored result has expired, the retry is refused instead of being applied again.
     machine.now += REQUEST_KEPT_MS + 1;
     assert_eq!(machine.apply(first), Err(Refusal::OutcomeUnknown));
     assert_eq!(settings(&machine).dead_after_ms, 120_000);
@@ -121,6 +125,7 @@ fn each_start_of_a_node_begins_a_higher_incarnation() {
     assert_eq!(node(&machine.state, NodeId(9)).unwrap(), None);
 }
 
+/// Sets a storage node's mode. Calls with the same `request` id count as retries.
 fn set_mode(
     machine: &mut Machine,
     request: u128,
@@ -138,6 +143,7 @@ fn enough_nodes_stay_for_the_default_number_of_copies() {
     assert_eq!(set_mode(&mut machine, 1, 9, NodeMode::Draining), Err(Refusal::UnknownNode));
 
     set_mode(&mut machine, 2, 1, NodeMode::Draining).unwrap();
+    // Node 1 keeps draining after a restart, so node 2 is still needed.
     machine.register(1, 77, 77).unwrap();
     for mode in [NodeMode::Draining, NodeMode::Removed] {
         assert_eq!(
@@ -163,6 +169,7 @@ fn a_removed_node_has_no_copies_and_no_key_and_its_number_is_barred_until_it_is_
     let nodes_before = StorageNodes::read(&machine.state).unwrap();
     assert!(has_replica(&machine));
 
+    // Remove node 1. Below, `register` takes the ids of the node, its process start and its store.
     set_mode(&mut machine, 1, 1, NodeMode::Removed).unwrap();
     let nodes_after = StorageNodes::read(&machine.state).unwrap();
     assert_eq!((nodes_after.iter().count(), has_replica(&machine)), (3, false));
@@ -194,11 +201,14 @@ fn only_the_newest_events_are_kept() {
         machine.apply(RecordEvents { events: vec![event.clone(); 100] }).unwrap();
     }
 
+    // There were 100 events too many, so events 0 to 99 are gone.
     assert_eq!(events(&machine.state, 0, FormatLevel::NEWEST).unwrap()[0], (100, event));
     assert!(EVENTS.referred(&machine.state, 99).is_err());
     assert_eq!(events(&machine.state, u64::MAX, FormatLevel::NEWEST).unwrap(), []);
 }
 
+/// `RecordRequest` marks a request as executed, so its retries are recognised until the record
+/// expires.
 #[test]
 fn a_change_of_the_raft_members_is_executed_once() {
     let mut machine = Machine::with_nodes(3);

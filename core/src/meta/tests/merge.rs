@@ -108,6 +108,7 @@ fn a_merge_is_refused_if_its_base_is_no_part_of_the_current_version() {
     );
     assert!(after_merge.send(merge_of(&base, 0..100)).is_ok());
 
+    // `base` was overwritten, so it expires after `DISPLACED_KEPT_MS`.
     after_merge.wait(DISPLACED_KEPT_MS);
     assert_eq!(after_merge.send(merge_of(&base, 0..100)), Err(Refusal::Replaced));
 
@@ -138,6 +139,8 @@ fn much_displaced_data_asks_for_a_backup_when_it_is_freed() {
         inspect::Counters { displaced_bytes: initial_bytes, ..counters(&machine.state).unwrap() };
     machine.tamper(|state| COUNTERS.put(state, (), &totals));
 
+    // Waits and reclaims space. Returns the overwritten bytes freed so far, and the number of freed
+    // blobs that need an early backup.
     let counters_after = |machine: &mut Machine, milliseconds| {
         machine.wait(milliseconds);
         machine.reclaim_all();
@@ -160,6 +163,7 @@ fn much_displaced_data_asks_for_a_backup_when_it_is_freed() {
         "the file still uses the first blob"
     );
 
+    // A full merge frees the original blob (100 bytes) and the first merge's blob (10 bytes).
     machine.send(merge_of(&file, 0..100)).unwrap();
     assert_eq!(counters_after(&mut machine, DISPLACED_KEPT_MS), (initial_bytes + 110, 0));
 

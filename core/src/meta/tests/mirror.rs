@@ -131,7 +131,9 @@ fn fill(machine: &mut Machine) {
 /// Returns a cluster whose directory `r` is a mirror target that has copied source snapshot 1.
 fn with_target() -> Machine {
     let mut machine = with_root("list,read,write");
-    machine.change_role(add(None, None)).unwrap();
+    let common_snapshot = None;
+    let keep_as = None;
+    machine.change_role(add(common_snapshot, keep_as)).unwrap();
     machine.run_round(goal(1), fill).unwrap();
     machine
 }
@@ -182,6 +184,8 @@ fn a_read_only_root_refuses_every_change_of_its_files_and_allows_the_rest() {
     let mut during_round = with_target();
     during_round.begin(goal(2)).unwrap();
 
+    // The directory `r` is read-only in all three clusters. On an active source, each change
+    // succeeds.
     for mut machine in [with_target(), during_round, demoted] {
         let file = machine.stat("r/d/a").unwrap();
         for (number, change) in changes.into_iter().enumerate() {
@@ -229,6 +233,7 @@ fn only_the_newest_run_changes_a_target_and_only_during_its_round() {
     let last_session = machine.begin(goal(2)).unwrap();
     machine.step(last_session, RoundStep::Complete).unwrap();
     assert_eq!(create(&mut machine, last_session), refused(ReadOnly));
+    // The target has reached snapshot 2, so a round cannot start from snapshot 1.
     assert_eq!(
         machine.step(old_session, RoundStep::Begin { from: Some(SnapshotId(1)), goal: goal(3) }),
         refused(Superseded)
@@ -262,6 +267,7 @@ fn an_open_round_is_finished_or_restored_before_anything_else() {
     machine
         .in_session(session, |machine| machine.remove_directory(10, &work_directory, false))
         .unwrap();
+    // Roll the round back, which leaves the target at source snapshot 1.
     machine.step(session, RoundStep::Restore).unwrap();
     machine.step(session, RoundStep::Complete).unwrap();
     assert_eq!(machine.target().checkpoint.unwrap().goal, goal(1));
@@ -292,6 +298,7 @@ fn the_checkpoint_has_the_id_of_its_goal_and_stays_only_if_it_is_held() {
         Vec::from_iter(snapshots.iter().map(|snapshot| (&snapshot.name[..], snapshot.id.0))),
         [(&held_name[..], 1), (LATEST_SNAPSHOT, 3)]
     );
+    // Names of this form are reserved for mirrors.
     assert_eq!(machine.take_snapshot("r", "mirror-99"), Err(SnapshotRefusal::InvalidName.into()));
 }
 
@@ -313,6 +320,8 @@ fn the_schedule_of_a_target_takes_only_complete_rounds() {
         machine.run_round(goal(id), |machine| drop(machine.delete(id.into(), "r/d/a"))).unwrap();
     }
 
+    // The scheduled snapshot keeps the file that later rounds deleted, and the mirror's user cannot
+    // delete it.
     machine.access().stat(&by_name(&format!("r/.snapshots/{scheduled_name}/d/a"))).unwrap();
     assert!(
         machine
@@ -352,6 +361,7 @@ fn a_round_passes_marks_and_its_quotas_are_checked_at_its_end() {
         assert_eq!(machine.rename(10, "r/empty", "out"), Err(Refusal::CrossesMark));
     });
 
+    // `r/d` now exceeds its 50 bytes, so neither the round nor its rollback can complete.
     assert_eq!(assert_over_quota(machine.step(session, RoundStep::Complete)).limit, 50);
     let mut restored = machine.clone();
     restored.step(session, RoundStep::Restore).unwrap();
@@ -360,6 +370,7 @@ fn a_round_passes_marks_and_its_quotas_are_checked_at_its_end() {
     machine.in_session(session, |machine| machine.remove("r/d/large"));
     machine.step(session, RoundStep::Complete).unwrap();
 
+    // An exceeded quota does not block a round that adds nothing to that directory.
     machine.set_quota("r/d", bytes(1));
     machine.run_round(goal(3), |machine| machine.create_empty("r/other").unwrap()).unwrap();
 }
@@ -389,6 +400,8 @@ fn only_a_round_sets_facts_exactly() {
     };
     machine.run_round(goal(2), set).unwrap();
 
+    // The round's snapshot has the new values. `trace_inode` finds only inodes inside that
+    // snapshot.
     let file = machine.access().stat(&by_name("r/.snapshots/latest/d/a")).unwrap();
     let trace =
         machine.access().trace_inode(TraceInode { revision: file.revision() }).unwrap().unwrap();
@@ -433,6 +446,7 @@ fn the_user_of_a_source_keeps_a_few_snapshots_and_can_change_nothing_else() {
         .as_user("alice", |machine| machine.once(TakeMirrorSnapshot { directory: by_name("r") }));
     assert_eq!(by_alice, refused(OtherUser));
 
+    // A demoted source is read-only, so its next snapshot is marked as the final one.
     machine.change_role(Demote).unwrap();
     assert!(machine.take_for_mirror().unwrap().is_last);
 }
@@ -462,6 +476,8 @@ fn a_switch_without_force_needs_the_last_state_of_a_demoted_source() {
 fn a_failback_keeps_what_only_this_site_has() {
     let mut machine = with_source();
     let common = Some(machine.take_for_mirror().unwrap().id);
+    // `add` makes `r` a target. It takes a snapshot that both sites have, and a name under which to
+    // save the current contents.
     assert_eq!(machine.change_role(add(None, None)), refused(NotEmpty));
 
     let mut unrelated = machine.clone();
@@ -485,6 +501,7 @@ fn a_failback_keeps_what_only_this_site_has() {
         Err(SnapshotRefusal::Held.into())
     );
 
+    // No new round can begin until `r` is rolled back to the common snapshot.
     machine.grant("r", user(SITE), "write").unwrap();
     assert!(machine.target().is_restoring() && machine.begin(goal(2)) == refused(RoundOpen));
 }
@@ -498,6 +515,7 @@ fn after_a_recovery_a_root_with_a_role_waits_for_an_administrator() {
     for machine in [&mut source, &mut target] {
         recover(machine, 1_800_000_000);
     }
+    // Other role changes do not count as a confirmation.
     source.change_role(Allow(SITE.to_owned())).unwrap();
     target.change_role(Resume).unwrap();
 
@@ -538,6 +556,7 @@ fn a_target_has_no_nested_root_and_no_versioning() {
     let enable = ChangeBucket { bucket, change: BucketChange::Versioning(Versioning::Enabled) };
     assert_eq!(machine.once(enable.clone()), refused(MirrorRefusal::Versioning));
 
+    // With the target moved out, versioning works, but then the bucket cannot become a target.
     machine.rename(10, "pics/r", "r").unwrap();
     machine.once(enable).unwrap();
     assert_eq!(
@@ -578,6 +597,7 @@ fn a_resync_holds_the_checkpoint_and_undoes_an_open_round_first() {
     machine.step(old_session, RoundStep::Complete).unwrap();
     assert!(machine.target().base().is_none() && machine.target().verified.is_some());
 
+    // Without a base snapshot, a round for a newer goal may replace the open round.
     let session = machine.begin(goal(2)).unwrap();
     machine.in_session(session, |machine| machine.create_empty("r/new")).unwrap();
     machine.begin(goal(3)).unwrap();
@@ -585,6 +605,7 @@ fn a_resync_holds_the_checkpoint_and_undoes_an_open_round_first() {
 
     machine.run_round(goal(3), |_| ()).unwrap();
     assert!(machine.target().base().is_some() && machine.target().verified.is_none());
+    // The checkpoint from before the resync remains next to the new one.
     assert_eq!(machine.snapshot_names("r").len(), 2);
 }
 
@@ -632,6 +653,7 @@ fn a_lookup_says_that_a_name_is_read_only() {
         *lookup.is_read_only
     };
 
+    // Everything in the mirror target `r` is read-only, even missing names, until it is promoted.
     let targets = [
         by_name("r"),
         by_name("r/d/a"),
@@ -653,6 +675,8 @@ fn a_lookup_says_that_a_name_is_read_only() {
 #[test]
 fn a_target_is_late_unless_a_process_fills_it_for_the_first_time() {
     use crate::health::MirrorFault::{Fails, Late};
+    // Returns the mirror's fault, given its process's activity report (`None` if there is no
+    // process).
     let fault = |machine: &Machine, activity| {
         MirrorStatus { activity, ..all_mirrors(&machine.state).unwrap().remove(0) }.fault()
     };
@@ -666,6 +690,7 @@ fn a_target_is_late_unless_a_process_fills_it_for_the_first_time() {
         failure: Some(MirrorFailure { message: "é\n".repeat(900), advice: String::new() }),
         ..working.clone()
     };
+    // `clean` shortens the message and removes its line breaks.
     failing.clean();
     assert!(
         failing
@@ -696,6 +721,7 @@ fn a_change_needs_the_right_role_and_a_source_has_few_users() {
     let session = machine.open_session();
     assert_eq!(machine.step(session, RoundStep::Restore), refused(MirrorRefusal::NoCheckpoint));
 
+    // The source already allows one user, so the last of these exceeds the limit.
     let mut machine = with_source();
     for number in 1..=crate::limit::MIRROR_USERS_MAX {
         let name = format!("site-{number}");

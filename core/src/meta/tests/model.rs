@@ -76,7 +76,9 @@ impl Model {
                 Some(result) if result.command_kind == discriminant(command) => {
                     return Ok(result.outcome.clone());
                 }
+                // The request id was already used for another kind of command.
                 Some(_) => return Err(Refusal::Malformed),
+                // The request is so old that its result may have expired.
                 None if self.now - key.first_tried.0 > REQUEST_KEPT_MS => {
                     return Err(Refusal::OutcomeUnknown);
                 }

@@ -135,6 +135,7 @@ impl Bucket {
         self.put_with(self.object(key, content)).unwrap().version
     }
 
+    /// Deletes an object or one version, optionally overriding a governance-mode retention.
     fn delete_with(
         &mut self,
         key: &str,
@@ -152,9 +153,11 @@ impl Bucket {
     /// Deletes an object or one version. Returns the delete marker that was added or removed, if
     /// any.
     fn delete(&mut self, key: &str, version: Option<ObjectVersion>) -> DeletionResult {
-        self.delete_with(key, version, false)
+        let bypasses_governance = false;
+        self.delete_with(key, version, bypasses_governance)
     }
 
+    /// Opens an object as the current caller. Without `version`, it opens the latest version.
     fn open(&self, key: &str, version: Option<ObjectVersion>) -> Result<OpenedObject, Refusal> {
         let request = OpenObject {
             key: self.key(key),
@@ -218,6 +221,7 @@ impl Bucket {
 #[test]
 fn an_edit_clears_the_digests_and_a_whole_copy_keeps_them() {
     let mut bucket = Bucket::new();
+    // Store the 10-byte object `a` with the fake ETag 7.
     let file =
         bucket.store(CommitTarget::Object(Box::new(bucket.object("a", 7))), 10).unwrap().file;
     assert_eq!(file.attributes.mode, Some(0o644.into()));
@@ -230,6 +234,8 @@ fn an_edit_clears_the_digests_and_a_whole_copy_keeps_them() {
     bucket.machine.send(merge_of(&copy, 0..10)).unwrap();
     let edited_file = bucket.machine.send(write(&file, 0..1)).unwrap();
 
+    // The edited `a` and the partial copy `c` get ETags derived from their revisions. The full copy
+    // `b` keeps the original ETag, even after a merge.
     let expected = [
         Etag::of_revision(edited_file.revision()),
         digests(7).etag,
@@ -242,6 +248,7 @@ fn an_edit_clears_the_digests_and_a_whole_copy_keeps_them() {
 #[test]
 fn conditions_are_compared_with_the_current_version() {
     let mut bucket = Bucket::versioned();
+    // `put` stores `a` with ETag 1, and `one_of(n)` matches ETag n.
     let one_of = |content| Some(EtagPattern::OneOf(vec![digests(content).etag]));
     let put = |bucket: &mut Bucket, if_match, if_none_match| {
         let condition = ObjectCondition { if_match, if_none_match, ..ObjectCondition::default() };
@@ -265,6 +272,7 @@ fn conditions_are_compared_with_the_current_version() {
         version: None,
         condition: ObjectCondition { if_match, ..ObjectCondition::default() },
     };
+    // The first deletion has the wrong ETag, the second succeeds, and the third finds no object.
     let objects =
         vec![deletion("a", one_of(2)), deletion("a", one_of(1)), deletion("a", one_of(1))];
     let results =
@@ -294,6 +302,7 @@ fn every_interface_keeps_versions_and_none_edits_them() {
     let pipe = NewInode::from(FileAttributes { file_type: FileType::Fifo, ..START.into() });
     let pipe = Commit::whole(CommitTarget::Path(path("pics/pipe"), pipe), Expect::Any, 0);
 
+    // `Sealed` is the refusal for a change that would alter a stored version.
     for commit in [
         write(&file, 0..1),
         write(&old, 0..1),
@@ -355,6 +364,7 @@ fn versions_and_delete_markers_count_against_the_quota() {
 #[test]
 fn an_older_version_does_not_come_back_over_a_directory() {
     let mut bucket = Bucket::versioned();
+    // The numbers stand for contents. Versions are shown as `key=content`, and markers as `key=-`.
     bucket.put("a", 1);
     let marker = bucket.delete("a", None).unwrap();
     bucket.put("a/b", 2);

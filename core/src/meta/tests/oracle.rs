@@ -52,6 +52,7 @@ impl Run {
                     self.machine.wait(0);
                 }
             }
+            // A change uploads a small blob, which needs a reserved blob number.
             Step::Change { .. } if self.needs_blob_numbers() => {
                 self.play(&Step::Reserve)?.unwrap();
             }
@@ -94,6 +95,7 @@ impl Run {
             prop_assert_eq!(machine.inode(text), *inode);
         }
 
+        // Look up every id except the root's, and one id that is still unused.
         for inode in (2..=model.last_inode + 1).map(InodeId) {
             let entry = machine.find(&FileTarget::Inode(inode)).unwrap().map(comparable_entry);
             prop_assert_eq!(entry, model.find(inode).map(comparable_entry), "inode {}", inode);
@@ -175,6 +177,7 @@ impl Run {
                     (*entries, *subdirectories)
                 }
             };
+            // Ignore an inode's key in the trash, which can change without a new ctime.
             let place = Some(&record.place).filter(|place| !matches!(place, InodePlace::Trash(_)));
             (id, (record.changed, format!("{:?} {place:?} {body:?}", record.attributes)))
         };
@@ -260,6 +263,7 @@ proptest! {
         steps.iter().try_for_each(|step| run.play(step).map(drop))?;
         let machine = run.machine;
 
+        // Replay the log in batches of random sizes, each applied to one overlay.
         let mut state = Memory::default();
         let mut log = &machine.log[..];
         for size in sizes.iter().cycle() {

@@ -19,6 +19,8 @@ fn nodes(machine: &Machine) -> StorageNodes {
 fn clients_can_report_only_copies_that_their_nodes_have_confirmed() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.open(1, "a");
+    // Checks a client's report that chunk 3 is on nodes 1 and 2. Each node must have signed a
+    // proof.
     let check_proofs = |machine: &Machine, epoch, proofs: Vec<CopyProof>| {
         let chunk = ChunkReport { proofs, ..chunk(3, CHUNK, 0, &[1, 2]) };
         query(check_reports(
@@ -47,6 +49,7 @@ fn clients_can_report_only_copies_that_their_nodes_have_confirmed() {
         assert_eq!(check_proofs(&machine, 1, invalid_proofs), Err(Refusal::BadReport), "{why}");
     }
 
+    // The proofs also cover the chunk's length, so the client cannot report it as one byte.
     let wrong_length = vec![report(
         0,
         1,
@@ -101,6 +104,7 @@ fn a_repaired_copy_counts_only_if_its_node_has_confirmed_it() {
     let blob = machine.upload_blob("a", 1);
     // Chunk 0 was copied to node 3, so another reporter needs node 3's proof.
     let copy_receipt = copied_receipt(blob, 0, 3, 1, None);
+    // Returns the outcome that the leader accepts for a receipt from node `reporter`.
     let outcome = |receipt: &Receipt, reporter, proof| {
         let checked = confirmed_receipts(
             &machine.state,
@@ -119,6 +123,7 @@ fn a_repaired_copy_counts_only_if_its_node_has_confirmed_it() {
         copy_receipt.outcome,
         "the node has found its own copy"
     );
+    // A node needs no proof to verify its own replica.
     assert_eq!(outcome(&verified_receipt(blob, 0), 1, CopyProof::default()), copy_receipt.outcome);
 }
 

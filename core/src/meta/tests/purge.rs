@@ -24,6 +24,7 @@ fn a_purged_file_is_freed_a_minute_after_its_removal() {
     assert_eq!(machine.byte_origins(&file), Err(Refusal::NotFound));
     assert_eq!(machine.locate_in(file.inode, file.blob.unwrap()), Err(Refusal::NotFound));
     assert_eq!(machine.apply(ReclaimSpace::default()), Ok(true));
+    // The 100 bytes have left the trash, and their one blob is queued for urgent deletion.
     let totals = counters(&machine.state).unwrap();
     assert_eq!((totals.removed_bytes, totals.freed_bytes, totals.urgent_before), (0, 100, 1));
 }
@@ -65,6 +66,7 @@ fn a_purge_selects_by_prefix_or_by_whole_name() {
 
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
+    // Only two inodes remain: the root, and the new file `a`.
     assert_eq!((machine.stat("a"), machine.row_count(INODES.number())), (Ok(live_file), 2));
 }
 
@@ -77,7 +79,8 @@ fn a_purged_file_takes_its_displaced_and_overwritten_versions_along() {
     machine.send(merge_of(&file, 0..20)).unwrap();
     machine.remove("a");
 
-    // The old version has 100 bytes, and the current one uses blobs of 50, 10 and 20 bytes.
+    // The old version has 100 bytes. After the merge, the current one uses blobs of 50 and 20
+    // bytes.
     assert_eq!(machine.purge("a"), Purged { files: 2, bytes: 170, more: false });
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
@@ -99,6 +102,8 @@ fn a_purge_leaves_what_other_names_and_files_use() {
     machine.remove("a");
     machine.remove("ab");
 
+    // The prefix `a` purges the file `ab` and the old version of `ac`. The file `a` lives on as
+    // `link`.
     assert_eq!(machine.purge("a").files, 2);
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();
@@ -135,6 +140,7 @@ fn a_file_is_purged_with_its_last_name() {
 #[test]
 fn many_files_are_purged_in_pages() {
     let page = FREED_VERSIONS_PER_ENTRY_MAX as u64;
+    // Each case lists the results of successive purges as (files purged, more remain).
     for (count, expected) in
         [(page, vec![(page, false)]), (2 * page + 1, vec![(page, true), (page, true), (1, false)])]
     {

@@ -80,6 +80,7 @@ fn every_quota_on_the_path_applies_also_that_of_the_root() {
     machine.set_quota("q/inner", bytes(1000));
     assert_eq!(assert_over_quota(machine.store("q/inner/a", 101)).directory, "q");
 
+    // The directories `q` and `q/inner` already use up the root's limit of two files.
     machine
         .once(SetQuota { target: FileTarget::Inode(InodeId::ROOT), change: files(2).into() })
         .unwrap();
@@ -98,6 +99,7 @@ fn files_directories_and_links_count_as_files() {
 
     assert_eq!(assert_over_quota(machine.link(file.inode, "q/d")).kind, QuotaKind::Files);
     assert_over_quota(machine.make_directory(1, "q/d"));
+    // Replacing an existing name does not raise the count.
     machine.store("q/c", 7).unwrap();
 }
 
@@ -163,6 +165,8 @@ fn below_its_usage_a_quota_allows_what_raises_nothing() {
     let [_, second, _] = ["q/a", "q/b", "q/c"].map(|text| machine.store(text, 100).unwrap());
     machine.set_quota("q", Quota { bytes: Some(1), files: Some(1) });
 
+    // Replacing `q/a` fills the directory's trash, which must be reclaimed before the next
+    // overwrite.
     machine.store("q/a", 100).unwrap();
     assert_eq!(
         machine.send(rewrite(&second, 10)),
@@ -202,12 +206,14 @@ fn a_deletion_works_although_it_hands_the_bytes_to_a_link_in_a_full_directory() 
 fn a_merge_may_exceed_a_quota_but_cannot_be_used_to_store_more_and_more() {
     let mut machine = Machine::with_quota(bytes(100));
     let file = machine.store("q/a", 100).unwrap();
+    // Each merge leaves one byte in the previous blob, so that whole blob stays stored.
     let merged = machine.send(merge_of(&file, 1..100)).unwrap();
     assert_eq!((machine.used("q").0, merged.stored_bytes), (100, 199));
 
     let merged = machine.send(merge_of(&merged, 2..100)).unwrap();
     assert_over_quota(machine.send(merge_of(&merged, 3..100)));
 
+    // Merging a hole would turn it into 1000 stored bytes.
     let sparse = machine
         .send(Commit { ranges: Vec::new(), ..new_file("q/sparse", Expect::Any, 1000) })
         .unwrap();
@@ -218,11 +224,13 @@ fn a_merge_may_exceed_a_quota_but_cannot_be_used_to_store_more_and_more() {
 fn copies_within_a_file_do_not_let_merges_store_more_than_twice_the_quota() {
     let mut machine = Machine::with_quota(bytes(100));
     let mut file = machine.store("q/a", 100).unwrap();
+    // Double the file twice by copying it onto its own end. All 400 bytes share one 100-byte blob.
     for size in [100, 200] {
         file = machine.send(copy_range(&file, 0, &file, size..2 * size)).unwrap();
     }
     assert_eq!((file.size, machine.used("q").0), (400, 100));
 
+    // A merge stores its range separately, so only the first one fits into twice the quota.
     let file = machine.send(merge_of(&file, 100..200)).unwrap();
     assert_eq!(assert_over_quota(machine.send(merge_of(&file, 200..300))).limit, 100);
     machine.send(merge_of(&file, 0..400)).unwrap_err();
@@ -260,6 +268,7 @@ fn a_file_without_a_name_must_fit_into_the_quota_of_its_directory() {
     let file = machine.send(unnamed(60)).unwrap();
     assert_over_quota(machine.send(write(&file, 60..101)));
 
+    // A write to a deleted file is limited by the quota of its former directory too.
     machine.store("q/deleted", 10).unwrap();
     let deleted = machine.remove("q/deleted");
     assert_over_quota(machine.send(write(&deleted, 10..101)));

@@ -15,6 +15,7 @@ fn a_write_clears_set_id_bits_and_a_file_of_another_type_inherits_no_mode() {
     let mut machine = Machine::checked();
     machine.upload("a", 1);
 
+    // As on Linux, setuid is always cleared, and setgid only if the group may execute the file.
     for (before, after) in [(0o6755, 0o755), (0o6745, 0o2745)] {
         machine.set_attributes(
             "a",
@@ -82,6 +83,7 @@ fn the_leader_cannot_take_a_claim_that_is_allowed_or_gone() {
     let inode = machine.upload("a", 1).inode;
     machine.grant("/", user("alice"), "read").unwrap();
 
+    // The admin and alice hold the file open. Bob has no grant, so he cannot.
     let sessions = [ADMIN, "alice", "bob"].map(|name| {
         machine.user = name;
         let session = machine.once(OpenSession { label: String::new() }).unwrap();
@@ -94,6 +96,7 @@ fn the_leader_cannot_take_a_claim_that_is_allowed_or_gone() {
     let claims =
         sessions.into_iter().chain([SessionId(99)]).map(|session| (session, inode)).collect();
     machine.apply(TakeClaims { claims }).unwrap();
+    // Both holds remain, and none was recorded as lost.
     assert_eq!(
         (machine.row_count(CLAIMED_BY.number()), machine.row_count(LOST_CLAIMS.number())),
         (2, 0)
@@ -147,6 +150,7 @@ fn an_idle_upload_through_a_gateway_expires_early() {
 
     let id = machine.once(bucket("pics")).unwrap().directory;
     machine.grant("pics", Principal::Group(ANONYMOUS.to_owned()), "write").unwrap();
+    // A signer makes the upload (nonce 1) come through an S3 gateway.
     machine.signer = Some(Signer::Anonymous);
     let target = UploadTarget::Replace(ObjectKey::new(id, "a").unwrap().path());
     machine.create(CreateBlob { target, ..create_request(1, "a") }, &[1, 2, 3]).unwrap();
@@ -172,6 +176,7 @@ fn changes_of_only_the_user_and_of_only_the_group_both_stay() {
     machine.upload("a", 1);
 
     for (user, group, expected) in [(Some(1), None, (1, 8)), (None, Some(2), (1, 2))] {
+        // The file starts without an owner, so `default` supplies the part that is not given.
         let default = FileOwner { user: 7, group: 8 };
         let change = AttributeChange::default();
         machine.once(ChangeOwner { target: by_name("a"), user, group, default, change }).unwrap();
@@ -210,6 +215,7 @@ fn the_maintenance_of_a_metadata_node_ends_at_its_time_or_when_it_is_cancelled()
 #[test]
 fn only_a_host_that_has_joined_gets_a_description() {
     let mut machine = Machine::with_nodes(3);
+    // The host `oak` joins through an invitation. The numbers stand for keys.
     invite(&mut machine, 1, InvitedRole::Storage, 1);
     machine.apply(enrolment(1, 10, &[(Role::Storage, 12)])).unwrap();
     let description = HostDescription { nodes: Vec::new(), is_stopping: true };

@@ -125,6 +125,7 @@ fn a_repeated_receipt_counts_once_and_removes_no_other_copy() {
         before,
         "three copies are wanted and there: the named one stays"
     );
+    // One copy was counted, and both repeats were ignored.
     assert_eq!((counters(&machine).copies_made, counters(&machine).receipts_passed_over), (1, 2));
     assert_eq!(receipts(&machine.state, None, 9).unwrap().len(), 1);
 }
@@ -138,6 +139,7 @@ fn obsolete_receipts_are_ignored() {
     let rows_before =
         machine.state.pairs.iter().filter(|(key, _)| key[0] != COUNTERS.number()).count();
 
+    // `copied_receipt` takes the chunk index, the target node and the target's incarnation.
     let valid_receipt = copied_receipt(blob, 0, 3, 1, None);
     let wrong_checksum = OrderOutcome::Done { read_back: checksum(0, 7) };
     for (why, receipt) in [
@@ -232,6 +234,7 @@ fn a_copy_that_its_node_reports_as_damaged_is_removed_or_kept_as_bad_if_it_is_th
     let blob = machine.upload_blob("a", 1);
     let damaged = |outcome| Receipt { outcome, ..verified_receipt(blob, 0) };
 
+    // The chunk is on nodes 1 and 2. `record` takes the reporting node.
     record(&mut machine, 3, vec![damaged(OrderOutcome::SourceDamaged)]);
     assert_eq!(holders(&machine, blob).len(), 2, "it had none");
 
@@ -257,6 +260,7 @@ fn a_copy_that_its_node_reports_as_damaged_is_removed_or_kept_as_bad_if_it_is_th
 fn a_bad_copy_is_checked_once_after_each_start_and_counts_again_if_it_is_intact() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.upload_blob("a", 1);
+    // Returns each replica as (node, whether it counts, its state if it is bad).
     let copies = |machine: &Machine| {
         let groups = group_facts(&machine.state, &[(blob, GroupIndex(0))]).unwrap();
         groups[0].chunks[0]
@@ -267,6 +271,7 @@ fn a_bad_copy_is_checked_once_after_each_start_and_counts_again_if_it_is_intact(
     };
     let damage_receipt = Receipt::of_damage(chunk_id(blob, ChunkIndex(0)), Epoch(1));
 
+    // Both holders report damage. The last replica, node 1's, is kept and marked as bad.
     record(&mut machine, 2, vec![damage_receipt.clone()]);
     record(&mut machine, 1, vec![damage_receipt.clone()]);
     assert_eq!(copies(&machine), [(1, false, Some(BadCopy::Unchecked))]);
@@ -335,6 +340,7 @@ fn copies_that_replace_each_other_both_count() {
     record(&mut machine, 1, vec![replacement(3, 2), replacement(2, 3)]);
     assert_eq!(holders(&machine, blob), [(1, 1, 1), (3, 1, 0), (2, 1, 0)]);
 
+    // The first copy already superseded node 3's lost replica, so the second replaced nothing.
     let replaced = |receipt: &ReceiptRecord| match receipt.change {
         CopyChange::Made { replaced, .. } => replaced,
         _ => panic!("{receipt:?}"),

@@ -33,6 +33,9 @@ fn reclaim_once(machine: &mut Machine, deleted_before: u64) -> bool {
 }
 
 /// Reclaims space until no work remains, and returns the number of entries that did work.
+///
+/// `deleted_before` is the position in the queue of freed blobs up to which all nodes have deleted
+/// them.
 fn reclaim(machine: &mut Machine, deleted_before: u64) -> usize {
     (0..).take_while(|_| reclaim_once(machine, deleted_before)).count()
 }
@@ -57,6 +60,8 @@ fn a_deleted_file_frees_its_chunks_when_it_can_no_longer_be_restored() {
     machine.delete(1, "a").unwrap();
     assert_eq!(counters(&machine.state).unwrap().removed_bytes, 3 * u64::from(CHUNK));
     machine.now += delete_grace_ms() - 1;
+    // `reclaim` takes the number of freed blobs that the nodes have deleted, and returns how many
+    // log entries did work.
     assert_eq!(reclaim(&mut machine, 0), 0);
     assert!(machine.by_id(inode).is_ok());
 
@@ -103,6 +108,7 @@ fn deleted_files_are_freed_early_if_there_is_little_space() {
     machine.delete(2, "b").unwrap();
     machine.now += DELETE_GRACE_MIN_MS - 1;
 
+    // With `is_short` (space is short), a file is freed after only the minimum grace period.
     let command = ReclaimSpace { is_short: true, ..ReclaimSpace::default() };
     assert_eq!(reclaim(&mut machine, 0), 0);
     assert_eq!(machine.apply(command.clone()), Ok(true));
@@ -118,6 +124,7 @@ fn deleted_files_are_freed_early_if_there_is_little_space() {
 fn uploads_expire_early_if_there_is_little_space() {
     let mut machine = Machine::with_nodes(3);
     machine.open(1, "a");
+    // `is_short` means that space is short. `close` returns true if it closed the upload.
     let expired =
         |machine: &Machine, is_short| expired_uploads(&machine.state, is_short, None).unwrap().0;
     let close = |machine: &mut Machine, is_short| {

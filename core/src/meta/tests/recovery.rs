@@ -8,6 +8,7 @@ use crate::wire::metadata::Decision;
 /// Runs a recovery at a wall time, and returns the number of steps needed to close the open
 /// uploads.
 pub fn recover(machine: &mut Machine, wall_seconds: u64) -> usize {
+    // Start a new history (a generation of the metadata), with an arbitrary random part and secret.
     let history = History::default().next([], WallTime(wall_seconds * 1000), 7);
     machine.state.write(
         begin_history(&machine.state, history, TokenSecret([9; 32]), WallTime(wall_seconds * 1000))
@@ -43,6 +44,7 @@ fn ids_are_not_used_again_and_files_stay() {
             && next.commit > lost_file.commit
     );
 
+    // The cluster records the blob numbers that it skipped, which include the lost file's.
     let (cluster, _) = cluster(&backup.state).unwrap().unwrap();
     assert_eq!(cluster.history.number(), 1_800_000_000);
     let record = CLUSTER.referred(&backup.state, ()).unwrap();
@@ -69,6 +71,7 @@ fn an_upload_cannot_continue_after_a_recovery() {
     // Closing 300 uploads takes the recovery two steps.
     assert_eq!(recover(&mut machine, 0), 2);
 
+    // A retry from before the recovery has an unknown outcome, and a new commit finds no upload.
     let commit = finished_upload(blobs[0], UploadNonce(0).0, 0, Vec::new());
     let old_request = request_key(1, 0).of(machine.commit_of(commit.clone()));
     assert_eq!(
@@ -108,6 +111,8 @@ fn a_deleted_file_can_be_restored_for_as_long_after_a_recovery() {
 fn a_request_from_before_the_recovery_is_not_executed_again() {
     let mut machine = Machine::with_nodes(3);
     machine.upload("file", 1);
+    // The request was first sent a minute after the backup, so the lost history may have executed
+    // it.
     let first_tried_ms = time(&machine.state).unwrap().0 + 60_000;
 
     recover(&mut machine, 0);
@@ -140,6 +145,8 @@ fn no_copy_is_verified_after_a_recovery() {
 fn a_recovery_outranks_the_histories_of_other_nodes_whatever_the_clock_says() {
     let now = WallTime(1_800_000_000_000);
     let first = History::default();
+    // `next` takes the other nodes' histories, the time and a random part. `ahead` comes from a
+    // clock that is a day fast.
     let ahead = first.next([], WallTime(now.0 + 86_400_000), 7);
 
     assert!(first.next([first, ahead], now, 0).number() > ahead.number());

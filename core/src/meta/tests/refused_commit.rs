@@ -21,6 +21,7 @@ fn every_inconsistent_commit_is_refused_and_leaves_its_upload() {
     let (mut machine, file) = with_100_byte_file_a();
     let other = machine.upload("b", 1);
 
+    // Each case breaks a valid commit in one way. `range` takes an offset, a length and `is_hole`.
     let good = write(&file, 10..20);
     let merge = merge_of(&file, 10..20);
     let base = Some(file.revision());

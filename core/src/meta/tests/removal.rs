@@ -73,6 +73,8 @@ fn a_retried_delete_does_not_remove_what_came_later() {
     let first = machine.delete_tried_at(1, "a", first_tried_ms).unwrap();
     let second = machine.upload("a", 2);
 
+    // Request 1 is retried. It gets its stored result until that expires, and is refused
+    // afterwards.
     machine.now += REQUEST_KEPT_MS;
     assert_eq!(machine.delete_tried_at(1, "a", first_tried_ms), Ok(first));
 
@@ -93,7 +95,7 @@ fn each_entry_drops_some_expired_outcomes() {
     assert_eq!(kept_outcomes(&machine), count);
     assert!(needs_ticks(&machine.state, ClusterTime(machine.now)).unwrap());
 
-    // All but the last two have expired.
+    // All but the last two have expired, which is one more than a single entry may drop.
     machine.now += REQUEST_KEPT_MS - 1;
     machine.apply(Tick).unwrap();
     assert_eq!(kept_outcomes(&machine), 3);
@@ -138,6 +140,7 @@ fn when_an_outcome_is_dropped_early_its_retry_is_refused() {
     for fill in [by_number as fn(&mut Machine), by_size] {
         let mut machine = Machine::with_nodes(3);
         let mut results = Vec::new();
+        // The table is full when request 3 arrives, which evicts the result of request 1.
         for number in 1..=3 {
             if number == 3 {
                 fill(&mut machine);
@@ -167,6 +170,7 @@ fn the_size_of_kept_outcomes_is_counted() {
         machine.delete(request, &text).unwrap();
     }
 
+    // `set_counters` serves only to read the counter here.
     let counted_bytes = Cell::new(0);
     set_counters(&mut machine, |counters| counted_bytes.set(counters.request_bytes));
     let stored_bytes = machine.bytes_of(&[REQUESTS.number(), REQUEST_ORDER.number()]) as u64;
@@ -246,6 +250,7 @@ fn one_request_deletes_many_files_once() {
         ["a/1", "a/2", "a/3", "a/4", "a/5"].map(|text| (text, machine.upload(text, 1).inode));
     machine.delete(1, "a/2").unwrap();
 
+    // `a/2` is already gone, `a/4` has another inode, and `a/1` is listed twice.
     let request = delete_files(2, &[files[0], files[1], files[2], ("a/4", InodeId(99)), files[0]]);
     let expected = Ok(vec![true, false, true, false, false]);
     assert_eq!(machine.apply(request.clone()), expected);

@@ -74,6 +74,7 @@ fn an_exchange_swaps_two_names_of_the_expected_inodes_and_removes_nothing() {
 
 #[test]
 fn a_move_costs_the_same_whatever_is_below_the_directory() {
+    // Returns the rows that a move writes, the rows that it reads, and its largest scan.
     let cost = |files: usize| {
         let mut machine = Machine::with_nodes(0);
         for file in 0..files {
@@ -151,6 +152,7 @@ fn a_repeated_move_is_executed_once() {
     let request = request_key(1, 0).of(ChangeSettings { changes: vec![change] });
     assert_eq!(machine.apply(request), Err(Refusal::Malformed));
 
+    // Once the stored result has expired, a retry is refused.
     machine.now = REQUEST_KEPT_MS + 1;
     assert_eq!(machine.apply(command), Err(Refusal::OutcomeUnknown));
 }
@@ -174,6 +176,7 @@ fn uploads_keep_their_names_through_moves() {
         Err(Refusal::Replaced),
         "the expected file has another name"
     );
+    // The refused upload is still open, and can be committed as a new file.
     let upload = Some(CheckedUpload::Open(finished_upload(replacing_upload, 2, 0, vec![])));
     machine.once(new_file("d/old", Expect::Absent, 0).with_upload(upload)).unwrap();
     assert_eq!(machine.names(), ["d/new", "d/old", "e/old"]);
@@ -303,12 +306,14 @@ fn deleted_names_still_count_for_the_longest_name_of_a_directory() {
     machine.upload("d/short", 0);
     machine.delete(1, &deleted_name).unwrap();
 
+    // The move would make only the deleted name too long, but `d` still remembers that length.
     assert_eq!(
         machine.rename(2, "d", &near_limit(&long_path(&[250, 100]))),
         Err(Refusal::NameTooLong),
         "a bound, not a measure"
     );
 
+    // Deleting the last file removes `d`, so the new `d` starts with a fresh bound.
     machine.delete(3, "d/short").unwrap();
     machine.upload("d/short", 0);
     assert_eq!(
@@ -341,6 +346,7 @@ proptest! {
         let mut bound = machine.names().iter().map(|name| name.len() - near_limit("").len()).max().unwrap_or(0);
         for ((pick, depth, to), request) in moves.iter().zip(1..) {
             let names = machine.names();
+            // Move the first `depth` components of a random name, not counting the long prefix.
             let Some(from) = names.get(pick.index(names.len().max(1))) else { break };
             let from = from.split('/').take(FAR_LEVELS + depth).collect::<Vec<_>>().join("/");
             let to = text(to);

@@ -49,6 +49,7 @@ impl LogDigests {
     /// Extends both digests with the entry at `index`.
     fn add(&mut self, level: FormatLevel, index: usize, applied: &AppliedEntry) {
         self.changes = extend_digest(self.changes, index as u64, &applied.changes);
+        // `extend_digest` takes row changes, so pass the encoded outcome as the key of one change.
         self.results = extend_digest(
             self.results,
             index as u64,

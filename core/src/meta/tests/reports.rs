@@ -34,6 +34,8 @@ fn held_chunks(machine: &Machine, blob: BlobNumber) -> Vec<(u64, u16)> {
 fn a_report_that_does_not_fit_is_refused() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.open(1, "a");
+    // Start with a full chunk 0 and a short chunk 5. `report` takes a group and an epoch, and
+    // `chunk` takes an index, a length, a content and the holders.
     submit(
         &mut machine,
         blob,
@@ -97,6 +99,7 @@ fn a_chunk_of_an_old_epoch_is_refused_unless_it_was_recorded_then() {
     submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
     machine.allocate(allocate_request(blob, 1, 0, 2), &[2, 3]).unwrap();
 
+    // In the old epoch, the new chunk 1 is refused, but the known chunk 0 can still gain a holder.
     let stale = Refusal::StaleEpoch { current: Epoch(2) };
     let reports = vec![report(0, 1, vec![chunk(1, CHUNK, 0, &[1, 2])])];
     assert_eq!(submit(&mut machine, blob, reports), Err(stale.clone()));
@@ -184,6 +187,7 @@ fn late_copies_are_added_to_open_and_committed_files() {
     assert_eq!(record(&mut machine, invalid_reports), Ok(()));
     assert_eq!(held_chunks(&machine, blob), [(1, 1), (2, 1)]);
 
+    // After the commit, a valid report still adds node 3 as a holder of chunk 0.
     let new_chunk = late_report(blob, 1, chunk(3, CHUNK, 0, &[1, 2, 3]));
     assert_eq!(
         record(&mut machine, vec![new_chunk, late_report(blob, 1, chunk(0, CHUNK, 0, &[3]))]),
@@ -247,6 +251,7 @@ fn a_late_report_of_an_old_store_does_not_hide_the_copies_on_the_new_one() {
     machine.allocate(allocate_request(blob, 1, 0, 2), &[2, 3]).unwrap();
     submit(&mut machine, blob, vec![report(0, 2, vec![chunk(1, CHUNK, 0, &[2, 3])])]).unwrap();
 
+    // The late report lists chunk 0 on nodes 2 and 3. Only node 3's replica still exists.
     record(&mut machine, vec![late_report(blob, 1, chunk(0, CHUNK, 0, &[2, 3]))]).unwrap();
     machine.commit(finished_upload(blob, 1, 2 * u64::from(CHUNK), vec![])).unwrap();
     // Each pair is (node, bit mask of the chunks that it holds).

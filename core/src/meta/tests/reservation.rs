@@ -57,6 +57,7 @@ fn of_a_hundred_uploads_at_once_only_those_open_that_fit_and_all_of_these_commit
 fn reported_bytes_are_reserved_whatever_was_announced() {
     let mut machine = Machine::with_quota(bytes(2 * BYTES));
     let blob = announce(&mut machine, 1, "q/a", 1).unwrap();
+    // Reports `chunks` full chunks, and asks to place `group`. The quota has space for two chunks.
     let next_group = |machine: &mut Machine, group, chunks: u32| {
         let reports =
             vec![report(0, 1, (0..chunks).map(|index| chunk(index, CHUNK, 0, &[1, 2])).collect())];
@@ -139,6 +140,7 @@ fn each_end_of_an_upload_gives_back_its_reservation_also_after_a_move() {
         machine.set_quota("q/inner", bytes(100));
         let blob = announce(&mut machine, 1, "q/inner/a", 70).unwrap();
         machine.once(move_of("q/inner", "moved")).unwrap();
+        // The upload's 70 bytes and one file stay reserved in both directories that were above it.
         assert_eq!([reserved(&machine, "q"), reserved(&machine, "moved")], [(70, 1); 2]);
 
         end(&mut machine, blob);
@@ -202,6 +204,7 @@ fn a_user_gets_storage_nodes_for_a_limited_number_of_unreported_bytes() {
     assert_eq!(as_user(&mut machine, "eve", place(groups)), Err(Refusal::TooManyUploads));
     assert_eq!(as_user(&mut machine, "eve", open(2)), Err(Refusal::TooManyUploads));
 
+    // The limit is per user, and aborting an upload releases its share.
     as_user(&mut machine, "bob", open(3)).unwrap();
     as_user(&mut machine, "eve", AbortUpload { blob, nonce: None }.into()).unwrap();
     as_user(&mut machine, "eve", open(2)).unwrap();
@@ -234,6 +237,8 @@ fn chunks_that_only_storage_nodes_report_count_for_their_user_and_not_for_its_ne
             .unwrap();
     }
 
+    // Her whole group of 16 chunks still counts as unreported, so alice can use all of `q`'s quota.
+    // Mallory gets no further group.
     let key = ("mallory".to_owned(), inspect::Resource::UnreportedBytes);
     assert_eq!(ALLOTMENTS.get(&machine.state, key).unwrap(), Some(16 * BYTES));
     machine.store("q/alice", 3 * BYTES).unwrap();

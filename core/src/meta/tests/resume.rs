@@ -37,6 +37,7 @@ fn assert_no_takeover(machine: &mut Machine, request: TakeOverUpload, expected: 
 fn a_resumed_upload_is_closed_to_its_earlier_run() {
     let mut machine = Machine::with_nodes(3);
     let blob = open(&mut machine, 1, "a");
+    // The first run (nonce 1) stores the 16 chunks of group 0, and places group 1.
     let reports =
         vec![report(0, 1, (0..16).map(|index| chunk(index, CHUNK, 0, &[1, 2])).collect())];
     machine
@@ -44,6 +45,7 @@ fn a_resumed_upload_is_closed_to_its_earlier_run() {
         .unwrap();
 
     let request = resume_request(2, "a", SIZE);
+    // `None` means that the takeover needs a log entry.
     assert_eq!(machine.access().resumption_state(&request).unwrap(), None);
     let resumption =
         FoundUpload::Resumed(ResumedUpload { blob, replication: 3, groups: 2, reported: 16 });
@@ -142,6 +144,7 @@ fn a_source_that_is_compared_may_have_another_modification_time() {
 #[test]
 fn an_upload_without_a_source_file_is_not_resumed() {
     let mut machine = Machine::with_nodes(3);
+    // An append has no source file, and so no source modification time.
     machine
         .create(CreateBlob { size_hint: Some(SIZE), ..append_request(1, "a") }, &[1, 2, 3])
         .unwrap();
@@ -197,6 +200,7 @@ fn later_uploads_of_the_same_name_do_not_hide_an_upload() {
     let mut machine = Machine::with_nodes(3);
     let blobs = Vec::from_iter((0..300).map(|nonce| machine.open_replacing(nonce, "a")));
 
+    // The two pages list all 300 uploads of `a`, newest first.
     let page = |after| {
         machine
             .access()
@@ -220,6 +224,7 @@ fn later_uploads_of_the_same_name_do_not_hide_an_upload() {
 fn an_open_upload_shows_its_placements_and_the_chunks_that_are_safe() {
     let mut machine = Machine::with_nodes(4);
     let blob = open(&mut machine, 1, "a");
+    // Report three chunks of group 0, and place it again on nodes 4 and 3. Then place group 1.
     let chunks =
         vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(2, CHUNK, 0, &[2, 3]), chunk(5, 9, 0, &[2, 3])];
     let request =
@@ -263,6 +268,7 @@ fn a_page_of_an_open_upload_fits_a_message() {
         machine.allocate(request, &[1, 2, 3]).unwrap();
     }
 
+    // The upload has 71 groups, and a page holds 64.
     let groups = locate_from(&machine, blob, 1, 0).unwrap();
     assert_eq!(groups.len(), 64);
     let chunks: Vec<&Vec<RecordedChunk>> = groups.iter().map(|group| &group.chunks).collect();
@@ -281,6 +287,7 @@ fn a_resumed_upload_replaces_a_file_that_came_later_only_on_request() {
     let reports = vec![report(0, 1, vec![chunk(0, 5, 0, &[1, 2])])];
     machine.commit(finished_upload(other, 2, 5, reports)).unwrap();
 
+    // Only `resume_over` asks for permission to replace the file.
     assert_eq!(machine.apply(resume_request(3, "a", SIZE)), Err(Refusal::NameExists));
     let outcome = machine.resume(resume_over(3, "a", SIZE)).unwrap();
     assert!(matches!(outcome, FoundUpload::Resumed(resumed) if resumed.blob == blob));

@@ -37,6 +37,7 @@ fn the_list_has_each_entry_once_in_the_order_of_arrival() {
         [Revoked::User("bob".to_owned()), Revoked::Member(NodeId(3)), Revoked::Key(key(7))];
 
     assert_eq!(record(&mut machine, &entries[..2]), Ok(2));
+    // Key 1 revokes key 7 twice, and only the first time adds an entry.
     assert_eq!((revoke(&mut machine, 1, 7), revoke(&mut machine, 1, 7)), (Ok(true), Ok(false)));
     assert_eq!(record(&mut machine, &entries), Ok(0));
 
@@ -78,11 +79,13 @@ fn pages_and_the_list_have_limits() {
         (0..REVOCATIONS_PAGE_MAX).map(|number| Revoked::User(format!("{number:064}"))).collect();
     record(&mut machine, &longest).unwrap();
     revoke(&mut machine, 1, 2).unwrap();
+    // The first page is full, so it lacks the key that was just revoked.
     assert_eq!(revocations(&machine.state, 0).unwrap(), longest);
 
     let full =
         record::Counters { revocations: REVOCATIONS_MAX, ..counters(&machine.state).unwrap() };
     machine.tamper(|state| COUNTERS.put(state, (), &full));
+    // With a full list, revoking key 2 again is harmless, but the new key 3 is refused.
     assert_eq!(
         (revoke(&mut machine, 1, 2), revoke(&mut machine, 1, 3)),
         (Ok(false), Err(Refusal::TooManyRevocations))

@@ -74,6 +74,7 @@ fn locks_of_one_kind_conflict_where_they_overlap_unless_both_are_shared() {
         assert_eq!(claim(&mut machine, second, &file, Some(&[new_lock])), Ok(is_granted));
     }
 
+    // Ending the first session releases its locks, so the second can lock the whole file.
     assert_eq!(machine.apply(EndSession { session: first }), Ok(Some("host".to_owned())));
     assert_eq!(
         claim(&mut machine, second, &file, Some(&[lock(Exclusive, Lock::WHOLE_FILE)])),
@@ -159,6 +160,8 @@ fn only_its_user_uses_a_session_and_an_administrator_can_end_it() {
 /// A deleted file stays readable and writable for as long as a session holds it open.
 #[test]
 fn a_claimed_file_outlives_its_grace_period_a_purge_and_a_lack_of_space() {
+    // The file leaves the trash through a purge, a shortage of space, or the end of its grace
+    // period.
     for (purges, is_short) in [(true, false), (false, true), (false, false)] {
         let (mut machine, file) = with_100_byte_file_a();
         let session = open(&mut machine);
@@ -166,6 +169,7 @@ fn a_claimed_file_outlives_its_grace_period_a_purge_and_a_lack_of_space() {
         let unlinked_query = FindUnlinked { inodes: vec![InodeId::ROOT, file.inode, InodeId(999)] };
         assert_eq!(query(find_unlinked(&machine.state, &unlinked_query)), Ok(vec![file.inode]));
 
+        // Hold the file open, without any locks.
         claim(&mut machine, session, &file, Some(&[])).unwrap();
         if purges {
             machine.purge("a");
@@ -217,6 +221,7 @@ fn a_recovery_ends_all_sessions_and_never_reuses_their_ids() {
     let (mut machine, file) = with_100_byte_file_a();
     let session = open(&mut machine);
     claim(&mut machine, session, &file, Some(&[lock(Exclusive, 0..1)])).unwrap();
+    // The clone opens a session that the recovered metadata does not know.
     let lost_session = open(&mut machine.clone());
 
     recover(&mut machine, 1_800_000_000);
@@ -275,6 +280,7 @@ fn an_expired_session_returns_with_its_locks_if_nobody_has_used_its_files() {
     assert_eq!(machine.apply(ResumeSession { session }), Err(Refusal::NotPermitted));
     assert_eq!(machine.apply(EndSession { session }), Err(Refusal::NotPermitted));
 
+    // The owner resumes the session (a repeat is harmless), and its shared lock applies again.
     machine.user = "client";
     assert!((0..2).all(|_| machine.apply(ResumeSession { session }).is_ok()));
     assert_eq!(claim(&mut machine, other, &file, Some(&[lock(Exclusive, 0..1)])), Ok(false));
@@ -305,6 +311,8 @@ fn sessions_that_share_a_lock_all_return() {
 
 #[test]
 fn an_expired_session_stays_ended_after_any_use_of_its_files() {
+    // The session had a lock on `d/a`. The cases: another lock, a write, a deletion, a deletion and
+    // restore, a move of the parent, an explicit end, and a recovery.
     let uses: [fn(&mut Machine, &FileInfo, SessionId); 7] = [
         |machine, file, _| {
             let other = open(machine);
@@ -352,6 +360,7 @@ fn an_expired_session_stays_ended_after_a_test_has_found_no_conflict() {
         lock: lock(Exclusive, 0..1),
         waits: false,
     };
+    // The query also returns a command that drops the expired sessions whose locks it ignored.
     let (conflict, forget) = query(machine.access().test_lock(&test)).unwrap();
     assert_eq!((conflict, &forget.sessions[..]), (None, &[session][..]));
 

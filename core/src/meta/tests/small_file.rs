@@ -97,6 +97,7 @@ fn a_file_is_stored_once() {
     machine.delete(1, "a").unwrap();
     assert_eq!(machine.apply(command.clone()).unwrap(), first_result);
     assert_eq!(machine.stat("a"), Err(Refusal::NotFound));
+    // Under a new request id, the same commit is refused because its blob number is used.
     assert_eq!(machine.once(command.request.clone()), Err(Refusal::UploadGone));
 
     // Free the blob as early as possible, and then retry the request.
@@ -173,6 +174,7 @@ fn a_file_is_refused_if_its_chunk_or_its_id_does_not_count() {
 fn a_chunk_is_kept_until_its_file_can_no_longer_be_stored() {
     let mut machine = Machine::with_nodes(3);
     let blob = reserve(&mut machine);
+    // `is_partial` means that the leader cannot yet decide about the chunk.
     assert_eq!(
         inventory_verdict(&machine, blob),
         CheckedInventory { is_partial: true, ..CheckedInventory::default() }
@@ -184,6 +186,7 @@ fn a_chunk_is_kept_until_its_file_can_no_longer_be_stored() {
         inventory_verdict(&machine, blob),
         CheckedInventory { is_partial: true, ..CheckedInventory::default() }
     );
+    // In the reservation's last millisecond, a commit would still succeed.
     let late_commit =
         stored_as("a", SmallBlob { until: ClusterTime(u64::MAX), ..small(&machine, blob) });
     machine.clone().once(late_commit.clone()).unwrap();
@@ -209,6 +212,7 @@ fn a_recovery_keeps_the_chunks_of_files_that_were_stored_after_the_backup() {
     machine.apply(command.clone()).unwrap();
 
     recover(&mut backup, 0);
+    // The lost file's chunk counts as unknown rather than garbage, even long after the recovery.
     assert_eq!(inventory_verdict(&backup, lost_blob).unknown.len(), 1);
     assert_eq!(inventory_verdict(&backup, blob).unknown.len(), 0);
     assert_eq!(backup.apply(command.clone()), Err(Refusal::OutcomeUnknown));

@@ -174,12 +174,14 @@ fn a_snapshot_keeps_its_bytes_whatever_happens_to_the_file() {
     ];
 
     for (number, change) in changes.into_iter().enumerate() {
+        // The fixture has the 30-byte file `r/d/a`, and the snapshot `s` of `r`.
         let (mut machine, file, contents) = with_snapshot();
         change(&mut machine, &file);
         machine.apply(ReclaimSpace { is_short: true, ..ReclaimSpace::default() }).unwrap();
         machine.expire_all();
         assert_eq!(machine.contents("r/.snapshots/s/"), contents, "{number}");
 
+        // Deleting the only snapshot removes all rows that were preserved for it.
         machine.change_snapshot("r", "s", SnapshotAction::Delete).unwrap();
         assert_eq!(machine.past_rows() + machine.row_count(ROOTS.number()), 0, "{number}");
     }
@@ -270,6 +272,7 @@ fn a_write_during_a_deletion_does_not_hide_the_older_value() {
 #[test]
 fn a_client_of_level_1_sees_no_snapshots() {
     let (machine, ..) = with_snapshot();
+    // Returns whether a lookup finds `.snapshots`, and whether a listing shows anything in it.
     let visibility_at = |level| {
         let access = machine.access().up_to(level);
         let page = access
@@ -321,6 +324,7 @@ fn scans_of_nested_snapshots_return_the_same_in_pages_of_any_size() {
         put(&mut machine, number);
     }
 
+    // Both snapshots must show the original entries of `r/in`, for every page size.
     let directory = snapshots[1].root;
     for (info, limit) in snapshots.iter().flat_map(|info| (1..30).map(move |limit| (info, limit))) {
         let view = PastView::new(&machine.state, Snapshot { root: info.root, number: info.number });
@@ -353,6 +357,8 @@ fn no_hard_link_and_no_directory_crosses_a_root() {
         [const { Some(Refusal::CrossesMark) }; 2]
     );
 
+    // A directory with hard links must be checked before its first snapshot. The check fails until
+    // all names of the file are inside it.
     let linked = machine.send(new_file("out/a", Expect::Absent, 1)).unwrap();
     machine.link(linked.inode, "new/a").unwrap();
     let prepare = PrepareSnapshots { directory: by_name("new") };
@@ -387,6 +393,7 @@ fn a_directory_is_not_restored_outside_of_its_root_and_a_root_can_move() {
     machine.set_attributes("new/r", AttributeChange::default());
     assert_eq!(machine.contents("new/r/.snapshots/s/"), contents);
 
+    // A grant on the new parent gives access to the old snapshot, by name and by id.
     machine.expire_all();
     machine.grant("new", user("alice"), "all").unwrap();
     machine.user = "alice";
@@ -405,6 +412,7 @@ fn a_snapshot_keeps_the_copies_of_a_file_and_has_them_repaired() {
             .into_iter()
             .map(|(blob, ..)| (blob, GroupIndex(0))),
     );
+    // Returns, for the file's blobs, whether repair treats them as in use, and their replica count.
     let needs = |machine: &Machine| {
         let facts = group_facts(&machine.state, &groups).unwrap();
         facts
@@ -424,6 +432,7 @@ fn a_snapshot_keeps_the_copies_of_a_file_and_has_them_repaired() {
 
     machine.reclaim_all();
     assert_eq!(needs(&machine), [(true, 3)].into());
+    // The snapshot alone keeps the file's two blobs, of 30 and 10 bytes.
     assert_eq!(
         machine.access().list_roots(&ListRoots { after: None }).unwrap().roots[0].kept_bytes,
         40
@@ -438,6 +447,7 @@ fn only_an_administrator_lowers_the_copies_in_a_snapshot() {
         BTreeSet::from_iter(blobs.iter().map(|(_, blob)| blob.copies()))
     };
 
+    // Alice lowers the live file to one replica, but the snapshot still needs three.
     machine.grant("r", user("alice"), "all").unwrap();
     machine.user = "alice";
     machine.once(SetReplication { target: by_name("r/d/a"), copies: Some(1) }).unwrap();
@@ -519,6 +529,7 @@ fn a_page_passes_over_a_bounded_number_of_later_names() {
         machine.send(new_file(&format!("r/d/{number:05}"), Expect::Absent, 0)).unwrap();
     }
 
+    // The first page stops among the skipped names, and returns the last one as the cursor.
     let mut request =
         ListInSnapshot { directory: machine.past_id("r/.snapshots/s/d"), after: None, limit: 9 };
     let page = machine.access().list_in_snapshot(&request).unwrap();
@@ -540,6 +551,7 @@ fn a_file_is_copied_from_a_snapshot_and_cannot_be_changed_there() {
     assert_eq!(machine.delete(7, "r/.snapshots/s/d/a"), Err(ReadOnly.into()));
     assert_eq!(machine.make_directory(8, "r/.snapshots").err(), Some(ReadOnly.into()));
 
+    // Overwrite the live file and copy it back. The copy outlives the snapshot.
     machine.send(rewrite(&file, 3)).unwrap();
     machine.expire_all();
     let copy = machine.send(copy_of(&past, "r/d/a", Expect::Any)).unwrap();
@@ -667,6 +679,7 @@ fn a_snapshotter_takes_few_snapshots_and_deletes_only_its_own() {
     }
     assert_eq!(machine.take_snapshot("r", "more"), Err(TooMany.into()));
 
+    // She can neither delete the administrator's snapshot `s`, nor put a hold on her own.
     assert_eq!(machine.change_snapshot("r", "s", SnapshotAction::Delete), Err(NotOwn.into()));
     assert_eq!(machine.change_snapshot("r", "0", SnapshotAction::Hold), Err(Refusal::NotPermitted));
 
@@ -729,6 +742,7 @@ fn a_hard_link_that_a_user_can_read_is_readable_in_a_snapshot_too() {
         contents["d/a"].1.len() as u64
     );
 
+    // The earlier snapshot `s` lacks that link, so bob cannot open the file there.
     machine.user = ADMIN;
     let earlier = machine.past_id("r/.snapshots/s/d/a");
     machine.user = "bob";
@@ -754,6 +768,7 @@ fn bad_requests_are_refused() {
     machine.make_directory(7, "out/.snapshots").unwrap();
     assert_eq!(machine.take_snapshot("out", "s"), Err(NameInUse.into()));
 
+    // Including `r`, four nested directories have snapshots, which is the limit.
     machine.make_directory(8, "r/a/b/c/d").unwrap();
     for directory in ["r/a/b/c/d", "r/a", "r/a/b"] {
         machine.take_snapshot(directory, "s").unwrap();
@@ -768,6 +783,7 @@ fn bad_requests_are_refused() {
 #[test]
 fn a_snapshot_costs_the_same_for_any_tree_and_temporary_files_leave_nothing() {
     let (mut machine, ..) = with_snapshot();
+    // Returns the number of rows that taking another snapshot would write.
     let changes = |machine: &Machine| {
         let request =
             machine.key(99).of(CreateSnapshot { directory: by_name("r"), name: "next".to_owned() });
@@ -797,6 +813,7 @@ fn a_difference_names_what_has_changed() {
     machine.send(write(&file, 0..1)).unwrap();
     machine.link(file.inode, "r/link").unwrap();
 
+    // `None` compares with the live state. The empty name stands for `r` itself.
     let diff = |from, to| {
         Vec::from_iter(
             machine
@@ -841,6 +858,7 @@ fn a_schedule_keeps_counts_and_is_not_hurried_by_a_clock() {
             machine.change_snapshot("r", "2026-12-29_01.00.00", SnapshotAction::Hold).unwrap();
         }
     }
+    // These remain: the held snapshot, two daily ones and three hourly ones.
     let kept_names = ["29_01", "30_00", "31_00", "31_01", "31_02", "31_03"]
         .map(|time| format!("2026-12-{time}.00.00"));
 
@@ -853,6 +871,7 @@ fn a_schedule_keeps_counts_and_is_not_hurried_by_a_clock() {
         (kept_names.into(), 0)
     );
 
+    // Once cluster time passes too, the schedule is overdue and runs again.
     machine.wait(2 * HOUR_MS);
     assert_eq!(late_schedules(&machine.state).unwrap(), 1);
 

@@ -23,6 +23,7 @@ fn a_path_follows_its_directory_when_that_is_moved() {
     machine.upload("new/precious", 1);
     let start = machine.inode("cur");
 
+    // Another directory takes the name `cur`, but `start` still refers to the original one.
     machine.rename(1, "cur", "trash").unwrap();
     machine.rename(2, "new", "cur").unwrap();
     assert_eq!(names_in(&machine, start).unwrap(), ["old"]);
@@ -65,6 +66,8 @@ fn every_request_in_a_directory_that_is_gone_is_refused() {
     machine.make_directory(3, "removed").unwrap();
     machine.upload("pruned/a", 0);
 
+    // None of these ids is a live directory: two were deleted, one is a file, and two never
+    // existed.
     for start in [removed, pruned, file, InodeId(0), InodeId(u64::MAX)] {
         for parents in [Parents::Existing, Parents::Implicit] {
             let path = || FilePath { start, name: name("a"), parents };
@@ -149,6 +152,7 @@ fn a_directory_cannot_move_below_itself_from_another_start() {
 #[test]
 fn the_length_of_a_name_counts_from_the_root() {
     let mut machine = Machine::checked();
+    // Nest as many 250-byte directory names as fit into the length limit.
     let deep_path = vec!["x".repeat(250); NAME_BYTES_MAX / 251].join("/");
     let start = machine.make_directory(1, &deep_path).unwrap().inode;
     let mut create = |bytes| {

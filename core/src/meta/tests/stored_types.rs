@@ -107,6 +107,7 @@ fn stored_types() -> Vec<TypeUse> {
         }
     }
 
+    // A table's line has the form `0x70 NAME: Table<Key, Record> => Variant;`.
     for row in TABLES.lines().filter(|row| row.trim().starts_with("0x")) {
         let types = row.split_once('<').unwrap().1.split_once("=>").unwrap().0;
         stored_types.extend(type_uses(TABLES, types));
@@ -132,6 +133,7 @@ fn nothing_that_is_logged_or_stored_contains_a_type_of_the_protocol() {
 
 #[test]
 fn types_of_the_protocol_are_found_in_every_form() {
+    // The three forms: an imported type, a qualified path, and a name that only `wire` declares.
     let source = "\nuse crate::wire::metadata::{Commit};\npub enum A {\n    /// Extent\n    \
                   Order(Commit),\n    B { b: crate::wire::NewInode },\n    C(FileInfo),\n}\npub \
                   struct D(Vec<StatFile>);\n";

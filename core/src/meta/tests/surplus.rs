@@ -53,6 +53,8 @@ fn a_copy_can_be_deleted_only_if_enough_others_are_verified_on_live_nodes() {
     let (mut machine, blob) = with_surplus();
     let chunk = vec![record_of(blob, 0)];
 
+    // Nodes 1 to 4 hold the chunk, and only node 2's replica is unverified. The results list
+    // positions in `chunk`, so `[0]` means that the replica may be deleted.
     for (node, alive, is_surplus) in
         [(2, &[1, 3, 4][..], true), (2, &[1, 2, 3], false), (4, &[1, 2, 3], false)]
     {
@@ -78,6 +80,7 @@ fn a_copy_can_be_deleted_only_if_enough_others_are_verified_on_live_nodes() {
         assert_eq!(drop_copies(&mut machine, node, &[1, 2, 3, 4], chunk.clone()).dropped, [0; 0]);
     }
 
+    // Nothing is dropped for an unknown chunk index, epoch or blob.
     let unknown_records =
         [(blob, 1, 1), (blob, 0, 2), (BlobNumber(blob.0 + 1), 0, 1)].map(|(blob, index, epoch)| {
             InventoryRecord { chunk: chunk_id(blob, ChunkIndex(index)), epoch: Epoch(epoch) }
@@ -88,6 +91,7 @@ fn a_copy_can_be_deleted_only_if_enough_others_are_verified_on_live_nodes() {
 #[test]
 fn storage_nodes_are_read_again_whenever_they_have_changed() {
     let (mut machine, blob) = with_surplus();
+    // Change the nodes' records three times: a deleted replica, a restart, and a new store.
     drop_copies(&mut machine, 2, &[1, 3, 4], vec![record_of(blob, 0)]);
     machine.register(3, 50, 3).unwrap();
     machine.register(4, 51, 777).unwrap();
@@ -118,6 +122,7 @@ fn a_deleted_copy_is_not_counted_again_by_late_messages() {
     let (mut machine, blob) = with_surplus();
     drop_copies(&mut machine, 2, &[1, 3, 4], vec![record_of(blob, 0)]);
 
+    // Node 2 has deleted its replica. Three delayed messages still say that it has one.
     let report = LateReport {
         chunk: chunk_id(blob, ChunkIndex(0)),
         epoch: Epoch(1),
@@ -148,6 +153,7 @@ fn a_deleted_copy_is_not_counted_again_by_late_messages() {
 fn a_chunk_of_an_open_upload_has_no_surplus_copies() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.open(1, "a");
+    // Give the chunk verified replicas on all four nodes, which is one more than it needs.
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2, 3])])];
     machine.allocate(AllocateGroup { reports, ..allocate_request(blob, 1, 0, 1) }, &[]).unwrap();
     copy(&mut machine, blob, 0, 4, 1);
@@ -158,6 +164,7 @@ fn a_chunk_of_an_open_upload_has_no_surplus_copies() {
     assert_eq!(inventory(&machine, 1, &[2, 3, 4], chunk.clone()), CheckedInventory::default());
     assert_eq!(drop_copies(&mut machine, 1, &[2, 3, 4], chunk.clone()).dropped, [0; 0]);
 
+    // After the commit, node 1 may delete its replica.
     machine.commit(finished_upload(blob, 1, u64::from(CHUNK), vec![])).unwrap();
     assert_eq!(drop_copies(&mut machine, 1, &[2, 3, 4], chunk).dropped, [0]);
 }
@@ -260,6 +267,7 @@ fn set_copies(machine: &mut Machine, copies: u8) {
 fn a_file_that_needs_fewer_copies_loses_none_before_they_are_read_again() {
     let (mut machine, blob) = with_surplus();
     set_copies(&mut machine, 1);
+    // Node 2 asks to delete its replica. `dropped` lists the positions of the permitted records.
     assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], vec![record_of(blob, 0)]).dropped, [0; 0]);
 
     record(&mut machine, 1, vec![verified_receipt(blob, 0)]);
@@ -269,6 +277,7 @@ fn a_file_that_needs_fewer_copies_loses_none_before_they_are_read_again() {
 #[test]
 fn bytes_that_are_being_appended_get_the_new_number_of_copies() {
     let (mut machine, _) = with_surplus();
+    // Open an append with three replicas, and raise the file to four before the commit.
     let tail = machine.create(append_request(99, "a"), &[1, 2, 3]).unwrap().blob;
 
     set_copies(&mut machine, 4);

@@ -32,6 +32,7 @@ fn the_ctime_rises_with_every_change_whatever_the_clock_of_the_client() {
             machine.now = if is_behind { 0 } else { machine.now + 1 };
             change(&mut machine, &file);
 
+            // If the client's clock is behind, the ctime still rises by the smallest possible step.
             let expected =
                 if is_behind { FileTime(file.changed.0 + 1) } else { file_time(machine.now) };
             file = machine.by_id(file.inode).unwrap();

@@ -46,6 +46,7 @@ fn a_deleted_file_can_be_restored_for_a_while_with_its_identity() {
         (vec![other.inode], [1, file.size, 0, 3])
     );
 
+    // Delete `a/b` again, and wait until the grace period of the first two deletions ends.
     machine.remove("a/b");
     machine.wait(delete_grace_ms() - 400);
     assert_eq!(inodes(&machine, "a/b", 9), [file.inode], "its grace period has begun again");
@@ -118,6 +119,7 @@ fn an_overwritten_version_is_listed_and_a_copy_restores_it() {
     let (mut machine, first) = with_100_byte_file_a();
     let old = machine.send(write(&first, 0..10)).unwrap();
     let bytes = machine.byte_origins(&old);
+    // Overwrite the 100-byte version with an empty one, and that with a 7-byte one.
     let empty = machine.send(rewrite(&old, 0)).unwrap();
     let new = machine.send(rewrite(&empty, 7)).unwrap();
     assert_eq!(
@@ -177,6 +179,7 @@ fn a_removed_directory_comes_back_with_its_identity_and_attributes() {
         .set_attributes("p/d", AttributeChange { mode, ..AttributeChange::default() })
         .inode();
 
+    // With `true`, the directory is removed as soon as its last entry is deleted.
     machine.remove_directory(1, "p/d", true).unwrap();
     machine.remove("p/d/a");
     assert_eq!(machine.trash(), ["p/d/ deleted", "p/d/a deleted"], "p had nothing worth keeping");

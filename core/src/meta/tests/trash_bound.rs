@@ -46,6 +46,7 @@ fn overwritten_versions_count_and_a_lower_quota_frees_them() {
     machine.reclaim_all();
     assert_eq!(restorable(&machine).len(), 3);
 
+    // The trash may hold as much as the quota, which is now a single 100-byte version.
     machine.set_quota("q", bytes(100));
     machine.reclaim_all();
     assert_eq!(restorable(&machine).len(), 1);
@@ -62,6 +63,7 @@ fn at_three_quotas_uploads_wait_until_the_space_is_freed() {
     machine.purge("q/");
     machine.reclaim_all();
 
+    // Purged files still count until `PURGE_DELAY_MS` has passed.
     assert_eq!(machine.create(create_request(3, "q/d"), &[1, 2]), Err(Refusal::TrashFull));
     assert_eq!(
         machine.allocate(allocate_request(open_upload, 1, 1, 1), &[1, 2]),
@@ -82,6 +84,8 @@ fn a_deleted_file_that_a_session_holds_is_charged() {
     machine
         .apply(SetClaim { session, inode: file.inode, number: 1, locks: Some(Vec::new()) })
         .unwrap();
+    // The deleted file does not count while it is in the trash, but does once only the session
+    // keeps it.
     machine.store("q/b", 70).unwrap();
 
     machine.wait(delete_grace_ms());
@@ -120,6 +124,7 @@ fn files_without_names_cannot_fill_the_trash() {
     let mut machine = Machine::with_quota(bytes(100));
     let commit =
         Commit::whole(CommitTarget::Nameless(machine.inode("q"), new_inode()), Expect::Any, 100);
+    // A nameless file starts in the trash, which may hold three times the quota.
     let results = Vec::from_iter((0..4).map(|_| machine.send(commit.clone()).map(drop)));
     assert_eq!(results, [Ok(()), Ok(()), Ok(()), Err(Refusal::TrashFull)]);
 }
@@ -131,6 +136,7 @@ fn bytes_that_a_user_overwrites_in_place_have_a_bound() {
     machine.user = "mallory";
     let first = machine.store("q/a", 60).unwrap();
     let key = ("mallory".to_owned(), inspect::Resource::DisplacedBytes);
+    // Returns the size of the blobs that mallory's edits left unused, which no quota counts.
     let displaced = |machine: &Machine| ALLOTMENTS.get(&machine.state, key.clone()).unwrap();
 
     let file = machine.send(write(&first, 0..30)).unwrap();
@@ -160,6 +166,7 @@ fn the_trash_of_one_directory_neither_blocks_nor_pushes_out_that_of_its_neighbou
     machine.set_quota("q/mallory", Quota { bytes: Some(200), files: Some(3) });
     discard(&mut machine, "q/alice", 10);
 
+    // Mallory floods her directory's trash, first with bytes and then with empty files.
     let source = machine.store("q/mallory/source", 100).unwrap();
     let mut copy = |_| machine.send(copy_of(&source, "q/mallory/copy", Expect::Any)).map(drop);
     assert_eq!((0..30).try_for_each(&mut copy), Err(Refusal::TrashFull));
@@ -167,6 +174,7 @@ fn the_trash_of_one_directory_neither_blocks_nor_pushes_out_that_of_its_neighbou
         discard(&mut machine, "q/mallory/empty", 0);
     }
 
+    // Alice can still upload, and her deleted file can still be restored.
     machine.open(1, "q/alice");
     machine.reclaim_all();
     assert_eq!(restorable(&machine)[0], "q/alice");
@@ -174,6 +182,7 @@ fn the_trash_of_one_directory_neither_blocks_nor_pushes_out_that_of_its_neighbou
 
 #[test]
 fn a_directory_cannot_make_its_neighbour_wait_however_it_fills_its_trash() {
+    // Three ways to put 100 bytes into the trash of `q/mallory`.
     let overwrite = |machine: &mut Machine| machine.store("q/mallory/a", 100).map(drop);
     let move_over = |machine: &mut Machine| {
         machine.store("scratch", 100)?;
@@ -193,6 +202,7 @@ fn a_directory_cannot_make_its_neighbour_wait_however_it_fills_its_trash() {
         let rounds = Vec::from_iter((0..3).map(|_| fill(&mut machine)));
         assert_eq!(rounds, [Ok(()), Ok(()), Err(Refusal::TrashFull)]);
 
+        // Mallory's trash is full, but alice can still store and delete files.
         for _ in 0..3 {
             discard(&mut machine, "q/alice/a", 10);
         }

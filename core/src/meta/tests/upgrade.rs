@@ -37,6 +37,8 @@ fn unsupported_by<T>(node: u64) -> Result<T, Refusal> {
 #[test]
 fn the_level_rises_only_when_every_node_that_is_not_removed_supports_it() {
     let mut machine = Machine::with_nodes(4);
+    // `RAISE` asks for the test-only level `TRIAL`. Each attempt names the first node that lacks
+    // it.
     for node in 1..=3 {
         assert_eq!(machine.once(RAISE), unsupported_by(node));
         restart(&mut machine, node, 10, LevelRange::WITH_TRIAL).unwrap();
@@ -48,6 +50,7 @@ fn the_level_rises_only_when_every_node_that_is_not_removed_supports_it() {
 
     machine.once(SetNodeMode { node: NodeId(4), mode: NodeMode::Removed }).unwrap();
     assert_eq!([machine.once(RAISE), machine.once(RAISE)], [Ok(true), Ok(false)]);
+    // The level never goes down, and a node with an older build can no longer register.
     assert_eq!(machine.once(RaiseLevel { level: FormatLevel::FIRST }), Ok(false));
     assert_eq!(format_level(&machine.state).unwrap(), FormatLevel::TRIAL);
 
@@ -81,6 +84,7 @@ fn nothing_of_a_level_is_written_before_the_cluster_has_it() {
     machine.once(RAISE).unwrap();
     assert_eq!(row(&machine), row_at_level_2, "no record is converted");
     machine.once(limit).unwrap();
+    // The next write uses record version 4, and appends the note, capped at the setting's 50.
     assert_eq!(machine.once(SetNote { user: user(), note: 99 }), Ok(0));
     assert_eq!(
         (row(&machine), settings(&machine)),
@@ -99,6 +103,7 @@ fn a_kept_result_has_the_fields_of_the_level_at_which_it_was_kept() {
         let first = request::once::<Grown>(&mut tx, machine.key(1), |_| Ok((1, 2.into())));
         assert_eq!(query(first), Ok((1, 2.into())));
 
+        // After an upgrade, the retry decodes the stored result. A field that was not stored is 0.
         tx.state.level = FormatLevel::TRIAL;
         let retry = request::once::<Grown>(&mut tx, machine.key(1), |_| panic!("it has run twice"));
         assert_eq!(query(retry), Ok((1, kept_field.into())));

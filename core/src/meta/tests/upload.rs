@@ -36,6 +36,7 @@ fn a_file_is_visible_only_once_it_is_committed() {
     assert_eq!(groups[0].chunks.len(), 2);
     let held: Vec<_> =
         groups[0].holders.iter().map(|holder| (holder.node.0, holder.held.0)).collect();
+    // Each pair is (node, bit mask of the chunks that it holds).
     assert_eq!(held, [(1, 0b01), (2, 0b11), (3, 0b11)]);
     assert!(groups[0].holders.iter().all(|holder| holder.verified.is_empty()));
     // The totals are [files, bytes, open uploads, storage nodes].
@@ -46,6 +47,7 @@ fn a_file_is_visible_only_once_it_is_committed() {
 fn a_repeated_request_returns_the_first_result_and_changes_nothing() {
     let mut machine = Machine::with_nodes(3);
     let created = machine.create(create_request(7, "a"), &[1, 2, 3]).unwrap();
+    // Each retry has the same nonce (7). The different nodes that it proposes are ignored.
     assert_eq!(machine.create(create_request(7, "a"), &[3, 2]).unwrap(), created);
 
     let mut request = allocate_request(created.blob, 7, 0, 2);
@@ -62,6 +64,7 @@ fn a_repeated_request_returns_the_first_result_and_changes_nothing() {
     assert_eq!(machine.commit(commit).unwrap(), info);
     assert_eq!(machine.state.pairs, before);
 
+    // After the commit, the upload accepts no allocation, and no commit with another nonce.
     assert_eq!(machine.allocate(request, &[1, 3]), Err(Refusal::UploadGone));
     assert_eq!(
         machine.commit(finished_upload(created.blob, 8, u64::from(CHUNK), vec![])),
@@ -83,6 +86,8 @@ fn the_leader_knows_which_requests_need_an_entry() {
         Ok(PlacementNeed::Done(created.clone()))
     );
 
+    // Group 0 was placed at creation, so asking for it needs an entry only if it brings new
+    // reports.
     let mut request = allocate_request(created.blob, 7, 0, 1);
     let first = created.first_group.unwrap();
     assert_eq!(
@@ -114,6 +119,7 @@ fn the_leader_knows_which_requests_need_an_entry() {
 #[test]
 fn taken_and_impossible_names_are_refused_at_create_and_at_commit() {
     let mut machine = Machine::with_nodes(3);
+    // Open three uploads while their names are free. The new file `a/b` then conflicts with each.
     let uploads: Vec<_> = ["a/b", "a", "a/b/c"].into_iter().zip(1..).collect();
     let blobs: Vec<_> = uploads.iter().map(|(text, nonce)| machine.open(*nonce, text)).collect();
     machine.upload("a/b", 1);
@@ -155,6 +161,7 @@ fn more_copies_than_nodes_and_impossible_placements_are_refused() {
         "only an empty file needs no placement"
     );
 
+    // A placement must not have a duplicate or unknown node.
     for nodes in [&[1, 1][..], &[1, 9], &[1, 2, 3, 3]] {
         assert_eq!(machine.create(with_copies(3), nodes), Err(Refusal::Malformed), "{nodes:?}");
     }
@@ -179,6 +186,7 @@ fn an_empty_file_has_no_groups() {
     let created = machine.create(request, &[]).unwrap();
     assert_eq!(created.first_group, None);
 
+    // The upload has no chunks, so it can be committed with 0 bytes, but not with 1.
     let incomplete = Refusal::Incomplete { reported: 0, expected: 1 };
     assert_eq!(machine.commit(finished_upload(created.blob, 1, 1, vec![])), Err(incomplete));
 
@@ -196,6 +204,7 @@ fn an_empty_file_has_no_groups() {
 fn groups_are_placed_in_order_and_epochs_rise_by_one() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.open(1, "a");
+    // Group 0 is in epoch 1. Only its epoch 2, or group 1 in epoch 1, may follow.
     for (group, epoch) in [(2, 1), (1, 2), (1, 0), (0, 3), (u32::MAX, 1)] {
         let result = machine.allocate(allocate_request(blob, 1, group, epoch), &[1, 2, 3]);
         assert_eq!(result, Err(Refusal::Malformed), "group {group}, epoch {epoch}");
@@ -214,6 +223,7 @@ fn groups_are_placed_in_order_and_epochs_rise_by_one() {
         Epoch::FIRST
     );
 
+    // A wrong nonce or an unknown blob finds no upload.
     assert_eq!(
         machine.allocate(allocate_request(blob, 2, 2, 1), &[1, 2]),
         Err(Refusal::UploadGone)
@@ -248,6 +258,8 @@ fn groups_placed_in_advance_are_limited_and_deleted_by_the_commit() {
 fn an_incomplete_upload_cannot_be_committed() {
     let full = |index| chunk(index, CHUNK, 0, &[1, 2]);
     let size = u64::from(CHUNK);
+    // In each case the chunks do not match the committed size. The last two numbers are the
+    // reported and expected chunk counts in the refusal.
     for (chunks, size, reported, expected) in [
         (vec![], 1, 0, 1),
         (vec![full(0)], 0, 1, 0),
@@ -276,6 +288,7 @@ fn an_incomplete_upload_cannot_be_committed() {
 
 #[test]
 fn a_commit_reads_no_more_for_a_large_file_than_for_a_small_one() {
+    // Uploads `groups` full groups of 16 chunks, and returns the number of reads in the commit.
     let gets = |groups: u32| {
         let mut machine = Machine::with_nodes(3);
         let blob = machine.open(1, "a");
@@ -307,6 +320,7 @@ fn a_request_with_too_many_reports_is_malformed() {
 
 #[test]
 fn an_entry_that_is_too_large_is_refused_before_it_is_proposed() {
+    // A chunk with 30,000 holders makes the entry too large.
     let reports = vec![report(0, 1, vec![chunk(0, 1, 0, &[u64::MAX; 30_000])])];
     let upload = CheckedUpload::Open(finished_upload(BlobNumber(1), 1, 1, reports));
     let command = request_key(1, 0).of(new_file("a", Expect::Any, 1).with_upload(Some(upload)));

@@ -21,6 +21,8 @@ fn a_directory_knows_the_sums_over_its_tree() {
     machine.link(file.inode, "a/c/link").unwrap();
     machine.set_quota("a/d", bytes(1));
 
+    // The file uses blobs of 100 and 10 bytes, and its bytes count only at its first name. `marked`
+    // counts the directory with the quota.
     let expected = TreeUsage {
         unused_bytes: 10.into(),
         files: 2,
@@ -39,6 +41,8 @@ fn a_directory_knows_the_sums_over_its_tree() {
 #[test]
 fn a_quota_a_move_and_a_write_cost_the_same_however_large_the_tree_is() {
     let deep = "1/2/3/4/5/6/7/8/9/10";
+    // Returns the number of keys that each of the three operations touches in a tree of `files`
+    // files.
     let costs = |files: u32| {
         let mut machine = Machine::with_nodes(3);
         for number in 0..files {
@@ -120,6 +124,8 @@ fn space_is_that_of_the_nearest_quota_and_free_is_the_least_of_all() {
         are_nodes_full: false,
     };
     assert_eq!(cluster.within(&[]), cluster);
+    // `q` has 40 bytes left, after 50 stored and 10 reserved. That is less than the 70 of
+    // `q/inner`.
     assert_eq!(
         cluster.within(&quotas),
         Space { total_bytes: 80, free_bytes: 40, files: 3, free_files: Some(7), ..cluster }

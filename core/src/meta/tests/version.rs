@@ -56,6 +56,7 @@ fn a_replaced_version_stays_readable_by_its_id_until_its_grace_ends() {
 fn of_two_uploads_that_replace_the_same_version_one_is_refused() {
     let mut machine = Machine::checked();
     machine.upload("a", 1);
+    // The numbers are the uploads' nonces.
     let first = machine.open_replacing(1, "a");
     let second = machine.open_replacing(2, "a");
 
@@ -108,6 +109,7 @@ fn directories_are_not_replaced_and_files_do_not_become_directories() {
         assert_eq!(machine.create(request, &[1, 2, 3]), Err(Refusal::NameConflict), "{text}");
     }
 
+    // The name `x` becomes a directory while the upload is open.
     let late = machine.open_replacing(2, "x");
     machine.upload("x/y", 1);
     assert_eq!(commit(&mut machine, late, 2), Err(Refusal::NameConflict));
@@ -139,6 +141,7 @@ fn a_repeated_commit_has_the_same_result_after_the_version_was_replaced_or_delet
     let before = machine.state.pairs.clone();
     machine.now += 1;
     assert_eq!(commit(&mut machine, first, 1), Ok(first_result));
+    // A commit with another nonce is not a retry.
     assert_eq!(
         commit(&mut machine, first, 9),
         Err(Refusal::UploadGone),
@@ -183,6 +186,7 @@ fn late_copies_of_a_replaced_version_are_recorded_for_its_readers() {
 fn a_resumed_upload_replaces_the_version_that_exists_when_it_resumes() {
     let mut machine = Machine::checked();
     machine.upload("a", 1);
+    // The numbers are nonces. Each resumption gives the slow upload a new one.
     let slow_upload = machine.open_replacing(1, "a");
     let other_upload = machine.open_replacing(2, "a");
     commit(&mut machine, other_upload, 2).unwrap();
@@ -205,6 +209,7 @@ fn a_resumed_upload_replaces_the_version_that_exists_when_it_resumes() {
     );
     assert_eq!(commit(&mut machine, slow_upload, 3), Err(Refusal::Replaced));
 
+    // A fresh resumption sees the newest version, and may replace it.
     machine.resume(resume_over(5, "a", 0)).unwrap();
     let last = commit(&mut machine, slow_upload, 5).unwrap();
     assert_eq!(machine.stat("a"), Ok(last));

@@ -72,7 +72,8 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetAttributes) -> Result<ListEntr
     // An object lock also protects the headers and user metadata, because a client may need them to
     // interpret the bytes.
     if request.extended.as_ref().is_some_and(|change| describes_bytes(&change.name)) {
-        retention::check_unlocked(tx, &record, false)?;
+        let bypasses_governance = false;
+        retention::check_unlocked(tx, &record, bypasses_governance)?;
     }
 
     facts::change(tx, &mut record, request.change);
@@ -95,6 +96,7 @@ pub fn change_owner(
     request: &ChangeOwner,
 ) -> Result<ListEntry, MetadataError> {
     let (.., record) = path::resolve(&tx.state, Some(tx.counters.time), &request.target)?;
+    // If the request sets only the user or only the group, keep the other one.
     let change = request.completed(record.attributes.owner);
     set(tx, &SetAttributes { target: request.target.clone(), change, extended: None })
 }

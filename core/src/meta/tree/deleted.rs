@@ -37,6 +37,7 @@ struct RemovedNames<'p> {
 }
 
 impl<'p> RemovedNames<'p> {
+    /// Starts at the first name with `prefix`, or after the cursor `after`.
     fn new(prefix: &'p [u8], whole_name: bool, after: Option<&[u8]>) -> RemovedNames<'p> {
         RemovedNames {
             rows: REMOVED.range((prefix.into(), Reverse(u64::MAX))..).after(after).scan(),
@@ -141,6 +142,7 @@ fn restorable(
                 ListEntry::File(description::of_old_version(inode, name, old)),
             )
         }
+        // In-place edits are never listed by name.
         TrashItem::Change(_) => return Err(TRASH.damaged(key).into()),
     };
 
@@ -198,6 +200,7 @@ fn select_for_purge(
     let grace = RemovalGrace::read(&tx.state, tx.counters.time)?;
     let after_ms = tx.cluster()?.settings.purge_after_ms;
 
+    // Count both kinds of skipped items, to bound the work of one log entry.
     let mut keys = Vec::new();
     let mut is_full = false;
     let mut forbidden_items = 0;
@@ -275,6 +278,7 @@ fn purge_oldest(
         return Ok(false);
     }
 
+    // `first_trash` remembers where the last search ended, so that this one can start there.
     let oldest = TRASH_BELOW
         .range((directory, record.first_trash)..=(directory, u64::MAX))
         .rows(&tx.state, 1)?
@@ -297,6 +301,7 @@ fn purge_item(
     purged: &mut Purged,
     budget: &mut usize,
 ) -> Result<(), MetadataError> {
+    // Take the item out, and put it back below with the short retention of purged items.
     let item = trash::take(tx, key)?;
     let purged_key = TrashKey { retention: Retention::Purged, ..key };
 

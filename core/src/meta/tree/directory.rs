@@ -28,12 +28,15 @@ pub fn make(
             let first = entries::add(tx, path, EntryTarget::Directory(id), None)?;
             let parent = first.directory;
 
+            let is_kept = true;
             let empty = inodes::new_directory(
                 InodePlace::Linked { first, count: 1 },
                 attributes,
                 tx.request.time,
-                true,
+                is_kept,
             );
+            // Inherit the attributes that the request leaves unset. `None` means that no inode is
+            // replaced.
             let facts = NewAttributes::stated(empty.attributes).complete(
                 tx,
                 Origin::Directory,

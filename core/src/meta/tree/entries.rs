@@ -28,6 +28,7 @@ pub fn add(
 ) -> Result<Link, MetadataError> {
     let mut components = path.name.components();
     let mut directory = path.start;
+    // Drop the last component, which leaves the parents.
     components.next_back();
 
     // Each directory stores bounds on the length and depth of the paths below it. Give each new
@@ -77,11 +78,13 @@ fn create_parent(
     let id = tx.draw_inode();
     insert(tx, &link, EntryTarget::Directory(id), Some(state), parents)?;
 
+    // The directory inherits its attributes, and is removed again with its last entry.
+    let is_kept = false;
     let now = tx.request.time;
     let facts =
         NewAttributes::stated(now.into()).complete(tx, Origin::Directory, link.directory, None)?;
     let place = InodePlace::Linked { first: link, count: 1 };
-    let record = facts.of(inodes::new_directory(place, now.into(), now, false));
+    let record = facts.of(inodes::new_directory(place, now.into(), now, is_kept));
     inodes::put(tx, id, &InodeRecord { body: InodeBody::Directory(state), ..record })?;
 
     Ok(id)
@@ -111,6 +114,7 @@ fn insert(
     let mut next_link = Some(link.clone());
     let mut path_bytes = usize::from(longest);
     while let Some(Link { directory, component }) = next_link {
+        // Prepend the component, plus a slash unless it is the last one.
         path_bytes += component.len() + usize::from(path_bytes > 0);
         if path_bytes > NAME_BYTES_MAX {
             return Err(Refusal::NameTooLong.into());
@@ -150,8 +154,10 @@ pub fn remove(
 ) -> Result<(), StateError> {
     let is_directory = matches!(target, EntryTarget::Directory(_));
     past::set_entry(tx, path::entry_key(link.directory, &link.component, is_directory), None)?;
+    // Keep a removed top-level name from being reused for another user's bucket.
     former_name::remember(tx, link);
 
+    // The directory has one entry fewer, and perhaps one subdirectory fewer.
     adjust_counts(tx, link.directory, -1, -i64::from(is_directory), parents)?;
     Ok(())
 }

@@ -62,8 +62,10 @@ pub fn is_free_for(
     user: &str,
 ) -> Result<bool, StateError> {
     Ok(match FORMER_NAMES.get(view, name.to_string())? {
+        // The name of the directory of user homes is always reserved.
         _ if name.as_str() == HOMES => false,
         None => true,
+        // Programs may still write to a name that a file or plain directory had.
         Some(FormerName::Ownerless) => false,
         Some(FormerName::Bucket { owner, .. }) => owner == user,
     })

@@ -22,6 +22,7 @@ pub fn list_level(view: &dyn StateReader, request: &ListLevel) -> Result<EntryPa
         return Ok(page);
     }
 
+    // Split the prefix at its last slash.
     let path_bytes =
         request.prefix.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
     let (path, name_prefix) = request.prefix.split_at(path_bytes);

@@ -29,6 +29,7 @@ pub fn list(view: &dyn StateReader, request: &ListFiles) -> Result<EntryPage, St
     let mut walk = TreeWalk::start(view, InodeId::ROOT, prefix, request.after.as_deref())?;
     while let Some((name, id)) = walk.next()? {
         let entry = entry_at(view, &name, id)?;
+        // Omit directories that were only created as parents.
         if matches!(entry, ListEntry::Directory(DirectoryInfo { is_kept: false, .. })) {
             continue;
         }
@@ -82,6 +83,7 @@ impl<'v, 'p> TreeWalk<'v, 'p> {
         prefix: &'p [u8],
         after: Option<&[u8]>,
     ) -> Result<TreeWalk<'v, 'p>, StateError> {
+        // If the prefix names a directory, the first page starts with that directory itself.
         let after = after.filter(|after| *after >= prefix);
         let first = if after.is_none() && prefix.ends_with(b"/") {
             path::directory_at(view, root, prefix)?
@@ -144,6 +146,7 @@ impl<'v, 'p> TreeWalk<'v, 'p> {
             }
 
             if let EntryTarget::Directory(inner) = target {
+                // Free the parent's read-ahead, so that the walk holds only one batch in memory.
                 frame.entries.drop_batch();
                 self.enter(inner, Bound::Included(NameBytes::default()));
             }

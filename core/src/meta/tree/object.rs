@@ -77,9 +77,10 @@ impl FoundObject {
         self.bytes()?.object.as_deref()
     }
 
-    /// Returns the S3 version id.
+    /// Returns the S3 version id: the creating commit, or `Null` if versioning was not enabled.
     pub fn version(&self) -> ObjectVersion {
         let has_id = self.record().is_some_and(|object| object.has_id);
+        // Older versions and delete markers have a `row`. The current version has none.
         match (&self.row, self.bytes()) {
             (Some((number, row)), _) if !row.is_null => ObjectVersion::Id(*number),
             (None, Some(bytes)) if has_id => ObjectVersion::Id(bytes.created),
@@ -95,6 +96,7 @@ impl FoundObject {
     /// Returns the ETag and checksum, or `None` for a delete marker.
     pub fn digests(&self) -> Option<Digests> {
         let (id, record) = self.inode.as_ref()?;
+        // A directory has no version, and gets the ETag of an empty object.
         Some(
             record.version().map_or(Digests { etag: Etag::EMPTY, checksum: None }, |bytes| {
                 digests_of(*id, bytes)
@@ -188,6 +190,7 @@ pub fn path_time(
     let mut components = key.split(|byte| *byte == b'/');
     let mut directory = bucket;
     let mut newest = None;
+    // Drop the last component, which leaves the directories.
     components.next_back();
 
     for component in components {
@@ -212,6 +215,7 @@ pub fn current(
     };
 
     let record = inodes::referred(view, target.inode())?;
+    // A key that ends with a slash matches only a directory, and any other key only a file.
     let is_expected_kind = record.directory().is_some() == key.is_directory;
     let path_moved = path_time(view, key.bucket, key.name.as_bytes())?;
     if !is_expected_kind {

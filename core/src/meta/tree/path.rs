@@ -38,6 +38,7 @@ fn child(
     is_directory: bool,
 ) -> Result<Option<EntryTarget>, StateError> {
     match ENTRIES.get(view, entry_key(parent, component, is_directory))? {
+        // The key encodes the entry's kind, so a target of the other kind means damage.
         Some(target) if matches!(target, EntryTarget::Directory(_)) != is_directory => {
             Err(ENTRIES.damaged(entry_key(parent, component, is_directory)).into())
         }
@@ -51,7 +52,8 @@ pub fn directory_in(
     parent: InodeId,
     component: &[u8],
 ) -> Result<Option<InodeId>, StateError> {
-    Ok(child(view, parent, component, true)?.map(EntryTarget::inode))
+    let is_directory = true;
+    Ok(child(view, parent, component, is_directory)?.map(EntryTarget::inode))
 }
 
 /// Returns the directory at `path` below `start`, if it exists.
@@ -76,6 +78,7 @@ pub fn directory_at(
 pub fn last_directory(view: &dyn StateReader, path: &FilePath) -> Result<InodeId, StateError> {
     let mut components = path.name.components();
     let mut directory = path.start;
+    // Drop the last component, which leaves the parents.
     components.next_back();
 
     for component in components {
@@ -119,6 +122,7 @@ pub fn look(view: &dyn StateReader, path: &FilePath) -> Result<NameLookup, Metad
     for component in components {
         match directory_in(view, directory, component)? {
             Some(inner) => directory = inner,
+            // No directory has this name. Look for a file (`is_directory` is false).
             None if child(view, directory, component, false)?.is_some() => {
                 return Ok(NameLookup::BelowFile);
             }

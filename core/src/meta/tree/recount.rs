@@ -23,6 +23,8 @@ pub fn check_usage(
     request: &CheckUsage,
 ) -> Result<CheckedUsage, StateError> {
     let mut wrong = Vec::new();
+    // The cursor holds the directory being counted, with its stored totals (`recorded`) and the sum
+    // of its entries so far (`counted`).
     let mut current = request.from.clone();
     let after = current.as_ref().map(|cursor| (cursor.directory, cursor.after.clone()));
 

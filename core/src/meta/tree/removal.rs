@@ -74,6 +74,7 @@ pub fn unlink(
 ) -> Result<InodeRecord, MetadataError> {
     let id = target.inode();
     let record = inodes::referred(&tx.state, target.inode())?;
+    // Only files can become older versions in a bucket.
     let bucket = if record.version().is_some() {
         bucket::versioned_above(tx, link.directory)?
     } else {
@@ -86,6 +87,7 @@ pub fn unlink(
     let marked = mark::above(&tx.state, link.directory)?;
 
     let record = match &key {
+        // The file stays as an older version of its S3 key.
         Some(key) if versioning::keeps(&bucket, &record) => {
             // Add a trash item only so that `undelete` lists the name. The version stays when the
             // item expires.

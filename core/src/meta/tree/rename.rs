@@ -34,6 +34,7 @@ pub fn move_name(tx: &mut Transaction<'_>, request: &MoveName) -> Result<MovedNa
         Some((_, target)) if !replaces || discriminant(&target) != discriminant(&source) => {
             return Err(Refusal::NameExists.into());
         }
+        // Both names already refer to the same inode, so there is nothing to do.
         Some((_, target)) if target == source => {
             return Ok(move_reply(id, to, inodes::referred(&tx.state, id)?));
         }
@@ -69,6 +70,7 @@ pub fn exchange(
     check_outside(tx, first_link.directory, second)?;
 
     if first != second {
+        // Neither move may split hard links across a quota, grant or snapshot boundary.
         mark::check_move(&tx.state, first.inode(), first_link.directory, second_link.directory)?;
         mark::check_move(&tx.state, second.inode(), second_link.directory, first_link.directory)?;
 

@@ -91,6 +91,7 @@ pub fn set(
 
     // An object lock forbids lowering the factor.
     if new_redundancy.copies() < before {
+        // `false` means that a retention in governance mode is not bypassed.
         retention::check_unlocked(tx, &record, false)?;
     }
 
@@ -98,6 +99,7 @@ pub fn set(
         InodeBody::File(_, redundancy) => *redundancy = new_redundancy,
         InodeBody::Directory(state) => {
             state.redundancy = request.copies.map(Redundancy::Copies);
+            // A directory with its own setting must stay when it becomes empty.
             state.is_kept |= request.copies.is_some();
         }
     }
@@ -124,6 +126,7 @@ pub fn blobs_of(
         return Ok(vec![blob]);
     }
 
+    // `SHARES` has one row per blob. Read one more than the limit, to detect an excess.
     let shares =
         SHARES.range((version.created, BlobNumber(0))..=(version.created, BlobNumber(u64::MAX)));
     let shares = shares.keys(view, REPLICATED_GROUPS_MAX as usize + 1)?;

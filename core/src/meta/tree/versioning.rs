@@ -66,6 +66,8 @@ pub fn find(
 }
 
 /// Returns true if removing a file makes it an older version instead of a trash item.
+///
+/// While versioning is suspended, that holds only for files that already have a version id.
 pub fn keeps(bucket: &BucketInfo, file: &InodeRecord) -> bool {
     bucket.versioning == Versioning::Enabled || has_id(file)
 }
@@ -77,7 +79,8 @@ pub fn has_id(file: &InodeRecord) -> bool {
 
 /// Turns a file into an older version, and returns the updated inode.
 ///
-/// The caller must already have removed the file's name.
+/// The caller must already have removed the file's name. The version counts against the quotas of
+/// the directories in `marked`.
 pub fn keep(
     tx: &mut Transaction<'_>,
     key: &ObjectKey,
@@ -86,8 +89,9 @@ pub fn keep(
     marked: MarkedDirectories,
 ) -> Result<InodeRecord, StateError> {
     let number = file.version().ok_or_else(|| INODES.damaged(id))?.created;
-    insert(tx, key, number, !has_id(&file), KeptItem::File(id));
-    kept_index::add(tx, id, &KeptAs::version(key.bucket, key.text(), number, !has_id(&file)));
+    let is_null = !has_id(&file);
+    insert(tx, key, number, is_null, KeptItem::File(id));
+    kept_index::add(tx, id, &KeptAs::version(key.bucket, key.text(), number, is_null));
 
     let mut file = InodeRecord { place: InodePlace::Kept(marked), ..file };
     file.touch(tx.request.time);
@@ -106,7 +110,8 @@ pub fn begin(
 ) -> Result<bool, MetadataError> {
     let has_id = bucket.versioning == Versioning::Enabled;
     if !has_id && let Some(null) = find(&tx.state, key, ObjectVersion::Null)? {
-        remove(tx, bucket, key, null, false)?;
+        let bypasses_governance = false;
+        remove(tx, bucket, key, null, bypasses_governance)?;
     }
     Ok(has_id)
 }
@@ -120,6 +125,7 @@ pub fn add_marker(
 ) -> Result<(), MetadataError> {
     let has_id = begin(tx, bucket, key)?;
     let number = tx.draw_commit();
+    // The marker counts as one file in the quotas of the directories in `marked`.
     usage::charge_row(tx, &marked, 1);
 
     let marker =
@@ -139,6 +145,7 @@ pub fn remove(
     bypasses_governance: bool,
 ) -> Result<(), MetadataError> {
     match &row.1.item {
+        // Refund the one file that the marker counted as in quotas.
         KeptItem::Marker { marked, .. } => usage::charge_row(tx, marked, -1),
         KeptItem::File(id) => {
             retention::check_unlocked(tx, &inodes::referred(&tx.state, *id)?, bypasses_governance)?;
@@ -199,6 +206,8 @@ pub fn uncover(
     file: &InodeRecord,
     path: &FilePath,
 ) -> Result<bool, MetadataError> {
+    // `Kept` is the place of older versions. It lists the file's former ancestors, including its
+    // bucket.
     let InodePlace::Kept(marked) = &file.place else { return Ok(false) };
     let bucket = bucket::versioned_among(&tx.state, marked)?;
     let start = description::path_bytes_of(
@@ -232,8 +241,9 @@ pub fn uncover(
         return Ok(false);
     }
 
+    let bypasses_governance = false;
     for marker in rows.into_iter().take(marker_count) {
-        remove(tx, &bucket, &key, marker, false)?;
+        remove(tx, &bucket, &key, marker, bypasses_governance)?;
     }
     restore_latest(tx, &key)?;
     Ok(true)

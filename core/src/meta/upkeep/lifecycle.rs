@@ -89,6 +89,7 @@ impl LifecyclePass {
             return Ok(None);
         };
 
+        // This transaction only evaluates the rules, and is never written.
         let mut tx = Transaction::open(view)?;
         tx.advance(now);
         let mut command =
@@ -128,6 +129,7 @@ impl LifecyclePass {
             }
 
             self.upload = Some(row.clone());
+            // Stop before the command outgrows a log entry.
             if key_bytes > KEY_BYTES_MAX {
                 break;
             }
@@ -143,6 +145,7 @@ impl LifecyclePass {
         rules: &Rules,
         command: &mut ExpireObjects,
     ) -> Result<bool, MetadataError> {
+        // Resume at the cursor, unless it belongs to an earlier bucket.
         let (after, number) = match self.version.take() {
             Some(cursor) if cursor.bucket == command.bucket => (cursor.key, cursor.commit),
             _ => (NameBytes::default(), CommitNumber(0)),
@@ -159,6 +162,7 @@ impl LifecyclePass {
                 key_bytes += name.len();
             }
 
+            // Advance the cursor. The current version has no row, and sorts before all older ones.
             let number = object
                 .and_then(|object| object.row)
                 .map_or(CommitNumber(u64::MAX), |(number, _)| number);
@@ -209,10 +213,13 @@ pub fn expire(tx: &mut Transaction<'_>, command: &ExpireObjects) -> Result<(), M
             continue;
         }
 
+        // Only the current version has no row.
         if object.row.is_none() {
-            deletion::delete_latest(tx, &bucket, key, true)?;
+            let has_current = true;
+            deletion::delete_latest(tx, &bucket, key, has_current)?;
         } else {
-            deletion::delete_version(tx, &bucket, key, object, false)?;
+            let bypasses_governance = false;
+            deletion::delete_version(tx, &bucket, key, object, bypasses_governance)?;
         }
     }
 
@@ -245,6 +252,7 @@ impl Rules {
         })
     }
 
+    /// Returns true if at least `days` of cluster time have passed since `since`.
     fn is_older(&self, since: ClusterTime, days: u32) -> bool {
         whole_milliseconds(self.clock.age(since)) >= u64::from(days) * DAY_MS
     }
@@ -323,7 +331,8 @@ impl Rules {
 
         // An object lock overrides the rules.
         let Some((_, file)) = &object.inode else { return Ok(true) };
-        match retention::check_unlocked(tx, file, false) {
+        let bypasses_governance = false;
+        match retention::check_unlocked(tx, file, bypasses_governance) {
             Ok(()) => Ok(true),
             Err(MetadataError::Refused(_)) => Ok(false),
             Err(error) => Err(error),

@@ -146,8 +146,8 @@ fn upload_expiry(view: &dyn StateReader, is_low_on_space: bool) -> Result<Durati
 
 /// Returns true if an upload has been idle for too long.
 ///
-/// A gateway's uploads expire sooner. If the gateway is killed, they are never resumed or aborted,
-/// and would keep using quota.
+/// An S3 gateway's uploads (`is_signed`) expire sooner. If the gateway is killed, they are never
+/// resumed or aborted, and would keep using quota.
 fn has_expired(records: &UploadRecords, now: ClusterTime, expiry: Duration) -> bool {
     let idle = now.since(records.open.progress);
     idle >= expiry
@@ -185,6 +185,8 @@ fn expire_trash(tx: &mut Transaction<'_>, is_short: bool) -> Result<bool, Metada
     let mut item_count = 0;
     let mut extent_budget = FREED_EXTENTS_PER_ENTRY_MAX;
 
+    // Each retention class expires in order of removal time. `first_in_trash` remembers where its
+    // last scan ended.
     for retention in Retention::ALL.into_iter().rev() {
         let first =
             TrashKey { retention, at: tx.counters.first_in_trash[retention as usize], number: 0 };
@@ -227,6 +229,8 @@ fn expire(
     let item = trash::take(tx, key)?;
     let expired_key = TrashKey { retention: Retention::Expired, ..key };
 
+    // The removal functions return false if the budget ran out. The item then goes back into the
+    // trash for a later log entry.
     match item.item {
         TrashItem::Change(change) => {
             if !extent_removal::remove_change(tx, change, extent_budget)? {

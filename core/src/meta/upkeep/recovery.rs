@@ -85,6 +85,8 @@ pub fn begin_history(
     // The next positions in the list of freed blobs may have been used too.
     FREED.skip_to(&mut tx.state, skip_ahead(FREED.bounds(view)?.next))?;
 
+    // Jump ahead in cluster time, so that retries of earlier requests are refused. A history's
+    // number is a time in seconds.
     let last_time = counters.time;
     counters.time = counters.time.plus(SKIPPED_TIME).max(ClusterTime(history.number() * 1000));
     counters.forgotten_before = counters.time;
@@ -179,6 +181,7 @@ pub(in crate::meta) fn discard_unknown(
         return Err(Refusal::OldHistory.into());
     }
 
+    // Chunks with `skipped` blob numbers were protected until now.
     tx.put(CLUSTER, (), &ClusterRecord { skipped: Vec::new(), ..record });
     tx.counters.history.discarded_before = tx.counters.next_blob;
 

@@ -35,11 +35,13 @@ fn full_backlog(copies: &[CopyFacts]) -> RepairBacklog {
     backlog
 }
 
+/// The backlog returns the groups with the fewest live replicas first, but those with none last.
 #[test]
 fn the_most_urgent_due_groups_come_first() {
     let dead = with_health(Health::Dead);
     let nodes = nodes(&[alive(), dead, dead, alive()]);
     let mut backlog = RepairBacklog::default();
+    // Nodes 2 and 3 are dead, so blobs 1 to 4 have two, one, two and zero live replicas.
     let groups = [
         group(1, vec![chunk(1, 0, &[on(1), on(2), on(4)])]).0,
         group(2, vec![chunk(2, 0, &[on(2), on(3), on(1)])]).0,
@@ -47,12 +49,15 @@ fn the_most_urgent_due_groups_come_first() {
         group(4, vec![chunk(4, 0, &[on(2), on(3)])]).0,
     ];
 
+    // `note` adds a group, and returns the time since which it has needed repair. `due` takes the
+    // current time and a maximum count.
     for group in &groups {
         assert_eq!(backlog.note(group, assess(group, &nodes), HOUR), Some(HOUR));
     }
     assert_eq!(blobs(backlog.due(HOUR, 9)), [2, 1, 3, 4], "one, two and no copies left");
     assert_eq!(blobs(backlog.due(HOUR, 1)), [2]);
 
+    // Postpone blob 4 until `later`, because it has no replica to copy from.
     let later = HOUR + Duration::from_secs(5);
     backlog.planned((BlobNumber(4), GroupIndex(0)), Some((WaitReason::NoCopyLeft, 1)), later);
     assert_eq!(blobs(backlog.due(HOUR, 9)), [2, 1, 3], "what waits lets others by");
@@ -70,6 +75,7 @@ fn the_most_urgent_due_groups_come_first() {
         assert!(since.is_none_or(|since| since == HOUR));
     }
 
+    // Make all groups due at once. Blob 4 has one live replica now, so it comes first.
     backlog.hurry_all(HOUR);
     assert_eq!(blobs(backlog.due(HOUR, 9)), [4, 2, 3]);
 }
@@ -99,6 +105,8 @@ fn urgent_groups_that_wait_for_busy_nodes_get_them_before_others() {
         assert!(backlog.note(group, assess(group, &facts), HOUR).is_some());
     }
 
+    // Each round plans the due groups, and checks that node 1 works only on blobs 1 to 6. The less
+    // urgent blobs 7 to 12 can be copied from node 2.
     let mut in_progress = VecDeque::new();
     for _ in 0..32 {
         leases.begin_round();
@@ -137,13 +145,15 @@ fn urgent_groups_that_wait_for_busy_nodes_get_them_before_others() {
 
 #[test]
 fn a_full_backlog_replaces_its_least_urgent_group() {
-    // Each case lists the replicas of three kinds of group. Node 3 is dead.
-    for (others, more_urgent, as_urgent) in [
+    // Each case lists the replicas of the groups that fill the backlog, of a more urgent group, and
+    // of an equally urgent one. Node 3 is dead. `note` returns `None` if the backlog rejects a
+    // group.
+    for (existing, more_urgent, equally_urgent) in [
         (&[on(1), on(2)][..], &[on(1)][..], &[on(1), on(4)][..]),
         (&[on(3)], &[on(1), on(2)], &[on(3)]),
     ] {
-        let mut backlog = full_backlog(others);
-        let (group, needs) = assessed_group(1, as_urgent);
+        let mut backlog = full_backlog(existing);
+        let (group, needs) = assessed_group(1, equally_urgent);
         assert_eq!(backlog.note(&group, needs, HOUR), None, "it is found again by the next sweep");
 
         let (group, needs) = assessed_group(2, more_urgent);
@@ -162,10 +172,12 @@ fn groups_that_cannot_be_repaired_come_last_until_a_node_returns() {
         backlog.planned(first_group(blob), stuck, HOUR);
     }
 
+    // Blob 1 has two replicas, but comes first because it can be repaired.
     let (group, needs) = assessed_group(1, &[on(1), on(2)]);
     assert_eq!(backlog.note(&group, needs, HOUR), Some(HOUR));
     assert_eq!(blobs(backlog.due(HOUR, 2)), [1, 1000]);
 
+    // When a node returns, the leader retries all groups with `hurry_all`.
     backlog.hurry_all(HOUR);
     assert_eq!(blobs(backlog.due(HOUR, 2)), [1000, 1001], "they have fewer copies");
 }
@@ -176,6 +188,7 @@ fn groups_without_a_live_copy_do_not_delay_others() {
     let mut backlog = full_backlog(&[on(3)]);
     backlog.forget(first_group(1000));
 
+    // Blob 1 has two live replicas, and is due before all the unreadable blobs.
     let (group, needs) = assessed_group(1, &[on(1), on(2), on(3)]);
     assert_eq!(backlog.note(&group, needs, HOUR), Some(HOUR));
     assert_eq!(blobs(backlog.due(HOUR, 256))[..2], [1, 1001]);
@@ -217,6 +230,7 @@ fn groups_that_only_need_verification_have_a_limit_of_their_own() {
 
 #[test]
 fn chunks_without_a_copy_are_counted_separately() {
+    // Node 3 is dead, so chunk 0 lacks all three replicas and chunk 1 lacks one. Chunks have 4 MiB.
     let nodes = nodes(&[alive(), alive(), with_health(Health::Dead), alive()]);
     let (group, _) = group(1, vec![chunk(1, 0, &[on(3)]), chunk(1, 1, &[on(1), on(2), on(3)])]);
 
@@ -225,6 +239,7 @@ fn chunks_without_a_copy_are_counted_separately() {
         chunks_below: 2,
         chunks_unavailable: 1,
         chunks_confined: 0,
+        // The number of degraded chunks with 0, 1, 2, ... live replicas.
         lacking: crate::wire::metadata::LackingChunks([1, 0, 1, 0, 0, 0, 0, 0]),
         copies_missing: 3 + 1,
         bytes_missing: 4 * (4 << 20),
@@ -250,10 +265,12 @@ fn deleted_files_are_repaired_last_and_not_reported_as_unavailable() {
         let (facts, since) = group(blob, vec![chunk(blob, 0, copies)]);
         (GroupFacts { purpose: FileStatus::Removed, ..facts }, since)
     };
+    // The deleted blob's only replica is on the dead node 4, yet `chunks_unavailable` stays 0.
     let unavailable =
         GroupNeeds { removed: true, removed_without_copy: true, ..GroupNeeds::default() };
     assert_eq!(assess(&removed(1, &[on(4)]).0, &nodes), unavailable);
 
+    // Blob 2 belongs to an existing file, so it comes before the deleted blobs 1 and 3.
     let groups =
         [removed(1, &[on(1)]), group(2, vec![chunk(2, 0, &[on(1)])]), removed(3, &[on(4)])];
     let mut backlog = RepairBacklog::default();
@@ -266,6 +283,8 @@ fn deleted_files_are_repaired_last_and_not_reported_as_unavailable() {
         "a node with a copy of blob 3 may return"
     );
 
+    // Blobs 2 and 1 get two new replicas each. Blob 3 has no source, but is not reported as
+    // waiting.
     let plan = plan_for(&groups, &nodes, &mut OrderLeases::default());
     let order: Vec<u64> = copies(&plan).iter().map(|copy| copy.chunk.blob.number.0).collect();
     assert_eq!((order, reasons(&plan)), (vec![2, 2, 1, 1], vec![]));
@@ -286,6 +305,8 @@ fn a_file_is_counted_once_for_all_its_groups() {
     assert_eq!(backlog.files_with(|needs| needs.chunks_unavailable > 0), 1);
     assert_eq!(backlog.files_with(|needs| needs.unverified), 0);
 
+    // Each summary holds a blob's first group, its lowest replica count, and its number of degraded
+    // chunks.
     let DegradedBlobs { blobs, more } = backlog.degraded_blobs();
     let summaries: Vec<_> =
         blobs.iter().map(|(id, lacking)| (*id, lacking.fewest_live(), lacking.total())).collect();
@@ -297,6 +318,7 @@ fn a_file_is_counted_once_for_all_its_groups() {
 
 #[test]
 fn the_list_of_degraded_blobs_is_bounded_and_begins_with_the_worst() {
+    // All blobs have two replicas, except for blob 999,999, which has one.
     let mut backlog = full_backlog(&[on(1), on(2)]);
     let (facts, needs) = assessed_group(999_999, &[on(1)]);
     let _ = backlog.note(&facts, needs, HOUR);
@@ -312,6 +334,7 @@ fn the_list_of_degraded_blobs_is_bounded_and_begins_with_the_worst() {
 #[test]
 fn a_full_backlog_still_knows_of_unreadable_chunks() {
     let mut backlog = full_backlog(&[on(1), on(2), on(3)]);
+    // Offers these blobs to the backlog, and returns how many unreadable files it then tracks.
     let mut note = |blobs: std::ops::Range<u64>, copies: &[CopyFacts]| {
         for (group, needs) in blobs.map(|blob| assessed_group(blob, copies)) {
             backlog.note(&group, needs, HOUR);

@@ -62,6 +62,7 @@ proptest! {
     fn moves_end_with_spread_copies_and_balanced_zones(zones in prop::collection::vec(0..4_u64, 4..9)) {
         let mut nodes = in_zones(&zones);
         // All 40 chunks start with replicas on nodes 1, 2 and 3.
+        // `group` also returns a time, which the balancer does not need.
         let blob = |blob| group(blob, vec![chunk(blob, 0, &[on(1), on(2), on(3)])]).0;
         let mut groups: Vec<GroupFacts> = (1..=40).map(blob).collect();
 
@@ -111,6 +112,8 @@ fn first_second(new_disks: u64) -> (u64, Option<BalanceLeft>) {
 /// Each new disk receives 16 MiB/s, so four new disks rebalance four times as fast as one.
 #[test]
 fn each_disk_has_its_own_budget_and_the_estimate_follows_it() {
+    // `first_second` takes the number of empty disks that join twelve disks with 1 TiB each. It
+    // returns the MiB that start to move, and an estimate of the remaining work.
     let (mib_with_one, _) = first_second(1);
     let (mib_with_four, estimate) = first_second(4);
     assert_eq!((mib_with_one, mib_with_four), (16, 64));

@@ -27,6 +27,7 @@ fn pending_copy() -> PendingCopy {
 
 #[test]
 fn copies_in_progress_are_not_planned_again() {
+    // The fixture has already planned one copy, and holds its lease in `leases`.
     let PendingCopy { groups, nodes, mut leases, .. } = pending_copy();
     let plan = plan_for(&groups, &nodes, &mut leases);
     assert_eq!((plan.orders.len(), reasons(&plan)), (0, vec![WaitReason::UnderWay]));
@@ -77,6 +78,7 @@ fn copies_that_ended_without_a_result_may_still_run() {
 
 #[test]
 fn an_order_is_planned_again_if_its_source_dies_or_a_node_restarts() {
+    // The fixture has planned one copy. Each event below must end that order's lease.
     let PendingCopy { groups, nodes, leases, source, order } = pending_copy();
     let target =
         copies(&RepairPlan { orders: vec![(source, order)], held_back: vec![] })[0].order.target;
@@ -110,6 +112,7 @@ fn a_recorded_copy_is_in_progress_until_the_state_is_read_again() {
         "these facts are older"
     );
 
+    // The next round releases the lease. A duplicate order may still run for one lease period.
     assert!(leases.begin_round());
     assert!(leases.copies_may_run(HOUR), "the node may have got the order twice");
     assert!(!leases.copies_may_run(HOUR + LEASE));
@@ -130,6 +133,7 @@ fn a_verification_is_planned_again_if_its_node_restarts() {
     assert_eq!(verifies(&plan_for(&groups, &nodes, &mut leases)), [(2, chunk_id(1, 0))]);
     assert_eq!(leases.expire(&nodes, HOUR), 0);
 
+    // Node 2 restarts. `expire` now ends one lease, which leaves the node without work.
     nodes.get_mut(&NodeId(2)).unwrap().incarnation = Incarnation(2);
     assert_eq!((leases.expire(&nodes, HOUR), leases.busy(NodeId(2))), (1, Default::default()));
     assert_eq!(verifies(&plan_for(&groups, &nodes, &mut leases)), [(2, chunk_id(1, 0))]);
@@ -137,6 +141,8 @@ fn a_verification_is_planned_again_if_its_node_restarts() {
 
 #[test]
 fn a_source_whose_copy_did_not_arrive_is_the_last_choice() {
+    // The fixture's copy order fails, so the next plan uses the chunk's other replica as the
+    // source.
     let PendingCopy { groups, nodes, mut leases, source, order } = pending_copy();
     leases.settle(source, &receipt(&order, OrderOutcome::TargetFailed), HOUR);
     assert!(leases.begin_round());
@@ -202,6 +208,7 @@ fn a_recorded_copy_is_not_also_counted_as_in_progress() {
 
 #[test]
 fn a_target_that_failed_is_avoided_for_a_while() {
+    // The fixture's copy order fails at its target. `settle` returns `None`: no bytes were copied.
     let PendingCopy { groups, nodes, mut leases, source, order } = pending_copy();
     let failure = receipt(&order, OrderOutcome::TargetFailed);
     assert_eq!(leases.settle(source, &failure, HOUR), None);
@@ -220,6 +227,7 @@ fn a_target_that_failed_is_avoided_for_a_while() {
     let next_plan = plan_for(&groups, &nodes, &mut leases);
     assert_ne!(copies(&next_plan)[0].source, source);
 
+    // After `ORDER_AVOID_MS`, the failure is forgotten.
     leases.expire(&nodes, HOUR + Duration::from_millis(ORDER_AVOID_MS));
     assert!(!leases.is_avoided(chunk_id(1, 0), source, HOUR));
 }

@@ -37,6 +37,8 @@ fn queue_copies(chunks: u32) -> QueuedOrders {
 
 #[test]
 fn an_order_without_a_receipt_is_sent_again() {
+    // One order is queued for node 1. `hand_out` returns the orders to send to a node at a given
+    // time.
     let QueuedOrders { nodes, mut leases, mut outbox } = queue_copies(1);
     let first = outbox.hand_out(NodeId(1), &mut leases, HOUR);
     assert_eq!(first.len(), 1);
@@ -74,6 +76,7 @@ fn an_order_that_is_done_or_expired_is_not_sent_again() {
     let [order] = &orders[..] else { panic!("{orders:?}") };
     assert_eq!(outbox.waiting(NodeId(1)), 1);
 
+    // Any receipt finishes an order, even one that reports a failure.
     leases.settle(NodeId(1), &receipt(&order.task, OrderOutcome::TargetFailed), HOUR);
     assert_eq!(outbox.hand_out(NodeId(1), &mut leases, HOUR), []);
     assert_eq!(outbox.waiting(NodeId(1)), 0, "nothing of it is kept");
@@ -135,7 +138,8 @@ fn replies_have_a_limited_number_of_orders_and_dead_nodes_get_none() {
             break;
         }
         let ChunkFacts { chunk, epoch, checksum, .. } = chunk(blob, 0, &[]);
-        leases.grant_verify(chunk, NodeId(1), Incarnation(1), 9, HOUR);
+        let length = 9;
+        leases.grant_verify(chunk, NodeId(1), Incarnation(1), length, HOUR);
         let task = OrderTask::Verify { chunk, epoch, checksum };
         outbox.put(NodeId(1), Order { mark: mark(7), task, token: None }, HOUR);
     }

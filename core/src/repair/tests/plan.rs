@@ -170,6 +170,8 @@ fn chunks_that_must_wait_have_a_reason() {
     let full = NodeFacts { takes_chunks: false, ..alive() };
     let small = NodeFacts { available_bytes: (4 << 20) - 1, ..alive() };
 
+    // The chunk has replicas on nodes 1 to 3. Node 3 (`third`) is dead, and `others` are the
+    // candidates for its replacement.
     for (why, third, others, expected) in [
         ("nobody else is there", dead, vec![], WaitReason::NoTarget),
         ("the other is full", dead, vec![full], WaitReason::NoTarget),
@@ -202,6 +204,8 @@ fn chunks_that_must_wait_have_a_reason() {
 
 #[test]
 fn each_source_and_target_has_a_limit() {
+    // 32 chunks of 4 MiB are on nodes 1 and 2. Node 3 is the only target, so its byte limit
+    // applies.
     let first_chunks: Vec<ChunkFacts> =
         (0..16).map(|index| chunk(1, index, &[on(1), on(2)])).collect();
     let second_chunks: Vec<ChunkFacts> =
@@ -212,6 +216,7 @@ fn each_source_and_target_has_a_limit() {
     assert_eq!(copies(&plan).len(), chunks_per_node, "one target");
     assert!(reasons(&plan).iter().all(|why| *why == WaitReason::TargetsBusy));
 
+    // With four targets and node 1 as the only source, the source's byte limit applies.
     let single: Vec<ChunkFacts> = (0..16).map(|index| chunk(1, index, &[on(1)])).collect();
     let plan = plan_for(&[group(1, single)], &nodes(&[alive(); 5]), &mut OrderLeases::default());
     assert_eq!(copies(&plan).len(), chunks_per_node, "one source");

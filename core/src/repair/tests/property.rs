@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 const NODES: u64 = 6;
 
+/// Generates a storage node, which is usually alive and has free space.
 fn node() -> impl Strategy<Value = NodeFacts> {
     let health = prop_oneof![
         6 => Just(Health::Alive), 1 => Just(Health::Unknown), 1 => Just(Health::Suspect), 2 => Just(Health::Dead)
@@ -28,6 +29,8 @@ fn node() -> impl Strategy<Value = NodeFacts> {
 fn copies_of_one() -> impl Strategy<Value = Vec<CopyFacts>> {
     let holders = prop::sample::subsequence((1..=NODES + 1).collect::<Vec<_>>(), 0..=4);
     (holders, vec((prop::bool::weighted(0.9), prop::bool::weighted(0.3)), 4)).prop_map(
+        // Each replica has two flags: whether it is in the node's current store (`counts`), and
+        // whether it is verified.
         |(holders, flags)| {
             let replica = |(node, (counts, verified))| CopyFacts {
                 counts,
@@ -189,6 +192,7 @@ proptest! {
             leases.settle(*node, &receipt(task, outcome), HOUR);
         }
 
+        // Release the leases of finished orders, and then let all the others time out.
         let unsettled = leases.copies();
         prop_assert!(leases.begin_round());
         prop_assert!(leases.copies() <= unsettled);

@@ -80,12 +80,14 @@ fn the_groups_of_nodes_that_die_are_read_at_once_and_in_turns() {
     schedule.observe(&nodes(&[alive(), alive(), alive()]));
     read_all(&mut schedule, HOUR);
 
+    // Nodes 2 and 3 die. Observing this twice must schedule only one scan for each.
     for _ in 0..2 {
         schedule.observe(&nodes(&[alive(), dead, dead]));
         assert!(schedule.is_urgent() && schedule.swept().is_none());
     }
 
-    // The two scans alternate. Each has two pages, and the second page starts at cursor 9.
+    // The two scans alternate, and each has two pages. `read` takes the cursor at which a page ends
+    // (`None` ends the scan), and returns the page's range and start cursor.
     let later = HOUR + PAUSE;
     assert_eq!(read(&mut schedule, Some(9), later), Some((on_node(2), None)));
     assert_eq!(read(&mut schedule, Some(9), later), Some((on_node(3), None)));
@@ -118,6 +120,7 @@ fn the_groups_of_a_replaced_store_are_read_at_once() {
     schedule.read(&stale_page, None, HOUR);
     assert!(schedule.is_urgent(), "this page belongs to the scan before");
 
+    // Reading the new scan's only page completes it.
     assert_eq!(read(&mut schedule, None, HOUR), Some((ScanRange::OnReplacedStores, None)));
     assert!(!schedule.is_urgent());
 }

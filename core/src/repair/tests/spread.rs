@@ -58,6 +58,7 @@ fn a_confined_chunk_gets_one_copy_on_another_host_after_chunks_with_their_last_c
     let mut leases = OrderLeases::default();
     let groups = [(on_first_nodes(1).0, HOUR), group(2, vec![chunk(2, 0, &[on(5)])])];
 
+    // Blob 2 gets two new replicas, and then blob 1 gets one on the other host.
     let orders = copies(&plan_for(&groups, &nodes, &mut leases));
     assert_eq!(orders.iter().map(|copy| copy.chunk.blob.number.0).collect::<Vec<_>>(), [2, 2, 1]);
     let CopyOrder { target, replaces, reason, .. } = orders[2].order;
@@ -70,6 +71,7 @@ fn a_confined_chunk_gets_one_copy_on_another_host_after_chunks_with_their_last_c
 /// A chunk with all replicas on one host stays there while the other host's only node is full.
 #[test]
 fn a_confined_chunk_waits_while_the_other_host_is_full() {
+    // Nodes 1 to 4 are on host 1, and node 5 is on host 2. The replicas are on nodes 1 to 3.
     let mut nodes = on_hosts(&[1, 1, 1, 1, 2]);
     nodes.entry(NodeId(5)).and_modify(|full| full.takes_chunks = false);
     let plan = plan_for(&[on_first_nodes(1)], &nodes, &mut OrderLeases::default());
@@ -80,14 +82,14 @@ fn a_confined_chunk_waits_while_the_other_host_is_full() {
 #[test]
 fn only_some_changes_of_the_hosts_can_confine_chunks() {
     // Each list gives every node's host. The 8 is `write_domains_max`.
-    let confines =
+    let needs_search =
         |before: &[u64], after: &[u64]| layout(after, 8).may_have_confined(&layout(before, 8));
-    assert!(confines(&[], &[1, 1, 2]), "a new leader knows nothing");
-    assert!(confines(&[1, 1], &[1, 1, 2]) && confines(&[1, 1, 2, 3], &[1, 1, 1, 3]));
+    assert!(needs_search(&[], &[1, 1, 2]), "a new leader knows nothing");
+    assert!(needs_search(&[1, 1], &[1, 1, 2]) && needs_search(&[1, 1, 2, 3], &[1, 1, 1, 3]));
     assert!(
-        !confines(&[], &[1, 2, 3])
-            && !confines(&[], &[1, 1, 1])
-            && !confines(&[1, 1, 2], &[1, 1, 2, 3, 3])
+        !needs_search(&[], &[1, 2, 3])
+            && !needs_search(&[], &[1, 1, 1])
+            && !needs_search(&[1, 1, 2], &[1, 1, 2, 3, 3])
     );
 
     // Raising `write_domains_max` from 1 also requires a search.

@@ -94,7 +94,7 @@ pub struct GatewayInfo {
 }
 
 impl GatewayInfo {
-    /// Returns true if the gateway should be running, but is not.
+    /// Returns true if the gateway is known to be down, and is not excused by maintenance.
     #[must_use]
     pub fn is_missing(&self) -> bool {
         self.is_running == Some(false) && !self.is_excused
@@ -296,6 +296,9 @@ pub struct StorageLoad {
 
 impl StorageLoad {
     /// Returns true if the node refuses chunks because its disk is full.
+    ///
+    /// A failed disk refuses chunks too, so this also requires less free space than one chunk
+    /// needs.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.refuses_chunks && self.available_bytes < CHUNK_BYTES_DEFAULT.into()

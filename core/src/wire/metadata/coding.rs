@@ -37,7 +37,10 @@ pub struct CodingSurvey {
 }
 
 impl CodingSurvey {
-    /// Merges the next page into this survey by adding up their sizes.
+    /// Combines the erasure coding statistics gathered so far with the next `page` of them.
+    ///
+    /// The byte counts cover only the blobs of one page, so they are added up. The cursor and the
+    /// cluster-wide fields come from `page`, which is newer.
     #[must_use]
     pub fn with(self, mut page: CodingSurvey) -> CodingSurvey {
         page.waiting_bytes += self.waiting_bytes;

@@ -188,6 +188,8 @@ impl GroupLocations {
                 .collect()
         };
 
+        // `margin` tells how many failures the shard at an index survives. A chunk without parity
+        // is treated as a stripe with a single shard.
         let margin = match self.parity.as_ref() {
             Some(parity) => {
                 let (stripe, index) = parity.shape.stripe_of(chunk);

@@ -52,13 +52,13 @@ pub struct LeaderTime {
 }
 
 impl LeaderTime {
-    /// Checks that this reading is recent.
+    /// Checks that this timestamp is from the current leader's term, and is recent.
     ///
-    /// A reading from another term never counts as recent, because cluster time stops while there
+    /// The age of a timestamp from another term is unknown, because cluster time stops while there
     /// is no leader.
     ///
     /// # Errors
-    /// [`Refusal::Late`].
+    /// [`Refusal::Late`], with the current time for the sender's next attempt.
     pub fn check_recent(self, now: LeaderTime) -> Result<(), Refusal> {
         let age_ms = now.time.0.checked_sub(self.time.0);
         let is_recent = age_ms.is_some_and(|age_ms| age_ms <= AWAITED_CHANGE_AGE_MAX_MS);
@@ -346,6 +346,7 @@ pub struct PartPage {
 mod tests {
     use super::*;
 
+    /// A gateway's change is accepted only with a recent timestamp from the current leader.
     #[test]
     fn only_a_recent_reading_of_the_same_leader_admits_a_change() {
         let at = |leadership, time| LeaderTime {

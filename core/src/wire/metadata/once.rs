@@ -13,7 +13,7 @@ pub struct Once<R> {
 }
 
 impl RequestKey {
-    /// Returns a request with this key.
+    /// Attaches this idempotency key to `request`, so that retries execute it only once.
     pub fn of<R>(self, request: R) -> Once<R> {
         Once { key: self, request }
     }

@@ -68,7 +68,7 @@ impl FileAtRisk {
         self.found.as_ref().map(|found| &found.reference)
     }
 
-    /// Returns true if an administrator has written this item off as lost.
+    /// Returns true if an administrator has given up on this item, accepting its data as lost.
     #[must_use]
     pub fn is_given_up(&self) -> bool {
         self.found.as_ref().is_some_and(|found| found.is_given_up)
@@ -77,6 +77,7 @@ impl FileAtRisk {
 
 impl fmt::Display for FileAtRisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // An older leader sends no `reference`. Build the same text from the name and kind instead.
         match (self.reference(), self.kind) {
             (Some(reference), _) => reference.fmt(f),
             (None, FileKind::Named) => self.name.fmt(f),
@@ -134,6 +135,8 @@ impl LackingChunks {
     /// replicas.
     #[must_use]
     pub fn fewest_live(&self) -> Option<usize> {
+        // The array counts chunks by their number of live replicas, so find the first nonzero
+        // entry.
         self.0.iter().position(|chunks| *chunks > 0)
     }
 }

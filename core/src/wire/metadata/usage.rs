@@ -224,6 +224,7 @@ impl QuotaInfo {
             limit,
             used,
             reserved,
+            // A new file is assumed to need the minimum: one byte or one entry.
             needed: 1,
         })
     }
@@ -251,9 +252,10 @@ impl QuotaInfo {
         self.percent() >= QUOTA_NEARLY_FULL_PERCENT
     }
 
-    /// Returns true if overwritten but still stored bytes exceed three quarters of their allowance.
+    /// Returns true if `unused_bytes` exceeds three quarters of its allowance.
     ///
-    /// They stay below half of it as long as clients defragment the files that they edit.
+    /// These bytes were overwritten, but remain stored because files use other parts of their
+    /// blobs. The allowance is a multiple of the byte quota.
     #[must_use]
     pub fn is_wasteful(&self) -> bool {
         let Some(limit) = self.quota.bytes else { return false };
@@ -269,6 +271,8 @@ impl Space {
         let least_free = |kind| quotas.iter().filter_map(|quota| quota.room(kind)).min();
         let nearest_file_quota = quotas.iter().find(|info| info.quota.files.is_some());
 
+        // The total size and the file count come from the nearest quota of their kind. The free
+        // amounts come from the tightest one.
         Space {
             total_bytes: quotas
                 .iter()

@@ -52,6 +52,7 @@ impl ChunkIndex {
     ///
     /// Recovery calls this for data that is not in the index, but may still be valuable.
     pub fn keep(&self, segment: u32, bytes: u64) -> Result<(), KeyValueError> {
+        // `end: 0` leaves the segment's recorded end offset unchanged.
         let change = UseChange { added: SegmentUse { bytes, end: 0 }, removed_bytes: 0 };
 
         let mut batch = Batch::new();

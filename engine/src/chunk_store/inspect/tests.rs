@@ -41,6 +41,7 @@ fn flip(disk: &dyn Disk, offset: u64) {
     file.write_at(offset, &[IoSlice::new(&[byte[0] ^ 1])]).unwrap();
 }
 
+/// Inspecting the disk finds the store's identity and the three chunks that `store()` wrote.
 #[tokio::test]
 async fn the_records_of_a_running_store_are_read_from_its_segments() {
     let (_world, disk, store) = store().await;
@@ -78,6 +79,7 @@ async fn an_empty_disk_has_no_store_and_no_records() {
 #[tokio::test]
 async fn every_kind_of_damage_is_told_apart() {
     let (_world, disk, store) = store().await;
+    // Besides the store's three complete records, leave one half-written.
     let BeginWrite::Write(mut writer) = store.begin_write(chunk(7), Epoch(1), SIZE).await.unwrap()
     else {
         panic!("nobody wrote it before");

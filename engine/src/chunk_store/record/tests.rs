@@ -4,11 +4,13 @@ use proptest::prelude::*;
 
 const OWNER: Owner = Owner { store: StoreId(0x1111), mark: 0x2222 };
 
+/// Returns the key of chunk `index` of blob `number`, written in `epoch`.
 fn key(number: u64, index: u32, epoch: u32) -> RecordKey {
     let blob = BlobId { number: BlobNumber(number), random: number ^ 0x0102_0304_0506_0708 };
     RecordKey { chunk: ChunkId { blob, index: ChunkIndex(index) }, epoch: Epoch(epoch) }
 }
 
+/// Returns the header of a live record. Its key, position and sequence are arbitrary numbers.
 fn header(payload_length: u32) -> Header {
     Header {
         state: State::Live,
@@ -20,6 +22,7 @@ fn header(payload_length: u32) -> Header {
     }
 }
 
+/// Returns a record's trailer with the checksums of `payload`, and an arbitrary key and sequence.
 fn trailer(payload: &[u8]) -> Trailer {
     let sums = ChunkSums::of(payload);
     Trailer { key: key(3, 4, 5), sequence: 8, checksum: sums.checksum(), sums }
@@ -45,6 +48,7 @@ fn a_trailer_follows_the_payload_within_the_padded_record() {
         let layout = Layout::of(length);
         assert!(layout.is_possible());
 
+        // Only a payload above 60 KiB starts on a page boundary.
         let page_aligned = u64::from(layout.payload_offset).is_multiple_of(PAGE_BYTES);
         assert_eq!(page_aligned, length > 60 * 1024);
 

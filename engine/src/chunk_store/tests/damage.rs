@@ -39,6 +39,7 @@ async fn a_flipped_bit_is_never_served() {
             let flip = || machine.with_file(&path(0), |bytes| bytes[offset] ^= 1 << (offset % 8));
             flip();
             match get(&store, chunk(number), Epoch(1)).await {
+                // A flip in unused bytes, such as padding, is harmless.
                 Ok(bytes) => assert!(bytes == content(number, size), "byte {offset}"),
                 Err(StoreError::Damaged) => refusals += 1,
                 Err(error) => panic!("byte {offset}: {error}"),
@@ -138,6 +139,7 @@ async fn a_start_finds_the_records_of_a_missing_or_shortened_segment() {
         );
         assert!(store.may_have_lost_chunks());
 
+        // A lost chunk can be written again.
         put(&store, chunk(3), Epoch(1), &content(3, 10)).await.unwrap();
         assert_eq!(get(&store, chunk(3), Epoch(1)).await.unwrap(), content(3, 10));
         store.close().await;
@@ -164,6 +166,7 @@ async fn a_segment_that_returns_after_the_index_was_rebuilt_is_used() {
     put(&store, chunk(4), Epoch(1), b"in the next segment").await.unwrap();
     store.close().await;
 
+    // Rebuild the index while the first segment, which has chunk 2, is missing.
     machine.disk().rename(&path(0), "away").unwrap();
     machine.lose_index();
     open(machine.place(&world)).await.close().await;
@@ -237,10 +240,12 @@ impl KeyValueView for DamagedIndex {
         Err(KeyValueError::Damaged("a block has a wrong checksum".into()))
     }
 
+    /// Always fails, with the same injected error as `get`.
     fn scan(&self, _: Bound<&[u8]>, _: Bound<&[u8]>, _: usize) -> Result<Pairs, KeyValueError> {
         self.get(&[]).map(|_| Pairs::new())
     }
 
+    /// Always fails, with the same injected error as `get`.
     fn last(&self, _: Bound<&[u8]>, _: Bound<&[u8]>) -> Result<Option<Pair>, KeyValueError> {
         self.get(&[]).map(|_| None)
     }
@@ -274,6 +279,7 @@ async fn a_damaged_index_is_noted_for_the_next_start() {
     assert_eq!(try_open(Place { index, ..place }).await.err(), Some(StoreError::IndexDamaged));
     assert!(is_index_damaged(&*machine.disk()).unwrap());
 
+    // Clear the note, and report damage while the store is running.
     forget_index_damage(&*machine.disk()).unwrap();
     let store = open(machine.place(&world)).await;
     store
@@ -394,6 +400,7 @@ async fn a_slow_reader_of_what_was_damaged_says_nothing_of_the_record_in_its_pla
     assert_eq!(get(&store, chunk(2), Epoch(1)).await.err(), Some(StoreError::Damaged));
     assert_eq!(take_reports(&store), [(chunk(2), Epoch(1))]);
 
+    // Repair the chunk. The old reader still sees the damage, but the store ignores its report.
     put(&store, chunk(2), Epoch(1), &content(2, 150_000)).await.unwrap();
     assert_eq!(slow_reader.read(0, 150_000).await.err(), Some(StoreError::Damaged));
     slow_reader.found_damaged().await;
@@ -428,6 +435,7 @@ async fn a_record_that_was_written_again_survives_a_power_cut_at_any_step() {
         }
         let lost_power = !machine.has_power();
 
+        // Each seed selects other unflushed writes to survive the crash.
         for seed in 0..4 {
             let machine = machine.duplicate();
             machine.crash(cut * 16 + seed);

@@ -12,6 +12,7 @@ use dfs_transport::world::World;
 /// Sizes of the chunks in bytes. The first four belong to one blob, and the others to the next one.
 const SIZES: [u32; 6] = [100, 150_000, 5000, 300_000, 70_000, 1];
 
+/// Opens the store on `machine`, with small segments and no reserved space.
 async fn restart(machine: &Machine, world: &World) -> Result<ChunkStore, StoreError> {
     let settings = StoreSettings { reserve_bytes: Some(0), segment_bytes: 512 * 1024 };
     open_with(machine.place(world), settings).await
@@ -65,6 +66,7 @@ async fn deleted_chunks_stay_deleted_and_free_their_space_whenever_the_power_fai
             let lost_power = !machine.has_power();
             drop(store);
 
+            // Recover from the same cut in six ways. Each seed loses different unsynced writes.
             for seed in 0..6 {
                 let machine = machine.duplicate();
                 machine.crash(cut * 16 + seed);
@@ -78,6 +80,8 @@ async fn deleted_chunks_stay_deleted_and_free_their_space_whenever_the_power_fai
                     machine.crash(cut * 16 + seed + 6);
                 }
 
+                // Chunks 4 and 5 must survive. Chunks 0 to 3 may survive only if the deletion
+                // failed.
                 let store = restart(&machine, &world).await.unwrap();
                 for (number, size) in (0..).zip(SIZES) {
                     match get(&store, chunk(number), Epoch(1)).await {
@@ -93,6 +97,8 @@ async fn deleted_chunks_stay_deleted_and_free_their_space_whenever_the_power_fai
                         }
                     }
                 }
+
+                // If hole punching works and the index survived, no space may have leaked.
                 if !keeps_holes && seed != 1 {
                     assert_eq!(
                         bytes_in_segments(&machine),
@@ -118,6 +124,7 @@ async fn deleted_chunks_stay_deleted_and_free_their_space_whenever_the_power_fai
 #[tokio::test]
 async fn a_segment_without_chunks_is_removed() {
     let world = World::production("test");
+    // With `keeps_holes`, the file system cannot free parts of a file.
     for keeps_holes in [false, true] {
         let machine = Machine::new();
         if keeps_holes {
@@ -137,6 +144,7 @@ async fn a_segment_without_chunks_is_removed() {
         remove_empty_segments(&store).await;
         assert_eq!(files(), [""; 0]);
 
+        // Segments that contain chunks stay, also after a restart.
         put_all(&store).await;
         drop(store);
         machine.restart();
@@ -167,6 +175,7 @@ async fn where_holes_keep_their_space_the_other_chunks_move_and_survive_power_fa
             (0..80).step_by(4).filter(|number| !is_kept(*number)).map(|number| chunk(number).blob);
         store.delete(deleted_blobs.collect()).await.unwrap();
 
+        // Compact until no work is left, or until the power fails after `cut * 3` disk operations.
         machine.cut_after(cut * 3);
         let mut stuck = StuckSegments::new();
         while let Ok(true) = compact_next(&store.workers, &mut stuck).await {}
@@ -199,6 +208,7 @@ async fn where_holes_keep_their_space_the_other_chunks_move_and_survive_power_fa
             assert_eq!(store.load().chunk_count, 16);
         }
 
+        // Stop once the compaction completes before the cut.
         if !lost_power {
             assert!(cut > 5);
             break;
@@ -257,6 +267,7 @@ async fn a_blob_is_deleted_with_all_its_chunks_and_epochs_and_no_others() {
         put(&store, id(index), Epoch(1 + index % 2), &[1; 10]).await.unwrap();
     }
 
+    // These ids sort directly before and after the blob's, to catch a range that is too wide.
     let neighbours = [(4, u64::MAX), (5, 6), (5, 8), (6, 0)]
         .map(|(number, random)| BlobId { number: BlobNumber(number), random });
     for blob in neighbours {
@@ -281,6 +292,7 @@ async fn single_chunks_are_listed_and_deleted() {
     put_all(&store).await;
     put(&store, chunk(1), Epoch(2), b"rewritten").await.unwrap();
 
+    // List all records, in pages of three.
     let mut records = Vec::new();
     let mut cursor = None;
     while let Some(last) = store.list(cursor, 3).await.unwrap().last().map(|last| last.key) {
@@ -292,6 +304,7 @@ async fn single_chunks_are_listed_and_deleted() {
     let bytes = records.iter().map(|chunk| chunk.bytes).sum();
     assert_eq!((store.load().chunk_count, store.load().chunk_bytes), (chunks, bytes));
 
+    // Deleting chunk 1 of the first epoch leaves its rewritten version.
     let old_keys = records
         .iter()
         .map(|chunk| chunk.key)
@@ -323,6 +336,7 @@ async fn a_chunk_is_not_deleted_while_it_is_written_and_not_damaged_once_it_is_d
     assert_eq!(store.load().chunk_count, 6);
     drop(writer);
 
+    // Chunks 0 and 3 belong to the same blob.
     let reader = store.read(chunk(3), Epoch(1)).await.unwrap();
     store.delete(vec![chunk(0).blob]).await.unwrap();
     assert_eq!(reader.read(0, 300_000).await, Err(StoreError::Missing));
@@ -366,6 +380,7 @@ async fn chunks_are_deleted_on_a_full_disk_if_the_index_has_space() {
     let store = open(machine.place(&world)).await;
     put_all(&store).await;
 
+    // A deletion must write to the index. A 1 MiB disk has no space for that, but a 6 MiB disk has.
     machine.set_capacity(1 << 20);
     assert_eq!(store.delete(vec![chunk(0).blob]).await, Err(StoreError::Full));
     assert!(get(&store, chunk(0), Epoch(1)).await.is_ok() && !store.is_failed());
@@ -386,6 +401,7 @@ async fn the_number_of_a_lost_segment_is_not_used_again() {
     machine.remove_file(&path(0));
     let store = open(machine.place(&world)).await;
 
+    // If the new segment reused the lost one's number, deleting chunk 0 would erase chunk 4.
     put(&store, chunk(4), Epoch(1), &content(4, 5000)).await.unwrap();
     store.delete(vec![chunk(0).blob]).await.unwrap();
     assert_eq!(get(&store, chunk(4), Epoch(1)).await.unwrap(), content(4, 5000));

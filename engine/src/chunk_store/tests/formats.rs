@@ -19,6 +19,7 @@ use std::ops::Bound::Unbounded;
 const OWNER: Owner = Owner { store: StoreId(1), mark: 2 };
 const POSITION: Position = Position { segment: 3, offset: 4096 };
 
+/// Compares a storage node's on-disk encodings with the golden files of each release.
 #[test]
 fn encodings_are_those_of_the_releases() {
     let mut catalog = Catalog::default();

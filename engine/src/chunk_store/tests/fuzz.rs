@@ -49,6 +49,7 @@ fn append_record(segment: &mut Vec<u8>, input: &mut Input<'_>) {
     segment.resize(start + layout.record_length as usize, 0);
 }
 
+/// Recovery accepts any mutated records of a known version. A run returns true if all are intact.
 #[test]
 fn chunk_records_survive_fuzzing() {
     dfs_fuzz::run!(|input| {

@@ -84,6 +84,7 @@ enum NameChange {
 struct CrashRng(u64);
 
 impl CrashRng {
+    /// Advances the linear congruential generator, and returns its upper 31 bits.
     fn next(&mut self) -> u64 {
         self.0 =
             self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -251,7 +252,8 @@ impl Machine {
         state.durable_names.remove(path);
     }
 
-    /// Runs `work` on the state. Fails if the power is off or the caller's handle is stale.
+    /// Runs `work` on the machine's state. Fails if the power is off, or if the machine has
+    /// restarted since the caller's `incarnation`.
     fn with<T>(
         &self,
         incarnation: u64,
@@ -363,6 +365,7 @@ struct MachineDisk {
 }
 
 impl MachineDisk {
+    /// Creates, renames or removes a name. The change is not durable until its directory is synced.
     fn change_name(&self, change: NameChange) -> io::Result<()> {
         self.machine.change(self.incarnation, |state| {
             change.clone().apply(&mut state.names);
@@ -423,6 +426,7 @@ impl Disk for MachineDisk {
         })
     }
 
+    /// Makes the name changes in the directory `path` durable. All others stay pending.
     fn sync_directory(&self, path: &str) -> io::Result<()> {
         self.machine.change(self.incarnation, |state| {
             for change in std::mem::take(&mut state.pending_names) {
@@ -482,6 +486,7 @@ impl MachineFile {
     fn change(&self, change: FileChange, end: usize) -> io::Result<()> {
         self.machine.change(self.incarnation, |state| {
             state.check_space(self.inode, end)?;
+            // Overwriting a bad sector repairs it.
             if let FileChange::Write { offset, data } = &change {
                 state.defects.fix(self.inode, *offset..offset + data.len());
             }
@@ -523,6 +528,7 @@ impl DiskFile for MachineFile {
         self.change(FileChange::Write { offset, data }, end)
     }
 
+    /// Makes the pending changes durable. An injected failure discards them instead, as Linux does.
     fn sync_data(&self) -> io::Result<()> {
         self.machine.change(self.incarnation, |state| {
             let file = &mut state.files[self.inode];

@@ -164,6 +164,7 @@ async fn a_failed_fdatasync_poisons_the_store() {
     assert!(store.is_failed() && store.load().refuses_chunks);
     store.failed().await;
 
+    // The failed store refuses writes, but still serves reads.
     assert_eq!(put(&store, chunk(3), Epoch(1), &bytes(3)).await, Err(StoreError::Failed));
     assert_eq!(get(&store, chunk(0), Epoch(1)).await.unwrap(), bytes(0));
     store.close().await;
@@ -178,7 +179,8 @@ async fn a_failed_fdatasync_poisons_the_store() {
     put(&store, chunk(1), Epoch(1), &bytes(1)).await.unwrap();
 
     drop(store);
-    machine.crash(3);
+    let crash_seed = 3;
+    machine.crash(crash_seed);
     let store = open(machine.place(&world)).await;
     assert_eq!(get(&store, chunk(0), Epoch(1)).await.unwrap(), bytes(0));
     assert_eq!(get(&store, chunk(1), Epoch(1)).await.unwrap(), bytes(1));

@@ -104,6 +104,7 @@ async fn an_unreadable_sector_costs_one_record_and_never_the_store() {
             repaired_machine.lose_index();
             check_all_but(&open(repaired_machine.place(&world)).await, None, &case).await;
 
+            // On the disk that is still defective, rewriting the chunk repairs the store.
             if let Some(number) = affected_record {
                 put(&store, chunk(number as u64), Epoch(1), &content(number as u64, SIZES[number]))
                     .await
@@ -182,6 +183,8 @@ async fn a_record_after_a_hole_is_found_if_only_its_header_can_be_read() {
     drop((writer, store));
     machine.restart();
     machine.lose_index();
+
+    // Break a sector in the payload of chunk 0, which directly follows the hole.
     let start = Layout::of(600_000).record_length as usize;
     machine.break_range(&path(0), start + 1024..start + 1536);
 
@@ -206,6 +209,7 @@ async fn a_store_opens_with_either_copy_of_its_identity() {
             check_all_but(&store, None, path).await;
         }
 
+        // With both copies unreadable, the store does not open until the disk recovers.
         machine.restart();
         machine.break_range(first, 0..512);
         machine.break_range(second, 0..512);

@@ -50,6 +50,7 @@ impl Site {
     }
 }
 
+/// Returns a log entry with a command that the cluster itself proposed.
 fn entry(term: u64, index: u64, command: impl Into<Proposal>) -> LogEntry {
     let entry = Entry::new(ClusterTime(index), Default::default(), Caller::Cluster, command);
     LogEntry { log_id: log_id(term, index), payload: Payload::Normal(entry) }
@@ -76,6 +77,8 @@ async fn a_log_is_read_as_it_was_written() {
     let site = Site::new();
     let mut store = site.log().await;
     let disk = site.disk();
+    // `log(disk, from)` reads the log from the index `from` on. The fixture is node 3 with log
+    // id 7.
     assert_eq!(
         log(&*disk, 0).unwrap(),
         StoredLog { node: Some(NodeId(3)), log: 7, ..StoredLog::default() }
@@ -121,6 +124,7 @@ async fn a_state_has_the_same_hash_in_whatever_batches_it_came_to_be() {
     let entries = vec![entry(1, 1, initialise), entry(1, 2, Tick), entry(1, 3, Tick)];
     assert_eq!(applied(&*first_site.state()).unwrap(), None);
 
+    // One machine applies all three entries at once. The other applies two singly, and so lags.
     apply(&mut first, entries.clone()).await;
     for entry in &entries[..2] {
         apply(&mut second, vec![entry.clone()]).await;

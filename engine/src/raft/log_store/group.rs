@@ -102,6 +102,7 @@ pub(super) fn decode_header(bytes: &[u8]) -> Option<StoredHeader> {
     let u64_at =
         |at: usize| u64::from_le_bytes(header[at..at + 8].try_into().expect("eight bytes"));
 
+    // The magic is followed by a CRC of the rest of the header.
     if header[..4] != MAGIC || u32_at(4) != crc32c(&header[8..]) {
         return None;
     }
@@ -199,6 +200,7 @@ mod tests {
     #[test]
     fn the_mask_repeats_every_four_bytes() {
         for length in 0..50 {
+            // Each byte 0x80 is XORed with the mask's bytes 1, 2, 3 and 4 in turn.
             let mut payload = vec![0x80; length];
             apply_mask(&mut payload, 0x0403_0201);
             assert_eq!(payload, [0x81, 0x82, 0x83, 0x84].repeat(13)[..length]);
@@ -234,6 +236,7 @@ mod tests {
             vec![0xFF; 5000],
             mixed,
         ] {
+            // The group starts at byte 512 of the segment, and is followed by 1024 zeros.
             let segment = segment(&payload);
             let end = segment.len() - 1024;
             assert!(

@@ -133,7 +133,7 @@ impl Queue {
         true
     }
 
-    /// Records that the running flush has ended.
+    /// Marks the running flush as ended, and adds its duration to the recent ones in `flushes`.
     pub(super) fn finish(&mut self) {
         let Some(started_at) = self.running.take() else { return };
         self.flushes.push_front(started_at.elapsed());
@@ -157,7 +157,9 @@ impl Queue {
         self.flushes.iter().min().copied().unwrap_or_default()
     }
 
-    /// Removes the next group of writes from the queue: at least one, unless it is empty.
+    /// Removes the writes for the next flush from the queue, up to [`GROUP_BYTES_MAX`].
+    ///
+    /// Always takes the first write, even if it is larger.
     pub(super) fn take_group(&mut self) -> Vec<QueuedWrite> {
         let mut bytes = 0;
         let mut count = 0;

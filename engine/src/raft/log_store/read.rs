@@ -59,6 +59,7 @@ impl LogStore {
         // Append the tail only if there is no size limit. With a limit, the read from the disk may
         // have stopped early.
         if bytes_max == usize::MAX {
+            // A gap between the entries on disk and those in memory means that the log is damaged.
             if tail_entries.first().is_some_and(|first| first.log_id.index != last.log_id.index + 1)
             {
                 return Err(CodecError::Damaged.into());

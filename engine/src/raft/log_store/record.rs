@@ -63,6 +63,7 @@ impl Record<'_> {
         let start = payload.len();
         payload.extend([0; RECORD_HEADER_BYTES]);
 
+        // Each arm appends the record's content, and evaluates to the byte for its kind.
         let kind = match self {
             Record::Head(head) => put(payload, HEAD, head),
             Record::Entry(id, bytes) => {
@@ -120,6 +121,7 @@ fn decode_first(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), CodecError> {
 
     let record = match kind {
         HEAD => Record::Head(codec::decode(content)?),
+        // An entry starts with its term and its index, 8 bytes each.
         ENTRY => {
             let (term, content) = content.split_first_chunk().ok_or(CodecError::Damaged)?;
             let (index, entry) = content.split_first_chunk().ok_or(CodecError::Damaged)?;

@@ -30,7 +30,7 @@ pub(in crate::raft) struct ReadLog {
     pub(super) index: Index,
     /// The random number that identifies the log.
     pub log: u64,
-    /// The checksum of the last group.
+    /// The checksum of the last group, which the next group's header stores as `previous`.
     previous: u32,
     segments: VecDeque<Segment>,
     /// The range of the last group in the last segment, in bytes.
@@ -59,7 +59,7 @@ struct LoadedSegment {
 struct Replay {
     log: u64,
     head: LogHead,
-    /// The checksum of the last group that was read.
+    /// The checksum of the last group that was read. The next group's `previous` must match it.
     previous: u32,
     index: Index,
 }
@@ -77,7 +77,9 @@ impl ReadLog {
         }
     }
 
-    /// Reads the Raft log up to the first damage.
+    /// Reads as much of the Raft log as possible, stopping at the first damaged segment file.
+    ///
+    /// Returns the readable part as `log`, and the damage, if any, as `problem`.
     ///
     /// # Errors
     /// The directory of the log cannot be read.
@@ -88,16 +90,24 @@ impl ReadLog {
             }
             names => names?,
         };
-        let numbers: Vec<u64> =
+
+        // Each segment file is named after its number, in hexadecimal.
+        let segment_numbers: Vec<u64> =
             names.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()).collect();
 
+        // Replay the segments in order. `replay` accumulates the log's state, and is `None` until
+        // the first record is read.
         let mut segments = VecDeque::new();
         let mut replay = None;
+
+        // Keep the last segment's content, and the range of its last complete group of records. A
+        // writer needs them to erase a torn write at the end of the log.
         let mut last_group = 0..0;
         let mut last_bytes = Vec::new();
+
         let mut problem = None;
-        for number in &numbers {
-            let is_last = Some(number) == numbers.last();
+        for number in &segment_numbers {
+            let is_last = Some(number) == segment_numbers.last();
             match read_segment(disk, *number, is_last, &mut replay) {
                 Ok(loaded_segment) => {
                     segments.push_back(loaded_segment.segment);
@@ -110,16 +120,22 @@ impl ReadLog {
                 }
             }
         }
+
         let Some(Replay { log, head, previous, index }) = replay else {
             return Ok(SalvagedLog { log: None, problem });
         };
 
-        // Check that no segment is missing at the front: every entry that was not purged must be
-        // there.
-        let last = head.last.map(|last| last.index);
+        // Check that no segment file is missing at the beginning of the log.
+        let last_entry = head.last.map(|last| last.index);
         let has_beginning = match head.purged.map(|purged| purged.index) {
-            Some(purged) => index.first().map_or(last == Some(purged), |first| first <= purged + 1),
-            None => numbers.first() == Some(&0),
+            Some(last_purged) => match index.first() {
+                // The stored entries must follow the purged ones without a gap.
+                Some(first_stored) => first_stored <= last_purged + 1,
+                // No entry is stored, so all of them must have been purged.
+                None => last_entry == Some(last_purged),
+            },
+            // A log that was never purged still has its first segment.
+            None => segment_numbers.first() == Some(&0),
         };
         if problem.is_none() && !has_beginning {
             problem = Some(LogOpenError::Damaged);
@@ -156,6 +172,7 @@ impl Segments {
     ) -> Result<Option<Segments>, LogOpenError> {
         let Some(read_log) = ReadLog::read(&*disk)? else { return Ok(None) };
 
+        // Remove segments whose creation a crash interrupted.
         for name in disk.list(DIRECTORY)?.iter().filter(|name| name.ends_with(".tmp")) {
             disk.remove(&format!("{DIRECTORY}/{name}"))?;
         }
@@ -165,6 +182,7 @@ impl Segments {
 
         let ReadLog { head, index, log, previous, segments, last_group, last_bytes } = read_log;
         let end = last_group.end as u64;
+        // Erase any torn write after the last complete group of records, where appending resumes.
         repair_end(segments.back().ok_or(LogOpenError::Damaged)?, &last_bytes, last_group)?;
 
         Ok(Some(Segments {
@@ -187,7 +205,8 @@ fn read_segment(
     is_last: bool,
     replay: &mut Option<Replay>,
 ) -> Result<LoadedSegment, LogOpenError> {
-    let file = disk.open(&path(number), false)?;
+    let create = false;
+    let file = disk.open(&path(number), create)?;
     let bytes = read_all(&*file)?;
     let segment = Segment { number, file, length: bytes.len() as u64 };
 
@@ -223,6 +242,8 @@ fn replay_segment(
         let offset = last_group.end;
         match group::read(bytes, offset) {
             ReadOutcome::Group { header, payload, checksum, end } => {
+                // A group's header states its own position, its log's id and the previous group's
+                // checksum. All of them must match.
                 let is_in_place =
                     header.segment == segment.number && header.offset == offset as u64;
                 let continues_log = replay.as_ref().is_none_or(|replay| {
@@ -277,6 +298,8 @@ fn replay_segment(
 /// the incomplete group, which is at `offset` in its segment. `replay` identifies the log.
 fn has_later_group(bytes: &[u8], offset: usize, replay: Option<&Replay>) -> bool {
     let log = replay.map(|replay| replay.log);
+    // Groups start at sector boundaries. Look for a header that states this log's id and its own
+    // offset, which rules out stray copies of headers.
     bytes.chunks(SECTOR_BYTES).enumerate().skip(1).any(|(number, sector)| {
         let Some(candidate) = group::decode_header(sector) else { return false };
         let sector_offset = (offset + number * SECTOR_BYTES) as u64;

@@ -56,7 +56,7 @@ pub(super) struct Segments {
     pub segments: VecDeque<Segment>,
     /// Offset in the last segment at which the next group starts.
     pub end: u64,
-    /// The checksum of the last group.
+    /// The checksum of the last group, which the next group's header stores as `previous`.
     pub previous: u32,
     /// The state of the log after the last group.
     pub head: LogHead,
@@ -80,8 +80,10 @@ impl Segments {
         let index = Arc::default();
         let mut new_log =
             Segments { disk, log, segment_bytes, segments, end: 0, previous: 0, head, index };
-        // Create segment 0 with the default size.
-        new_log.begin_segment(0, 0)?;
+
+        let segment_number = 0;
+        let pending_group_bytes = 0;
+        new_log.begin_segment(segment_number, pending_group_bytes)?;
         Ok(new_log)
     }
 
@@ -135,7 +137,10 @@ impl Segments {
         self.remove_purged()
     }
 
-    /// Writes a group after the last one, and makes it durable.
+    /// Appends a group of encoded records (`payload`) to the last segment, and makes it durable.
+    ///
+    /// Each header includes the `previous` group's checksum, so that recovery detects a missing
+    /// group.
     fn write_group(&mut self, payload: &[u8]) -> io::Result<()> {
         let segment = self.segments.back().expect("a log has a segment");
         let header = GroupHeader {
@@ -157,12 +162,14 @@ impl Segments {
     ///
     /// The file gets its final name only when its content is durable.
     fn begin_segment(&mut self, number: u64, bytes: u64) -> io::Result<()> {
+        // Each segment starts with a copy of the log's state, so that older ones can be removed.
         let mut payload = Vec::new();
         Record::Head(self.head).write(&mut payload);
         let length = self.segment_bytes.max(group::group_bytes(payload.len()) as u64 + bytes);
 
         let temporary_path = format!("{DIRECTORY}/{number:016x}.tmp");
-        let file = self.disk.open(&temporary_path, true)?;
+        let create = true;
+        let file = self.disk.open(&temporary_path, create)?;
         file.set_length(0)?;
         fill_with_zeros(&*file, 0..length)?;
 
@@ -180,6 +187,7 @@ impl Segments {
             return Ok(());
         }
 
+        // This is the first segment with an unpurged entry, or `None` if all entries are purged.
         let first_needed = self.index.first_segment();
         while self.segments.len() > 1
             && first_needed.is_none_or(|first_needed| self.segments[0].number < first_needed)
@@ -312,6 +320,7 @@ impl Index {
         let mut bytes = 0;
         let mut next = range.start;
 
+        // The index locates runs of consecutive entries. Read each run that overlaps the range.
         while next < range.end {
             let Some(run) = self.run_from(next).filter(|run| run.first < range.end) else { break };
             let overlap = next.max(run.first)..range.end.min(run.last + 1);

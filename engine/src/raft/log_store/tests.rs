@@ -55,7 +55,8 @@ impl Site {
         let disk = Arc::new(DirectoryDisk::open(self.directory.path()).unwrap());
         let mut disk = MeteredDisk::new(disk);
         disk.meter = self.meter.clone();
-        LogStore::open(&self.world.scope, node, Arc::new(disk), 7, applied).await
+        let new_log_id = 7;
+        LogStore::open(&self.world.scope, node, Arc::new(disk), new_log_id, applied).await
     }
 
     /// Returns the number of disk syncs so far.
@@ -79,6 +80,7 @@ async fn begin_append(
     async move { flush.await.expect("every write is completed") }
 }
 
+/// Appends entries. The first `await` submits them, and the second waits until they are durable.
 async fn append(log: &mut LogStore, indices: std::ops::RangeInclusive<u64>) {
     begin_append(log, indices).await.await.unwrap();
 }
@@ -108,7 +110,9 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
         let machine = StateMachine::open(&scope, disk.clone(), stores.clone(), Default::default())
             .await
             .unwrap();
-        let log = LogStore::open(&scope, NodeId(0), disk, 7, None).await.unwrap();
+        let new_log_id = 7;
+        let last_applied = None;
+        let log = LogStore::open(&scope, NodeId(0), disk, new_log_id, last_applied).await.unwrap();
         Ok((directory, log, machine))
     }
 }
@@ -152,6 +156,7 @@ async fn writes_that_wait_for_the_disk_share_one_flush() {
     assert_eq!(site.syncs() - initial_syncs, 1);
 }
 
+/// The entries, vote, purge position and commit position all survive reopening the log.
 #[tokio::test]
 async fn a_log_opened_again_has_everything() {
     let site = Site::new();
@@ -265,7 +270,10 @@ async fn one_read_returns_as_many_bytes_as_a_message_carries() {
 #[tokio::test]
 async fn a_log_that_is_gone_is_refused_where_the_state_remembers_it() {
     let site = Site::new();
-    assert!(matches!(site.open_as(NODE, Some(log_id(1, 1))).await, Err(LogOpenError::Damaged)));
+    let last_applied = Some(log_id(1, 1));
+    assert!(matches!(site.open_as(NODE, last_applied).await, Err(LogOpenError::Damaged)));
+
+    // Create the log for `NODE`, and then try to open it as node 2.
     site.open().await.unwrap();
     assert!(matches!(site.open_as(NodeId(2), None).await, Err(LogOpenError::OtherNode(NODE))));
 }
@@ -274,9 +282,13 @@ async fn a_log_that_is_gone_is_refused_where_the_state_remembers_it() {
 async fn a_log_that_cannot_write_fails_all_writes_from_then_on() {
     let machine = Machine::new();
     let world = World::production("test");
-    let mut log = LogStore::open(&world.scope, NODE, machine.disk(), 7, None).await.unwrap();
+    let new_log_id = 7;
+    let last_applied = None;
+    let mut log =
+        LogStore::open(&world.scope, NODE, machine.disk(), new_log_id, last_applied).await.unwrap();
     append(&mut log, 1..=1).await;
 
+    // The first `await` submits an append, and the second returns the result of its flush.
     machine.fail_syncs();
     assert!(begin_append(&mut log, 2..=2).await.await.is_err());
     assert!(begin_append(&mut log, 3..=3).await.await.is_err());

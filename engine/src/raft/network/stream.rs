@@ -57,6 +57,8 @@ where
         .await;
     let (send, receive) = exchange.map_err(|error| rpc_error(&error))?.into_split();
 
+    // A separate task sends the requests. The bounded channel has one item per unanswered request,
+    // and so limits how far that task can run ahead.
     let (in_flight_sender, in_flight) = mpsc::channel(PIPELINE_DEPTH);
     let sender = network
         .scope
@@ -134,6 +136,8 @@ struct ResponseReceiver {
 impl ResponseReceiver {
     /// Returns the next response, or `None` after the last one.
     async fn next(&mut self) -> Option<Result<AppendAnswer, CallError>> {
+        // `in_flight` yields the result of sending each request. Only a request that was sent gets
+        // a response.
         match self.in_flight.recv().await? {
             Ok(()) => {
                 self.receive.set_deadline(Instant::now() + STEP_WAIT);

@@ -15,7 +15,8 @@ const KEPT_PREFIX: &str = "diverged-";
 
 /// Returns true if the data directory marks its state as diverged.
 pub(super) fn is_marked(disk: &dyn Disk) -> io::Result<bool> {
-    match disk.open(MARKER, false) {
+    let create = false;
+    match disk.open(MARKER, create) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         file => file.map(|_| true),
     }
@@ -36,10 +37,13 @@ impl StateMachine {
     /// Durably marks the state as diverged. The mark stays until the state is replaced.
     pub(in crate::raft) async fn mark_diverged(&self) -> io::Result<()> {
         self.set_diverged(true);
+
+        // On disk, the mark is an empty file.
+        let create = true;
         let disk = self.0.disk.clone();
         self.0
             .worker
-            .run(move || disk.open(MARKER, true).and_then(|_| disk.sync_directory(DIRECTORY)))
+            .run(move || disk.open(MARKER, create).and_then(|_| disk.sync_directory(DIRECTORY)))
             .await?
     }
 
@@ -54,7 +58,10 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Replaces a diverged state by a snapshot, unless the current snapshot is newer.
+    /// Replaces a diverged state by `snapshot`, if that is at least as new as this node's own
+    /// snapshot.
+    ///
+    /// An older one is ignored, because the log entries after it may already be purged.
     pub(in crate::raft) async fn roll_back_to(&self, snapshot: SnapshotFile) -> io::Result<()> {
         let machine = self.clone();
         let job = self.0.worker.run(move || {

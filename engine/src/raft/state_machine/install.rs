@@ -107,7 +107,8 @@ impl StateMachine {
             self.save_diverged_state(&old)?;
         }
 
-        // Remove any remains of an earlier attempt.
+        // The new state goes into the store with the next number. Remove anything that an earlier
+        // attempt left there.
         let number = old.number + 1;
         let name = store_name(number);
         self.0.stores.remove(&name).map_err(io::Error::other)?;
@@ -134,6 +135,7 @@ impl StateMachine {
         self.make_snapshot_current(&path, CurrentSnapshot { position, file })?;
         self.unmark_diverged()?;
 
+        // Retire the old store, which is removed once it has no readers.
         self.0.retired.lock().push(old);
         self.remove_retired().map_err(io::Error::other)?;
 
@@ -166,7 +168,7 @@ impl StateMachine {
         }
     }
 
-    /// Removes the replaced key-value stores that have no readers left.
+    /// Removes the `retired` stores, which snapshots have replaced, if they have no readers left.
     ///
     /// The others are removed when the next snapshot is installed, or at the next start.
     fn remove_retired(&self) -> Result<(), KeyValueError> {
@@ -239,13 +241,16 @@ fn current_snapshot(disk: &dyn Disk) -> io::Result<Option<CurrentSnapshot>> {
     }
 }
 
-/// Reads the number of the key-value store with the current state. Returns 0 if none was recorded.
+/// Reads the pointer file: the number of the key-value store with the current state, or 0 if the
+/// file is missing.
 pub(in crate::raft) fn read_pointer(disk: &dyn Disk) -> io::Result<u64> {
-    let file = match disk.open(POINTER, false) {
+    let create = false;
+    let file = match disk.open(POINTER, create) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         file => file?,
     };
 
+    // The file contains a CRC32C, followed by the encoded number.
     let mut bytes = [0; 64];
     let length = file.read_at(0, &mut bytes)?;
     let (checksum, content) = bytes[..length].split_first_chunk().ok_or(CodecError::Damaged)?;
@@ -256,12 +261,14 @@ pub(in crate::raft) fn read_pointer(disk: &dyn Disk) -> io::Result<u64> {
     Ok(codec::decode(content)?)
 }
 
-/// Records, atomically and durably, that the key-value store `number` has the current state.
+/// Replaces the pointer file, atomically and durably, to say that the key-value store `number` has
+/// the current state.
 fn write_pointer(disk: &dyn Disk, number: u64) -> io::Result<()> {
     let content = codec::encode(&number);
     let checksum = crc32c(&content).to_le_bytes();
 
-    let file = disk.open(NEW_POINTER, true)?;
+    let create = true;
+    let file = disk.open(NEW_POINTER, create)?;
     file.set_length(0)?;
     file.write_at(0, &[IoSlice::new(&checksum), IoSlice::new(&content)])?;
     file.sync_data()?;

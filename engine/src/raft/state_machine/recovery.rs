@@ -35,6 +35,7 @@ impl StateMachine {
             None => Ok(()),
             Some(first) if first.log_id.index != next_index => Err(CodecError::Damaged.into()),
             Some(_) => {
+                // No client waits for these entries, so they have no responders.
                 self.apply_batch(new_entries.into_iter().map(|entry| (entry, None)).collect()).await
             }
         }

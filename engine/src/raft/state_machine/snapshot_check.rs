@@ -90,6 +90,7 @@ impl StateMachine {
             let mut builder = self.clone().get_snapshot_builder().await;
             if let Err(error) = builder.build_snapshot().await {
                 tracing::error!(%error, "cannot write a new metadata snapshot; trying again");
+                // Restore the request that was cleared above, and schedule another check.
                 requests.replace.fetch_or(is_requested, Ordering::Relaxed);
                 requests.check.notify_one();
             }
@@ -104,7 +105,8 @@ impl StateMachine {
         let job = self.0.scope.blocking(move || {
             // Check that the path still exists. The open handle can read a deleted file, but the
             // next start cannot.
-            disk.open(SNAPSHOT, false)?;
+            let create = false;
+            disk.open(SNAPSHOT, create)?;
             file.verify().map(drop)
         });
         job.await?

@@ -48,9 +48,10 @@ impl StoreFailure {
     }
 
     /// Returns the worst failure that an earlier process recorded in a marker file.
-    fn noted(disk: &dyn Disk) -> io::Result<Option<StoreFailure>> {
+    fn read_marker(disk: &dyn Disk) -> io::Result<Option<StoreFailure>> {
+        let create = false;
         for failure in [StoreFailure::Damaged, StoreFailure::Unknown] {
-            match disk.open(failure.path(), false) {
+            match disk.open(failure.path(), create) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 file => return file.map(|_| Some(failure)),
             }
@@ -60,7 +61,7 @@ impl StoreFailure {
     }
 
     /// Removes the marker files of all failures.
-    fn forget(disk: &dyn Disk) -> io::Result<()> {
+    fn remove_markers(disk: &dyn Disk) -> io::Result<()> {
         for failure in [StoreFailure::Damaged, StoreFailure::Unknown] {
             match disk.remove(failure.path()) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -86,7 +87,7 @@ pub(super) fn open(
     snapshot: Option<&CurrentSnapshot>,
 ) -> io::Result<(StateStore, StateSummary)> {
     let name = store_name(number);
-    let failure = StoreFailure::noted(&**disk)?;
+    let failure = StoreFailure::read_marker(&**disk)?;
     let snapshot_index =
         snapshot.and_then(|snapshot| snapshot.position.last).map(|last| last.index);
 
@@ -112,8 +113,9 @@ pub(super) fn open(
         }
     };
 
+    // The store has been checked or replaced, so the previous process's failure is resolved.
     if failure.is_some() {
-        StoreFailure::forget(&**disk)?;
+        StoreFailure::remove_markers(&**disk)?;
     }
     Ok((StateStore::new(number, store, disk.clone()), summary))
 }
@@ -200,7 +202,7 @@ pub(super) fn fill(
 /// Reads the position of a state in the log. Returns `None` if the store is incomplete.
 pub(super) fn position(view: &dyn KeyValueView) -> Result<Option<StatePosition>, KeyValueError> {
     let damaged = |error: CodecError| KeyValueError::Damaged(Box::new(error));
-    // This key is written last when a store is filled.
+    // A store without this key is incomplete, because filling a store writes it last.
     let Some(log_bytes) = view.get(&LOG_BYTES_KEY)? else { return Ok(None) };
 
     let last = view
@@ -263,7 +265,7 @@ struct FailureRecorder {
 
 impl FailureRecorder {
     /// Returns the outcome of a store operation unchanged, and records it if it is a failure.
-    fn check<T>(&self, outcome: Result<T, KeyValueError>) -> Result<T, KeyValueError> {
+    fn record_if_failed<T>(&self, outcome: Result<T, KeyValueError>) -> Result<T, KeyValueError> {
         if let Err(error) = &outcome {
             self.record(error);
         }
@@ -284,8 +286,11 @@ impl FailureRecorder {
         *worst = Some(failure);
         tracing::error!(%error, "the store of the metadata state failed");
 
-        let result =
-            self.disk.open(failure.path(), true).and_then(|_| self.disk.sync_directory(DIRECTORY));
+        let create = true;
+        let result = self
+            .disk
+            .open(failure.path(), create)
+            .and_then(|_| self.disk.sync_directory(DIRECTORY));
         if let Err(error) = result {
             tracing::error!(
                 %error,
@@ -303,7 +308,7 @@ struct MonitoredStore<V: ?Sized> {
 
 impl<V: KeyValueView + ?Sized> KeyValueView for MonitoredStore<V> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError> {
-        self.failures.check(self.inner.get(key))
+        self.failures.record_if_failed(self.inner.get(key))
     }
 
     fn get_cached(&self, key: &[u8]) -> Option<Option<Vec<u8>>> {
@@ -316,16 +321,16 @@ impl<V: KeyValueView + ?Sized> KeyValueView for MonitoredStore<V> {
         end: Bound<&[u8]>,
         limit: usize,
     ) -> Result<Pairs, KeyValueError> {
-        self.failures.check(self.inner.scan(start, end, limit))
+        self.failures.record_if_failed(self.inner.scan(start, end, limit))
     }
 
     fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<Pair>, KeyValueError> {
-        self.failures.check(self.inner.last(start, end))
+        self.failures.record_if_failed(self.inner.last(start, end))
     }
 
     fn into_pages(self: Arc<Self>) -> Pages {
         let failures = self.failures.clone();
-        Box::new(self.inner.clone().into_pages().map(move |page| failures.check(page)))
+        Box::new(self.inner.clone().into_pages().map(move |page| failures.record_if_failed(page)))
     }
 }
 
@@ -338,11 +343,11 @@ impl KeyValue for MonitoredStore<dyn KeyValue> {
             return Err(unreadable());
         }
 
-        self.failures.check(self.inner.commit(batch, durability))
+        self.failures.record_if_failed(self.inner.commit(batch, durability))
     }
 
     fn persist(&self) -> Result<(), KeyValueError> {
-        self.failures.check(self.inner.persist())
+        self.failures.record_if_failed(self.inner.persist())
     }
 
     fn snapshot(&self) -> Arc<dyn KeyValueView> {

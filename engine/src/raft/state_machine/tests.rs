@@ -17,6 +17,7 @@ use dfs_core::wire::metadata::{Decision, Event};
 use dfs_transport::world::World;
 use std::ops::Bound;
 
+/// Returns a log entry of term 1, with a command that the cluster itself proposed.
 fn entry(index: u64, command: impl Into<Proposal>) -> LogEntry {
     LogEntry {
         log_id: log_id(1, index),
@@ -57,6 +58,7 @@ fn entries() -> Vec<LogEntry> {
     std::iter::once(entry(1, initialise)).chain(nodes).chain(events).collect()
 }
 
+/// Applies entries to the state machine. Each is paired with `None`, because no caller awaits it.
 async fn apply_all(machine: &mut StateMachine, entries: Vec<LogEntry>) {
     let items: Vec<_> = entries.into_iter().map(|entry| Ok((entry, None))).collect();
     machine.apply(futures_util::stream::iter(items)).await.unwrap();
@@ -91,6 +93,7 @@ async fn a_snapshot_survives_a_restart_unless_it_is_damaged() {
     assert_eq!(current.meta.last_log_id, Some(log_id(1, 2)));
     drop(machine);
 
+    // Corrupt the snapshot. The next start ignores it, but keeps the applied state.
     let path = directory.path().join("raft/snapshot");
     let mut bytes = std::fs::read(&path).unwrap();
     let middle = bytes.len() / 2;
@@ -186,6 +189,7 @@ async fn a_snapshot_is_read_back_before_it_replaces_the_log_or_the_state() {
         )
     };
 
+    // `take_bytes_read` resets the disk's read counter, so each pair of calls measures one step.
     let mut source = open(leader.disk()).await.unwrap();
     apply_all(&mut source, entries()).await;
     leader.take_bytes_read();

@@ -88,6 +88,7 @@ impl Cluster {
     }
 }
 
+/// Returns the registration that storage node 1 sends after a restart, with a new boot id.
 fn restart_of_storage_node() -> RegisterNode {
     RegisterNode { boot: BootId(9), ..register(1) }
 }
@@ -122,6 +123,7 @@ async fn a_diverged_node_of_another_build_votes_but_never_leads_until_the_builds
     cluster.damage(node).await;
     cluster.build = Build::default();
 
+    // Keep asking the current leader to transfer its leadership to the damaged node.
     wait_until("the damaged node leads", || {
         if let Some(leader) = cluster.nodes.values().find(|other| other.raft.is_leader()) {
             let raft = leader.raft.local.raft();

@@ -50,6 +50,8 @@ async fn a_damaged_state_is_restored_but_not_without_the_purged_entries() {
 #[tokio::test]
 async fn the_log_stays_in_proportion_to_the_state() {
     const SNAPSHOT_ENTRIES: u64 = 100;
+
+    // This cluster only issues the certificate. Node 2 forms its own, with frequent snapshots.
     let cluster = Cluster::start(1).await;
     let world = World::production("metadata-2");
     let endpoint = cluster.endpoint(&world, Role::Metadata, "2", ([127, 0, 0, 1], 0).into());

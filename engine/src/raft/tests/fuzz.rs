@@ -44,6 +44,7 @@ fn snapshot_frames() -> Vec<Frame> {
     let mut writer =
         SnapshotWriter::create(&*Machine::new().disk(), "snapshot", &position, Some(vec![3; 4]))
             .unwrap();
+    // Write two pages of sample key-value pairs.
     writer.page(&vec![(vec![0x01], vec![1, 0]), (vec![0x02], vec![1; 12])]).unwrap();
     writer.page(&vec![(vec![0x06, 0, 1], vec![1, 1, 1])]).unwrap();
     let snapshot = writer.finish().unwrap();
@@ -105,6 +106,7 @@ fn file_of(mut bytes: Vec<u8>, input: &mut Input<'_>) -> Arc<dyn DiskFile> {
     file
 }
 
+/// Reading a mutated snapshot never panics. A run returns true if the snapshot is still valid.
 #[test]
 fn snapshots_survive_fuzzing() {
     dfs_fuzz::run!(|input| {
@@ -138,6 +140,7 @@ fn backups_survive_fuzzing() {
         let first_index = if has_snapshot { APPLIED + 1 } else { 0 };
         let entries = mutate_and_seal(entry_frames(first_index, input), input);
 
+        // The footer states the snapshot's length. Make it wrong one time in ten.
         let snapshot_bytes = if input.one_in(10) { input.number() } else { snapshot.len() as u64 };
         let bytes =
             [&snapshot[..], &entries, &backup::footer(Default::default(), snapshot_bytes).unwrap()]
@@ -146,6 +149,7 @@ fn backups_survive_fuzzing() {
     });
 }
 
+/// A backup whose snapshot ends at log index `u64::MAX` is invalid: the next index would overflow.
 #[test]
 fn a_backup_whose_last_index_has_no_successor_is_damaged() {
     for (index, is_valid) in [(APPLIED, true), (u64::MAX, false)] {
@@ -165,6 +169,7 @@ fn a_backup_whose_last_index_has_no_successor_is_damaged() {
     }
 }
 
+/// A backup in a future format (`TRIAL`) produces advice to upgrade, not a report of damage.
 #[test]
 fn a_backup_of_a_later_level_is_not_taken_for_damaged() {
     let bytes = backup::footer(dfs_core::format::FormatLevel::TRIAL, 0).unwrap();

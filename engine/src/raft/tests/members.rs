@@ -27,16 +27,17 @@ impl Cluster {
 #[tokio::test]
 async fn all_disks_can_be_replaced_one_after_the_other() {
     let mut cluster = Cluster::start(3).await;
-    for (id, node) in [2, 3, 1].into_iter().zip(1..) {
-        cluster.write(register(node)).await;
+    for (id, storage_node) in [2, 3, 1].into_iter().zip(1..) {
+        cluster.write(register(storage_node)).await;
 
         let id = NodeId(id);
         let address = cluster.kill(id).await;
         cluster.wipe(id);
         cluster.start_node(id, address).await;
 
+        // The wiped node first loses its vote, and regains it after catching up.
         wait_until("the leader notices the new log", || {
-            let leader = cluster.nodes.values().find(|node| node.raft.is_leader());
+            let leader = cluster.nodes.values().find(|storage_node| storage_node.raft.is_leader());
             leader.is_some_and(|leader| {
                 leader.raft.member_progress().get(&id).is_some_and(|member| !member.votes)
             })
@@ -128,6 +129,7 @@ async fn an_empty_disk_does_not_help_to_elect_an_old_log() {
         "node 3 lacks acknowledged entries"
     );
 
+    // Once node 1 returns, the cluster elects a leader and has all entries.
     cluster.start_node(NodeId(1), first_address).await;
     cluster.write(register(7)).await;
     cluster.wait_for_votes().await;
@@ -170,6 +172,7 @@ async fn a_node_that_has_moved_names_its_new_address_before_the_log_has_it() {
     let moved_node = &cluster.nodes[&nodes[0]];
     wait_until("the node knows the members", || moved_node.raft.state().members.len() == 3).await;
     let new_address = NodeAddress { node: nodes[0], address: moved_node.address };
+    // `state` has the addresses from the log, and `leadership` those that the node advertises.
     assert!(
         !moved_node.raft.state().members.contains(&new_address)
             && moved_node.raft.leadership().members.contains(&new_address)
@@ -192,6 +195,7 @@ async fn a_node_with_a_damaged_log_joins_again_and_keeps_the_old_log() {
 
     cluster.write(register(2)).await;
     cluster.start_node(damaged_node, address).await;
+    // The node first rejoins as a non-voter, and is then promoted.
     wait_until("it has a new vote", || {
         let leader = cluster.nodes.values().find(|node| node.raft.is_leader());
         leader.is_some_and(|leader| {
@@ -218,7 +222,8 @@ async fn a_change_of_voters_that_its_leader_left_unfinished_is_completed() {
     let new_voter = cluster.node(4).local.member();
     let address = cluster.nodes[&NodeId(4)].address;
     let engine = &raft.local.raft();
-    engine.add_learner(new_voter, types::Member { address }, true).await.unwrap();
+    let wait_until_caught_up = true;
+    engine.add_learner(new_voter, types::Member { address }, wait_until_caught_up).await.unwrap();
 
     let old_voter = engine
         .metrics()
@@ -232,6 +237,7 @@ async fn a_change_of_voters_that_its_leader_left_unfinished_is_completed() {
         openraft::ChangeMembers::RemoveVoters([old_voter].into()),
     ];
 
+    // There are two sets of voters during joint consensus, and otherwise one.
     let sets = || engine.metrics().borrow_watched().membership_config.get_joint_config().clone();
     wait_until("the change is completed", || {
         if sets().iter().all(|set| set.contains(&old_voter)) {
@@ -266,6 +272,7 @@ async fn a_cluster_grows_from_one_node_to_five_and_shrinks_again() {
     cluster.write(register(2)).await;
     cluster.wait_for_equal_states().await;
 
+    // A node that does not respond cannot be added.
     let silent_node = NodeAddress { node: NodeId(6), address: ([127, 0, 0, 1], 1).into() };
     let leader = cluster.leader().await;
     assert_eq!(cluster.nodes[&leader].raft.add_member(silent_node).await, Err(Refusal::NodeSilent));
@@ -287,6 +294,7 @@ async fn a_cluster_grows_from_one_node_to_five_and_shrinks_again() {
     cluster.write(register(3)).await;
     assert_eq!(registered(cluster.node(5)), 3);
 
+    // The last member cannot be removed.
     let last_removal = cluster
         .node(5)
         .remove_member(NodeId(5), async { panic!("a refused removal is not prepared") })

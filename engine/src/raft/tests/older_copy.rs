@@ -82,6 +82,7 @@ async fn the_only_node_with_committed_entries_keeps_them_and_stops_the_metadata(
 #[tokio::test]
 async fn a_snapshot_has_the_positions_of_its_own_history_only() {
     let mut cluster = Cluster::start(3).await;
+    // The stopped old leader has committed entries that the other two nodes have lost.
     let (old_leader, address) = lose_entries(&mut cluster).await;
     let leader = cluster.nodes[&cluster.leader().await].raft.clone();
     let earlier_position = leader.history().position;

@@ -69,6 +69,7 @@ async fn a_member_that_has_voted_in_a_later_term_does_not_confirm_the_leader() {
     let time = async || within(leader.look_up(|view| meta::time(view))).await;
     time().await.unwrap();
 
+    // Once the fakes report a later term, the leader must refuse the same read.
     voter_term.store(term + 1, Ordering::SeqCst);
     assert_eq!(time().await, Err(Refusal::Unavailable));
     assert_eq!(within(leader.read_index()).await, Err(Refusal::Unavailable));
@@ -135,6 +136,7 @@ async fn slow_scans_leave_threads_for_other_reads() {
         })
     });
 
+    // While the scans are at their limit, a point lookup still succeeds.
     let lookup = async {
         wait_until("scans run", || {
             started_scans.load(Ordering::SeqCst) >= METADATA_SCANS_MAX as u64

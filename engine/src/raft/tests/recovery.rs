@@ -20,6 +20,7 @@ impl Cluster {
         let peers = endpoint.peers();
         let stores = Arc::new(stores.clone());
 
+        // Declare all stopped nodes as lost.
         let lost = (1..=3).map(NodeId).filter(|other| !self.nodes.contains_key(other)).collect();
         let seeds = self.nodes.values().map(|node| node.address.into()).collect();
         let recover = RecoverRaft {
@@ -102,6 +103,7 @@ async fn a_recovery_is_refused_while_others_have_their_metadata() {
     let outcome = cluster.recover(1, RecoverySource::Own).await;
     assert!(matches!(outcome, Err(RecoveryError::OtherRuns(_))), "{outcome:?}");
 
+    // The refused recovery did no harm: the node can still rejoin.
     cluster.start_node(NodeId(1), address).await;
     cluster.wait_for_votes().await;
 }
@@ -122,10 +124,12 @@ async fn a_backup_restores_the_cluster_if_all_disks_are_lost() {
     cluster.write(register(2)).await;
     let with_snapshot = cluster.back_up(scratch[1].path()).await;
 
+    // A backup cannot be restored over existing metadata.
     let address = cluster.kill(NodeId(1)).await;
     let outcome = cluster.recover(1, without_snapshot.clone()).await;
     assert!(matches!(outcome, Err(RecoveryError::NotEmpty)), "{outcome:?}");
 
+    // Restore each backup to an empty disk. `nodes` is the number of storage nodes that it lists.
     for (backup, nodes) in [(without_snapshot, 1), (with_snapshot, 2)] {
         cluster.wipe(NodeId(1));
         let own_recovery = cluster.recover(1, RecoverySource::Own).await;
@@ -168,7 +172,10 @@ async fn a_node_whose_recovery_was_interrupted_does_not_start() {
     let (mut cluster, addresses) = cluster_without_majority().await;
     let directory = cluster.directories[&NodeId(1)].directory.path().to_owned();
     let disk = DirectoryDisk::open(&directory).unwrap();
-    disk.open("raft/recovering", true).unwrap();
+
+    // Create the marker file that an interrupted recovery leaves behind.
+    let create = true;
+    disk.open("raft/recovering", create).unwrap();
 
     let world = World::production("interrupted");
     let endpoint = cluster.endpoint(&world, Role::Metadata, "1", addresses[0]);
@@ -178,6 +185,7 @@ async fn a_node_whose_recovery_was_interrupted_does_not_start() {
     world.scope.kill();
     drop(endpoint);
 
+    // After a complete recovery, the node starts.
     cluster.recover(1, RecoverySource::Own).await.unwrap();
     cluster.start_node(NodeId(1), ([127, 0, 0, 1], 0).into()).await;
     cluster.write(register(6)).await;
@@ -205,6 +213,7 @@ async fn an_interrupted_restore_starts_again_from_the_backup() {
     cluster.recover(1, backup).await.unwrap();
     cluster.start_node(NodeId(1), address).await;
     cluster.write(register(3)).await;
+    // Storage nodes 1 and 3 are registered. Node 2 registered after the backup.
     assert_eq!(registered(cluster.node(1)), 2);
 }
 

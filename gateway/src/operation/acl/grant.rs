@@ -13,6 +13,8 @@ const AUTHENTICATED_USERS: &str = "http://acs.amazonaws.com/groups/global/Authen
 const GROUP: &str = "urn:dfs:group:";
 
 /// Returns each permission with its rights, with broader permissions before their subsets.
+///
+/// The `DFS_*` permissions are custom names for single rights that S3 cannot express.
 fn permissions() -> [(&'static str, Rights); 6] {
     [
         (Permission::FULL_CONTROL, Rights::ALL),
@@ -78,6 +80,8 @@ impl<'a> AclHeaders<'a> {
 }
 
 /// Returns the grants of a canned bucket ACL, without the owner's.
+///
+/// The group `ANONYMOUS` stands for unsigned requests, and `EVERYONE` for all authenticated users.
 fn parse_canned(canned: &str) -> S3Result<BucketAcl> {
     let group = |name: &str, rights| BucketAcl::from([(Principal::Group(name.to_owned()), rights)]);
     let read = Right::List | Right::Read;
@@ -146,7 +150,7 @@ fn parse_grantee(kind: &str, value: &str) -> S3Result<Principal> {
         .ok_or_else(|| s3_error!(InvalidArgument, "the grantee {value:?} is no user and no group"))
 }
 
-/// Adds up the permissions of each grantee.
+/// Builds a bucket ACL from pairs of grantee and S3 permission, merging each grantee's rights.
 fn combine(grants: &[(Principal, &str)]) -> S3Result<BucketAcl> {
     let is_about_acl =
         |permission: &str| matches!(permission, Permission::READ_ACP | Permission::WRITE_ACP);
@@ -161,7 +165,8 @@ fn combine(grants: &[(Principal, &str)]) -> S3Result<BucketAcl> {
         *rights = *rights | new_rights;
     }
 
-    // READ_ACP and WRITE_ACP have no right of their own, so accept them only along with `manage`.
+    // READ_ACP and WRITE_ACP allow reading and writing the ACL itself. The cluster cannot grant
+    // them separately, so accept them only for a grantee who has the `Manage` right anyway.
     let manages = |principal| acl.get(principal).is_some_and(|rights| rights.has(Right::Manage));
     match grants
         .iter()
@@ -190,6 +195,7 @@ pub(super) fn show(acl: &BucketAcl) -> Vec<dto::Grant> {
         // Express the rights with the broadest permissions that they fully include.
         let mut remaining_rights = *rights;
         for (name, permission_rights) in permissions() {
+            // This tests whether `permission_rights` is a subset of `remaining_rights`.
             if permission_rights.without(remaining_rights).is_empty() {
                 remaining_rights = remaining_rights.without(permission_rights);
                 let permission = Some(Permission::from_static(name));

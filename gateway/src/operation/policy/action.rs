@@ -83,6 +83,8 @@ impl Action {
 
     /// Returns true if the resource of the action is a bucket, and false if it is an object.
     pub(super) fn is_about_bucket(self) -> bool {
+        // The bucket actions are those of the `List` right, and `s3:GetBucketLocation`, which needs
+        // no right.
         matches!(self.right, None | Some(Right::List))
     }
 }
@@ -100,6 +102,8 @@ pub(super) fn rights(actions: &BTreeSet<Action>, has_versions: bool) -> S3Result
     let mut rights = Rights::NONE;
     for action in actions {
         let Some(right) = action.right else { continue };
+
+        // Grant this action's right only if the policy lists every action that the right requires.
         let mut required_actions =
             ACTIONS.iter().filter(|other| other.right == action.right && is_required(other));
         if let Some(missing_action) = required_actions.find(|other| !actions.contains(other)) {

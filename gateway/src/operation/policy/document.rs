@@ -173,7 +173,7 @@ fn check_elements(statement: &Statement) -> S3Result<()> {
 /// Validates a statement, and adds the actions that it allows to `allowances`.
 fn add_statement(statement: &Statement, bucket: &str, allowances: &mut Allowances) -> S3Result<()> {
     check_elements(statement)?;
-    let (Some(principals), Some(patterns), Some(names)) =
+    let (Some(principals), Some(action_patterns), Some(resource_names)) =
         (&statement.principal, &statement.action, &statement.resource)
     else {
         return Err(s3_error!(
@@ -184,10 +184,10 @@ fn add_statement(statement: &Statement, bucket: &str, allowances: &mut Allowance
 
     let principals = parse_principals(principals)?;
     let mut resources = BTreeSet::new();
-    for name in names.items() {
+    for name in resource_names.items() {
         resources.extend(parse_resource(name, bucket)?);
     }
-    let actions = parse_actions(patterns.items(), &resources)?;
+    let actions = parse_actions(action_patterns.items(), &resources)?;
 
     // The only supported condition is `s3:prefix` on a listing. It grants the listing actions on
     // the named directories, instead of on the whole bucket.
@@ -215,7 +215,9 @@ fn add_statement(statement: &Statement, bucket: &str, allowances: &mut Allowance
         return Ok(());
     }
 
-    let allows_all_actions = patterns
+    // Without a condition, give each principal the actions that apply to each resource. Also record
+    // `s3:*`, which grants all rights if it covers both the bucket and its objects.
+    let allows_all_actions = action_patterns
         .items()
         .iter()
         .any(|pattern| pattern == "*" || pattern.eq_ignore_ascii_case("s3:*"));
@@ -270,6 +272,7 @@ fn check_count(allowances: &Allowances) -> S3Result<()> {
 ///
 /// An item of `None` is the whole bucket. Returns `None` for any other kind of condition.
 fn listed_directories(condition: &Condition) -> Option<Vec<Option<FileName>>> {
+    // Accept only `{"StringLike" or "StringEquals": {"s3:prefix": [prefixes]}}`.
     let (operator, keys) = condition.first_key_value()?;
     let is_single_test = condition.len() == 1 && keys.len() == 1;
     let allows_wildcard = operator == "StringLike";
@@ -346,6 +349,8 @@ fn parse_principal(kind: &str, text: &str) -> S3Result<Principal> {
 }
 
 /// Parses a resource ARN, which must cover this bucket or whole directories in it.
+///
+/// In the result, `Objects(None)` means all objects of the bucket.
 fn parse_resource(text: &str, bucket: &str) -> S3Result<Vec<Resource>> {
     let path =
         if text == "*" { text } else { text.strip_prefix("arn:aws:s3:::").unwrap_or_default() };
@@ -382,7 +387,8 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    /// Returns the grants of a policy for the bucket `b`, or its error code.
+    /// Parses policy statements for the bucket `b`, and returns the grants as text, or the error
+    /// code.
     fn check(statements: Value, has_versions: bool) -> String {
         let show = |grant: &PolicyGrant| {
             let directory = grant.below.as_ref().map_or("/".to_owned(), ToString::to_string);
@@ -404,8 +410,10 @@ mod tests {
 
     #[test]
     fn statements_become_grants_on_directories() {
-        // The bucket is `b`, without versioning. Each expected grant reads "directory principal
-        // rights".
+        let has_versions = false;
+
+        // Each policy allows the user `bob` some actions in the bucket `b`. Each expected grant
+        // reads "directory principal rights".
         for (actions, resources, expected) in [
             (&["s3:GetObject"][..], &["b/*"][..], "/ user bob read"),
             (&["s3:listbucket", "s3:GetBucketLocation"], &["b", "b/*"], "/ user bob list"),
@@ -420,7 +428,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                check(allow(actions, resources), false),
+                check(allow(actions, resources), has_versions),
                 expected,
                 "{actions:?} {resources:?}"
             );
@@ -437,6 +445,8 @@ mod tests {
         let unversioned = false;
         let versioned = true;
 
+        // `allow` builds a statement for `bob`, and `check` returns the resulting grant or the
+        // error code. Only the third policy allows both actions on the whole bucket `b`.
         assert_eq!(check(allow(put, &["b/*"]), unversioned), "NotImplemented");
         assert_eq!(
             check(json!([allow(put, &["b/*"]), allow(delete, &["b/tmp/*"])]), unversioned),
@@ -454,18 +464,21 @@ mod tests {
         );
         assert_eq!(check(allow(&["s3:GetObject"], &["b/*"]), versioned), "NotImplemented");
 
+        // Reading tags is part of `read`, which also needs GetObject.
         assert_eq!(check(allow(&["s3:GetObjectTagging"], &["b/*"]), unversioned), "NotImplemented");
     }
 
     /// A policy is refused if it cannot be expressed as grants on directories of its bucket, `b`.
     #[test]
     fn what_no_grant_can_say_is_refused() {
+        let has_versions = false;
+
         // Resources that are not a whole directory.
         for resource in
             ["b/key", "b/st*rt*", "b/*/x/*", "*/x/*", "b/${aws:username}/*", "b/../*", "b/"]
         {
             assert_eq!(
-                check(allow(&["s3:GetObject"], &[resource]), false),
+                check(allow(&["s3:GetObject"], &[resource]), has_versions),
                 "NotImplemented",
                 "{resource}"
             );
@@ -474,7 +487,7 @@ mod tests {
         // Resources that include no object of this bucket.
         for resource in ["other/*", "b"] {
             assert_eq!(
-                check(allow(&["s3:GetObject"], &[resource]), false),
+                check(allow(&["s3:GetObject"], &[resource]), has_versions),
                 "MalformedPolicy",
                 "{resource}"
             );
@@ -491,13 +504,20 @@ mod tests {
         ] {
             let mut statement = allow(&["s3:GetObject"], &["b/*"]);
             statement[element] = value;
-            assert_eq!(check(statement, false), "NotImplemented", "{element}");
+            assert_eq!(check(statement, has_versions), "NotImplemented", "{element}");
         }
     }
 
+    /// A statement with two `Effect` keys is refused. Keeping only the last would turn `Deny` into
+    /// `Allow`.
     #[test]
     fn a_repeated_element_cannot_hide_a_deny() {
         let text = r#"{"Statement": {"Effect": "Deny", "Effect": "Allow", "Principal": "*", "Action": "*", "Resource": "*"}}"#;
-        assert_eq!(parse(text, "b", false).unwrap_err().code().as_str(), "MalformedPolicy");
+        let bucket = "b";
+        let has_versions = false;
+        assert_eq!(
+            parse(text, bucket, has_versions).unwrap_err().code().as_str(),
+            "MalformedPolicy"
+        );
     }
 }

@@ -83,6 +83,7 @@ impl S3WorkReport {
 impl S3BenchReport {
     /// Formats the results as text.
     pub fn text(&self, lay_out: LayOut) -> String {
+        // A leading `>` aligns a column to the right.
         let mut table = Table::new(
             lay_out,
             [

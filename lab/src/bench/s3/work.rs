@@ -93,6 +93,7 @@ impl<'a> S3Bench<'a> {
         self.put("part", PART_BYTES_MIN).await?;
 
         // `measure` takes a name, the concurrency, the maximum number of runs and the time limit.
+        // Each run returns the number of object bytes that it transferred.
         let mut work = vec![
             self.measure("large PUT", 1, 1, no_time_limit, async |_| self.put("large", size).await)
                 .await?,
@@ -120,10 +121,12 @@ impl<'a> S3Bench<'a> {
             self.measure("list page", 1, u64::MAX, duration, async |_| self.list().await).await?,
         );
 
+        // Measure only the final request of a multipart upload.
         let (complete, parts) = self.copy_parts().await?;
         let complete = async |_| self.send(complete.clone(), parts.as_bytes()).await.map(|_| 0);
         work.push(self.measure("complete", 1, 1, no_time_limit, complete).await?);
 
+        // Run `transfers` requests at once, half PUTs and half GETs.
         let transfer = async |number| match number % 2 {
             0 => self.put(&format!("many/{number}"), PART_BYTES_MIN).await,
             _ => self.get("part", PART_BYTES_MIN).await,
@@ -167,7 +170,9 @@ impl<'a> S3Bench<'a> {
         Request::new(method, &format!("{}/{key}", self.bucket))
     }
 
-    /// Runs a request on an idle connection, and repeats it while the gateway is busy.
+    /// Runs a request on a pooled connection, and retries it while the gateway is unavailable.
+    ///
+    /// Gives up once no request at all has succeeded for [`STALL_MAX`].
     async fn retry<T>(
         &self,
         request: impl AsyncFn(&mut Connection) -> Result<T, Failure>,
@@ -200,6 +205,7 @@ impl<'a> S3Bench<'a> {
         self.retry(async |connection| connection.send(request.clone(), body).await).await
     }
 
+    /// Uploads `size` bytes of test data as the object `key`, and returns `size`.
     async fn put(&self, key: &str, size: u64) -> Result<u64, Failure> {
         self.send(self.request("PUT", key), &self.content[..size as usize]).await.map(|_| size)
     }
@@ -232,6 +238,7 @@ impl<'a> S3Bench<'a> {
         let mut request = Request::new("GET", self.bucket.as_str())
             .query("list-type", 2)
             .query("prefix", "keys/");
+        // Start early enough that a full page of keys follows.
         let first_key = self.world.entropy.number() % (self.plan.keys - page_keys + 1);
         if first_key > 0 {
             request = request.query("start-after", listed_key(first_key - 1));
@@ -256,6 +263,7 @@ impl<'a> S3Bench<'a> {
     /// Returns the request that completes the upload, and that request's body.
     async fn copy_parts(&self) -> Result<(Request, String), Failure> {
         self.notes.tell(format_args!("copying {} parts", self.plan.parts));
+        // Extracts the text of an XML element from a response.
         let element = |response: Response, name: &str| {
             let missing = || {
                 Failure::new(
@@ -271,6 +279,7 @@ impl<'a> S3Bench<'a> {
             "UploadId",
         )?;
 
+        // Collect each part's XML in order. A server-side copy reports 0 transferred bytes.
         let parts = RefCell::new(BTreeMap::new());
         let copy = async |index: u64| {
             let number = index + 1;
@@ -299,7 +308,8 @@ impl<'a> S3Bench<'a> {
     /// These are the fields 14 and 15 of proc_pid_stat(5).
     fn gateway_cpu_ms(&self) -> Option<u64> {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid)).ok()?;
-        // Count from the end of field 2, the command name, which may contain spaces.
+        // Field 2, the command name, may contain spaces. Start after it, and skip the fields 3
+        // to 13.
         let ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
         ticks.map(|ticks| Some(ticks.parse::<u64>().ok()? * TICK_MS)).sum()
     }

@@ -94,7 +94,7 @@ impl SnapshotTask {
 }
 
 impl Bench {
-    /// Returns the directory of which the snapshots are taken.
+    /// Returns the directory that the benchmark snapshots, which holds the files of round 0.
     fn root(&self) -> Result<FileName, Failure> {
         file_name(format!("{}0", self.prefix))
     }
@@ -105,7 +105,8 @@ impl Bench {
 
     /// Returns this round's subdirectory of the snapshotted directory.
     ///
-    /// `snapshot_path` selects a snapshot, or is empty for the live tree.
+    /// `snapshot_path` selects a snapshot, or is empty for the live tree. The snapshotted directory
+    /// is always named `0`.
     fn round_directory(&self, snapshot_path: &str) -> String {
         format!("{}0/{snapshot_path}below-{}/", self.prefix, self.round.get())
     }
@@ -216,6 +217,7 @@ impl Bench {
                 .await
             }
             SnapshotTask::Free => self.measure_deletion_during_writes(parallel).await,
+            // These writes were already measured while the previous task deleted the snapshots.
             SnapshotTask::WriteMeanwhile => {
                 Ok(progress.written_meanwhile.take().expect("the task before has run"))
             }
@@ -229,12 +231,14 @@ impl Bench {
         let other_directory = format!("{}meanwhile-{}/", self.prefix, self.round.get());
         let snapshots = self.snapshots()?;
 
-        // Delete all snapshots but the last two before measuring. No file changed between them, so
-        // they have no metadata to free.
+        // Before measuring, delete all numbered snapshots but the newest. No file changed between
+        // them, so they have no metadata to free.
         for number in 0..SNAPSHOTS - 1 {
             snapshots.change(&number.to_string(), SnapshotAction::Delete).await?;
         }
 
+        // `repeat` takes the concurrency, the maximum number of runs and the time limit. Each run
+        // returns the number of bytes that it transferred.
         let free = repeat(1, 1, Duration::MAX, async |_| self.delete_snapshots().await.map(|()| 0));
         let write = async {
             let start = Instant::now();
@@ -254,7 +258,8 @@ impl Bench {
         let (mut deletion, writes) = tokio::try_join!(biased; free, write)?;
         self.snapshots.written_meanwhile.set(Some(writes));
 
-        // The deletion was recorded once. Count it once for each changed name instead.
+        // Report a rate of freed file names: add samples until there is one for each file that was
+        // created (`files`) or replaced (`CHANGES`) after a snapshot.
         deletion.latencies.saturating_record_n(
             deletion.latencies.max(),
             self.snapshots.files.get() + CHANGES - 1,
@@ -274,6 +279,7 @@ impl Bench {
             snapshots.change(&info.name, SnapshotAction::Delete).await?;
         }
 
+        // A directory stays in `snapshot_roots` until its last snapshot is freed.
         let is_root = |directory: &[u8]| directory == root.as_bytes();
         while self
             .client

@@ -11,8 +11,15 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The random number for which a back-off has no jitter.
 const NO_JITTER: u64 = 500;
 
+/// Records an append of `length` bytes as a pending change of the file.
 fn append(state: &mut InodeState, length: u64) {
-    state.handle_write(state.size()..state.size() + length, DirtyBytes::Spilled, true, FileTime(2));
+    let is_append = true;
+    state.handle_write(
+        state.size()..state.size() + length,
+        DirtyBytes::Spilled,
+        is_append,
+        FileTime(2),
+    );
 }
 
 /// Applies `change` every second. Returns the number of seconds until a write-back is due.
@@ -25,7 +32,7 @@ fn seconds_until_due(change: impl Fn(&mut InodeState)) -> Option<u32> {
 }
 
 /// Reports a failed write-back. Returns whether the changes are kept for a retry.
-fn fail(
+fn is_retried_after_failure(
     state: &mut InodeState,
     cause: WriteBackError,
     written: Option<StagedUpload>,
@@ -47,7 +54,8 @@ fn changes_are_due_after_seconds_and_a_fast_stream_in_larger_steps() {
     assert_eq!(seconds_until_due(|state| append(state, FAST_BYTES_MIN)), Some(30));
 
     let overwrite = |state: &mut InodeState| {
-        state.handle_write(0..FAST_BYTES_MIN, DirtyBytes::Spilled, false, FileTime(2));
+        let is_append = false;
+        state.handle_write(0..FAST_BYTES_MIN, DirtyBytes::Spilled, is_append, FileTime(2));
     };
     assert_eq!(seconds_until_due(overwrite), Some(5));
 
@@ -59,19 +67,24 @@ fn changes_are_due_after_seconds_and_a_fast_stream_in_larger_steps() {
     assert_eq!(seconds_until_due(append_a_part), Some(6));
 }
 
+/// The pause between failed write-backs doubles up to 20 s, until the mount gives up.
+///
+/// `KEPT_TIME_MAX` is how long the mount keeps retrying after the first failure.
 #[test]
 fn retries_back_off_and_end() {
     let (mut state, start) = stored_file();
-    let mut pauses = Vec::new();
+    let mut pause_seconds = Vec::new();
     append(&mut state, 100);
 
+    // Fail every write-back, and advance the clock to the second at which its retry is due.
     let mut now = start;
-    while fail(&mut state, Temporary(Errno::IO), None, now) {
-        pauses.extend((0..100).find(|seconds| state.poll_due(now + SECOND * *seconds)));
-        now += SECOND * pauses[pauses.len() - 1];
+    while is_retried_after_failure(&mut state, Temporary(Errno::IO), None, now) {
+        let seconds_until_retry = (0..100).find(|seconds| state.poll_due(now + SECOND * *seconds));
+        pause_seconds.extend(seconds_until_retry);
+        now += SECOND * pause_seconds[pause_seconds.len() - 1];
     }
 
-    assert_eq!(pauses[..7], [1, 2, 4, 8, 16, 20, 20]);
+    assert_eq!(pause_seconds[..7], [1, 2, 4, 8, 16, 20, 20]);
     assert!((KEPT_TIME_MAX..KEPT_TIME_MAX + 20 * SECOND).contains(&(now - start)));
 }
 
@@ -87,7 +100,7 @@ fn changes_are_kept_only_if_a_retry_can_store_them() {
         if is_streamed {
             state.handle_stream_started();
         }
-        (fail(&mut state, cause, upload, now), state.has_unfinished_commit())
+        (is_retried_after_failure(&mut state, cause, upload, now), state.has_unfinished_commit())
     };
 
     assert_eq!(outcome(Temporary(Errno::IO), false, None), (true, false));
@@ -100,7 +113,8 @@ fn changes_are_kept_only_if_a_retry_can_store_them() {
 #[test]
 fn a_new_file_that_loses_its_name_with_its_bytes_takes_no_more() {
     for cause in [Temporary(Errno::IO), Final(Errno::IO)] {
-        let mut state = created(false);
+        let is_exclusive = false;
+        let mut state = created(is_exclusive);
         state.handle_opened(true);
 
         state.handle_lost(cause, Instant::now());
@@ -117,7 +131,11 @@ fn the_change_of_a_call_that_fails_is_never_retried() {
     let (mut state, now) = stored_file();
     state.handle_truncate(10, FileTime(2));
     state.pending.store.on_failure = OnFailure::Undo;
-    assert!(!fail(&mut state, Temporary(Errno::IO), None, now) && state.can_undo(Errno::IO));
+    let finished_upload = None;
+    assert!(
+        !is_retried_after_failure(&mut state, Temporary(Errno::IO), finished_upload, now)
+            && state.can_undo(Errno::IO)
+    );
 
     // Written bytes cannot be rolled back after `EIO`, because they may have been committed.
     append(&mut state, 100);

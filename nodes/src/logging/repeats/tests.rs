@@ -46,6 +46,7 @@ async fn seconds(repeats: &Repeats, seconds: u32, mut line: impl FnMut()) -> Vec
     reports
 }
 
+/// Logs a warning that `node` does not respond.
 fn unreachable(node: u64) {
     tracing::warn!(node, "no response");
 }
@@ -54,6 +55,7 @@ fn unreachable(node: u64) {
 async fn a_lasting_condition_is_logged_once_and_then_every_ten_minutes_with_a_count() {
     let (log, repeats, _guard) = Log::capture();
 
+    // Warn about two nodes once a second for 1,300 seconds, and collect the summaries.
     let reports = seconds(&repeats, 1300, || (1..=2).for_each(unreachable)).await;
     assert_eq!(log.take(), ["WARN no response node=1", "WARN no response node=2"]);
 
@@ -69,6 +71,8 @@ async fn a_lasting_condition_is_logged_once_and_then_every_ten_minutes_with_a_co
 #[tokio::test(start_paused = true)]
 async fn a_condition_that_ends_is_reported_and_logged_again_when_it_returns() {
     let (log, repeats, _guard) = Log::capture();
+
+    // Warn once a second for 31 seconds. The summary comes only during the silence afterwards.
     assert!(seconds(&repeats, 31, || unreachable(1)).await.is_empty());
 
     let reports = seconds(&repeats, 20, || {}).await;
@@ -103,6 +107,7 @@ async fn changes_and_debug_lines_are_always_logged() {
         tracing::debug!("a detail");
     };
 
+    // Log the three lines once a second for five seconds. None is suppressed or summarised.
     assert!(seconds(&repeats, 5, toggle).await.is_empty());
     let lines = log.take();
     assert_eq!(lines.len(), 15);
@@ -119,6 +124,7 @@ async fn lines_that_always_differ_are_bounded() {
         unreachable(next);
     };
 
+    // Log a new line each second for 600 seconds, and then nothing for 700.
     let mut reports = seconds(&repeats, 600, log_new_line).await;
     // The first line beyond the limit is logged as well.
     assert_eq!(log.take().len(), LINES_MAX + 1);
@@ -137,6 +143,7 @@ async fn lines_that_always_differ_are_bounded() {
 async fn reports_are_lines_of_the_log_and_are_not_counted_themselves() {
     let (log, repeats, _guard) = Log::capture();
     for _ in 0..2 {
+        // Log the same warning twice, and run the endless reporting task for 30 seconds.
         unreachable(1);
         unreachable(1);
         timeout(Duration::from_secs(30), repeats.clone().report()).await.unwrap_err();

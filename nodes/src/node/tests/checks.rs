@@ -22,6 +22,7 @@ struct UnreadableFile {
 impl Disk for UnreadableDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.disk.open(path, create)?;
+        // Reads before the offset `unreadable` fail. It is zero for all files but segments.
         let unreadable =
             if path.starts_with("segments/") { self.unreadable.clone() } else { Arc::default() };
         Ok(Arc::new(UnreadableFile { file, unreadable }))
@@ -109,6 +110,8 @@ async fn an_unreadable_copy_counts_as_damaged_if_the_disk_reads_others() {
 
     let client = cluster.client();
     client.wait_for_storage(1).await;
+
+    // Store only one replica of each chunk. `key(..).of` adds an idempotency key to the request.
     let changes = vec![SettingChange { key: SettingKey::Replication, value: 1 }];
     client.call(&key(u128::MAX).of(ChangeSettings { changes })).await.unwrap();
 

@@ -123,6 +123,9 @@ impl TestClient {
         let epoch = request.placement.epoch;
         let reports = vec![GroupReport { group, epoch, chunks: vec![report] }];
         let upload = FinishedUpload { reports, ..commit.upload.take().unwrap() };
+
+        // Attach an idempotency key, derived from the blob's number, so that the commit can be
+        // repeated.
         let commit =
             key(upload.blob.0.into()).of(commit.with_upload(Some(UploadedBytes::Open(upload))));
 
@@ -154,6 +157,7 @@ impl TestClient {
         content: &[u8],
     ) -> Result<ChunkWritten, CallError> {
         let mut exchange = self.peers.open(&to, ConnectionClass::Bulk, request, deadline()).await?;
+        // Skip keep-alives until the primary asks for the payload.
         while exchange.receive_message::<WriteAnswer>().await? != WriteAnswer::Send {}
 
         exchange.send_payload(Bytes::copy_from_slice(content)).await?;

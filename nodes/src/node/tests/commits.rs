@@ -58,6 +58,7 @@ fn empty_file(name: &str) -> Commit {
 async fn the_leader_replaces_the_time_of_a_client_whose_clock_is_far_ahead() {
     let ServingCluster { cluster, metadata, storage, client } = TestCluster::serving().await;
     let now = || FileTime::from(cluster.world.wall_clock.now());
+    // Creates a file with the request id `id` and the client's `time`. Returns its stored ctime.
     let changed = async |id, name, time| {
         client
             .call(&RequestKey { time, ..key(id) }.of(empty_file(name)))
@@ -91,9 +92,11 @@ async fn a_nearly_full_metadata_disk_refuses_an_empty_file_but_not_the_retry_of_
     let client = cluster.client();
     client.wait_for_storage(3).await;
 
+    // `key(id).of` gives a request an idempotency key. Sending the same key again is a retry.
     let first = key(0).of(empty_file("first"));
     let first_reply = client.call(&first).await.unwrap();
 
+    // Fill the disk, and create files until the leader notices.
     is_full.store(true, Ordering::Relaxed);
     let end = Instant::now() + PATIENCE;
     for id in 1.. {

@@ -32,6 +32,7 @@ async fn a_range_of_a_file_is_replaced_in_one_step() {
     let part = client.read("a", 3_999_999..4_000_005).await.unwrap().read_all().await.unwrap();
     assert_eq!(part, expected[3_999_999..4_000_005]);
 
+    // `old_file` now names an outdated revision.
     let stale_write = client.overwrite(&old_file, 0, &b"late"[..]).await;
     assert!(matches!(stale_write, Err(ClientError::Replaced { .. })), "{stale_write:?}");
     drop((storage, metadata));
@@ -54,12 +55,14 @@ impl FileChange for Edit<'_> {
         Ok(self.commit.clone())
     }
 
+    /// Uploads as many `x` bytes as the commit's ranges need.
     async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
         let CommitTarget::Inode(inode) = commit.target else { unreachable!() };
         let bytes = Bytes::from(vec![b'x'; uploaded_bytes(&commit.ranges) as usize]);
         self.client.stage(bytes, StageRequest::new(UploadTarget::Inode(inode))).await
     }
 
+    /// Fails the edit if its upload is lost, instead of uploading again.
     fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
         Err(cause)
     }
@@ -72,6 +75,7 @@ async fn edit(client: &Client, file: &FileInfo, ranges: Vec<EditedRange>, size: 
         mode: CommitMode::InPlace,
         ..Commit::whole(CommitTarget::Inode(file.inode), Expect::Any, size)
     };
+    // A commit that copies ranges must name the revision that it copies from.
     commit.base = commit.copies_ranges().then(|| file.revision());
 
     client.writer().write(&mut Edit { client, commit }).await.unwrap().file

@@ -54,6 +54,8 @@ async fn only_a_metadata_node_can_forward_and_only_what_the_client_may_send_itse
     let client = Sender { role: Role::Client, name: "alice" };
     let list = ListFiles { prefix: "".into(), after: None, limit: 1 };
 
+    // `for_client` wraps a request on behalf of alice, who has no rights. An administrator may
+    // list.
     let listing = cluster.list_as(follower, &for_client(&list)).await;
     let denial =
         Refusal::AccessDenied { user: "alice".into(), right: Right::List, name: "".into() };
@@ -75,6 +77,7 @@ async fn only_a_metadata_node_can_forward_and_only_what_the_client_may_send_itse
     let remove = key(1).of(dfs_core::wire::metadata::RemoveMetadataNode { node: NodeId(9) });
     assert_eq!(cluster.list_as(follower, &for_client(&remove)).await, not_permitted);
 
+    // A forwarded request must neither ask for more forwarding, nor claim to come from a node.
     let nested_forward = cluster.list_as(follower, &for_client(&ForwardRequest::new(&list))).await;
     assert_eq!(nested_forward, Err(CallError::Refused(Refusal::Malformed)));
 

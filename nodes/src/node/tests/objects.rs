@@ -55,6 +55,7 @@ fn content(size: u32) -> Bytes {
 }
 
 impl Tenant {
+    /// Adds the user `alice`, who may own two buckets, and creates her access key and first bucket.
     async fn new(cluster: &TestCluster) -> Tenant {
         let admin = connect(cluster, Role::Admin, "root");
         let gateway = connect(cluster, Role::Gateway, "1");
@@ -70,7 +71,9 @@ impl Tenant {
         ObjectKey::new(self.bucket, key).unwrap()
     }
 
+    /// Stores an object as the tenant, with fixed dummy digests.
     async fn put(&self, key: &ObjectKey, body: Bytes) -> Result<StoredObject, ClientError> {
+        // Runs after the body is uploaded, and returns the object to commit.
         let finish = async |rest: Bytes| {
             assert!(rest.is_empty(), "the body was read to its end");
             Ok(new_object(key, Some(DIGESTS)))
@@ -165,6 +168,8 @@ async fn a_put_that_is_rejected_or_dropped_stores_nothing_and_leaves_no_upload()
     let objects = tenant.signed.objects();
 
     for (size, open_uploads) in [(100, 0), (2_000_000, 1)] {
+        // This callback runs after the body is uploaded, and rejects the put with an arbitrary
+        // error.
         let reject = async |_| {
             assert_eq!(tenant.uploads().await, open_uploads, "a small body needs no open upload");
             Err(ClientError::TooManyChunks)
@@ -254,6 +259,7 @@ async fn a_refused_request_without_a_key_writes_no_log_entry() {
         "the leader writes only a few entries of its own"
     );
 
+    // Once the bucket allows anonymous writes, the same request succeeds.
     let acl = BucketAcl::from([(Principal::Group(ANONYMOUS.to_owned()), Right::Write.into())]);
     tenant.signed.buckets().change(tenant.bucket, BucketChange::Acl(acl)).await.unwrap();
     anonymous.objects().create_multipart(&request).await.unwrap();
@@ -320,6 +326,7 @@ async fn a_backup_has_no_secret_and_keys_work_again_once_the_secret_is_imported(
     assert_eq!(keys[1].secret.reveal(), "the-secret-of-another-system");
     let secret = tenant.admin.access_keys().export_secret().await.unwrap();
 
+    // Asserts that a backup contains the ids of the access keys, but no secret.
     let check = |backup: &[u8]| {
         let has = |text: &[u8]| backup.windows(text.len()).any(|window| window == text);
         assert!(
@@ -366,6 +373,7 @@ async fn a_backup_has_no_secret_and_keys_work_again_once_the_secret_is_imported(
     .unwrap();
     let metadata = cluster.start(settings).await;
 
+    // After a recovery, an administrator must admit the gateway's certificate key.
     let error = gateway.access_keys().fetch(&keys[0].info.id).await.unwrap_err();
     assert!(matches!(error, ClientError::Refused(Refusal::KeyNotAdmitted { .. })), "{error:?}");
     admin.admin().admit_key(gateway.key_id(), None).await.unwrap();

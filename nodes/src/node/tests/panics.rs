@@ -64,6 +64,7 @@ impl TestGateway {
         TestGateway { cluster, node }
     }
 
+    /// Makes the gateway's task with this name panic at once, after zero further polls.
     fn inject_panic(&self, task: TaskName) {
         self.cluster.world.scope.inject_panic(task, 0);
     }
@@ -101,7 +102,8 @@ async fn wait_for_response(address: SocketAddr, line: &str, text: &str) {
 #[tokio::test]
 async fn a_gateway_serves_again_after_a_panic_of_its_server_or_its_client() {
     for task in [TaskName::S3Listener, TaskName::QuicEndpoint, TaskName::NameLookup] {
-        let gateway = TestGateway::start(false).await;
+        let uses_https = false;
+        let gateway = TestGateway::start(uses_https).await;
 
         gateway.inject_panic(task);
         if task == TaskName::NameLookup {
@@ -111,6 +113,7 @@ async fn a_gateway_serves_again_after_a_panic_of_its_server_or_its_client() {
         }
 
         gateway.wait_for_restarts("S3Server-1", 1).await;
+        // Any HTTP response proves that the server runs again.
         wait_for_response(gateway.node.address(), "PATCH /", "HTTP/1.1 ").await;
         gateway.node.stop().await;
     }
@@ -119,7 +122,8 @@ async fn a_gateway_serves_again_after_a_panic_of_its_server_or_its_client() {
 /// A panic in an auxiliary task restarts only that task, and not the S3 server.
 #[tokio::test]
 async fn a_gateway_restarts_its_other_tasks_without_its_server() {
-    let gateway = TestGateway::start(true).await;
+    let uses_https = true;
+    let gateway = TestGateway::start(uses_https).await;
 
     for (task, actor) in [
         (TaskName::HttpsReload, "CertificateReloader"),
@@ -139,7 +143,8 @@ async fn a_gateway_restarts_its_other_tasks_without_its_server() {
 
 #[tokio::test]
 async fn a_gateway_whose_server_keeps_panicking_fails_with_the_reason() {
-    let gateway = TestGateway::start(false).await;
+    let uses_https = false;
+    let gateway = TestGateway::start(uses_https).await;
 
     for restarts in 0..=Intensity::DEFAULT.restarts {
         gateway.wait_for_restarts("S3Server-1", restarts).await;

@@ -29,6 +29,7 @@ impl Disk for FailingDisk {
         self.directory.open(path, create)
     }
 
+    /// Lets the renames that create the store succeed, and then fails the next `self.failures`.
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let earlier_renames = self.renames.fetch_add(1, Ordering::Relaxed);
         if earlier_renames >= CREATION_RENAMES && earlier_renames - CREATION_RENAMES < self.failures
@@ -80,7 +81,8 @@ impl TestCluster {
 async fn failed_actors_are_restarted_and_reported_with_their_reason() {
     let mut cluster = TestCluster::new();
     let metadata = cluster.metadata_node().await;
-    let storage = cluster.failing_node(2).await;
+    let heartbeat_actor_failures = 2;
+    let storage = cluster.failing_node(heartbeat_actor_failures).await;
     let client = cluster.client();
     client.wait_for_storage(1).await;
 
@@ -117,7 +119,8 @@ async fn failed_actors_are_restarted_and_reported_with_their_reason() {
 async fn an_actor_that_keeps_failing_ends_its_node_with_the_reason() {
     let mut cluster = TestCluster::new();
     let metadata = cluster.metadata_node().await;
-    let storage = cluster.failing_node(u32::MAX).await;
+    let heartbeat_actor_failures = u32::MAX;
+    let storage = cluster.failing_node(heartbeat_actor_failures).await;
 
     let reason =
         tokio::time::timeout(PATIENCE, storage.ended()).await.expect("it ends").to_string();

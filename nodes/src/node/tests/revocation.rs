@@ -112,6 +112,7 @@ async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery
         position = page.next;
     }
 
+    // The stolen key still works. `wait_for` takes the expected refusal, or `None` for acceptance.
     thief.wait_for(Role::Storage, &storage, None).await;
     thief.ask(&[&metadata], &ShowTime {}).await.unwrap();
 
@@ -209,6 +210,7 @@ async fn only_chosen_storage_nodes_get_backups_and_a_removed_one_gets_nothing() 
             .await;
     }
 
+    // Remove node 1. `id` is the request's idempotency key.
     let set_mode = |id, mode| key(id).of(SetNodeMode { node: NodeId(1), mode });
     admin.ask(&leader, &set_mode(1, NodeMode::Removed)).await.unwrap();
     assert_eq!(backup(&first).await, refused(Refusal::NotPermitted));
@@ -271,6 +273,7 @@ async fn a_removed_metadata_node_is_barred_until_it_is_added_again_even_at_a_nod
     let Ok([first, second, third, fourth]) = <[Node; 4]>::try_from(nodes) else { unreachable!() };
     let admin = Sender::new(&cluster, Role::Admin, "root");
     let removed = Sender::new(&cluster, Role::Metadata, "4");
+    // `wait_for` takes the expected refusal, or `None` if the node must accept the caller.
     removed.wait_for(Role::Metadata, &third, None).await;
 
     let remove = key(1).of(RemoveMetadataNode { node: NodeId(4) });

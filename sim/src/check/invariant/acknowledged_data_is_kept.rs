@@ -101,6 +101,7 @@ mod tests {
         test.set_storage(2, &[record(1, 0, 1, 7)]);
         test.set_storage(3, &[record(1, 1, 2, 8)]);
 
+        // The metadata lists each chunk as (key, content, holders).
         test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2]), (key(1, 1, 2), 8, &[1, 3])]);
         test.acknowledged = vec![acknowledged(1, 2)];
         test
@@ -108,6 +109,9 @@ mod tests {
 
     #[test]
     fn an_acknowledged_chunk_needs_a_quorum_of_durable_copies() {
+        // `record` takes blob, chunk index, epoch and content. `check` returns the number of chunks
+        // checked.
+        //
         // The fixture has two chunks and a write quorum of 2. Chunk 1 is on nodes 1 and 3.
         let mut test = test();
         assert_eq!(check(&test).unwrap(), 2);
@@ -127,6 +131,8 @@ mod tests {
 
     #[test]
     fn only_destroyed_copies_may_be_missing() {
+        // `key` takes blob, chunk index and epoch, and `record` also the content.
+        //
         // The fixture has chunk 0 on nodes 1 and 2, and chunk 1 on nodes 1 and 3. A fault destroys
         // node 3's replica.
         let mut test = test();
@@ -139,9 +145,11 @@ mod tests {
         test.set_storage(1, &[record(1, 0, 1, 7)]);
         assert!(check(&test).is_err(), "one store was destroyed, and two replicas are gone");
 
+        // Once a fault explains that loss too, the check accepts it.
         test.destroyed.record(NodeId(1), &before, &IntactRecords::new());
         assert!(check(&test).is_ok(), "beyond the fault model");
 
+        // Node 2 loses chunk 0, which no fault has touched.
         test.set_storage(2, &[]);
         assert!(check(&test).is_err(), "the loss of one chunk does not excuse that of another");
     }
@@ -150,7 +158,10 @@ mod tests {
     fn a_complete_state_has_every_acknowledged_chunk() {
         // The acknowledged file has two chunks, but the metadata lists only the first.
         let mut test = test();
-        test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2])]);
+        let first_chunk = key(1, 0, 1);
+        let content = 7;
+        let holders = [1, 2];
+        test.set_chunks(&[(first_chunk, content, &holders)]);
         assert!(check(&test).is_err());
 
         // If the state may be outdated, only the listed chunk is checked.

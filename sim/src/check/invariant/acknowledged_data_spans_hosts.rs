@@ -49,6 +49,7 @@ impl Invariant for AcknowledgedDataSpansHosts {
 
             for chunk_info in chunks.filter(|chunk_info| !state.is_coded(chunk_info.chunk)) {
                 let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
+                // A node counts if its replica is intact (`whole`), or was destroyed by a fault.
                 let had_replica = |node: &&NodeRecord| {
                     let record = evidence
                         .view

@@ -122,6 +122,7 @@ mod tests {
             assert!(BoundedQueues.check(&test.evidence()).is_err());
         }
 
+        // A client serves no requests, so its limit is lower than a storage node's.
         let client = NodeLoad { name: NodeName { role: Role::Client, id: NodeId(1) }, ..load };
         assert!(client.tasks_max() < test.loads[0].tasks_max());
     }

@@ -43,8 +43,8 @@ impl CopiesAreAccountedFor {
             let chunk = receipt.chunk;
             let epoch = receipt.epoch;
 
-            // A node may be its own source only if it found the chunk on its disk, and then it must
-            // be.
+            // Source and target must be the same node exactly if that node found the chunk on its
+            // own disk.
             let is_found = *reason == CopyReason::Found;
             if *replaced == Some(*target) || (receipt.source == *target) != is_found {
                 return Err(format!(
@@ -52,6 +52,8 @@ impl CopiesAreAccountedFor {
                 ));
             }
 
+            // The new replica must have the chunk's checksum. Skip receipts for another epoch of
+            // the chunk.
             let group = tables.groups.get(&(chunk.blob.number, chunk.index.group()));
             let slot = chunk.index.slot();
             let current_group = group.filter(|group| epoch_of(group, slot) == Some(epoch));
@@ -68,6 +70,7 @@ impl CopiesAreAccountedFor {
             self.receipts += u64::from(!is_found);
         }
 
+        // If every receipt was seen, their number must equal the metadata's counter.
         if !self.missed_receipts && self.receipts != tables.counters.copies_made {
             let receipts = self.receipts;
             let replicas_made = tables.counters.copies_made;
@@ -98,6 +101,8 @@ impl CopiesAreAccountedFor {
             };
 
             let is_placed = placement.nodes.iter().any(|placed| holder.is_on(*placed));
+            // If receipts were dropped before this check read them, one of them may explain the
+            // replica.
             let may_be_repaired =
                 self.missed_receipts || self.repaired.contains(&(chunk, placement.epoch, node));
             if !is_placed && !may_be_repaired {
@@ -188,6 +193,8 @@ mod tests {
     }
 
     /// Adds a receipt that says that `source` copied the first chunk to node 4.
+    ///
+    /// `read_back` stands for the checksum that node 4 read from its new replica.
     fn receipt(state: &mut StateTables, epoch: u32, source: u64, read_back: u64) {
         let change = CopyChange::Made {
             target: NodeId(4),
@@ -230,6 +237,7 @@ mod tests {
 
     #[test]
     fn every_repaired_copy_needs_a_receipt() {
+        // The invariant must fail if the counter reports a repair but no receipt exists.
         assert!(fails(|state| state.counters.copies_made = 1));
     }
 
@@ -237,8 +245,13 @@ mod tests {
     fn a_copy_cannot_be_verified_in_a_future_incarnation() {
         let fails_if_verified_in = |incarnation| {
             fails(|state| {
+                let slot = 0;
                 let placed = PlacedNode { node: NodeId(1), generation: 0 };
-                state.groups.get_mut(&GROUP).unwrap().verify(0, placed, Incarnation(incarnation));
+                state.groups.get_mut(&GROUP).unwrap().verify(
+                    slot,
+                    placed,
+                    Incarnation(incarnation),
+                );
             })
         };
 
@@ -253,11 +266,18 @@ mod tests {
         let mut test = TestEvidence::consistent();
         // Node 4 is not in the chunk's placement, so only the repair receipt explains its replica.
         test.change_tables(|state| {
-            add_holder(state, 4, 0);
-            receipt(state, 1, 1, 7);
+            let node = 4;
+            let generation = 0;
+            add_holder(state, node, generation);
+
+            let epoch = 1;
+            let source = 1;
+            let content = 7;
+            receipt(state, epoch, source, content);
         });
         assert!(invariant.check(&test.evidence()).is_ok());
 
+        // The invariant remembers the receipt after the metadata has dropped it.
         test.change_tables(|state| state.receipts.clear());
         assert!(invariant.check(&test.evidence()).is_ok());
     }

@@ -30,6 +30,7 @@ impl Invariant for CountedCopiesAreDurable {
             {
                 let record =
                     evidence.view.storage.get(holder).and_then(|node| node.records.get(&key));
+                // `whole` returns the record's checksum if the record is intact.
                 if record.and_then(|record| record.whole()) != Some(chunk_info.checksum) {
                     let condition = record
                         .map_or("nothing".to_owned(), |record| format!("{:?}", record.condition));
@@ -75,13 +76,15 @@ mod tests {
             assert!(check(&test).is_err(), "{bad_records:?}");
         }
 
+        // The check passes again once the metadata stops listing node 2.
         test.set_chunks(&[(key(1, 0, 1), 7, &[1])]);
         assert!(check(&test).is_ok(), "other replicas are not needed");
     }
 
     #[test]
     fn only_destroyed_copies_may_be_missing() {
-        // The metadata lists a chunk on nodes 1 and 2, but only node 1 stores it.
+        // The metadata lists a chunk (blob 1, index 0, epoch 1, content 7) on nodes 1 and 2, but
+        // only node 1 stores it.
         let mut test = TestEvidence::new();
         test.set_storage(1, &[record(1, 0, 1, 7)]);
         test.set_storage(2, &[]);

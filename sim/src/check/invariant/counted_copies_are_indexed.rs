@@ -65,6 +65,7 @@ mod tests {
             "the index was not read"
         );
 
+        // Once the index has been read and contains the chunk, the check counts one comparison.
         let node = test.view.storage.get_mut(&NodeId(1)).unwrap();
         node.indexed = Some(BTreeSet::from([key(1, 0, 1), key(2, 0, 1)]));
         assert_eq!(CountedCopiesAreIndexed.check(&test.evidence()).unwrap(), 1);

@@ -54,6 +54,8 @@ mod tests {
         let before = IntactRecords::from([(surviving_key, digest(1)), (lost_key, digest(2))]);
         let after = IntactRecords::from([(surviving_key, digest(1)), (new_key, digest(3))]);
 
+        // `record` returns how many replicas the node newly lost. Node 1 loses one, and node 2
+        // loses both.
         assert_eq!(destroyed.record(NodeId(1), &before, &after), 1);
         assert_eq!(destroyed.record(NodeId(1), &before, &after), 0, "a store loses a replica once");
         assert_eq!(destroyed.record(NodeId(2), &before, &IntactRecords::new()), 2);

@@ -39,6 +39,8 @@ impl Invariant for ElectionSafety {
                 comparisons += 1;
             }
 
+            // Two different entries with the same term and index (`place`) prove that the term had
+            // two leaders.
             for entry in &node.entries[node.first_new..] {
                 if *self.entries.entry(entry.place).or_insert(entry.hash) != entry.hash {
                     return Err(format!(

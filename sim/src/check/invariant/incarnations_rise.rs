@@ -102,18 +102,28 @@ mod tests {
 
     #[test]
     fn each_start_has_a_higher_incarnation() {
-        // The arguments are boot id, incarnation, store and generation. Each case follows (7, 2, 5,
-        // 0).
-        assert!(!fails(&evidence_with_node(7, 2, 5, 0)));
-        assert!(!fails(&evidence_with_node(8, 3, 5, 0)));
-        assert!(fails(&evidence_with_node(8, 2, 5, 0)));
-        assert!(fails(&evidence_with_node(7, 1, 5, 0)));
+        // `fails` changes a node's record to the given one, and returns true if that breaks the
+        // invariant. The node starts with `old_boot` and incarnation 2.
+        let old_boot = 7;
+        let new_boot = 8;
+        let store = 5;
+        let generation = 0;
+        let node_with =
+            |boot, incarnation| evidence_with_node(boot, incarnation, store, generation);
+
+        assert!(!fails(&node_with(old_boot, 2)));
+        assert!(!fails(&node_with(new_boot, 3)));
+
+        // The incarnation must rise with a restart, and must never fall.
+        assert!(fails(&node_with(new_boot, 2)));
+        assert!(fails(&node_with(old_boot, 1)));
     }
 
     #[test]
     fn each_new_store_has_a_higher_generation() {
-        // The arguments are boot id, incarnation, store and generation. Each case follows (7, 2, 5,
-        // 0).
+        // The arguments are boot id, incarnation, store and generation. In each case, a node with
+        // store 5 and generation 0 restarts. The new store 6 is valid only with a higher
+        // generation.
         assert!(!fails(&evidence_with_node(8, 3, 6, 1)));
         assert!(fails(&evidence_with_node(8, 3, 6, 0)));
         // A store that was used before may be used again.

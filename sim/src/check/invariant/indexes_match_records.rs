@@ -69,6 +69,8 @@ fn check_counters(tables: &StateTables) -> Result<u64, String> {
     let mut bytes = 0_u64;
     let mut removed_bytes = 0_u64;
     for version in tables.versions() {
+        // Older object versions and upload parts (`is_kept`) count as live bytes, although they
+        // have no name.
         if version.has_name || version.is_kept {
             bytes = bytes.wrapping_add(version.record.size);
         } else {
@@ -95,6 +97,7 @@ fn check_counters(tables: &StateTables) -> Result<u64, String> {
 
 /// Checks the indexes of open and abandoned blobs. Returns the number of comparisons.
 fn check_uploads(tables: &StateTables) -> Result<u64, String> {
+    // Derive the expected index entries from the blob records.
     let mut open_blobs = Vec::new();
     let mut abandoned_blobs = BTreeSet::new();
     for (number, blob) in &tables.blobs {
@@ -159,6 +162,7 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
         }
     }
 
+    // No two items may share a number.
     let mut comparisons =
         compare("numbers in the trash", &tables.trash.len(), &BTreeSet::from_iter(numbers).len())?;
     let name_index =
@@ -173,6 +177,8 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
 
 /// Checks the group indexes that repair uses. Returns the number of comparisons.
 fn check_groups(tables: &StateTables) -> Result<u64, String> {
+    // Rebuild both indexes from the records: the groups on each node, and the groups that need
+    // repair.
     let mut placed_on = BTreeSet::new();
     let mut needs = BTreeSet::new();
     for ((blob, index), group) in &tables.groups {
@@ -190,6 +196,7 @@ fn check_groups(tables: &StateTables) -> Result<u64, String> {
 
         let blob_replication =
             tables.blobs.get(blob).map_or(0, |record| usize::from(record.copies()));
+        // An erasure-coded chunk is stored only once.
         let replication = if is_coded { 1 } else { blob_replication };
         let chunk_needs = group
             .known()
@@ -238,11 +245,13 @@ fn check_freed(tables: &StateTables) -> Result<u64, String> {
         let blob = row.blob.number;
         let groups =
             tables.groups.range((blob, GroupIndex(0))..=(blob, GroupIndex(u32::MAX))).count();
+        // The blobs before `next_deletable` in the queue must have no groups left.
         let has_leftover_groups = groups > 0 && *number < counters.next_deletable;
         if groups != row.groups as usize || has_leftover_groups {
             return Err(format!("freed blob {number} is {row:?}, and has {groups} groups"));
         }
 
+        // The blob's record must point back at this queue position.
         let is_freed = tables
             .blobs
             .get(&blob)
@@ -340,29 +349,49 @@ mod tests {
         let current = VersionId { inode: FILE, created: CommitNumber(3) };
         assert!(fails(|state| state.old_revisions.insert((current, CommitNumber(3)))));
 
-        // The counters must not exclude the time or the number of an existing item.
+        // Each item must date from `first_in_trash` or later, and have a number below `next_trash`.
         assert!(fails(|state| state.counters.first_in_trash[1] = ClusterTime(1_001)));
         assert!(fails(|state| state.counters.next_trash = 1));
     }
 
     #[test]
     fn a_freed_blob_has_no_file_and_is_counted() {
-        let fails_with_freed_blob = |number, groups, bytes, next_freed| {
+        // Queues `row` as the only freed blob, and returns true if the invariant then fails.
+        // `queue_end` is the queue's next unused position.
+        let fails_with_freed_blob = |row: FreedBlob, queue_end| {
             fails(|state| {
-                let id = BlobId { number: BlobNumber(number), random: 0 };
-                state.freed.insert(0, FreedBlob { blob: id, groups, bytes });
-                state.blobs.entry(id.number).or_insert(blob(BlobState::Freed { position: 0 }));
+                state
+                    .blobs
+                    .entry(row.blob.number)
+                    .or_insert(blob(BlobState::Freed { position: 0 }));
+                state.freed.insert(0, row);
                 state.counters.freed_bytes = 7;
-                state.queues.entry(FREED_QUEUE).or_default().next = next_freed;
+                state.queues.entry(FREED_QUEUE).or_default().next = queue_end;
             })
         };
 
-        // The valid case: the unused blob 9 has no groups and 7 bytes, and is the only queue entry.
-        assert!(!fails_with_freed_blob(9, 0, 7, 1));
-        assert!(fails_with_freed_blob(9, 0, 8, 1), "another size");
-        assert!(fails_with_freed_blob(9, 0, 7, 0), "a number that was not given out");
-        assert!(fails_with_freed_blob(9, 1, 7, 1), "a missing group");
-        assert!(fails_with_freed_blob(1, 1, 7, 1), "a file has it");
+        // The valid row names a blob that no file uses, and agrees with the `freed_bytes` counter.
+        let unused_blob = BlobId { number: BlobNumber(9), random: 0 };
+        let valid_row = || FreedBlob { blob: unused_blob, groups: 0, bytes: 7 };
+        let queue_end = 1;
+        assert!(!fails_with_freed_blob(valid_row(), queue_end));
+
+        assert!(
+            fails_with_freed_blob(FreedBlob { bytes: 8, ..valid_row() }, queue_end),
+            "another size"
+        );
+        assert!(
+            fails_with_freed_blob(valid_row(), queue_end - 1),
+            "a number that was not given out"
+        );
+        assert!(
+            fails_with_freed_blob(FreedBlob { groups: 1, ..valid_row() }, queue_end),
+            "a missing group"
+        );
+
+        let blob_in_use = BlobId { number: BlobNumber(1), random: 0 };
+        let row = FreedBlob { blob: blob_in_use, groups: 1, ..valid_row() };
+        assert!(fails_with_freed_blob(row, queue_end), "a file has it");
     }
 
     #[test]
@@ -391,6 +420,8 @@ mod tests {
 
     #[test]
     fn counters_match_the_records() {
+        // `fails` applies a change to a consistent state, and returns true if the invariant reports
+        // it.
         assert!(fails(|state| state.counters.files += 1));
         assert!(fails(|state| state.counters.file_bytes -= 1));
         assert!(fails(|state| state.counters.removed_bytes += 1));

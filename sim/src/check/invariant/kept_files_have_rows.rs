@@ -13,9 +13,11 @@ pub(super) struct KeptFilesHaveRows;
 
 /// Checks that each older object version and upload part has exactly one bucket table row.
 ///
-/// Each row must also point to such a *kept* file. Returns the number of files.
+/// The inodes of these files are marked `InodePlace::Kept`, and each row must point to such an
+/// inode. Returns the number of files.
 fn check_files(tables: &StateTables) -> Result<u64, String> {
     let mut files_with_rows = BTreeSet::new();
+    // Pair each row's file with the commit that must have created it. Rows of parts name no commit.
     let versions = tables.objects.kept.iter().filter_map(|((.., commit), row)| match row.item {
         KeptItem::File(file) => Some((file, Some(*commit))),
         KeptItem::Marker { .. } => None,
@@ -60,6 +62,7 @@ fn check_rows(tables: &StateTables) -> Result<u64, String> {
         ));
     }
 
+    // `objects.kept` has the older versions and delete markers of all buckets.
     let version_buckets = objects.kept.keys().map(|(bucket, ..)| *bucket);
     let mut buckets = version_buckets.chain(objects.multiparts.keys().map(|(bucket, ..)| *bucket));
     if let Some(bucket) = buckets.find(|bucket| !objects.buckets.contains_key(bucket)) {
@@ -117,6 +120,7 @@ mod tests {
 
     /// Returns true if a check fails after this change to a state that has one upload part.
     fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
+        // Turn the fixture's deleted file into part 1 of the ended upload 9.
         let mut state = consistent();
         state.inode_mut(DELETED).place = InodePlace::Kept(Default::default());
         state.objects.parts.insert((MultipartId(9), 1), DELETED);
@@ -131,10 +135,15 @@ mod tests {
         // In the fixture, the inode `DELETED` is part 1 of the ended upload 9, and `FILE` is an
         // ordinary file.
         assert!(!fails(|_| ()));
+
+        // The part loses its row, or its upload.
         assert!(
             fails(|state| state.objects.parts.clear())
                 && fails(|state| state.objects.ended.clear())
         );
+
+        // The part gets a second row, a row points to an ordinary file, or the part's inode
+        // disappears.
         assert!(fails(|state| state.objects.parts.insert((MultipartId(9), 2), DELETED)));
         assert!(fails(|state| state.objects.parts.insert((MultipartId(9), 2), FILE)));
         assert!(fails(|state| state.inodes.remove(&DELETED)));

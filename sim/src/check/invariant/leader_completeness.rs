@@ -38,6 +38,9 @@ struct CommittedEntry {
 
 impl LeaderCompleteness {
     /// Records an entry that a node applied. Fails if another was committed at its index.
+    ///
+    /// `place` is the entry's term and index. `hash` is `None` if the entry was not read from a
+    /// log. `highest_term` is the highest term on any node.
     fn add(
         &mut self,
         place: LogPlace,
@@ -77,6 +80,7 @@ impl LeaderCompleteness {
             return Ok(1);
         }
 
+        // Continue after the last compared entry, unless the whole log was read anew.
         let log_was_read_again = view.first_new == 0;
         let last_compared_index =
             if log_was_read_again { 0 } else { self.compared.get(&node).copied().unwrap_or(0) };
@@ -190,9 +194,11 @@ mod tests {
             "a snapshot was installed, and the log is not replaced yet"
         );
 
+        // The log is still ignored, because its entry 3 is not the one that was applied.
         test.set_metadata(2, metadata(&[(1, 1), (2, 2), (2, 3)]).with_applied(1, 3));
         assert!(invariant.check(&test.evidence()).is_ok());
 
+        // Node 2 has applied an entry 3 of term 2, which contradicts node 1.
         test.set_metadata(2, metadata(&[]).with_applied(2, 3));
         assert!(
             invariant.check(&test.evidence()).is_err(),

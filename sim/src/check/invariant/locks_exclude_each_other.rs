@@ -36,6 +36,7 @@ fn check_locks(tables: &StateTables) -> Result<u64, String> {
                 .flat_map(|(session, locks)| locks.iter().map(move |lock| (session, lock)))
         };
         for (session, lock) in locks() {
+            // Compare only with lower session ids, so that each pair is checked once.
             let rival = locks().find(|&(other_session, other_lock)| {
                 other_session < session && conflict(lock, other_lock)
             });
@@ -108,6 +109,7 @@ impl LocksExcludeEachOther {
             return Err(format!("session {session} is both active and expired"));
         }
 
+        // A session that is new since the last check must have an id that was assigned since then.
         let next_id = tables.counters.next_session;
         let new_ids = self.next_session.replace(next_id).unwrap_or(SessionId(0))..next_id;
         let sessions = tables.sessions.keys().chain(&tables.expired_sessions).copied().collect();

@@ -26,6 +26,8 @@ struct SeenEntry {
 
 impl LogMatching {
     /// Records an entry of a node's log, and compares it with earlier sightings of the entry.
+    ///
+    /// `predecessor` is the term and index of the entry before it, if known.
     fn add(
         &mut self,
         node: &MetadataNodeView,
@@ -128,6 +130,7 @@ mod tests {
         test.set_metadata(2, metadata(&[(3, 3)]).with_purged(1, 2));
         assert!(check(&test).is_ok());
 
+        // Now node 2's last purged entry has term 2, while node 1 has term 1 at that index.
         test.set_metadata(2, metadata(&[(3, 3)]).with_purged(2, 2));
         assert!(check(&test).is_err());
     }
@@ -135,10 +138,11 @@ mod tests {
     #[test]
     fn a_log_has_no_gap_and_terms_never_fall() {
         let mut test = TestEvidence::new();
-        // Entries are `(term, index)`.
+        // Entries are `(term, index)`. This log skips index 2.
         test.set_metadata(1, metadata(&[(1, 1), (1, 3)]));
         assert!(check(&test).is_err());
 
+        // In this log the term falls from 2 to 1.
         test.set_metadata(1, metadata(&[(2, 1), (1, 2)]));
         assert!(check(&test).is_err());
     }

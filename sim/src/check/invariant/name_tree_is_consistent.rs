@@ -29,6 +29,8 @@ pub(super) struct NameTreeIsConsistent;
 /// Each entry is either its inode's first link or a row in the links table. Returns the number of
 /// entries.
 fn check_links(tables: &StateTables) -> Result<u64, String> {
+    // Match each directory entry with a link, and count first links and additional hard links
+    // separately.
     let mut first_entries = 0;
     let mut other_entries = 0;
     for (entries, is_directory) in
@@ -65,6 +67,7 @@ fn check_links(tables: &StateTables) -> Result<u64, String> {
         }
     }
 
+    // Count the same two kinds of names again, this time from the inodes.
     let mut named_inodes = 0;
     let mut other_names = 0;
     for (inode, record) in &tables.inodes {
@@ -153,6 +156,7 @@ fn check_directories(tables: &StateTables) -> Result<u64, String> {
         directories += 1;
     }
 
+    // Any state that is left over belongs to a parent without a directory record.
     match expected_states.keys().next() {
         Some(directory) => {
             Err(format!("there are names in directory {directory}, which does not exist"))
@@ -181,6 +185,8 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
         };
         let is_valid_place = match &record.place {
             InodePlace::Root => target == EntryTarget::Directory(InodeId::ROOT),
+            // Only files can stay without a name: while open (`Held`), or as an object version or
+            // part (`Kept`).
             InodePlace::Held(_) | InodePlace::Kept(_) => record.directory().is_none(),
             InodePlace::Linked { .. } => *inode != InodeId::ROOT,
             InodePlace::Trash(key) => {
@@ -192,6 +198,8 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
         }
     }
 
+    // An old version must predate its file's current version, and its trash item must point back at
+    // it.
     for (id, old) in &tables.old_versions {
         let current = tables.inodes.get(&id.inode).and_then(InodeRecord::version);
         let is_older = id.created == old.version.created

@@ -24,6 +24,7 @@ impl Invariant for QuarantinedChunksAreKept {
     /// number of such replicas.
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
+        // Each recovery leaves a range of skipped blob numbers.
         let was_recovered = !state.tables.skipped.is_empty();
         if !was_recovered {
             return Ok(0);

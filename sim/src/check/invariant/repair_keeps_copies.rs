@@ -87,6 +87,8 @@ impl Invariant for RepairKeepsCopies {
                     .count()
                     .min(new_losses);
 
+                // The remaining replicas and the explained losses must add up to the old count,
+                // excluding any surplus.
                 let replicas_min = old.holders.len().min(target_count).min(old.target_count);
                 if holders.len() + holder_losses + other_losses < replicas_min {
                     return Err(format!(
@@ -116,6 +118,7 @@ mod tests {
     fn holds(old_holders: &[u64], new_holders: &[u64], damaged_nodes: &[u64]) -> bool {
         let mut invariant = RepairKeepsCopies::default();
         let mut test = TestEvidence::new();
+        // The key and the content (7) of the chunk are arbitrary.
         test.set_chunks(&[(key(1, 0, 1), 7, old_holders)]);
         assert_eq!(invariant.check(&test.evidence()).unwrap(), 1);
 
@@ -196,6 +199,8 @@ mod tests {
         for is_destroyed_meanwhile in [true, false] {
             let mut invariant = RepairKeepsCopies::default();
             let mut test = TestEvidence::new();
+            // Lists the chunk on `holders`, and returns true if the invariant holds. With
+            // `destroys`, a fault first destroys a replica on node 4.
             let mut check = |holders: &[u64], destroys: bool| {
                 test.set_chunks(&[(key(1, 0, 1), 7, holders)]);
                 test.set_store(4, 7);

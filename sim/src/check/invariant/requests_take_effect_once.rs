@@ -137,6 +137,7 @@ impl RequestsTakeEffectOnce {
             }
         }
 
+        // Only replies from before `forgotten_before` may have been dropped.
         let mut recent_requests =
             self.executed.range((tables.counters.forgotten_before, RequestId(0))..);
         match recent_requests.find(|(_, request)| !tables.requests.contains_key(request)) {
@@ -156,10 +157,12 @@ impl RequestsTakeEffectOnce {
         tables: &StateTables,
         new_replies: &mut NewReplies,
     ) -> Result<(), String> {
+        // Look at the trash items that are new since the last check.
         for (key, record) in
             tables.trash.iter().filter(|(key, _)| key.number >= self.counters.next_trash)
         {
             let TrashItem::Entry(EntryTarget::File(file)) = record.item else { continue };
+            // Versioned buckets are exempt, because their lifecycle rules delete without a request.
             let is_versioned = tables
                 .objects
                 .versioned()
@@ -180,6 +183,7 @@ impl RequestsTakeEffectOnce {
                 Some(index) => {
                     new_replies.deletions.swap_remove(index);
                 }
+                // The deletion is so old that its reply may have expired.
                 None if key.at < tables.counters.forgotten_before => {}
                 None => {
                     return Err(format!(
@@ -213,6 +217,7 @@ impl RequestsTakeEffectOnce {
                 continue;
             }
 
+            // The version's revisions are its first, its current, and the one before each edit.
             let commits = tables.changes_of(version.id).map(|change| change.before);
             for commit in
                 commits.chain([version.record.created, version.record.commit]).filter(is_new)
@@ -281,6 +286,8 @@ impl RequestsTakeEffectOnce {
             tables.uploads.iter().map(|(nonce, upload)| (upload.blob, *nonce)).collect();
         let old_open_blobs = std::mem::replace(&mut self.open_blobs, open_blobs);
 
+        // Record each blob that was open at the last check and is now stored. The nonce identifies
+        // its upload.
         for (blob, nonce) in old_open_blobs {
             if tables
                 .blobs
@@ -383,7 +390,7 @@ mod tests {
             .insert(RequestId(3), reply(1_000, &committed(FILE, 4)))));
         assert!(fails(|state| state.requests.clear()));
 
-        // They may be dropped once the expiry cutoff has passed them.
+        // The metadata may drop the replies that are older than `forgotten_before`.
         assert!(!fails(|state| {
             state.requests.clear();
             state.counters.forgotten_before = ClusterTime(1_001);
@@ -392,7 +399,8 @@ mod tests {
 
     #[test]
     fn two_requests_cannot_have_the_same_effect() {
-        // The fixture already has replies for this deletion and for commit 3.
+        // `fails_with` adds the given replies, and returns true if the invariant then fails. The
+        // fixture already has replies for this deletion and for commit 3.
         assert!(fails_with(&[Outcome::DeleteFile(info(DELETED, "e", 2))], |_| ()));
         assert!(fails_with(&[committed(FILE, 3)], |_| ()));
 
@@ -484,6 +492,7 @@ mod tests {
         });
         assert!(invariant.check(&test.evidence()).is_ok(), "a late duplicate may open an upload");
 
+        // Storing blob 9 as well would give the upload a second effect.
         test.change_tables(|state| state.blobs.insert(BlobNumber(9), stored_blob()));
         assert!(invariant.check(&test.evidence()).is_err());
     }

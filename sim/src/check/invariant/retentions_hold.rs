@@ -105,6 +105,7 @@ mod tests {
         let object = state.version_mut(FILE).object.get_or_insert_default();
         object.lock.retention =
             Some(ObjectRetention { mode: RetentionMode::Compliance, until: WallTime(1) });
+        // The retention was set at 1,000 ms, and lasts 4,000 ms.
         object.retained = (ClusterTime(1_000), 4_000);
         invariant.check_tables(&state).unwrap();
 

@@ -29,7 +29,8 @@ impl Invariant for StripesKeepTheirMargin {
     ///
     /// A shard that a fault destroyed counts as present, because replacing it is up to repair.
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
-        check_stripes(evidence.view, 1, &|node, key, is_intact| {
+        let failed_hosts = 1;
+        check_stripes(evidence.view, failed_hosts, &|node, key, is_intact| {
             is_intact || evidence.truth.destroyed.contains(node, key)
         })
     }
@@ -50,10 +51,12 @@ pub fn check_stripes(
     for (&(blob, index), group) in &state.tables.groups {
         let Some(coding) = *group.coding else { continue };
         let Some(record) = state.tables.blobs.get(&blob) else { continue };
+        // Visit only the data groups of stored blobs. Parity is checked together with its data.
         if index.0 >= FIRST_PARITY_GROUP || record.length().is_none() {
             continue;
         }
 
+        // Returns the nodes that have a shard, or `None` if the metadata does not list it.
         let holders_of = |chunk: u32| -> Option<BTreeSet<NodeId>> {
             let chunk_info = state.chunk(blob, ChunkIndex(chunk))?;
             let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
@@ -70,6 +73,7 @@ pub fn check_stripes(
             )
         };
         let is_coded = coding.stage == CodingStage::Coded;
+        // During a conversion, a chunk that still has its replicas does not depend on parity.
         let is_replicated = |holders: &BTreeSet<NodeId>| {
             !is_coded && holders.len() >= usize::from(record.copies().min(2))
         };
@@ -88,6 +92,8 @@ pub fn check_stripes(
                 .map(|shard| holders_of(first_parity + shard).unwrap_or_default());
             let shards: Vec<_> = data.iter().cloned().chain(parity).collect();
 
+            // A failure loses data if a chunk must be decoded and more shards are lost than parity
+            // can replace.
             let loses_data = |disks: &&BTreeSet<NodeId>| {
                 let needs_decoding =
                     data.iter().any(|holders| holders.is_subset(disks) && !is_replicated(holders));

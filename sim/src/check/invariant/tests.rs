@@ -83,6 +83,8 @@ impl TestEvidence {
     /// Returns evidence whose metadata state is [`state::consistent`].
     pub fn consistent() -> TestEvidence {
         let mut test = TestEvidence::new();
+        // The only chunk is chunk 0 of blob 1, in epoch 1. It has content 7, and is on nodes 1
+        // and 2.
         test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2])]);
         test.change_tables(|tables| *tables = state::consistent());
         test
@@ -169,7 +171,11 @@ pub fn record(blob: u64, index: u32, epoch: u32, content: u64) -> StoredRecord {
 
 /// Returns a chunk record whose data is damaged.
 pub fn damaged(blob: u64, index: u32, epoch: u32) -> StoredRecord {
-    StoredRecord { condition: RecordCondition::Damaged(digest(7)), ..record(blob, index, epoch, 7) }
+    let content = 7;
+    StoredRecord {
+        condition: RecordCondition::Damaged(digest(content)),
+        ..record(blob, index, epoch, content)
+    }
 }
 
 pub fn vote(term: u64, node: u64, won: bool) -> StoredVote {

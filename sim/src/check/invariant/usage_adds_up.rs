@@ -65,6 +65,8 @@ impl Recount {
     /// Adds each named inode to its ancestors' usage, and charges nameless files that are in use.
     fn add_inodes(&mut self, tables: &StateTables) {
         for (id, record) in &tables.inodes {
+            // A file without a name is in use while it is open (`Held`), or is an object version or
+            // part (`Kept`).
             if let InodePlace::Held(marked) | InodePlace::Kept(marked) = &record.place {
                 self.charge(marked, record.stored_bytes(), |charges| &mut charges.held);
             }
@@ -95,7 +97,10 @@ impl Recount {
         }
     }
 
-    /// Counts each S3 delete marker and multipart upload as an empty file in the `held` charges.
+    /// Charges each S3 delete marker and multipart upload as one empty file.
+    ///
+    /// `marked` lists the directories that pay for it, and `held` is their counter for files
+    /// without a name.
     fn add_bucket_rows(&mut self, tables: &StateTables) {
         let markers = tables.objects.kept.values().filter_map(|row| match &row.item {
             KeptItem::Marker { marked, .. } => Some(marked),
@@ -113,6 +118,8 @@ impl Recount {
         for (key, record) in &tables.trash {
             let bytes = match record.item {
                 TrashItem::Entry(target) => {
+                    // Count the bytes only if the inode itself is in the trash under this item. It
+                    // may have another name.
                     let inode = tables
                         .inodes
                         .get(&target.inode())

@@ -158,6 +158,7 @@ impl VersionsAreImmutable {
             }
         }
 
+        // Remember removed blobs as freed, so that their reappearance is detected.
         for (_, removed_blob) in
             self.blobs.iter_mut().filter(|(blob, _)| !tables.blobs.contains_key(blob))
         {
@@ -181,6 +182,7 @@ impl VersionsAreImmutable {
                 Some(old_state) => {
                     return Err(format!("inode {inode} was {old_state:?}, and is {new_state:?}"));
                 }
+                // A new inode needs an id that was available at the last check and no longer is.
                 None if was_available() && !is_unused(&tables.reservations, *inode) => {}
                 None => {
                     return Err(format!(

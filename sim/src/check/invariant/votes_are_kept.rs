@@ -37,6 +37,8 @@ fn can_follow(old: StoredVote, new: StoredVote) -> bool {
     match new.term.cmp(&old.term) {
         Ordering::Less => false,
         Ordering::Greater => true,
+        // Within a term, a vote for the winner is final. Any other vote may change only to the
+        // winner.
         Ordering::Equal if old.won => new == old,
         Ordering::Equal => new.won || new.node == old.node,
     }

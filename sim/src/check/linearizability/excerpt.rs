@@ -47,6 +47,7 @@ fn matters(call: &Call, end: u64) -> bool {
     match call.outcome {
         Outcome::Failed => false,
         Outcome::Unknown | Outcome::Done => call.operation.writes(),
+        // Reads and refused writes change nothing, so they matter only once they have returned.
         _ => ended(call, end),
     }
 }
@@ -92,6 +93,8 @@ impl CallSelection<'_> {
             matches!(result, SearchResult::Impossible(_))
         };
 
+        // Try an absent name first. If the initial content is unknown, every other content must
+        // fail too.
         is_impossible_from(None)
             && (self.starts_absent
                 || contents(&calls).into_iter().all(|content| is_impossible_from(Some(content))))
@@ -115,6 +118,8 @@ impl CallSelection<'_> {
             last_end = last_end.max(call.responded.map_or(u64::MAX, |moment| moment.order));
         }
 
+        // Skip the first idle moment, because no completed call precedes it. Keep unfinished calls,
+        // which may take effect at any time.
         for start in idle_moments.into_iter().skip(1).rev() {
             let stays = |index: &usize| {
                 self.calls[*index].invoked.order >= start || !ended(&self.calls[*index], self.end)
@@ -129,6 +134,8 @@ impl CallSelection<'_> {
     }
 
     /// Drops the reads and refused writes that the contradiction does not need.
+    ///
+    /// `obstacle` is the index of the call with the impossible outcome, which always stays.
     fn drop_reads(&mut self, obstacle: usize) {
         let is_read = |index: &usize| {
             let call = &self.calls[*index];

@@ -137,6 +137,7 @@ impl OrderProblem {
                 Operation::Read | Operation::Stat | Operation::List => None,
             };
 
+            // A refused write counts as a read, because it shows whether the name existed.
             let effect = match call.outcome {
                 Outcome::Done => write,
                 Outcome::Found(content) => Some(CallEffect::SeeContent(content)),
@@ -164,6 +165,7 @@ impl OrderProblem {
         known.sort_by_key(|call| call.invoked);
         unknown.sort_by_key(|write| write.invoked);
 
+        // Index the reads by the content that they returned.
         let mut readers = BTreeMap::<u64, Vec<usize>>::new();
         for (index, call) in known.iter().enumerate() {
             if let CallEffect::SeeContent(content) = call.effect {
@@ -197,6 +199,7 @@ impl OrderProblem {
         let mut steps = 0;
 
         while let Some(mut configuration) = stack.pop() {
+            // Reads change nothing, so append all that fit without branching.
             self.place_reads(&mut configuration);
 
             // Skip a configuration that was already reached with a subset of these unknown writes.
@@ -212,6 +215,8 @@ impl OrderProblem {
             }
             steps += 1;
 
+            // The order is complete if no call is left. Otherwise remember the remaining call that
+            // ended first, in case the search gets no further.
             let Some(next) = self.first_to_end(&configuration) else {
                 return (SearchResult::Ordered, steps);
             };
@@ -350,9 +355,12 @@ impl OrderProblem {
         };
 
         match effect {
+            // The name must be absent, so a deletion has to come first.
             CallEffect::Create(_) | CallEffect::SeeNothing => {
                 find_write(CallEffect::Delete).map(|delete| vec![delete]).into_iter().collect()
             }
+            // The name must have this content. If the name exists, a create also needs a deletion
+            // before it.
             CallEffect::SeeContent(content) => {
                 let create = find_write(CallEffect::Create(content));
                 let overwrite = find_write(CallEffect::Overwrite(content));
@@ -371,6 +379,7 @@ impl OrderProblem {
                 }
             }
             CallEffect::Overwrite(_) => unreachable!("an overwrite fits any content"),
+            // The name must exist, with any content.
             CallEffect::Delete | CallEffect::SeeSomething => {
                 let writes = (0..self.unknown.len()).filter(is_available);
                 self.distinct_creates(configuration, writes, effect)
@@ -391,6 +400,8 @@ impl OrderProblem {
         writes: impl Iterator<Item = usize>,
         effect: CallEffect,
     ) -> Vec<usize> {
+        // Keep one write for each content that a remaining call reads, and one for all other
+        // contents.
         let mut unread_write = None;
         let mut writes_by_content = BTreeMap::new();
         for index in writes {

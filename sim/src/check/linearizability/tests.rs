@@ -89,6 +89,7 @@ fn violation_in(calls: &[TestCall]) -> (Operation, Outcome, usize) {
 
 #[test]
 fn sequential_calls_are_linearizable() {
+    // Each call has an operation, an outcome, and its start and end times.
     assert_linearizable(&[
         timed_call(Read, Absent, 0, 1),
         timed_call(Delete, NotFound, 2, 3),
@@ -105,6 +106,7 @@ fn sequential_calls_are_linearizable() {
 
 #[test]
 fn overlapping_calls_may_take_effect_in_any_order() {
+    // The last two numbers are a call's start and end. A read during a create may see either state.
     assert_linearizable(&[
         timed_call(create(1), Done, 0, 10),
         timed_call(Read, Found(1), 1, 2),
@@ -115,6 +117,8 @@ fn overlapping_calls_may_take_effect_in_any_order() {
         timed_call(Read, Absent, 1, 2),
         timed_call(Read, Found(1), 3, 4),
     ]);
+
+    // With two creates and a delete at once, either create can come last.
     assert_linearizable(&[
         timed_call(create(1), Done, 0, 9),
         timed_call(create(2), Done, 0, 9),
@@ -223,6 +227,7 @@ fn a_name_is_created_once_and_deleted_once() {
 
 #[test]
 fn an_unknown_create_may_take_effect_late_but_only_once() {
+    // The create times out at time 1, and only the read from time 6 to 7 sees it.
     let late_create = [
         timed_call(create(1), Unknown, 0, 1),
         timed_call(Read, Absent, 2, 3),
@@ -231,10 +236,12 @@ fn an_unknown_create_may_take_effect_late_but_only_once() {
     ];
     assert_linearizable(&late_create);
 
+    // The file can vanish again only if a delete may have taken effect.
     let then_absent = [&late_create[..], &[timed_call(Read, Absent, 8, 9)]].concat();
     assert_eq!(violation_in(&then_absent).1, Absent);
     assert_linearizable(&[&then_absent[..], &[timed_call(Delete, Unknown, 0, 1)]].concat());
 
+    // The same create cannot bring the file back after a delete.
     let created_twice =
         [&late_create[..], &[timed_call(Delete, Done, 8, 9), timed_call(Read, Found(1), 10, 11)]]
             .concat();
@@ -243,6 +250,7 @@ fn an_unknown_create_may_take_effect_late_but_only_once() {
 
 #[test]
 fn the_outcome_of_a_vanished_client_is_unknown() {
+    // The create never returns, so later reads may or may not see its content.
     let unanswered_call = TestCall { responded: None, ..timed_call(create(1), Unknown, 0, 0) };
     assert_linearizable(&[
         unanswered_call,
@@ -281,6 +289,7 @@ fn an_overwrite_replaces_any_content() {
         timed_call(create(3), Exists, 6, 7),
     ]);
 
+    // A read must not return overwritten content. The violation shows that read among three calls.
     let calls = [
         timed_call(overwrite(1), Done, 0, 1),
         timed_call(overwrite(2), Done, 2, 3),
@@ -298,6 +307,7 @@ fn an_overwrite_replaces_any_content() {
 
 #[test]
 fn an_unknown_overwrite_may_take_effect_late_but_only_once() {
+    // The overwrite times out at time 3, and only the read from time 6 to 7 sees it.
     let late_overwrite = [
         timed_call(create(1), Done, 0, 1),
         timed_call(overwrite(2), Unknown, 2, 3),
@@ -306,10 +316,14 @@ fn an_unknown_overwrite_may_take_effect_late_but_only_once() {
     let late_overwrite = [&late_overwrite[..], &[timed_call(Read, Found(2), 6, 7)]].concat();
 
     assert_linearizable(&late_overwrite);
+
+    // After that, the old content cannot return.
     assert_eq!(
         violation_in(&[&late_overwrite[..], &[timed_call(Read, Found(1), 8, 9)]].concat()).1,
         Found(1)
     );
+
+    // The file can be deleted, but the overwrite cannot then take effect a second time.
     assert_linearizable(
         &[&late_overwrite[..], &[timed_call(Delete, Done, 8, 9), timed_call(Read, Absent, 10, 11)]]
             .concat(),
@@ -345,6 +359,7 @@ fn the_search_continues_after_an_order_that_used_all_unknown_writes() {
 
 #[test]
 fn names_are_checked_separately() {
+    // Content 1 is created under one name. Reading the other name must find nothing.
     let history = history(&[timed_call(create(1), Done, 0, 1)]);
     let other = FileName::new("b").unwrap();
     history.respond(history.invoke(1, &other, Read), Absent);
@@ -369,6 +384,7 @@ async fn a_violation_shows_the_contradicting_calls() {
         history.respond(call, outcome);
     };
 
+    // Record 150 valid calls, and then a read that finds deleted content.
     for content in 0..50 {
         record(create(content), Done).await;
         record(Read, Found(content)).await;
@@ -407,9 +423,14 @@ where
     }
 }
 
+/// The checker accepts random histories that are linearizable by construction.
 #[test]
 fn histories_of_a_single_object_are_accepted() {
-    check_property(500, &random_history::linearizable(80), |calls| assert_linearizable(&calls));
+    let cases = 500;
+    let calls_max = 80;
+    check_property(cases, &random_history::linearizable(calls_max), |calls| {
+        assert_linearizable(&calls)
+    });
 }
 
 /// Asserts that the search agrees with the naive checker on random histories.
@@ -457,6 +478,7 @@ fn random_calls_are_judged_by_the_definition() {
 ///
 /// Each call starts up to `spread` before it takes effect, and ends up to `spread` afterwards.
 fn long_history(random: &mut Random, count: u64, spread: u64) -> Vec<TestCall> {
+    // The file's current content, or `None` while it does not exist.
     let mut state: Option<u64> = None;
     let mut calls = Vec::new();
     for number in 0..count {
@@ -471,6 +493,7 @@ fn long_history(random: &mut Random, count: u64, spread: u64) -> Vec<TestCall> {
         let invoked = effect_time - random.within(0..=spread);
         let responded = effect_time + random.within(0..=spread);
 
+        // Chances are in parts per million.
         let is_unknown = random.chance(200_000);
         let outcome = match (operation, state) {
             (Operation::Create { .. }, Some(_)) => Exists,

@@ -24,6 +24,7 @@ pub(super) fn read(node: &InspectedNode, view: &mut MetadataNodeView) -> Result<
     let applied = state.as_ref().map(|state| inspect::applied(&**state)).transpose();
     let applied = applied.map_err(|error| node.unreadable(error))?.flatten();
 
+    // Hash the state again only if it may have changed.
     let needs_new_hash =
         view.state_store != store_name || view.applied != applied || view.state_hash.is_none();
     if needs_new_hash {
@@ -44,6 +45,7 @@ fn read_log(node: &InspectedNode, view: &mut MetadataNodeView) -> io::Result<()>
     let disk = node.disk.durable();
     let log = read_new_entries(|first| inspect::log(&disk, first), view)?;
 
+    // Drop the cached entries that the node has purged, and shift `first_new` to match.
     let purged_index = log.purged.map_or(0, |place| place.index);
     let purged_count =
         view.entries.iter().take_while(|entry| entry.place.index <= purged_index).count();
@@ -63,6 +65,7 @@ pub(super) fn read_new_entries(
     read: impl Fn(u64) -> io::Result<StoredLog>,
     view: &mut MetadataNodeView,
 ) -> io::Result<StoredLog> {
+    // If the last cached entry is still in the log, only the entries after it are new.
     if let Some(last) = view.entries.last() {
         let mut log = read(last.place.index)?;
         if log.entries.first() == Some(last) {

@@ -147,12 +147,15 @@ impl TableReader {
         // Walk the old and the new pairs together. Both are sorted by key.
         for page in pages(store, Bound::Unbounded, Bound::Unbounded) {
             for (key, value) in page? {
+                // Old keys before this one were deleted. The last argument of `set` says whether
+                // the row exists.
                 while let Some((old_key, old_value)) =
                     old_pairs.next_if(|(old_key, _)| *old_key < key)
                 {
                     tables.set(&old_key, &old_value, false)?;
                 }
 
+                // Decode the row only if it is new or has changed.
                 let old_pair = old_pairs.next_if(|(old_key, _)| *old_key == key);
                 if old_pair.is_none_or(|(_, old_value)| old_value != value) {
                     tables.set(&key, &value, true)?;
@@ -179,6 +182,8 @@ impl StateTables {
     pub fn is_quarantined(&self, blob: BlobNumber) -> bool {
         match self.blobs.get(&blob) {
             Some(record) => record.state == BlobState::Abandoned,
+            // Without a record, the blob may have been created after the recovered state. A
+            // recovery skips those numbers.
             None => self.skipped.iter().any(|skipped| skipped.contains(&blob)),
         }
     }
@@ -190,6 +195,8 @@ impl StateTables {
             let id = record.id(*inode);
             let redundancy = *redundancy;
             let has_name = file.first_link().is_some();
+            // An expired file may have lost some rows. `Kept` marks an older object version or an
+            // upload part.
             let is_partial =
                 matches!(file.place, InodePlace::Trash(key) if key.retention == Retention::Expired);
             let is_kept = matches!(file.place, InodePlace::Kept(_));
@@ -247,6 +254,7 @@ impl StateTables {
         &self,
         VersionId { inode, created }: VersionId,
     ) -> impl Iterator<Item = ChangeId> {
+        // Scan the file's changes from the lowest key that this version can have.
         let first = ChangeId { inode, before: created, commit: Reverse(CommitNumber(u64::MAX)) };
         let rows = self.changes.range(first..).take_while(move |(id, _)| id.inode == inode);
         rows.filter(move |(_, change)| change.version == created).map(|(id, _)| *id)
@@ -260,6 +268,7 @@ impl StateTables {
 
     /// Returns the versions that are recorded as users of a blob.
     pub fn users(&self, blob: BlobNumber) -> impl Iterator<Item = VersionId> {
+        // The blob's record names its first user, and the `uses` table has the others.
         let first = match self.blobs.get(&blob) {
             Some(BlobRecord { state: BlobState::Stored { first_user, .. }, .. }) => *first_user,
             _ => None,

@@ -58,6 +58,8 @@ impl StoreReader {
         view.store = current_owner.map(|owner| owner.store);
         let Some(owner) = current_owner else { return Ok(()) };
 
+        // Forget deleted segments. Then read the others, from scratch if a file is new or was
+        // replaced.
         let numbers = segments(disk)?;
         let old_count = self.segments.len();
         self.segments.retain(|number, _| numbers.contains(number));
@@ -89,6 +91,7 @@ fn latest_by_key<'s>(
     let mut records: BTreeMap<_, StoredRecord> = BTreeMap::new();
     for FoundRecord { record, .. } in segments.flat_map(|segment| &segment.records) {
         let previous = records.get(&record.key);
+        // `whole` returns `Some` only for an intact record.
         if record.whole().is_some() || previous.is_none_or(|previous| previous.whole().is_none()) {
             records.insert(record.key, *record);
         }
@@ -120,6 +123,8 @@ impl Segment {
             return Ok(false);
         }
 
+        // Rebuild the record list in file order. `reader` is reopened at `offset` after reused
+        // records were skipped.
         let old_records = std::mem::take(&mut self.records);
         let mut candidates = old_records.iter().peekable();
         let initial_new_count = new_records.len();

@@ -100,6 +100,8 @@ async fn only_new_records_are_read_again() {
     assert_eq!(keys(&view.new_records), [key(1), key(2)]);
     assert_eq!(view.records[&key(2)].whole(), Some(checksum(2)));
     assert_eq!(fixture.store.id(), fixture.inspect().store.unwrap());
+
+    // A repeated inspection finds nothing new.
     assert!(fixture.inspect().new_records.is_empty());
 
     fixture.put(3).await;
@@ -186,6 +188,7 @@ async fn a_replaced_disk_is_read_from_the_start() {
     fixture.put(2).await;
     fixture.inspect();
 
+    // Swap in an older copy of the disk, then an empty disk, and then the newest one again.
     let newer_disk = std::mem::replace(&mut fixture.node.disk, older_disk);
     assert_eq!(fixture.inspect().records.keys().copied().collect::<Vec<_>>(), [key(1)]);
 
@@ -231,6 +234,7 @@ fn only_changed_pairs_of_a_state_are_read() {
     let store = ModelStores::default().mount().open("state").unwrap();
     let mut reader = TableReader::default();
     let mut entries = 0;
+    // Applies a command, checks that both kinds of read agree, and returns the tables.
     let mut apply = |command: Proposal| {
         entries += 1;
         let entry = Entry::new(ClusterTime(entries), Default::default(), Caller::Cluster, command);
@@ -300,6 +304,7 @@ fn only_changed_pairs_of_a_state_are_read() {
         assert_eq!((state.uploads.len(), state.file_entries.len() as u64), (0, number));
     }
 
+    // Each row has a request id, the file to delete, and the remaining files and directories.
     for (id, name, entry_counts) in [(4, "d/b", (2, 2)), (5, "d/e/c", (1, 0)), (6, "a", (0, 0))] {
         let state = apply(key(id).of(DeleteFile { path: path(name), expected: None }).into());
         assert_eq!((state.file_entries.len(), state.directory_entries.len()), entry_counts);

@@ -69,6 +69,8 @@ impl TestCluster {
             kind.name(),
             format_args!("{node} chunk {blob}:{index} at {path} byte {offset}"),
         );
+
+        // Record the destroyed replica, so that the invariants tolerate its loss.
         self.losses.record(
             node.id,
             &old_records,
@@ -86,6 +88,7 @@ impl TestCluster {
         let Some(last) = numbers.len().checked_sub(1) else { return Ok(()) };
         let number = numbers[usize::try_from(self.random.within(0..=last as u64))?];
 
+        // Choose a new length, or `None` to remove the file.
         let end = disk.file(&segment_path(number))?.written_end();
         let length =
             if self.random.chance(HALF_PPM) { Some(self.random.within(0..=end)) } else { None };

@@ -166,6 +166,7 @@ impl KnownDefects {
         {
             times.ask_at = now + ASK_INTERVAL;
 
+            // Restart the timer if the summary shows the defect, or if no leader answered.
             let is_hidden = summary.as_ref().is_some_and(|summary| defect.is_hidden_by(summary));
             if !is_hidden {
                 times.hidden_since = None;
@@ -237,6 +238,8 @@ impl TestCluster {
                 continue;
             }
 
+            // All replicas share one location. That matters only if the chunk is in use and another
+            // host could take one.
             let blob = chunk_info.chunk.blob.number;
             let Some(record) = state.tables.blobs.get(&blob) else { continue };
             let replication = usize::from(record.copies());
@@ -254,6 +257,7 @@ impl TestCluster {
         defects
     }
 
+    /// Returns a defect for each node whose disk has less than [`FULL_BYTES`] free.
     fn full_disks(&self) -> impl Iterator<Item = Defect> {
         let nodes = self.cluster.metadata.len();
         self.cluster.members().filter_map(move |member| {

@@ -34,6 +34,8 @@ impl TestCluster {
         let last_entry =
             |log: &StoredLog| log.entries.last().map(|entry| entry.place).or(log.purged);
         let own_log = log_of(self.machine(node)?.disk())?;
+        // The node must know the winner of its term, and the image must be of the same log (`log`
+        // is its id).
         let mut is_safe =
             own_log.vote.is_some_and(|vote| vote.won) && log_of(image.disk())?.log == own_log.log;
         for other in self.cluster.metadata.iter().filter(|other| other.name() != node) {
@@ -78,6 +80,7 @@ impl TestCluster {
         }
 
         self.start_copy(node, &image).await?;
+        // The `log` field is the log's random id, which changes when a node starts a new log.
         let start = Instant::now();
         while log_of(self.clones[&node].machine().disk())?.log
             == log_of(self.machine(node)?.disk())?.log

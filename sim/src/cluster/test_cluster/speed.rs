@@ -55,6 +55,7 @@ impl TestCluster {
                 let period = Duration::from_millis(self.random.within(100..=500));
                 self.starve(node, period)?;
             }
+            // The only other slowdown is `FaultKind::Pause`.
             _ => {
                 if let (_, Some(process)) = self.address_and_process(node)? {
                     process.set_suspended(true);
@@ -72,6 +73,7 @@ impl TestCluster {
             (FaultKind::NarrowLink, _) => self.network.set_links_of(address, None),
             (FaultKind::Starved, Some(process)) => process.end_starvation(),
             (_, Some(process)) => process.set_suspended(false),
+            // The process has exited, so there is nothing to resume.
             (_, None) => {}
         }
         Ok(())

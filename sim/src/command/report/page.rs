@@ -89,6 +89,7 @@ impl RunSummary {
         writeln!(f, "\noperations")?;
         for (operation, outcomes) in &self.operations {
             let total = GroupedNumber(outcomes.values().sum());
+            // Right-align the total, allowing for the two spaces of indentation.
             let width = NUMBERS_END.saturating_sub(2 + operation.chars().count());
             write!(f, "  {operation}{total:>width$} ")?;
             for (outcome, count) in outcomes {

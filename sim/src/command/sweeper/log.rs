@@ -105,6 +105,7 @@ mod tests {
             repetition: Some(SecondRun::Same),
         };
 
+        // Log two results of this build, and one (seed 3) of another build.
         let mut log = SweepLog::open(&path).unwrap();
         log.append(&entry(1)).unwrap();
         log.append(&entry(u64::MAX)).unwrap();

@@ -159,6 +159,7 @@ mod tests {
     use crate::command::report::{RunSpec, RunSummary};
     use crate::command::sweeper::SecondRun;
 
+    /// Returns the result of a seed that ran twice. `failure` is its kind of failure, if any.
     fn entry(seed: u64, failure: Option<&str>) -> SweepEntry {
         let spec = RunSpec { scenario: "random".to_owned(), seed, hours: None };
         let failure = failure.map(|kind| {

@@ -118,6 +118,8 @@ impl Files {
     pub fn check_parity(&self, cluster: &TestCluster, shared: &SharedRecords) -> Verdict {
         for file in &self.0 {
             for (index, expected_checksum) in &file.parity {
+                // Skip parity that does not exist, because the file may not be erasure coded at
+                // present.
                 let Some(record) =
                     cluster.newest_state().and_then(|state| state.chunk(file.info.blob?, *index))
                 else {

@@ -106,6 +106,7 @@ impl ErasureRun {
         };
 
         client.tree().delete(name, None).await?;
+        // If a version or snapshot still references the file, keep checking its bytes.
         if let Some(reference) = reference {
             self.shared.tally.operation(reference, "done");
             old_file.has_name = false;
@@ -195,7 +196,10 @@ impl ErasureRun {
         self.cluster.recover_all().await?;
         self.cluster.until_healthy(&self.users[0]).await?;
         self.settle().await?;
-        self.verify(0).await
+
+        // No replica may be damaged or missing after the repair.
+        let damaged_max = 0;
+        self.verify(damaged_max).await
     }
 
     /// Corrupts two shards or replicas of a file.
@@ -219,9 +223,11 @@ impl ErasureRun {
             self.cluster.flip_bit(NodeName { role: Role::Storage, id: node }, blob, index)?;
         }
 
+        // The argument of `verify` is the number of damaged replicas that it may find.
         self.read_with_new_client().await?;
         self.verify(2).await?;
 
+        // After the repair, no damage may be left.
         self.watch(Duration::from_secs(10)).await?;
         self.settle().await?;
         self.verify(0).await
@@ -268,6 +274,7 @@ impl ErasureRun {
         self.client().admin().set_node_mode(node.id, NodeMode::Draining).await?;
         while started_at.elapsed() < time_limit {
             self.watch(Duration::from_secs(3)).await?;
+            // The drain is done once no chunk would be under-replicated without this disk.
             if self.client().admin().count_copies(Some(node.id), drop).await?.under_replicated == 0
             {
                 // Refresh the view of the cluster, and check that no stripe needs the disk.
@@ -321,11 +328,13 @@ impl ErasureRun {
 
     /// Recovers the metadata from a backup that was taken before or during a conversion.
     async fn recover(&mut self) -> Verdict {
+        // Turn erasure coding on if it is off. Otherwise, usually turn it off.
         let is_on = !self.is_on || self.random.chance(300_000);
         self.switch(is_on).await?;
         let delay = Duration::from_millis(self.random.within(0..=40_000));
         self.watch(delay).await?;
 
+        // Take the backup, and let the conversion continue beyond it.
         let stored_chunks = self.cluster.stored_chunks()?;
         let backup = read_backup(self.client()).await?;
         let delay = Duration::from_millis(self.random.within(0..=60_000));

@@ -111,6 +111,8 @@ impl Host {
         let name = format!("disk{}", state.drives.len() + 1);
         let point = point.map_or_else(|| Path::new("/mnt").join(&name), Path::to_owned);
 
+        // The new disk replaces any disk at this mount point. Its data lives in a simulated machine
+        // of its own, at the host's address.
         if let Some(old_drive) = state.drive(&point) {
             old_drive.is_mounted = false;
         }
@@ -193,6 +195,7 @@ impl Host {
         let mut service = Box::pin(serve(world, &self.directory, file, actors, signal));
         let mut nodes = FuturesUnordered::new();
 
+        // Run the service, and a process for each node that it asks to start.
         loop {
             tokio::select! {
                 biased;
@@ -231,6 +234,8 @@ impl Host {
             directory.settings(&file, node, |sources| NodeSettings::load(name.role, sources))?;
         let disk = ServiceDisk::new(directory.clone(), &settings)?;
 
+        // Returns the simulated machine that holds the node's disk, unless that disk is broken or
+        // unmounted.
         let working_drive = || {
             let mut state = self.system.state.lock();
             state
@@ -259,6 +264,7 @@ impl Host {
             })
         };
 
+        // Resolves when the disk breaks, or is swapped for another one.
         let disk_loss = async {
             while working_drive().is_some_and(|current_drive| Arc::ptr_eq(&current_drive, &machine))
             {

@@ -132,9 +132,9 @@ impl<'o> Operator<'o> {
         Ok(disks.swap_remove(index))
     }
 
-    /// Runs one random operation.
+    /// Performs one random hardware change, such as adding, removing or replacing a disk.
     pub async fn act(&self) -> Verdict {
-        // Stop using machines that have no disk left, because no disk can be added to them.
+        // Keep only the machines that still have a disk. The others can take no further disks.
         let disks = self.disks()?;
         self.members
             .borrow_mut()
@@ -143,9 +143,11 @@ impl<'o> Operator<'o> {
             return self.join().await;
         }
 
+        // Wait until all storage nodes are up, and write files so that the disks hold data.
         self.until_alive().await?;
         self.fill().await;
 
+        // Pick a disk and an action. To *retire* a disk is to remove it or its whole machine.
         let disk = self.choose()?;
         match self.up_to(11) {
             0 => self.join().await,
@@ -169,7 +171,8 @@ impl<'o> Operator<'o> {
         let disk = self.add(host).await?;
         self.pause(Duration::from_millis(1500)).await;
         if self.chance(300_000) {
-            self.replace(&disk, false).await.map(drop)
+            let is_in_place = false;
+            self.replace(&disk, is_in_place).await.map(drop)
         } else {
             self.retire(&disk).await
         }
@@ -181,7 +184,9 @@ impl<'o> Operator<'o> {
         disk.set_broken(true);
         self.pause(DEAD_AFTER).await;
 
-        if !self.replace(disk, self.chance(500_000)).await? {
+        let is_in_place = self.chance(500_000);
+        let was_replaced = self.replace(disk, is_in_place).await?;
+        if !was_replaced {
             disk.set_broken(false);
         }
         Ok(())
@@ -189,6 +194,7 @@ impl<'o> Operator<'o> {
 
     /// Removes a dead node from the cluster by force, and then removes its disk on its machine.
     async fn retire_removed(&self, disk: &ChosenDisk<'o>) -> Verdict {
+        // Break the disk until the leader declares its node dead.
         disk.set_broken(true);
         sleep(DEAD_AFTER).await;
 
@@ -199,6 +205,7 @@ impl<'o> Operator<'o> {
             return Ok(());
         }
 
+        // A forced removal may lose the files on this disk, so stop requiring them.
         self.tally.fault("forced-removal");
         self.files.abandon(
             disk.host.system.state.lock().drive(&disk.point).ok_or("the disk is mounted")?,
@@ -264,9 +271,11 @@ impl<'o> Operator<'o> {
             self.fill().await;
         }
 
+        // Stop the host's service, so that the recovered metadata does not hear from the new disk.
         host.is_enabled.send_replace(false);
         sleep(DEAD_AFTER).await;
 
+        // Roll the metadata node back to the saved image, and recover the cluster from it.
         self.tally.fault("recovery");
         member.crash(Crash::Power);
         member.machine().restore(&old_metadata);
@@ -284,7 +293,8 @@ impl<'o> Operator<'o> {
 
         disk.set_broken(self.chance(500_000));
         if self.chance(300_000) {
-            self.replace(&disk, false).await.map(drop)
+            let is_in_place = false;
+            self.replace(&disk, is_in_place).await.map(drop)
         } else {
             self.remove(&disk).await
         }

@@ -35,7 +35,8 @@ pub(super) async fn check_each_task(host: &Host, tally: &Tally) -> Verdict {
     for &task in SERVICE_TASKS {
         let restarts = actors.restarts();
         tally.fault("service-panic");
-        scope.inject_panic(task, 0);
+        let steps_before_panic = 0;
+        scope.inject_panic(task, steps_before_panic);
         sleep(RESTART_WITHIN).await;
 
         let reason = format!("{task} panicked");

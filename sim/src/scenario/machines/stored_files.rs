@@ -78,6 +78,7 @@ impl StoredFiles {
         let violation =
             |detail: String| AnyError::from(Failure::correctness(RELEASED_DISKS_ARE_SPARE, detail));
 
+        // Collect the blobs on the disks in use, and on the released disks.
         for host in hosts {
             for drive in &host.system.state.lock().drives {
                 let Some(release) = &drive.release else {
@@ -100,6 +101,7 @@ impl StoredFiles {
             }
         }
 
+        // Each acknowledged file on a released disk must also be on a disk in use.
         self.tally.checked(RELEASED_DISKS_ARE_SPARE, released_blobs.len() as u64);
         let names = self.names.borrow();
         for (blob, disk) in &released_blobs {

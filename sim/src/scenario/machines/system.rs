@@ -177,6 +177,10 @@ impl System for SimSystem {
         self.step(path, |files| files.remove(path).map(drop))
     }
 
+    /// Takes a file lock, or returns `None` if it is held in a conflicting mode.
+    ///
+    /// The lock is a semaphore: a shared holder takes one permit, and an exclusive holder takes
+    /// all.
     fn try_lock(&self, path: &Path, kind: LockKind) -> io::Result<Option<Lock>> {
         self.check_power()?;
 
@@ -249,6 +253,7 @@ impl System for SimSystem {
         Err(io::ErrorKind::Unsupported.into())
     }
 
+    /// Asks the simulated host to start a node, and returns the handle of its process.
     fn start(&self, _: &Path, node: &MachineNode) -> io::Result<Box<dyn NodeProcess>> {
         let control = Arc::new(ProcessControl::default());
         self.starts.send((node.name, control.clone())).map_err(io::Error::other)?;

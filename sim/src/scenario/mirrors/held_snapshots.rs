@@ -23,7 +23,9 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     )
     .await?;
 
-    let round = || run_round(&direction, 1, RoundLimits::default());
+    // A round copies one snapshot to the target.
+    let service_machine = 1;
+    let round = || run_round(&direction, service_machine, RoundLimits::default());
     let change_all_snapshots = async |action| -> Verdict {
         for info in source.snapshots().list().await? {
             source.snapshots().change(&info.name, action).await?;
@@ -38,7 +40,10 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         round().await?;
     }
 
-    target.mirrors().resync(None, false).await?;
+    // A resync needs one more snapshot, which the source must refuse.
+    let new_source = None;
+    let accepts_versions = false;
+    target.mirrors().resync(new_source, accepts_versions).await?;
     let outcome = round().await.map_err(|error| error.to_string());
     if !outcome
         .as_ref()

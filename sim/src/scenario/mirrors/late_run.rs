@@ -30,6 +30,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     )
     .await?;
     tree::put(source.admin(), "file", vec![1; 100].into()).await?;
+    // Copies one snapshot, using the target site's client machine with this number.
     let round = |machine| run_round(&direction, machine, RoundLimits::default());
 
     // Cut machine 2 off from the source until machine 1 has completed the first round.
@@ -49,6 +50,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let (_, first_round) = tokio::join!(biased; round(2), first_round);
     first_round?;
 
+    // The late attempt must not have broken the mirror.
     round(1)
         .await
         .map_err(|error| Failure::liveness(CATCHES_UP, format!("after a late run: {error}")))?;
@@ -71,14 +73,20 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
 async fn overtake_promotion(direction: &Direction<'_>, steps: u32) -> Result<bool, AnyError> {
     tree::put(direction.source.admin(), "file", steps.to_string().into()).await?;
 
-    let connect = |settings| direction.source_client(2, settings);
+    let service_machine = 1;
+    let command_machine = 2;
+
+    // Prepare the promotion, which takes the mirror over from the service for one last round.
+    let connect = |settings| direction.source_client(command_machine, settings);
     let runner =
         MirrorRunner::new(direction.target.admin(), direction.target.root, "command", &connect);
     let last_round = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
         mirrors.run_last_round(source, RoundLimits::default(), progress).await
     };
-    let mut promotion = Box::pin(runner.take_over(false, &|_| (), last_round));
+    let is_verification = false;
+    let mut promotion = Box::pin(runner.take_over(is_verification, &|_progress| (), last_round));
 
+    // Poll the promotion at most `steps` times. `None` means that it has not finished.
     let mut steps_left = steps;
     let first_steps = poll_fn(|context| {
         steps_left -= 1;
@@ -95,7 +103,7 @@ async fn overtake_promotion(direction: &Direction<'_>, steps: u32) -> Result<boo
         None => {
             // Let the promotion's last request arrive first.
             sleep(Duration::from_millis(300)).await;
-            run_round(direction, 1, RoundLimits::default()).await?;
+            run_round(direction, service_machine, RoundLimits::default()).await?;
             promotion.await
         }
     };

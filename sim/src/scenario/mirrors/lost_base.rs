@@ -23,7 +23,10 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         &TargetOptions::default(),
     )
     .await?;
-    let round = || run_round(&direction, 1, RoundLimits::default());
+
+    // A round copies one snapshot to the target.
+    let service_machine = 1;
+    let round = || run_round(&direction, service_machine, RoundLimits::default());
 
     tree::put(source.admin(), "early", vec![1; 100].into()).await?;
     round().await?;
@@ -45,7 +48,10 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         .into());
     }
 
-    target.mirrors().resync(None, false).await?;
+    // A resync compares the full trees, so it needs no common snapshot.
+    let new_source = None;
+    let accepts_versions = false;
+    target.mirrors().resync(new_source, accepts_versions).await?;
     round().await?;
     world.tally().checked(SHOWS_FAULTS, 1);
 

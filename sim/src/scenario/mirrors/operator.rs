@@ -56,7 +56,8 @@ impl MirrorRun<'_> {
         match operation {
             "switch" => {
                 self.switch().await?;
-                self.fail_back(false).await
+                let may_differ = false;
+                self.fail_back(may_differ).await
             }
             "disaster" => self.survive_disaster().await,
             "lost-goal" => self.lose_goal().await,
@@ -80,7 +81,10 @@ impl MirrorRun<'_> {
         self.write_some(self.direction.source).await;
 
         let time_limit = self.link.delay * self.random.within(12..=50) as u32;
-        drop(timeout(time_limit, run_round(&self.direction, 2, self.limits)).await);
+        let machine = 2;
+        drop(timeout(time_limit, run_round(&self.direction, machine, self.limits)).await);
+
+        // Wait for the abandoned requests that are still in flight.
         sleep(Duration::from_secs(2)).await;
     }
 
@@ -92,10 +96,14 @@ impl MirrorRun<'_> {
         source.mirrors().change(MirrorChange::Demote).await?;
         require_read_only(source).await?;
 
-        let source_client = self.direction.source_client(0, ClientSettings::default())?;
+        // Copy the remaining changes, so that the promotion needs no force.
+        let admin_machine = 0;
+        let source_client =
+            self.direction.source_client(admin_machine, ClientSettings::default())?;
         let progress = RoundProgress::default();
         Box::pin(target.mirrors().run_last_round(&source_client, self.limits, &progress)).await?;
-        target.mirrors().promote(false).await?;
+        let is_forced = false;
+        target.mirrors().promote(is_forced).await?;
 
         source.shared.tally.checked(KEEPS_WRITES, 1);
         Ok(Contents::of(target, None)
@@ -106,6 +114,7 @@ impl MirrorRun<'_> {
     /// Promotes the target by force in mid-sync, writes at both sites, and reverses the mirror.
     async fn survive_disaster(&mut self) -> Verdict {
         let Direction { source, target, .. } = self.direction;
+        // Even a forced promotion needs one fully copied snapshot.
         if target.role().await?.base().is_none() {
             return Ok(());
         }
@@ -114,7 +123,8 @@ impl MirrorRun<'_> {
         let delay = self.link.delay * self.random.within(0..=40) as u32;
         let promote = async {
             sleep(delay).await;
-            Box::pin(target.mirrors().promote(true)).await
+            let is_forced = true;
+            Box::pin(target.mirrors().promote(is_forced)).await
         };
         let (promotion, _) =
             tokio::join!(biased; promote, run_round(&self.direction, 2, self.limits));
@@ -128,7 +138,8 @@ impl MirrorRun<'_> {
 
         self.write_some(target).await;
         self.write_some(source).await;
-        self.fail_back(true).await
+        let may_differ = true;
+        self.fail_back(may_differ).await
     }
 
     /// Reverses the mirror, so that the old source becomes the target.
@@ -337,7 +348,10 @@ impl MirrorRun<'_> {
         self.recover(Side::Source, &backup).await?;
 
         self.write_some(self.direction.target).await;
-        self.fail_back(true).await
+
+        // Reverse the mirror. The recovered site's tree may differ from the last common snapshot.
+        let may_differ = true;
+        self.fail_back(may_differ).await
     }
 
     /// Tests verification on an intact mirror, and then on a corrupted one.
@@ -354,7 +368,8 @@ impl MirrorRun<'_> {
         };
         let runner =
             dfs_client::MirrorRunner::new(target.admin(), target.root, "administrator", &connect);
-        let report = Box::pin(runner.take_over(true, &|_| (), verify)).await?;
+        let is_verification = true;
+        let report = Box::pin(runner.take_over(is_verification, &|_progress| (), verify)).await?;
         if report.differences > 0 {
             return Err(Failure::correctness(EQUALS_SOURCE, format!("{report:?}")).into());
         }

@@ -41,6 +41,7 @@ impl MirrorRun<'_> {
                 }
                 source.shared.tally.fault("mirror-panic");
                 scope.inject_panic(task, random.within(0..=STEPS_MAX) as u32);
+                // Wait until the panic has happened.
                 until(target, CATCHES_UP, CATCH_UP_WITHIN, |_| !scope.is_panic_pending()).await?;
 
                 // Cut the link, so that no round clears the failure before it is seen.

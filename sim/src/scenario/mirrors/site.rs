@@ -60,13 +60,17 @@ impl SiteClusters {
 
 impl Site {
     /// Starts a cluster with the empty directory [`ROOT`].
+    ///
+    /// `site` is the prefix of its machine names.
     pub async fn start(
         world: &mut SimWorld,
         site: &'static str,
         metadata_nodes: u64,
         storage_nodes: u64,
     ) -> Result<(Site, TestCluster), AnyError> {
-        let shape = ClusterShape { site, ..ClusterShape::of(metadata_nodes, storage_nodes, 3) };
+        let user_count = 3;
+        let shape =
+            ClusterShape { site, ..ClusterShape::of(metadata_nodes, storage_nodes, user_count) };
         let settings = ClusterSettings {
             replication: storage_nodes.min(3) as u8,
             ..ClusterSettings::default()
@@ -177,11 +181,13 @@ impl<'s> Direction<'s> {
         target_cluster: &mut TestCluster,
         options: &TargetOptions,
     ) -> Result<Direction<'s>, AnyError> {
+        // At the source, allow the other site to read, and issue its key.
         source.mirrors().allow(REMOTE_USER).await?;
         let source_key = source.issue(source_cluster, REMOTE_USER).await?;
         let source_client =
             source.client(&target.users[0], &source_key, ClientSettings::default())?;
 
+        // At the target, add the mirror. This returns the user that the mirror writes as.
         let mirror_user =
             target.mirrors().add(&source_client.mirrors(FileName::new(ROOT).ok()), options).await;
         source_client.close().await;

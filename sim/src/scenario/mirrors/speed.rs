@@ -28,6 +28,7 @@ const LAG_MAX: Duration = Duration::from_secs(120);
 pub async fn play(world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
     let limits = RoundLimits::default();
+    // Use links of 2.5 Gbit/s. Each site has one metadata node and one storage node.
     let local_link = Link { bandwidth: 312_500_000, queue_bytes: 8 << 20, ..Link::default() };
     world.network().set_default_link(local_link);
 
@@ -107,6 +108,7 @@ async fn longest_lag(direction: &Direction<'_>) -> Result<Duration, AnyError> {
             let name = format!("steady/{number}");
             let pause = sleep(Duration::from_millis(100));
             tree::put(direction.source.admin(), &name, vec![1; 4096].into()).await?;
+            // Sample the lag once per second.
             if number % 10 == 0 {
                 lag_max = lag_max.max(
                     direction.target.mirrors().show().await?.lag().ok_or("there is no target")?,
@@ -117,6 +119,7 @@ async fn longest_lag(direction: &Direction<'_>) -> Result<Duration, AnyError> {
         Ok(())
     };
 
+    // Run the mirror on the target's machine 1 until the writer is done.
     let client = direction.target_client(1)?;
     let connect = |settings| direction.source_client(1, settings);
     tokio::select! {

@@ -181,6 +181,8 @@ pub async fn change_at_random(client: &Client, random: &mut Random) -> Result<()
                 .await
                 .map(drop)
         }
+        // For any other choice, delete the file. If the path is not a file, create a symlink or
+        // remove the directory.
         (_, Ok(_)) => tree.delete(path, None).await.map(drop),
         (9, Err(_)) => {
             let link = FileAttributes { file_type: FileType::Symlink, ..FileTime(9).into() };

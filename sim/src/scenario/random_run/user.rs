@@ -149,6 +149,8 @@ async fn upload(
     random: &mut Random,
 ) -> Verdict {
     let size = random_size(random);
+    // Usually upload normally. Otherwise use a pipe, a source that fails, or a client that
+    // disappears.
     let mode = match random.within(0..=99) {
         0..=69 => UploadMode::Plain,
         70..=81 => UploadMode::Piped,

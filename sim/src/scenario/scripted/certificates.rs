@@ -92,6 +92,7 @@ async fn renewed_ahead(stage: &Stage<'_>) {
     set_up(stage).await;
     stage.renew_with_clock_ahead(Follower, 200).await;
 
+    // Restart all nodes, because open connections would hide an invalid certificate.
     stage.blackout().await;
     stage.recover_all().await;
     stage.until_healthy().await;

@@ -26,7 +26,8 @@ async fn many_at_once(stage: &Stage<'_>) {
     // During 400 concurrent uploads, each of user 2's eight uploads must finish within 4 s.
     let uploads = stage.upload_flood("flood", 400, kib(60)).spawn();
     stage.wait(milliseconds(100)).await;
-    stage.by_user(2).upload_one_by_one("calm", 8, kib(60), seconds(4), seconds(4)).await;
+    let time_limit = seconds(4);
+    stage.by_user(2).upload_one_by_one("calm", 8, kib(60), time_limit, time_limit).await;
     uploads.within(seconds(60)).await;
 
     // At most 3% of the uploads may have switched nodes: clients must not mistake a busy node for a
@@ -34,6 +35,7 @@ async fn many_at_once(stage: &Stage<'_>) {
     stage.expect_failover_percent_at_most("flood", 3).await;
     stage.upload_one_by_one("after", 4, kib(60), seconds(1), seconds(1)).await;
 
+    // User 2 must also be served during 500 concurrent reads.
     let reads = stage.read_flood("warm", 500).spawn();
     stage.wait(milliseconds(100)).await;
     stage.by_user(2).within(seconds(3)).read_back("flood/7").await;

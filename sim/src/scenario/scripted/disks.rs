@@ -83,6 +83,7 @@ async fn older_disk(stage: &Stage<'_>) {
     stage.until_healthy().await;
     stage.read_back("b").await;
 
+    // With node 2 down, a write quorum needs the node that was rolled back.
     stage.inject(PowerCut, Storage(2)).await;
     stage.read_back("a").await;
     stage.read_back("b").await;
@@ -122,6 +123,7 @@ async fn upload_despite_power_cut(
 async fn power_lost_everywhere(stage: &Stage<'_>) {
     stage.upload("kept", kib(300)).await;
 
+    // The interrupted operations may succeed or fail: `ended` accepts any outcome.
     for (name, delay_ms) in FAULT_DELAYS {
         let upload = stage.upload(name, kib(130)).spawn();
         stage.wait(milliseconds(delay_ms)).await;
@@ -224,6 +226,7 @@ async fn failed_sync_forgotten(stage: &Stage<'_>) {
     stage.recover(Storage(2)).await;
     stage.until_healthy().await;
 
+    // A power cut then discards that data, so a replica that was wrongly counted would be missing.
     stage.inject(PowerCut, Storage(2)).await;
     stage.recover(Storage(2)).await;
     stage.until_healthy().await;

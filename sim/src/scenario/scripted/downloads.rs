@@ -39,6 +39,7 @@ async fn replica_down(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
 
+    // `Holder` takes the file, the chunk index, and a position among that chunk's nodes.
     stage.inject(Crash, Holder("a", 0, 0)).await;
     stage.within(seconds(10)).read_back("a").await;
 
@@ -51,6 +52,7 @@ async fn replica_slow(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
 
+    // Slow down the first node that holds chunk 0, and then nodes 2 and 3.
     let node = stage.inject(StallingDisk, Holder("a", 0, 0)).await;
     stage.inject(SlowLink, node).await;
     stage.within(seconds(10)).read_back("a").await;
@@ -65,10 +67,12 @@ async fn replica_corrupt(stage: &Stage<'_>) {
     stage.upload("a", kib(200)).await;
     stage.expect_copies("a", 3).await;
 
+    // `flip_bit` damages one node's replica of the chunk with the given index.
     stage.flip_bit("a", 0, Storage(1)).await;
     stage.read_back("a").await;
     stage.read_back("a").await;
 
+    // Now only node 2's replica of chunk 0 has never been damaged.
     stage.flip_bit("a", 1, Storage(2)).await;
     stage.flip_bit("a", 0, Storage(3)).await;
     stage.read_back("a").await;
@@ -107,6 +111,7 @@ async fn cut_off_download(stage: &Stage<'_>) {
     stage.upload("a", mib(2) + 5).await;
     stage.expect_copies("a", 3).await;
 
+    // Read 700 KiB. Then crash one node, and damage the unread chunk 12 on another.
     let beginning = stage.read_beginning("a", kib(700)).await;
     stage.inject(Crash, Storage(1)).await;
     stage.flip_bit("a", 12, Storage(2)).await;

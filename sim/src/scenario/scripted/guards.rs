@@ -71,6 +71,7 @@ async fn cut_off_for_long(stage: &Stage<'_>) {
 
     let read = stage.read_with_pause("a", seconds(30 * 60)).spawn();
     stage.wait(seconds(5)).await;
+    // Drop all packets between storage and metadata nodes, in both directions.
     stage.mute(AllStorage, AllMetadata).await;
     stage.mute(AllMetadata, AllStorage).await;
     read.await;
@@ -120,6 +121,7 @@ async fn store_lost_meanwhile(stage: &Stage<'_>) {
     stage.recover(Storage(2)).await;
     upload.await;
 
+    // The acknowledged file must already have its write quorum of two replicas.
     stage.within(seconds(1)).expect_copies("a", 2).await;
     stage.read_back("a").await;
 }
@@ -258,6 +260,8 @@ async fn repeated_deletion(stage: &Stage<'_>) {
         stage.wait(milliseconds(delay_ms)).await;
         stage.lose_replies(leader).await;
 
+        // Another user writes the name again while the first client may still be retrying its
+        // delete.
         stage.by_user(2).overwrite(name, 2).await;
         stage.wait(milliseconds(900)).await;
         stage.deliver_replies(leader).await;
@@ -277,6 +281,7 @@ async fn receipt_for_another_leader(stage: &Stage<'_>) {
     stage.upload("a", kib(60)).await;
     stage.expect_copies("a", 3).await;
 
+    // Cut off the first holder of chunk 0. The leader declares it dead after 30 s.
     stage.inject(PowerCut, Holder("a", 0, 0)).await;
     stage.wait(seconds(26)).await;
 

@@ -53,6 +53,8 @@ async fn silent_node(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_health_for(seconds(30), AllStorage, &[Health::Alive]).await;
 
+    // `expect_health_for` requires a state throughout the given time, and `expect_health` waits for
+    // one.
     stage.inject(Unplug, node).await;
     stage.expect_health_for(seconds(6), node, &[Health::Alive]).await;
     stage.within(seconds(6)).expect_health(node, Health::Suspect).await;
@@ -140,6 +142,7 @@ async fn leader_paused(stage: &Stage<'_>) {
 
     stage.expect_health_for(seconds(5), AllStorage, NOT_SUSPECTED).await;
     stage.recover(Storage(2)).await;
+    // The file must still have exactly three replicas, and none on node 4.
     stage.expect_repaired("a", 3, Storage(4)).await;
     stage.read_back("a").await;
 }
@@ -258,6 +261,7 @@ async fn status_in_trouble(stage: &Stage<'_>) {
         .expect_status("a node is Dead, and copies are missing", one_is_dead)
         .await;
 
+    // Slow repair down, and check that the status counts the missing replicas meanwhile.
     stage.inject(SlowDisk, AllStorage).await;
     stage.expect_honest_status(seconds(20), "a").await;
     stage.expect_repaired("a", 3, Storage(1)).await;

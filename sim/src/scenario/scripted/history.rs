@@ -80,6 +80,7 @@ async fn without_storage(stage: &Stage<'_>) {
     // return.
     stage.inject(Stop, AllStorage).await;
 
+    // `lose_history` stops the node with the given fault, and recovers the metadata from its disk.
     stage.lose_history(OlderDisk, Metadata(1)).await;
     stage.recover(Metadata(1)).await;
     stage.recover(AllStorage).await;

@@ -62,6 +62,7 @@ async fn host_lost(stage: &Stage<'_>) {
         stage.upload(name, bytes).await;
     }
 
+    // Wipe the only fast host. The files are readable only if each upload waited for the slow one.
     stage.inject(EmptyDisk, Host(1)).await;
     for name in ["early", "a", "b", "c"] {
         stage.read_back(name).await;
@@ -124,6 +125,7 @@ async fn two_hosts_away(stage: &Stage<'_>) {
 
 /// With one of three hosts left, uploads are refused unless a setting allows a single host.
 async fn one_host_left(stage: &Stage<'_>) {
+    // Uploads succeed with two hosts, even if one of them is slow.
     stage.inject(Unplug, Host(3)).await;
     stage.inject(StallingDisk, Host(2)).await;
     stage.upload_many("slow", 20, 100).await;
@@ -136,6 +138,7 @@ async fn one_host_left(stage: &Stage<'_>) {
         .expect_status("uploads are refused", |status| has_problem(status, "uploads_refused"))
         .await;
 
+    // Allow writes to a single host. Uploads then succeed, and the status warns about the setting.
     stage.change_settings(&[(WriteDomainsMax, 1)]).await;
     stage.upload("risky", kib(300)).await;
     let warns = |status: &ClusterSummary| {
@@ -182,7 +185,8 @@ async fn host_dead(stage: &Stage<'_>) {
     stage.wait(minutes(2)).await;
 
     stage.expect_copies_at_most("b", 2).await;
-    // The two files have five chunks each.
+    // `held_back` counts the chunks whose repair is deferred, by reason. The two files have five
+    // chunks each.
     let repair_waits = |status: &ClusterSummary| {
         status.repair.held_back.get(&WaitReason::HostAwaited) == Some(&10)
     };
@@ -219,6 +223,7 @@ async fn unequal_disks(stage: &Stage<'_>) {
 
 /// A cluster grows from one disk to three hosts without failing an upload.
 async fn growth(stage: &Stage<'_>) {
+    // Give the cluster a certificate issuer, so that new hosts can join.
     stage.rotate_issuer().await;
     stage.init_with_one_disk().await;
     stage.grow_during_uploads().await;

@@ -33,6 +33,7 @@ async fn interrupted_upload(stage: &Stage<'_>) {
     stage.within(seconds(5)).upload_again("a", RESENT_BYTES_MAX).await;
     stage.read_back("a").await;
 
+    // Resuming must also work after a longer pause.
     stage.abandon_upload("b", BYTES, milliseconds(400)).ended().await;
     stage.wait(seconds(30)).await;
     stage.upload_again("b", RESENT_BYTES_MAX).await;
@@ -53,6 +54,7 @@ async fn interrupted_by_a_power_cut(stage: &Stage<'_>) {
     stage.recover(Storage(1)).await;
     stage.until_healthy().await;
 
+    // This time, the power fails only after the upload was abandoned.
     stage.abandon_upload("b", BYTES, milliseconds(400)).ended().await;
     stage.inject(PowerCut, Storage(2)).await;
     stage.recover(Storage(2)).await;
@@ -74,6 +76,7 @@ async fn interrupted_by_a_new_leader(stage: &Stage<'_>) {
     stage.recover(old_leader).await;
     stage.until_healthy().await;
 
+    // This time, cut the leader off while the upload is still running.
     let upload = stage.abandon_upload("b", BYTES, milliseconds(400)).spawn();
     stage.wait(milliseconds(200)).await;
     let old_leader = stage.inject(Isolate, Leader).await;

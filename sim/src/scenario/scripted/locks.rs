@@ -167,6 +167,7 @@ async fn locks_return(stage: &Stage<'_>) {
         stage.expect_expired(&holder_sessions).await;
         stage.execute(&mut rival, [ReadFile("file".into())]).await;
 
+        // Reading did not disturb the lock, so the holder regains it, and the rival is refused.
         stage.recover(User(1)).await;
         stage.execute(&mut holder, first_calls).await;
         stage.lock(&holder, 1, FLOCK).await;
@@ -225,6 +226,7 @@ async fn locks_stay_lost(stage: &Stage<'_>) {
             stage.lock(&holder, 1, FLOCK).await;
         }
 
+        // Disconnect the holder until its session has expired.
         stage.execute(&mut holder, [Write(1, 0, "mine".into()), Sync(1)]).await;
         let sessions = stage.sessions().await;
         stage.inject(Unplug, User(1)).await;
@@ -270,6 +272,8 @@ async fn lost_unnoticed(stage: &Stage<'_>) {
 
     for (lock, unlocks) in [(FLOCK, true), (FLOCK, false), (RECORD, true), (RECORD, false)] {
         stage.lock(&holder, 1, lock).await;
+        // End the session behind the mount's back. An unlock then succeeds, but locking again
+        // fails.
         stage.end_sessions().await;
         if unlocks {
             stage.lock(&holder, 1, &lock.unlock()).await;
@@ -368,6 +372,7 @@ async fn new_file_locked(stage: &Stage<'_>) {
     stage.lock(&first, 1, FLOCK).await;
     stage.fail_to_lock(&second, 1, FLOCK, Errno::AGAIN).await;
 
+    // Closing the file releases the lock, so the second mount now gets it.
     stage.execute(&mut first, [Write(1, 0, "first".into()), Close(1)]).await;
     stage.lock(&second, 1, FLOCK).await;
     stage.expect_text(&mut second, Read(1, 0..100), "first").await;
@@ -399,6 +404,7 @@ async fn log_created_twice(stage: &Stage<'_>) {
     let stranger = 1001;
     first.set_user(owner);
 
+    // The first user creates each file, so the stranger's append must be refused.
     for (name, user, text) in [("log", owner, "first second"), ("private", stranger, "first ")] {
         second.set_user(user);
         for program in [&mut first, &mut second] {
@@ -423,8 +429,10 @@ async fn log_created_twice(stage: &Stage<'_>) {
 /// The programs run in different mounts, and have the file open as descriptor 1.
 async fn late_lock(stage: &Stage<'_>) {
     let [waiter, rival] = open_twice(stage).await;
+    // A duplicate lock request that arrives after the unlock must be refused.
     stage.repeat_lock_after_unlock("shared/file").await;
 
+    // The waiter times out (`INTR`) while the rival holds the lock.
     stage.lock(&rival, 1, FLOCK).await;
     stage.fail_to_lock(&waiter, 1, &FLOCK.waiting(seconds(5)), Errno::INTR).await;
     stage.lock(&rival, 1, &FLOCK.unlock()).await;
@@ -448,6 +456,7 @@ async fn recovery_ends_locks(stage: &Stage<'_>) {
     stage.lock(&old_holder, 1, FLOCK).await;
     let backup = stage.read_backup().await;
 
+    // After the backup, the lock moves to the second mount, which changes both files.
     stage.execute(&mut old_holder, [Close(1)]).await;
     stage.lock(&new_holder, 1, FLOCK).await;
     stage
@@ -487,6 +496,7 @@ async fn unlinked_while_open(stage: &Stage<'_>) {
         stage.execute(&mut holder, calls).await;
     }
 
+    // Unlink one file in the holder's own mount, and the other in another mount.
     stage.execute(&mut holder, [Unlink("here".into())]).await;
     stage.execute(&mut remote_program, [Unlink("there".into())]).await;
     stage.purge("shared/here").await;
@@ -500,6 +510,7 @@ async fn unlinked_while_open(stage: &Stage<'_>) {
     stage.recover(User(1)).await;
     stage.wait(minutes(3)).await;
 
+    // Both files must still work. Drop the page cache, so that it cannot answer the reads.
     for (descriptor, _) in files {
         stage
             .execute(&mut holder, [Write(descriptor, 3, " and new".into()), Sync(descriptor)])

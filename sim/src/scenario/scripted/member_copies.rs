@@ -56,6 +56,7 @@ async fn expect_second_process(stage: &Stage<'_>) {
 /// A follower whose disk was rolled back discards its Raft log, and rejoins with a new one.
 async fn old_follower(stage: &Stage<'_>) {
     let [_, victim, other_follower] = roles(stage).await;
+    // Save an image of the victim's disk, which lacks the five files that follow.
     stage.snapshot(victim).await;
     stage.upload_many("acknowledged", 5, 10).await;
     stage.until_healthy().await;
@@ -74,6 +75,7 @@ async fn old_follower(stage: &Stage<'_>) {
 /// A leader whose disk was rolled back rejoins the quorum, and no file is lost.
 async fn old_leader(stage: &Stage<'_>) {
     let [leader, follower, _] = roles(stage).await;
+    // Save an image of the leader's disk, which lacks the five files that follow.
     stage.snapshot(leader).await;
     stage.upload_many("acknowledged", 5, 10).await;
 
@@ -81,6 +83,7 @@ async fn old_leader(stage: &Stage<'_>) {
     stage.recover(leader).await;
     stage.until_healthy().await;
 
+    // Crash a follower, so that the quorum needs the node that was rolled back.
     stage.inject(Crash, follower).await;
     stage.upload("later", kib(100)).await;
 }
@@ -88,6 +91,7 @@ async fn old_leader(stage: &Stage<'_>) {
 /// After all nodes restart, a rolled-back node does not help to elect one that lacks entries.
 async fn old_copy_after_blackout(stage: &Stage<'_>) {
     let [leader, victim, stale_follower] = roles(stage).await;
+    // Neither the victim's saved disk image nor the stopped follower gets the five new files.
     stage.snapshot(victim).await;
     stage.inject(Stop, stale_follower).await;
     stage.upload_many("acknowledged", 5, 10).await;
@@ -115,6 +119,7 @@ async fn clone_of_follower(stage: &Stage<'_>) {
     let all_respond = |status: &ClusterSummary| status.metadata_responding == 3;
     stage.expect_status_for(seconds(5), "the first process stays the member", all_respond).await;
 
+    // Crash the other follower, so that the quorum needs the original's vote.
     stage.inject(Crash, other_follower).await;
     stage.upload("a", kib(100)).within(seconds(2)).await;
     stage.expect_log_number(original, log_number).await;
@@ -124,6 +129,7 @@ async fn clone_of_follower(stage: &Stage<'_>) {
 async fn clone_of_leader(stage: &Stage<'_>) {
     let leader = stage.leader().await;
     let log_number = stage.log_number(leader).await;
+    // Save the disk image from which the clone starts.
     stage.snapshot(leader).await;
     stage.upload("a", kib(100)).await;
 
@@ -149,6 +155,7 @@ async fn clone_comes_first(stage: &Stage<'_>) {
     stage.within(seconds(3)).expect_new_log(original, log_number).await;
     expect_second_process(stage).await;
 
+    // The cluster must still survive the loss of its leader.
     stage.inject(Crash, Leader).await;
     stage.upload("b", kib(100)).await;
 }

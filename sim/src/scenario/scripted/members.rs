@@ -78,6 +78,7 @@ async fn empty_disk_votes_not(stage: &Stage<'_>) {
 async fn members_agree(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
 
+    // Node 2 misses five files, and node 3 then loses them with its disk.
     stage.inject(PowerCut, Metadata(2)).await;
     stage.upload_many("window", 5, 10).await;
 
@@ -112,10 +113,12 @@ async fn old_disk_returns(stage: &Stage<'_>) {
     stage.until_healthy().await;
     stage.upload("b", kib(100)).await;
 
+    // Put back the disk image that was saved before the wipe.
     stage.inject(OlderDisk, Metadata(2)).await;
     stage.recover(Metadata(2)).await;
     stage.until_healthy().await;
 
+    // With node 1 down, the quorum needs node 2.
     stage.inject(PowerCut, Metadata(1)).await;
     stage.read_back("b").await;
 }
@@ -125,6 +128,7 @@ async fn recovered(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.until_healthy().await;
 
+    // Save images of the disks of nodes 2 and 3, and wipe them. Then recover from node 1 alone.
     for node in [2, 3] {
         stage.snapshot(Metadata(node)).await;
         stage.inject(EmptyDisk, Metadata(node)).await;
@@ -214,6 +218,7 @@ async fn slow_elections(stage: &Stage<'_>) {
         let old_leader = stage.inject(Crash, Leader).await;
         stage.within(seconds(20)).expect_other_leader(old_leader).await;
         stage.recover(old_leader).await;
+        // `recover` has undone all of the node's faults, so slow it down again.
         stage.inject(SlowSync, old_leader).await;
     }
     stage.within(seconds(5)).read("a").await;

@@ -82,7 +82,8 @@ async fn files(stage: &Stage<'_>) {
 async fn state_directory(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
 
-    // Make a follower fall so far behind that it needs a snapshot.
+    // Make a follower need a snapshot: `churn` adds log entries, and `cut_log` adds more until the
+    // leader has purged some that the follower lacks.
     let follower = stage.inject(Crash, Follower).await;
     stage.churn("churn", 240).await;
     stage.cut_log(follower).await;
@@ -149,6 +150,8 @@ async fn leader_cut_off(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.read_back("a").await;
 
+    // User 2 deletes the file through the new leader. User 1 must see that, although the old leader
+    // still has the file.
     let old_leader = stage.inject(Isolate, Leader).await;
     stage.by_user(2).delete("a").await;
     stage.expect_missing("a").await;
@@ -225,6 +228,7 @@ async fn metadata_killed(stage: &Stage<'_>) {
 async fn follower_behind(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
 
+    // While a follower is down, create and delete a file 120 times, and upload 30 more.
     let follower = stage.inject(PowerCut, Follower).await;
     stage.churn("churn", 120).await;
     stage.upload_many("many", 30, 100).await;
@@ -232,6 +236,7 @@ async fn follower_behind(stage: &Stage<'_>) {
     stage.recover(follower).await;
     stage.until_healthy().await;
 
+    // Without the old leader, a majority needs that follower.
     let old_leader = stage.inject(PowerCut, Leader).await;
     stage.expect_other_leader(old_leader).await;
     stage.read_back("many/7").await;
@@ -241,6 +246,8 @@ async fn follower_behind(stage: &Stage<'_>) {
 async fn follower_far_behind(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
 
+    // While a follower is down, write until the leader has purged entries that it lacks
+    // (`cut_log`).
     let follower = stage.inject(PowerCut, Follower).await;
     stage.churn("churn", 240).await;
     stage.upload_many("many", 30, 100).await;
@@ -249,6 +256,7 @@ async fn follower_far_behind(stage: &Stage<'_>) {
     stage.recover(follower).await;
     stage.until_healthy().await;
 
+    // Without the old leader, a majority needs that follower.
     let old_leader = stage.inject(PowerCut, Leader).await;
     stage.expect_other_leader(old_leader).await;
     stage.read_back("many/7").await;

@@ -107,6 +107,7 @@ async fn expect_failure<'s>(
     stage.lock(observer, LOCKED, FLOCK).await;
     stage.expect_text(observer, ReadFile("locked".into()), "new").await;
 
+    // A new program in the failed mount can open a file, but neither write nor lock it.
     let mut newcomer = writer.spawn();
     stage.execute(&mut newcomer, [Open(VICTIM, "victim".into(), Access::UPDATE)]).await;
     stage.expect_error(&mut newcomer, [Write(VICTIM, 0, "late".into())], Errno::IO).await;
@@ -118,6 +119,7 @@ async fn loops_panic(stage: &Stage<'_>) {
     let [mut writer, mut observer] = start_with_dirty_data(stage).await;
     let loops = MOUNT_TASKS.iter().filter(|task| !FATAL_TASKS.contains(task));
 
+    // Alternate the text, so that each iteration proves a new write-back.
     for (task, text) in loops.zip(["one", "two"].into_iter().cycle()) {
         stage.execute(&mut writer, [Write(LOCKED, 0, text.into())]).await;
         stage.restart_in_mount(&writer, *task).await;
@@ -145,6 +147,7 @@ async fn jobs_panic(stage: &Stage<'_>) {
     stage.lock(&observer, LOCKED, &FLOCK.waiting(seconds(120))).await;
     stage.expect_text(&mut observer, ReadFile("locked".into()), "new").await;
 
+    // The restarted task must also write back later data, without an fsync.
     stage.execute(&mut writer, [Write(LOCKED, 0, "end".into()), Idle]).await;
     stage.expect_text(&mut observer, ReadFile("locked".into()), "end").await;
 }
@@ -152,6 +155,7 @@ async fn jobs_panic(stage: &Stage<'_>) {
 /// A mount writes back its data and fails once session renewal exceeds its restart limit.
 async fn renewal_keeps_panicking(stage: &Stage<'_>) {
     let [mut writer, mut observer] = start_with_dirty_data(stage).await;
+    // Use up the allowed restarts, so that the next panic is fatal.
     for _ in 0..Intensity::DEFAULT.restarts {
         stage.restart_in_mount(&writer, TaskName::SessionRenewal).await;
     }
@@ -191,6 +195,7 @@ async fn write_back_panics(stage: &Stage<'_>) {
 /// A mount fails if a streaming upload panics. That file keeps its old content.
 async fn upload_panics(stage: &Stage<'_>) {
     let [mut writer, mut observer] = start_with_dirty_data(stage).await;
+    // Write enough data to start a streaming upload.
     stage.execute(&mut writer, [Write(VICTIM, 0, vec![1; mib(5) as usize].into())]).await;
 
     stage.panic_in_mount(&writer, TaskName::StreamUpload).await;
@@ -234,6 +239,7 @@ async fn release_panics(stage: &Stage<'_>) {
 async fn stop_panics(stage: &Stage<'_>) {
     let [mut writer, mut observer] = start_with_dirty_data(stage).await;
 
+    // Arm the panic. It fires when `expect_failure` stops the mount.
     stage.panic_in_mount(&writer, TaskName::FinalStore).await;
     expect_failure(stage, &mut writer, &mut observer, TaskName::FinalStore).await;
 }

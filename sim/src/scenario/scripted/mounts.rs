@@ -89,6 +89,7 @@ async fn in_versioned_bucket(stage: &Stage<'_>) {
     stage.change_mode(&writer, 1, 0o666).await;
     stage.expect_text(&mut observer, read(), "old").await;
 
+    // The fsync publishes the draft. The observer's mode is newer than the writer's, and must win.
     stage.execute(&mut observer, [Open(1, "file".into(), Access::READ)]).await;
     stage.change_mode(&observer, 1, 0o600).await;
     stage.execute(&mut writer, [Sync(1)]).await;
@@ -197,6 +198,7 @@ async fn listed_file_replaced(stage: &Stage<'_>) {
 
     stage.call(&mut tree, MountB, [Rename("/new".into(), "/old".into())]).await;
 
+    // Mount A's listing still shows `/new`, but that name no longer exists.
     let same_rename = Rename("/new".into(), "/old".into());
     stage
         .call(&mut tree, MountA, [same_rename, ReadFile("/old".into()), ReadFile("/new".into())])
@@ -231,6 +233,8 @@ async fn hard_links(stage: &Stage<'_>) {
         )
         .await;
 
+    // The upload has replaced only `/first`. Mount A's descriptor 1 still refers to the linked
+    // file.
     stage.call(&mut tree, MountA, [Write(1, 0, "written".into()), Close(1)]).await;
     stage
         .call(

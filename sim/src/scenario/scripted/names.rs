@@ -175,6 +175,7 @@ async fn overwritten_in_trouble(stage: &Stage<'_>) {
     let read = stage.read_in_halves("a", seconds(40)).spawn();
     stage.wait(milliseconds(300)).await;
 
+    // A storage node crashes during an overwrite.
     let overwrite = stage.overwrite("b", kib(900)).spawn();
     stage.inject(Crash, Storage(1)).await;
     overwrite.await;
@@ -182,12 +183,14 @@ async fn overwritten_in_trouble(stage: &Stage<'_>) {
     stage.recover_all().await;
     stage.until_healthy().await;
 
+    // The leader's replies are lost for a while, so the client has to retry.
     let leader = stage.lose_replies(Leader).await;
     let overwrite = stage.overwrite("c", kib(60)).spawn();
     stage.wait(milliseconds(700)).await;
     stage.deliver_replies(leader).await;
     overwrite.await;
 
+    // The leader crashes just before an overwrite.
     stage.inject(Crash, Leader).await;
     stage.overwrite("c", kib(70)).await;
     stage.recover_all().await;

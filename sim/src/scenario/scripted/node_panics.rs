@@ -94,9 +94,11 @@ async fn panic_in_each_task(stage: &Stage<'_>, role: Role, nodes: Nodes) {
         let node = stage.inject_panic(task, nodes).await;
         stage.overwrite("first", kib(20)).await;
         stage.expect_panic(task, node).await;
+        // Space the panics out, so that they stay within the supervisor's restart limit.
         stage.wait(Intensity::DEFAULT.within / 4).await;
     }
 
+    // Crash the second holder of chunk 0. Repair must restore three replicas without it.
     let lost_node = stage.inject(Crash, Holder("first", 0, 1)).await;
     stage.expect_repaired("first", 3, lost_node).await;
 }
@@ -106,6 +108,7 @@ async fn panics_in_repair(stage: &Stage<'_>) {
     stage.upload("file", kib(300)).await;
 
     for (task, nodes) in [(RepairScan, Leader), (Replication, AllStorage)] {
+        // Crash the first holder of chunk 0, so that repair runs the task.
         let lost_node = stage.inject(Crash, Holder("file", 0, 0)).await;
         let nodes = stage.inject_panic(task, nodes).await;
         stage.expect_panic(task, nodes).await;

@@ -39,11 +39,13 @@ async fn drained(stage: &Stage<'_>) {
     stage.upload("a", kib(3000)).await;
     stage.expect_copies("a", 3).await;
 
+    // Drain the first of the nodes that hold chunk 0 of the file.
     let node = stage.set_mode(Holder("a", 0, 0), Draining).await;
     stage.inject(PowerCut, Leader).await;
     stage.until_drained(node).await;
     stage.upload_many("later", 10, 100).await;
 
+    // After the removal, three nodes are left, none is dead, and no chunk lacks a replica.
     stage.inject(EmptyDisk, node).await;
     stage.set_mode(node, Removed).await;
     stage
@@ -80,6 +82,7 @@ async fn dead_node_removed(stage: &Stage<'_>) {
         .await;
 
     // The removed node must exit when it starts, both with its old data and with an empty disk.
+    // `excuse` keeps this exit from failing the scenario.
     stage.recover(node).await;
     stage.excuse(node).await;
     stage.expect_exit(node, "was removed").await;
@@ -89,6 +92,7 @@ async fn dead_node_removed(stage: &Stage<'_>) {
     stage.excuse(node).await;
     stage.expect_exit(node, "was removed").await;
 
+    // Undo the removal, because the final checks need all nodes.
     stage.inject(EmptyDisk, node).await;
     stage.set_mode(node, Active).await;
 }
@@ -181,6 +185,7 @@ async fn unreachable(stage: &Stage<'_>) {
         matches!(&status.storage_troubled[..], [node] if node.address.node.0 == 2 && node.unreachable.is_some())
     }).await;
 
+    // Each file gets its three replicas quickly only if it is not placed on node 2.
     for name in ["a", "b", "c", "d", "e", "f"] {
         stage.upload(name, 100).await;
         stage.within(seconds(5)).expect_copies(name, 3).await;

@@ -86,7 +86,8 @@ async fn large_packets_on_bad_links(stage: &Stage<'_>) {
         ("a firewall", firewall(), 1),
     ] {
         stage.set_link(AllStorage, link).await;
-        stage.compare_packets(name, mib(32), rounds, false).await;
+        let expects_large = false;
+        stage.compare_packets(name, mib(32), rounds, expects_large).await;
     }
 }
 
@@ -115,6 +116,7 @@ async fn large_packets_end(stage: &Stage<'_>) {
 async fn large_packets_end_between_nodes(stage: &Stage<'_>) {
     clean_links(stage).await;
 
+    // Each link degrades during transfers of 72 MiB, which then have 7 s to fall back.
     for bad_link in [lossy(10_000), firewall()] {
         stage
             .degrade_link_during_transfers(

@@ -56,7 +56,8 @@ async fn zone_changed(stage: &Stage<'_>) {
     // pending reports.
     stage.wait(seconds(10)).await;
 
-    stage.move_to_zone(Storage(5), 1).await;
+    let new_zone = 1;
+    stage.move_to_zone(Storage(5), new_zone).await;
     stage.expect_chunk_count(Storage(5), 40).await;
 
     // After an election, node 5 (index 4) must keep its replicas, and each chunk must have three.
@@ -82,6 +83,7 @@ async fn rebalanced(stage: &Stage<'_>) {
     stage.upload("a", mib(16)).await;
     stage.wait(minutes(1)).await;
 
+    // At 1 MiB/s, node 4 cannot receive its whole share of 12 MiB in the first five seconds.
     stage.set_mode(Storage(4), Active).await;
     stage
         .expect_status_for(seconds(5), "the budget holds", |status| {

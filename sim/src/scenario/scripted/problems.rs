@@ -125,6 +125,7 @@ async fn old_backups(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.expect_status("the last backup is recent", ClusterSummary::is_healthy).await;
 
+    // Let about 200 s pass without a new backup, so that the last one becomes overdue.
     observe(stage, 19).await;
     let is_reported = |status: &ClusterSummary| status.has(ProblemKind::NoRecentBackup);
     stage.expect_status("the backup is old", is_reported).await;
@@ -168,6 +169,7 @@ async fn full_root_quota(stage: &Stage<'_>) {
 async fn maintenance_keeps_the_majority(stage: &Stage<'_>) {
     let [leader, second, third] = roles(stage).await;
 
+    // Only one node at a time may be in maintenance.
     stage.ask_for_reboot(second, None).await;
     stage.ask_for_reboot(third, Some("the cluster would stop")).await;
     stage.cancel_reboot(second).await;
@@ -176,12 +178,14 @@ async fn maintenance_keeps_the_majority(stage: &Stage<'_>) {
     stage.inject(Crash, third).await;
     stage.ask_for_reboot(second, Some("the cluster would stop")).await;
     stage.ask_for_reboot(leader, Some("the cluster would stop")).await;
+    // The crashed node is down anyway, so its own maintenance is granted.
     stage.ask_for_reboot(third, None).await;
 
     stage.recover(third).await;
     stage.until_healthy().await;
     stage.cancel_reboot(third).await;
 
+    // A node with a full disk does not count towards the majority that uploads need.
     stage.inject(FullDisk, third).await;
     stage
         .expect_status("its disk is nearly full", |status| {

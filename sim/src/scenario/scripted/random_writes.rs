@@ -28,7 +28,7 @@ async fn overwritten_space_returns(stage: &Stage<'_>) {
     ];
     stage.call(&mut tree, MountA, prepare).await;
 
-    // Each of these small writes must store only its own 4 KiB.
+    // Write and fsync through file descriptor 1. Each write must store only its own 4 KiB.
     for block in 0..16 {
         let write = Write(1, block * kib(200), tree.new_content(kib(4)));
         stage.call(&mut tree, MountA, [write, Sync(1)]).await;

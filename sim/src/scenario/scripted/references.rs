@@ -70,12 +70,14 @@ async fn every_reference_damaged(stage: &Stage<'_>) {
     }
     stage.expect_verify_to_name(&references).await;
     stage.expect_fsck_to_name(&references).await;
+    // Six of the eight lost chunks count. Those of the trash and of overwritten bytes do not.
     stage
         .expect_status("all but the trash and the displaced bytes raise the alarm", |status| {
             status.repair.chunks_unavailable == 6
         })
         .await;
 
+    // Abandon each reference. `fate` is the outcome that the cluster must report for it.
     for reference in &references {
         let fate = match reference.role.kind() {
             ReferenceKind::File | ReferenceKind::OlderVersion => ReferenceFate::Deleted,
@@ -140,10 +142,13 @@ async fn references_follow_replication(stage: &Stage<'_>) {
 /// Checks that a file that exists only in a snapshot keeps three replicas through disk losses and a
 /// drain.
 async fn snapshot_outlives_disks(stage: &Stage<'_>) {
-    let bucket = stage.add_bucket("past", false, 3).await;
+    let has_versions = false;
+    let replicas = 3;
+    let bucket = stage.add_bucket("past", has_versions, replicas).await;
     let file = stage.make_reference(ReferenceKind::Snapshot, bucket, "gone").await;
     stage.wait(minutes(20)).await;
 
+    // Wipe three disks in turn. Repair must restore the third replica each time.
     for id in 1..=3 {
         let node = stage.inject(EmptyDisk, Storage(id)).await;
         stage.recover(node).await;
@@ -151,6 +156,7 @@ async fn snapshot_outlives_disks(stage: &Stage<'_>) {
         stage.expect_blob_replicas(&file, 3, None).await;
     }
 
+    // Drain a holder. The file must then have three replicas on the other nodes.
     let node = stage.set_mode(stage.holder_of(&file).await, Draining).await;
     stage.within(seconds(60)).until_drained(node).await;
     let Storage(id) = node else { unreachable!("a holder is a storage node") };
@@ -162,7 +168,9 @@ async fn snapshot_outlives_disks(stage: &Stage<'_>) {
 
 /// Checks that full disks leave snapshots intact, and that refusals mention the space they use.
 async fn disks_full_of_snapshots(stage: &Stage<'_>) {
-    let bucket = stage.add_bucket("past", false, 3).await;
+    let has_versions = false;
+    let replicas = 3;
+    let bucket = stage.add_bucket("past", has_versions, replicas).await;
     let file = stage.make_reference(ReferenceKind::Snapshot, bucket, "gone").await;
 
     stage.inject(FullDisk, AllStorage).await;
@@ -209,6 +217,7 @@ async fn lost_version_given_up(stage: &Stage<'_>) {
         })
         .await;
 
+    // Abandon the version. Its lock prevents its deletion, but the drain stops waiting for it.
     stage.give_up(&version, ReferenceFate::Locked).await;
     stage.within(seconds(30)).until_drained(node).await;
     stage.expect_status("the alarm ends", |status| status.repair.chunks_unavailable == 0).await;

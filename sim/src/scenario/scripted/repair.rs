@@ -103,12 +103,13 @@ async fn dead_node(stage: &Stage<'_>) {
     stage.upload("a", mib(3)).await;
     stage.expect_copies("a", 3).await;
 
-    // The node is declared dead after 30 s.
+    // Kill the first holder of chunk 0. It is declared dead only after 30 s.
     let dead_node = stage.inject(PowerCut, Holder("a", 0, 0)).await;
     stage.wait(seconds(28)).await;
     stage.expect_copies_at_most("a", 3).await;
     stage.expect_repaired("a", 3, dead_node).await;
 
+    // A minute later, each chunk must still have exactly three replicas.
     stage.wait(seconds(60)).await;
     stage.expect_repaired("a", 3, dead_node).await;
     stage.read_back("a").await;
@@ -119,6 +120,7 @@ async fn two_dead_nodes(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
 
+    // Kill the first two holders of chunk 0, and wait until they are about to be declared dead.
     stage.inject(PowerCut, Holder("a", 0, 0)).await;
     let dead_node = stage.inject(PowerCut, Holder("a", 0, 1)).await;
     stage.wait(seconds(28)).await;
@@ -143,6 +145,7 @@ async fn fewest_first(stage: &Stage<'_>) {
     }
     stage.wait(seconds(20)).await;
 
+    // `early_percent_max` is the tolerance for less urgent chunks that are repaired out of turn.
     let early_percent_max = 40;
     stage.expect_fewest_first("many/", early_percent_max).await;
     stage.read_back("many/7").await;
@@ -270,6 +273,7 @@ async fn rotten_in_place(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.expect_copies("a", 3).await;
 
+    // Damage chunk 0 on node 1, and chunk 1 on node 2.
     stage.flip_bit("a", 0, Storage(1)).await;
     stage.flip_bit("a", 1, Storage(2)).await;
 
@@ -295,6 +299,7 @@ async fn rotten_and_read(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
 
+    // Damage chunk 0 on two nodes, and read the file 20 times, so that readers hit both.
     stage.flip_bit("a", 0, Storage(1)).await;
     stage.flip_bit("a", 0, Storage(2)).await;
     stage.read_flood("a", 20).await;
@@ -312,6 +317,7 @@ async fn rotten_and_verified(stage: &Stage<'_>) {
     stage.expect_copies("a", 3).await;
     stage.expect_damaged("a", 0).await;
 
+    // Damage chunk 0 on node 1, and chunk 1 on node 2.
     stage.flip_bit("a", 0, Storage(1)).await;
     stage.flip_bit("a", 1, Storage(2)).await;
     stage.expect_damaged("a", 2).await;
@@ -379,6 +385,7 @@ async fn unreadable_when_verified(stage: &Stage<'_>) {
     stage.recover(dead_node).await;
     stage.until_healthy().await;
 
+    // Make chunk 3 unreadable on the file's second holder.
     stage.break_sector("a", 3, Holder("a", 0, 1)).await;
     // Repair verifies the replicas of a node that has restarted.
     stage.rolling_restart(Holder("a", 0, 1)).await;
@@ -398,6 +405,7 @@ async fn unreadable_in_place(stage: &Stage<'_>) {
     // Wait until the index is saved, so that a restarting node does not read its records.
     stage.wait(seconds(15)).await;
 
+    // Make chunk 3 unreadable on node 1. Verifying the file finds this one bad replica.
     stage.break_sector("a", 3, Storage(1)).await;
     stage.expect_damaged("a", 1).await;
 
@@ -416,6 +424,7 @@ async fn rotten_at_the_target(stage: &Stage<'_>) {
     stage.wait(seconds(15)).await;
     stage.flip_bit("a", 0, Holder("a", 0, 2)).await;
 
+    // Let repair replace the node with the damaged replica, and then bring the node back.
     let dead_node = stage.inject(PowerCut, Holder("a", 0, 2)).await;
     stage.wait(seconds(28)).await;
     stage.expect_repaired("a", 3, dead_node).await;
@@ -434,6 +443,7 @@ async fn unreadable_source(stage: &Stage<'_>) {
     stage.upload("a", mib(12)).await;
     stage.expect_copies("a", 3).await;
 
+    // Kill the first holder to start a repair, and make the reads of the second holder fail.
     stage.inject(PowerCut, Holder("a", 0, 0)).await;
     let failing_node = stage.inject(FailingReads, Holder("a", 0, 1)).await;
     stage.wait(seconds(60)).await;
@@ -477,6 +487,7 @@ async fn target_dies(stage: &Stage<'_>) {
     stage.wait(seconds(15)).await;
     stage.recover(target).await;
 
+    // Cut the power of four nodes in turn, while their slow disks may have unsynced replicas.
     for (delay_ms, id) in [(400, 1), (450, 2), (500, 3), (550, 4)] {
         stage.wait(milliseconds(delay_ms)).await;
         stage.inject(PowerCut, Storage(id)).await;
@@ -526,6 +537,7 @@ async fn old_heartbeats(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
 
+    // Force several elections, so that an earlier leader is likely to be elected again.
     for _ in 0..3 {
         let old_leader = stage.inject(Isolate, Leader).await;
         stage.expect_other_leader(old_leader).await;

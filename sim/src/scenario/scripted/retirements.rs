@@ -44,6 +44,7 @@ async fn client_outsleeps_records(stage: &Stage<'_>) {
     stage.change_settings(SOON).await;
     let sleeper = stage.fall_asleep().await;
 
+    // While the client is suspended, the stored results of its requests expire.
     stage.wait(minutes(18)).await;
     stage
         .expect_status("all is freed", |status| {
@@ -59,6 +60,7 @@ async fn idle_upload_drained(stage: &Stage<'_>) {
     // Drain the last three nodes, so that the upload is placed on the first three.
     set_modes(stage, &LAST_THREE, Draining).await;
     stage.wait(seconds(30)).await;
+    // The upload pauses after 350 of its 480 KiB.
     let upload = stage.hold_upload("a", kib(350), kib(480)).await;
     set_modes(stage, &LAST_THREE, Active).await;
 
@@ -79,6 +81,7 @@ async fn commit_gets_copies(stage: &Stage<'_>) {
     // Drain the last three nodes, so that the uploads are placed on the first three.
     set_modes(stage, &LAST_THREE, Draining).await;
 
+    // Upload `a` pauses after 350 of its 480 KiB, and `b` pauses after its last byte.
     // The primaries lose their disks before they have reported all chunks of the second upload.
     let partly_sent = stage.hold_upload("a", kib(350), kib(480)).await;
     let fully_sent = stage.hold_upload("b", kib(320), kib(320)).await;
@@ -134,7 +137,8 @@ async fn drain_with_many_copies(stage: &Stage<'_>) {
 
 /// Checks that a maintenance is refused if it would block writes or make a chunk unreadable.
 ///
-/// Each request gives the number of nodes that may be granted it, and the expected refusal.
+/// `ask_for_maintenance` takes the nodes that ask, how many of them may succeed, and the error text
+/// that the others must get.
 async fn maintenance_refused(stage: &Stage<'_>) {
     let blocks_writes = Some("a write needs");
     let blocks_reads = Some("no copy on a node");
@@ -165,6 +169,7 @@ async fn maintenance_refused(stage: &Stage<'_>) {
     stage.set_mode(Storage(2), Draining).await;
     stage.ask_for_maintenance(Storage(3), 1, None).await;
     stage.ask_for_maintenance(Storage(4), 0, blocks_writes).await;
+    // Node 1 is dead already, so its maintenance takes nothing away.
     stage.ask_for_maintenance(Storage(1), 1, None).await;
     set_modes(stage, &all_nodes, Active).await;
 }

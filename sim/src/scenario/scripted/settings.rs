@@ -31,7 +31,8 @@ async fn settings_changed(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
 
-    // Longer timeouts apply at once, even to a node that is already suspect.
+    // With the longer timeouts, a suspect node at once counts as alive again. It becomes suspect
+    // after 25 s of silence, and dead after 60 s.
     stage.inject(Unplug, node).await;
     stage.expect_health(node, Health::Suspect).await;
     stage.change_settings(LONG).await;

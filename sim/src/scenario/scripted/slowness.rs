@@ -100,6 +100,7 @@ async fn narrow_small_files(stage: &Stage<'_>) {
 /// Checks that an upload waits for storage nodes with 1 Mbit/s links, instead of replacing them.
 async fn narrow_replication(stage: &Stage<'_>) {
     stage.narrow_link(AllStorage, 1_000).await;
+    // No file may fail over, that is, switch to other storage nodes during its upload.
     stage.upload("up/a", mib(4)).within(seconds(60)).await;
     stage.expect_failover_percent_at_most("up", 0).await;
 }
@@ -155,6 +156,7 @@ async fn client_stands_still(stage: &Stage<'_>) {
     stage.upload("old", mib(2)).await;
     stage.inject(SlowSync, AllMetadata).await;
 
+    // Stagger the uploads, so that the suspension hits them in different phases.
     let mut operations = Vec::new();
     for number in 0..6 {
         operations.push(stage.upload(&format!("up/{number}"), kib(300)).spawn());

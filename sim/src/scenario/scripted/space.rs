@@ -220,12 +220,14 @@ async fn surplus_copies(stage: &Stage<'_>) {
     let returning_node = stage.inject(Crash, Holder("a", 0, 0)).await;
     stage.expect_repaired("a", 3, returning_node).await;
 
+    // The node returns with its five chunks, and deletes them at its next inventory.
     stage.recover(returning_node).await;
     stage.expect_chunk_count(returning_node, 5).await;
     stage.wait(minutes(14)).await;
     stage.expect_chunk_count(returning_node, 0).await;
     stage.expect_copies("a", 3).await;
 
+    // The file must still survive the loss of two of its three holders.
     stage.inject(Crash, Holder("a", 0, 0)).await;
     stage.inject(Crash, Holder("a", 0, 1)).await;
     stage.read_back("a").await;
@@ -238,6 +240,7 @@ async fn counted_surplus(stage: &Stage<'_>) {
     let returning_node = stage.inject(Crash, Holder("a", 0, 0)).await;
     stage.expect_repaired("a", 3, returning_node).await;
 
+    // The old holder returns with a fourth replica while a current holder is offline.
     // Replicas on a node in maintenance do not justify a deletion, so the fourth replica counts
     // again.
     let offline_node = stage.begin_maintenance(Holder("a", 0, 0), minutes(60)).await;
@@ -314,6 +317,7 @@ async fn scrubbed(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     stage.expect_copies("a", 3).await;
 
+    // Damage chunk 3 on node 2, and wait for longer than one scrub period.
     stage.flip_bit("a", 3, Storage(2)).await;
     stage.wait(minutes(22)).await;
     stage.expect_status("the copy was replaced", |status| status.repair.copies_made == 1).await;

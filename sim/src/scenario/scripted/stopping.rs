@@ -30,6 +30,7 @@ async fn stop_while_writing(stage: &Stage<'_>) {
 
     stage.recover(node).await;
     stage.until_healthy().await;
+    // An upload guarantees only the write quorum of two replicas.
     stage.expect_copies("a", 2).await;
 }
 

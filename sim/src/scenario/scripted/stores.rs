@@ -53,12 +53,14 @@ async fn all_copies_damaged(stage: &Stage<'_>) {
     stage.upload("b", kib(100)).await;
     stage.expect_copies("a", 3).await;
 
+    // Damage chunk 1 on all three nodes.
     stage.flip_bit("a", 1, AllStorage).await;
     stage.expect_damaged("a", 3).await;
     wait_for_the_leader(stage).await;
     stage.expect_unavailable(1, &["a"]).await;
     stage.expect_bad_copy("a", 1).await;
 
+    // The metadata has dropped two of the damaged replicas, but it never drops the last one.
     let file = stage.current_version("a").await;
     stage
         .expect_verified(&file, "the last copy is damaged", |report| report.copies().damaged == 1)
@@ -83,6 +85,7 @@ async fn all_copies_damaged(stage: &Stage<'_>) {
 /// Checks that a file is unavailable while the only storage node lacks its segment file.
 async fn last_copy_missing(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
+    // The restart begins a new segment file, so the two files are in different segments.
     stage.rolling_restart(AllStorage).await;
     stage.upload("b", kib(100)).await;
 
@@ -106,6 +109,7 @@ async fn last_copy_missing(stage: &Stage<'_>) {
 
 /// Checks that chunks in a missing or truncated segment file are repaired soon after startup.
 async fn lost_segments(stage: &Stage<'_>) {
+    // An inventory compares a node's disk with the metadata. At first, no node is waiting for one.
     stage.expect_inventory_pending(&[]).await;
 
     stage.upload("a", kib(300)).await;

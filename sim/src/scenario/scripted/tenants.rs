@@ -62,8 +62,8 @@ async fn hostile_users(stage: &Stage<'_>) {
 /// Starts each kind of burst of concurrent uploads, and checks that it fills the quota exactly.
 async fn hundred_uploads(stage: &Stage<'_>) {
     let tenants = stage.add_tenants().await;
-    for crowd in UploadBurst::ALL {
-        stage.crowd(&tenants, crowd).await;
+    for burst in UploadBurst::ALL {
+        stage.run_upload_burst(&tenants, burst).await;
     }
 }
 

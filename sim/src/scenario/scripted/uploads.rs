@@ -109,6 +109,7 @@ async fn too_few_copies(stage: &Stage<'_>) {
 
 /// Checks that an upload finishes quickly although a storage node loses power in the middle.
 async fn dying_node(stage: &Stage<'_>) {
+    // This first file only serves to pick a storage node that is in use.
     stage.upload("first", kib(100)).await;
 
     let upload = stage.upload("a", mib(3)).spawn();
@@ -121,6 +122,7 @@ async fn dying_node(stage: &Stage<'_>) {
 
 /// Checks that an upload finishes quickly although a storage node hangs in the middle.
 async fn hanging_node(stage: &Stage<'_>) {
+    // This first file only serves to pick a storage node that is in use.
     stage.upload("first", kib(100)).await;
 
     let upload = stage.upload("a", mib(3)).spawn();
@@ -144,7 +146,8 @@ const PRIMARY_HANGS: Duration = seconds(1);
 
 /// Checks that a hung or slow node delays each small upload only briefly.
 ///
-/// Each series of uploads has two time limits: the second applies if a file needs other nodes.
+/// `upload_one_by_one` takes the number of files, their size, the time limit of a normal upload,
+/// and that of an upload that switches to other storage nodes.
 async fn hanging_replica(stage: &Stage<'_>) {
     stage.upload_one_by_one("before", 4, kib(60), REPLICA_HANGS, REPLICA_HANGS).await;
 
@@ -178,6 +181,7 @@ async fn two_writers(stage: &Stage<'_>) {
     upload.within(seconds(15)).await;
 
     stage.until_healthy().await;
+    // An upload guarantees only the write quorum of two replicas.
     stage.expect_copies("a", 2).await;
     stage.read_back("a").await;
 }
@@ -242,6 +246,7 @@ async fn replies_lost(stage: &Stage<'_>) {
         upload.await;
         stage.read_back(name).await;
 
+        // A delete is shorter than an upload, so its replies are dropped sooner.
         let delete = stage.delete(name).spawn();
         stage.wait(milliseconds(delay_ms / 3)).await;
         stage.lose_replies(leader).await;
@@ -304,21 +309,25 @@ async fn blobs_ahead(stage: &Stage<'_>) {
     let replicas = 2;
     stage.add_bucket("few", has_versions, replicas).await;
 
+    // `expect_requests` counts either the leader's successful requests or its failed ones.
+    let successful = true;
+    let failed = false;
+
     // At most half of the files may need an allocation request of their own.
     stage.upload_many("run", 200, kib(1)).await;
-    stage.expect_requests("prepare_blob", true, 1..=100).await;
+    stage.expect_requests("prepare_blob", successful, 1..=100).await;
 
     // Neither a snapshot nor a drain may make the commit of a preallocated blob fail.
     let uploads = stage.upload_many("run/later", 200, kib(1)).spawn();
     stage.take_snapshot("run", "during").await;
     let draining_node = stage.set_mode(Storage(2), NodeMode::Draining).await;
     uploads.await;
-    stage.expect_requests("commit", false, 0..=0).await;
+    stage.expect_requests("commit", failed, 0..=0).await;
 
     // This bucket has another replication, so the leader refuses commits with the preallocated
     // blobs.
     stage.upload_many("few", 20, kib(1)).await;
-    stage.expect_requests("commit", false, 1..=20).await;
+    stage.expect_requests("commit", failed, 1..=20).await;
     for number in 0..20 {
         stage.expect_redundancy(&format!("few/{number}"), 2).await;
     }

@@ -48,6 +48,8 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 }
 
 /// Checks that an idle mount writes back an open file, so that killing the mount loses nothing.
+///
+/// The numbers in the calls are a file descriptor and an offset. `Idle` waits for the write-back.
 async fn killed_with_open_log(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     stage
@@ -85,6 +87,7 @@ async fn outlasts_outage(stage: &Stage<'_>) {
         stage.call(&mut tree, MountA, calls).await;
     }
 
+    // Without storage nodes, both the fsync of `/open` and the close of `/closed` fail.
     stage.call_expecting(&mut tree, MountA, Sync(1), Err(Errno::IO)).await;
     stage.call_expecting(&mut tree, MountA, Close(2), Err(Errno::IO)).await;
     stage.call(&mut tree, MountA, [Write(1, 0, "second".into()), DropCaches]).await;
@@ -112,6 +115,7 @@ async fn meets_full_metadata(stage: &Stage<'_>) {
 
     stage.inject(FullDisk, AllMetadata).await;
     stage.wait(OUTAGE).await;
+    // The mount does not know of the full disks yet, so it buffers this write to descriptor 1.
     stage
         .call(
             &mut tree,
@@ -120,6 +124,7 @@ async fn meets_full_metadata(stage: &Stage<'_>) {
         )
         .await;
 
+    // The failed fsync reveals the full disks, and the mount refuses writes from then on.
     for call in [Sync(1), Write(1, 0, "refused".into()), AppendFile("/conf".into(), "new".into())] {
         stage.call_expecting(&mut tree, MountA, call, Err(Errno::NOSPC)).await;
     }
@@ -190,6 +195,7 @@ async fn loses_bytes(stage: &Stage<'_>) {
     stage.recover(AllStorage).await;
     stage.until_healthy().await;
 
+    // Descriptors 1 and 2 were open during the loss, so they keep failing until they are closed.
     for call in [Close(2), Write(1, 0, "n".into()), Write(1, 0, "n".into()), Close(1)] {
         stage.call_expecting(&mut tree, MountA, call, io_error.clone()).await;
     }
@@ -225,6 +231,7 @@ async fn splits_write(stage: &Stage<'_>) {
 
     stage.recover(AllStorage).await;
     stage.until_healthy().await;
+    // The descriptor still reports the lost write, although storage is back.
     stage.expect_error(&mut program, [Close(1)], Errno::IO).await;
 }
 
@@ -237,6 +244,7 @@ async fn in_full_quota(stage: &Stage<'_>) {
         .await;
     stage.set_mount_quota(Quota { bytes: Some(10), files: Some(2) }).await;
 
+    // The files use 4 of the 10 bytes. Open them as descriptors 1 and 2, and buffer 4 more bytes.
     stage
         .execute(
             &mut first_mount,
@@ -274,6 +282,7 @@ async fn truncation_fails(stage: &Stage<'_>) {
         )
         .await;
 
+    // Truncate descriptor 1 to zero bytes while the metadata cluster is down.
     stage.inject(Crash, AllMetadata).await;
     stage.expect_error(&mut first_mount, [Truncate(1, 0)], Errno::IO).await;
     stage.recover(AllMetadata).await;
@@ -281,6 +290,7 @@ async fn truncation_fails(stage: &Stage<'_>) {
 
     stage.expect_text(&mut second_mount, ReadFile("file".into()), "old").await;
     stage.execute(&mut second_mount, [WriteFile("file".into(), "new".into())]).await;
+    // The close must not retry the truncation, which would erase the new content.
     stage.execute(&mut first_mount, [Close(1)]).await;
     stage.expect_text(&mut second_mount, ReadFile("file".into()), "new").await;
 }

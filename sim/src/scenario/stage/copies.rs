@@ -27,6 +27,7 @@ pub(super) struct ChunkCopies {
 impl ChunkCopies {
     /// Returns the replicas of each chunk in a group.
     fn of_group(group: &GroupLocations) -> impl Iterator<Item = ChunkCopies> {
+        // A chunk's slot is its position in the group. Each holder lists the slots that it stores.
         (0..).zip(&group.chunks).map(|(slot, chunk)| {
             let mut holders: Vec<_> =
                 group.holders.iter().filter(|holder| holder.held.has(slot)).collect();

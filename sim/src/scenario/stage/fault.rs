@@ -35,6 +35,7 @@ impl Stage<'_> {
 
     /// Gives each of these nodes a link with this many kbit/s, until all faults are undone.
     pub async fn narrow_link(&self, nodes: Nodes, kilobits: u64) -> Nodes {
+        // `change` runs the closure on each selected node, as one step of the scenario.
         self.change("narrow the link of", nodes, async |cluster, node| {
             cluster.narrow_link(node, kilobits)
         })

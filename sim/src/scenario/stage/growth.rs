@@ -49,6 +49,7 @@ impl Stage<'_> {
     /// invariants that are checked between steps require two replicas of every file.
     pub async fn grow_during_uploads(&self) {
         let is_grown = Cell::new(false);
+        // Each writer uploads files of one size, until the last storage node has started.
         let write = async |size: u64| -> Verdict {
             for number in 0..u64::MAX {
                 if is_grown.get() {
@@ -85,6 +86,7 @@ impl Stage<'_> {
     async fn start_storage_node(&self, index: usize) -> Verdict {
         self.cluster().cluster.storage[index].start().await?;
         let admin = self.observer().admin();
+        // The nodes start in order, so this one has registered once `index + 1` nodes are alive.
         eventually(async || {
             (admin.status().await.ok()?.storage_alive as usize > index).then_some(())
         })

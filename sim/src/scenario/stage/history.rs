@@ -18,7 +18,8 @@ impl Stage<'_> {
     /// The old metadata runs for `time` before the recovery on `node`.
     pub async fn restore_old_metadata(&self, node: Nodes, time: Duration) {
         let restore = async |cluster: &mut _, node| {
-            operator::restore_old_metadata(cluster, self.users[1], node, time, 1).await
+            let call_number = 1;
+            operator::restore_old_metadata(cluster, self.users[1], node, time, call_number).await
         };
         self.change("put old metadata back, and recover it on", node, restore).await;
     }
@@ -41,6 +42,8 @@ impl Stage<'_> {
     /// The recovery may lose changes, so the checks forget the earlier metadata history.
     pub async fn lose_history(&self, kind: FaultKind, node: Nodes) {
         let recover = async |cluster: &mut TestCluster, node| {
+            // Note the chunks on the disks first, because the recovered metadata may not know them
+            // all.
             let stored_chunks = cluster.stored_chunks()?;
             cluster.inject(Fault::new(kind, node)).await?;
             cluster.recover_metadata(node, RecoverySource::Own, self.users[1].user).await?;
@@ -59,6 +62,7 @@ impl Stage<'_> {
     /// Wipes all metadata disks, and recovers a backup on `node`.
     pub async fn recover_backup(&self, node: Nodes, backup: &[u8]) {
         let recover = async |cluster: &mut TestCluster, node| {
+            // Note the chunks on the disks first, because the backup may not know them all.
             let stored_chunks = cluster.stored_chunks()?;
             operator::replace_metadata(cluster, self.users[1], node, Some(backup), &stored_chunks)
                 .await
@@ -77,7 +81,8 @@ impl Stage<'_> {
             let removed_user = self.users[2].user;
             let unknown_user = self.users[3].user;
 
-            // User 3 sends its first request before the backup, and user 4 after it.
+            // The cluster learns a key from its first request, for which `ShowTime` serves. User 3
+            // sends it before the backup, and user 4 after it.
             removed_user.ask(&ShowTime {}).await.map_err(|rejection| rejection.error)?;
             let stored_chunks = cluster.stored_chunks()?;
             let backup = operator::read_backup(admin.client()).await?;

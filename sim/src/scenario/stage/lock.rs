@@ -150,6 +150,8 @@ impl<'s> Stage<'s> {
             let lock_request = SetClaim { session, inode, number: 1, locks: Some(vec![lock]) };
             let unlock_request = SetClaim { number: 2, locks: None, ..lock_request };
 
+            // The repeated lock request has a lower sequence number than the unlock, so it is
+            // stale.
             for (request, should_succeed) in
                 [(&lock_request, true), (&unlock_request, true), (&lock_request, false)]
             {
@@ -225,7 +227,8 @@ impl<'s> Stage<'s> {
         let finish_random = self.cluster().fork_random();
 
         let workload = async {
-            let counters = LockedCounters::start(self.users, false).await?;
+            let expects_faults = false;
+            let counters = LockedCounters::start(self.users, expects_faults).await?;
             let gate = WorkGate::default();
             let timer = async {
                 sleep(time).await;

@@ -60,7 +60,8 @@ impl Stage<'_> {
                 .explain(vec![ExplainChunks { blob, first: index, last: index }])
                 .await?;
 
-            // Expect no live replica, a repair that waits for this reason, and a bad first node.
+            // No replica is live, repair waits because the last one is bad, and the first node in
+            // the explanation holds that bad replica.
             let is_bad = explanation.as_ref().is_some_and(|explanation| {
                 (explanation.live, explanation.waits, explanation.nodes[0].0)
                     == (0, Some(WaitReason::LastCopyBad), NodeVerdict::Bad)
@@ -77,6 +78,7 @@ impl Stage<'_> {
     pub async fn expect_inventory_pending(&self, ids: &[u64]) {
         let are_listed = async || {
             let nodes = self.observer().admin().nodes().await.ok()?.storage;
+            // A node that has not reported its load yet also counts as waiting for its inventory.
             let unchecked =
                 nodes.iter().filter(|node| node.load.is_none_or(|load| load.is_unchecked));
             unchecked.map(|node| node.address.node.0).eq(ids.iter().copied()).then_some(())

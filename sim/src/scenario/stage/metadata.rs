@@ -104,6 +104,7 @@ impl Stage<'_> {
     /// Waits until each of these storage nodes reports this many chunks that a metadata recovery
     /// has orphaned.
     pub async fn expect_quarantined(&self, nodes: Nodes, chunks: u64) {
+        // A node reports such quarantined chunks as `unknown_chunks`.
         let is_expected =
             |node: &StorageNodeInfo| node.load.is_some_and(|load| load.unknown_chunks == chunks);
         self.expect_reported(
@@ -253,7 +254,7 @@ impl Stage<'_> {
             let leader = self.find(Nodes::Leader).await?[0];
 
             // Read the follower's whole log, but only the purge position of the leader's.
-            let is_cut = async || {
+            let needs_snapshot = async || {
                 let log = self.log(follower, 0)?;
                 let follower_end = log.entries.last().map(|entry| entry.place).or(log.purged)?;
                 let leader_purged = self.log(leader, u64::MAX)?.purged?;
@@ -261,12 +262,13 @@ impl Stage<'_> {
             };
 
             for _ in 0..CUT_ROUNDS_MAX {
-                if is_cut().await.is_some() {
+                if needs_snapshot().await.is_some() {
                     break;
                 }
+                // Upload and delete 120 files, to make the log grow.
                 self.churn("filler", 120).await;
             }
-            eventually(is_cut).await
+            eventually(needs_snapshot).await
         };
 
         self.step(format_args!("the leader's log is cut beyond that of {follower:?}"), cut).await;
@@ -313,6 +315,7 @@ impl Stage<'_> {
         let number = async {
             // Starting at `u64::MAX` skips all entries.
             let log = self.find(node).await?.first().and_then(|node| self.log(*node, u64::MAX));
+            // The field `log` holds the log's random id.
             log.map(|log| log.log).ok_or_else(|| format!("{node:?} has no log").into())
         };
 

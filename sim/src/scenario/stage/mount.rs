@@ -12,7 +12,8 @@ impl<'s> Stage<'s> {
     /// Mounts a directory for users 1 and 2. Any unexpected error in it fails the scenario, even
     /// during a fault.
     pub async fn mount(&self) -> SharedTree<'s> {
-        self.step("mount a directory twice", SharedTree::start(self.users, false)).await
+        let expects_faults = false;
+        self.step("mount a directory twice", SharedTree::start(self.users, expects_faults)).await
     }
 
     /// Makes calls one after the other, and checks each result against the model.

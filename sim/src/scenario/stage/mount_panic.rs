@@ -15,7 +15,8 @@ impl<'s> Stage<'s> {
     /// Makes a task of the program's mount panic, now or when it next runs.
     pub async fn panic_in_mount(&self, program: &Program<'s>, task: TaskName) {
         let injection = async {
-            scope_of(program).inject_panic(task, 0);
+            let delay_steps = 0;
+            scope_of(program).inject_panic(task, delay_steps);
             Ok(())
         };
 
@@ -53,6 +54,7 @@ impl<'s> Stage<'s> {
     /// Stops the program's mount, as its process does. The mount must report the panic of `cause`.
     pub async fn stop_failed_mount(&self, program: &Program<'s>, cause: TaskName) {
         let stop = async {
+            // The closure always returns a value, so `eventually` only adds a time limit.
             let outcome = eventually(async || Some(program.files().stop().await)).await?;
             let names_cause = matches!(outcome, Err(MountError::Failed(TaskFailure::Panicked { task, .. })) if task == cause);
             require(names_cause, || format!("{outcome:?}"))

@@ -32,7 +32,8 @@ impl<'s> Stage<'s> {
             gate.is_over.set(true);
         };
 
-        let work = async { tokio::join!(users.run(random, &gate, PAUSE, false), timer).0 };
+        let expects_faults = false;
+        let work = async { tokio::join!(users.run(random, &gate, PAUSE, expects_faults), timer).0 };
         self.step(format_args!("S3 users work for {time:?}"), work).await;
     }
 

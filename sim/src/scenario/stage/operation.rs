@@ -132,6 +132,8 @@ impl<'s> Stage<'s> {
             let reused = progress.reused();
             let total = progress.total();
 
+            // Every byte must be either sent or reused. A failed upload is reported by the step
+            // itself.
             let is_expected = !succeeded(&result) || (sent <= bytes_max && sent + reused == total);
             require(is_expected, || {
                 format!(
@@ -164,7 +166,8 @@ impl<'s> Stage<'s> {
     /// Purges a deleted file from the trash, so that it is freed before its grace period ends.
     pub async fn purge(&self, name: &str) {
         let purge = async {
-            let report = self.observer().tree().purge(name, true).await?;
+            let matches_whole_name = true;
+            let report = self.observer().tree().purge(name, matches_whole_name).await?;
             require(report.files == 1, || format!("{report:?}"))
         };
 
@@ -183,12 +186,16 @@ impl<'s> Stage<'s> {
 
     /// Downloads a file by its name.
     pub fn read(&self, name: &str) -> UserOperation<'s> {
-        self.operation("read", name, async |user, name| user.read(&name, false).await)
+        self.operation("read", name, async |user, name| {
+            let by_id = false;
+            user.read(&name, by_id).await
+        })
     }
 
     /// Downloads a file twice, by its name and by its id, and compares every byte.
     pub fn read_back(&self, name: &str) -> UserOperation<'s> {
         self.operation("read back", name, async |user, name| {
+            // The flag says whether to open the file by its id.
             let result = user.read(&name, false).await?;
             if succeeded(&result) { user.read(&name, true).await } else { Ok(result) }
         })
@@ -282,7 +289,8 @@ impl<'s> Stage<'s> {
     /// Runs `count` concurrent downloads of a file. Retries while the cluster is busy.
     pub fn read_flood(&self, name: &str, count: u64) -> UserOperation<'s> {
         self.operation("read flood", name, async move |user, name| {
-            let read = |_| retry_while_busy(async || user.read(&name, true).await);
+            let by_id = true;
+            let read = |_| retry_while_busy(async || user.read(&name, by_id).await);
             future::try_join_all((0..count).map(read)).await?;
             Ok(done())
         })
@@ -359,6 +367,8 @@ impl<'s> Stage<'s> {
         let user = self.user;
         let file = FileName::new(name);
         let result = async move { operation(user, file?).await };
+        // Share the future, because both a step and the background may await it. That needs a
+        // cloneable error.
         let result =
             result.map(|result| result.map_err(|error| Failure::of(&error))).boxed_local().shared();
 

@@ -48,6 +48,7 @@ impl Stage<'_> {
     pub async fn expect_at_risk(&self, names: &[&str]) {
         let are_listed = async || {
             let mut listed_names = Vec::new();
+            // `count_copies` calls the closure for each file that lacks replicas.
             self.observer()
                 .admin()
                 .count_copies(None, |file| listed_names.push(file.name.to_string()))
@@ -62,7 +63,10 @@ impl Stage<'_> {
     /// Wipes all metadata disks, and recovers from a backup that lacks one file.
     pub async fn recover_older_backup(&self, node: Nodes) {
         let recover = async |cluster: &mut _, node| {
-            operator::recover_older_metadata(cluster, self.users[1], node, true, 1).await
+            let from_backup = true;
+            let call_number = 1;
+            operator::recover_older_metadata(cluster, self.users[1], node, from_backup, call_number)
+                .await
         };
         self.change("recover an older backup on", node, recover).await;
     }

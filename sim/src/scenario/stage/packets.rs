@@ -59,8 +59,8 @@ struct TimedFile {
     content: Bytes,
 }
 
-/// Creates a file of `bytes` bytes that consists of consecutive 64-bit numbers.
 impl TimedFile {
+    /// Creates a file of `bytes` bytes that consists of consecutive 64-bit numbers.
     fn new(name: &str, bytes: u64) -> Result<TimedFile, AnyError> {
         let content: Vec<u8> = (0..bytes / 8).flat_map(u64::to_le_bytes).collect();
         Ok(TimedFile { name: FileName::new(name)?, content: content.into() })
@@ -133,8 +133,9 @@ impl Stage<'_> {
             let mut large_bytes = 0;
 
             for allows_large in [false, true].repeat(rounds as usize) {
-                let writer = self.client_with(allows_large, 1)?;
-                let reader = self.client_with(allows_large, 1)?;
+                let threads = 1;
+                let writer = self.client_with(allows_large, threads)?;
+                let reader = self.client_with(allows_large, threads)?;
 
                 let times = if allows_large { &mut large_times } else { &mut ordinary_times };
                 times.upload += file.upload(&writer, &Timeline::default()).await?;
@@ -146,6 +147,7 @@ impl Stage<'_> {
 
             let up_ratio = large_times.upload.div_duration_f64(ordinary_times.upload);
             let down_ratio = large_times.download.div_duration_f64(ordinary_times.download);
+            // In each round, the clients that allow large packets move the file twice: up and down.
             let share = large_bytes as f64 / (2 * u64::from(rounds) * bytes) as f64;
             let figures = format!(
                 "{link}: times × {up_ratio:.2} up and × {down_ratio:.2} down, {share:.2} in large \
@@ -180,7 +182,9 @@ impl Stage<'_> {
                 |link| nodes.iter().try_for_each(|node| self.cluster().set_link(*node, link));
 
             for is_upload in [true, false] {
-                let client = self.client_with(true, 1)?;
+                let allows_large = true;
+                let threads = 1;
+                let client = self.client_with(allows_large, threads)?;
                 let progress = Timeline::default();
                 set_links(good_link)?;
 
@@ -192,6 +196,8 @@ impl Stage<'_> {
                     }
                 };
 
+                // Wait until the transfer uses large packets, degrade the link, and wait for
+                // ordinary ones.
                 let degrade = async {
                     let start = Instant::now();
                     while large_packet_bytes(&client) < LARGE_BYTES_BEFORE_FAULT {
@@ -229,12 +235,14 @@ impl Stage<'_> {
     /// must send between 0.2 and 1.5 times as many bytes as user 2.
     pub async fn expect_fair_shares(&self, bytes: u64, time: Duration) {
         let check = async {
+            // Both clients have one thread, and only the first may use large packets.
             let large_client = self.client_with(true, 1)?;
             let ordinary_client = self.by_user(2).client_with(false, 1)?;
             let first_file = TimedFile::new("a", bytes)?;
             let second_file = TimedFile::new("b", bytes)?;
             let progress = Timeline::default();
 
+            // The second upload starts once the first has sent 4 MiB in large packets.
             let until_large = async || {
                 eventually(async || (large_packet_bytes(&large_client) > 4 << 20).then_some(()))
                     .await
@@ -244,6 +252,8 @@ impl Stage<'_> {
                 second_file.upload(&ordinary_client, &progress).await
             };
 
+            // Let the two rates stabilize, and then compare the bytes that each upload sends in
+            // `time`.
             let measurement = async {
                 until_large().await?;
                 sleep(time / 2).await;
@@ -284,8 +294,10 @@ impl Stage<'_> {
             let file = TimedFile::new("timed", bytes)?;
             let upload_progress = Timeline::default();
             let download_progress = Timeline::default();
-            let writer = self.client_with(true, 2)?;
-            let reader = self.client_with(true, 2)?;
+            let allows_large = true;
+            let thread_count = 2;
+            let writer = self.client_with(allows_large, thread_count)?;
+            let reader = self.client_with(allows_large, thread_count)?;
 
             let times = [
                 file.upload(&writer, &upload_progress).await?,

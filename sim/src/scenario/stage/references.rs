@@ -73,6 +73,7 @@ impl Stage<'_> {
     ) -> TestBucket {
         let add = async {
             let client = self.observer();
+            // Each bucket gets its own owner, who may have one bucket.
             let owner = format!("owner-of-{name}");
             client.users().add(&owner, None).await?;
             client.buckets().set_limit(&owner, 1).await?;
@@ -147,6 +148,7 @@ impl Stage<'_> {
                 ReferenceKind::Held => {
                     let (_, file) = self.put_object(&key).await?;
                     let session = client.sessions().open("story").await?;
+                    // A claim without locks keeps the file alive after it is unlinked.
                     session.claim(file.inode, Some(Vec::new())).await?;
 
                     // Purge the file, so that only the session refers to its blob.
@@ -196,6 +198,7 @@ impl Stage<'_> {
         key: &ObjectKey,
         target: CommitTarget,
     ) -> Result<Option<ObjectVersion>, AnyError> {
+        // `put` asks this closure for the commit's target once the bytes are uploaded.
         let finish = |_| async { Ok::<_, dfs_client::ClientError>(target) };
         Ok(Box::pin(self.observer().objects().put(body(1), staging(key)?, finish)).await?.version)
     }
@@ -282,6 +285,7 @@ impl Stage<'_> {
         let delete = async {
             crate::workload::snapshots::delete_each(self.observer()).await?;
             eventually(async || {
+                // `past_rows` holds the old metadata rows that only snapshots need.
                 self.in_state(|state| state.tables.past_rows.is_empty().then_some(())).ok()
             })
             .await
@@ -417,6 +421,7 @@ impl Stage<'_> {
     pub async fn give_up(&self, reference: &MadeReference, fate: ReferenceFate) {
         let abandon = async {
             let admin = self.observer().admin();
+            // Find the reference by its name among the losses that `fsck` lists.
             let matches = admin
                 .lost_references(1, |candidate| candidate.to_string() == reference.text)
                 .await?

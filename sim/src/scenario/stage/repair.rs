@@ -56,6 +56,7 @@ impl Stage<'_> {
                 sleep(SUMMARY_INTERVAL).await;
             }
 
+            // The check proves nothing unless a replica was missing at some point.
             require(any_missing, || "no chunk lacked a replica".to_owned())
         };
 
@@ -97,6 +98,7 @@ impl Stage<'_> {
                 files.push(info);
             }
 
+            // `live_holders` returns, for each file, the running nodes that hold its chunk.
             let live_holders = async |files: &[FileInfo]| -> Result<Vec<Vec<NodeId>>, AnyError> {
                 let without_stopped = |chunk: ChunkCopies| {
                     chunk.held.into_iter().filter(|node| !stopped_nodes.contains(node)).collect()

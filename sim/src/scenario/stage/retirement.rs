@@ -33,6 +33,8 @@ impl<'s> Stage<'s> {
         let suspend = async {
             let sleeper =
                 Sleeper::fall_asleep(&mut self.cluster(), self.user.user, self.users[1]).await?;
+            // `untested` lists the requests whose replies were not lost, and which would not be
+            // retried.
             require(sleeper.untested().is_empty(), || {
                 format!("no reply was lost of {:?}", sleeper.untested())
             })?;
@@ -73,6 +75,8 @@ impl<'s> Stage<'s> {
             let host = self.cluster().machine(node)?.address().to_string();
             let members = admin.members_beside(Some(&host), &[]).await?;
 
+            // Only the metadata nodes on this host take part, so the list of storage nodes is
+            // empty.
             let error = admin
                 .begin_joint_maintenance(&[], &members, MAINTENANCE)
                 .await

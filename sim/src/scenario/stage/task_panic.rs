@@ -15,7 +15,8 @@ impl Stage<'_> {
     pub async fn inject_panic(&self, task: TaskName, nodes: Nodes) -> Nodes {
         let inject = async |cluster: &mut TestCluster, node| {
             self.user.shared.tally.fault(FaultKind::TaskPanic.name());
-            cluster.cluster.member_mut(node)?.inject_panic(task, 0);
+            let delay_steps = 0;
+            cluster.cluster.member_mut(node)?.inject_panic(task, delay_steps);
             Ok(())
         };
 
@@ -36,6 +37,7 @@ impl Stage<'_> {
                 .filter(|member| candidates.contains(&member.name()))
                 .collect();
 
+            // An injected panic stays pending until it happens.
             let has_panicked =
                 |member: &&Member| member.scope().is_some_and(|scope| !scope.is_panic_pending());
             let member = eventually(async || members.iter().copied().find(has_panicked)).await?;
@@ -67,7 +69,8 @@ impl Stage<'_> {
             || scope.task_statistics().restarts.get(&task).map_or(0, |restarts| restarts.count);
 
         let earlier_restarts = restarts();
-        scope.inject_panic(task, 0);
+        let delay_steps = 0;
+        scope.inject_panic(task, delay_steps);
 
         let restart = eventually(async || (restarts() > earlier_restarts).then_some(()));
         self.step(format_args!("{task} restarts in the client"), restart).await;

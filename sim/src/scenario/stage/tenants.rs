@@ -31,15 +31,15 @@ impl<'s> Stage<'s> {
     }
 
     /// Runs a hundred concurrent uploads. Exactly as many must succeed as fit into the quota.
-    pub async fn crowd(&self, tenants: &Tenants<'s>, crowd: UploadBurst) {
+    pub async fn run_upload_burst(&self, tenants: &Tenants<'s>, burst: UploadBurst) {
         let uploads = async {
-            let stored_files = tenants.crowd(crowd).await?;
+            let stored_files = tenants.run_upload_burst(burst).await?;
             require(stored_files == UploadBurst::FITTING, || {
                 format!("{stored_files} files are stored")
             })
         };
 
-        self.step(format_args!("a crowd of {crowd:?} files"), uploads).await;
+        self.step(format_args!("a crowd of {burst:?} files"), uploads).await;
     }
 
     /// Locks a tenant out by removing the user or revoking the key.

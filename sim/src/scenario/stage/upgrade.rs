@@ -13,6 +13,7 @@ impl Stage<'_> {
             let mut cluster = self.cluster();
             let mut upgrade =
                 Upgrade::start(self.users[1], cluster.fork_random(), mixed_rounds).await?;
+            // The loop has one extra round, in which all nodes get the new build.
             for _ in 0..=mixed_rounds {
                 upgrade.replace_builds(&mut cluster).await?;
                 upgrade.try_level().await?;

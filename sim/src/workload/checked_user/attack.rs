@@ -121,7 +121,7 @@ impl CheckedUser<'_> {
         }
         let largest_size = ChunkSize::try_from(CHUNK_BYTES_MAX)?;
 
-        // Each forgery changes one field of the placement.
+        // Each forgery is a chunk to write, and a placement in which one field was changed.
         let forgeries = [
             (next_group.chunk(0), GroupPlacement { group: next_group, ..original.clone() }),
             (ChunkIndex(0), GroupPlacement { epoch: original.epoch.next(), ..original.clone() }),
@@ -170,6 +170,7 @@ impl CheckedUser<'_> {
         let destination =
             Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
 
+        // Get a real placement, and the cluster time that each request must carry.
         let path = FilePath::from(FileName::new("attack")?);
         let chunk_size = ChunkSize::default();
         let length = 9;
@@ -216,6 +217,7 @@ impl CheckedUser<'_> {
                     return Err(Failure::correctness(TOKENS_ARE_CHECKED, detail).into());
                 }
                 Err(CallError::Refused(_)) => self.shared.tally.checked(TOKENS_ARE_CHECKED, 1),
+                // A network error proves nothing either way.
                 Err(_) => {}
             }
         }
@@ -243,6 +245,7 @@ impl CheckedUser<'_> {
                 );
                 Err(Failure::correctness(TOKENS_ARE_CHECKED, detail).into())
             }
+            // These refusals show that the node looked for the chunk before it checked the token.
             Err(CallError::Refused(Refusal::ChunkMissing | Refusal::ChunkDamaged)) => {
                 let detail =
                     format!("{destination:?} looked up a chunk for an unauthorized request");

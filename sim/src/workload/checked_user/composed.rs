@@ -39,7 +39,7 @@ pub struct ComposedFiles {
     logs: RefCell<BTreeMap<FileName, Vec<AppendedBlock>>>,
     /// Every content that a document may have.
     documents: RefCell<BTreeMap<FileName, Vec<Vec<u8>>>>,
-    /// The documents that were read at least once, and therefore must exist.
+    /// The documents that are known to exist, because a read of each has succeeded.
     existing: RefCell<BTreeSet<FileName>>,
     copies: RefCell<BTreeMap<FileName, Content>>,
     /// Hard links to copies. They are never deleted.
@@ -127,7 +127,10 @@ impl CheckedUser<'_> {
             (0..=4, _) => {
                 self.append(&log, random.within(BLOCK_BYTES_MIN..=2 * u64::from(CHUNK_BYTES))).await
             }
-            (5, _) => self.read_log(&log, false).await,
+            (5, _) => {
+                let must_succeed = false;
+                self.read_log(&log, must_succeed).await
+            }
             (6..=7, Some(own_file)) => self.copy(own_file).await,
             (8, _) => self.restore(random).await,
             _ => self.edit(&FileName::new(format!("documents/{}", self.number))?, random).await,
@@ -148,6 +151,7 @@ impl CheckedUser<'_> {
             .await?;
         let (outcome, message) = match result {
             Ok(info) => {
+                // The file's new size is the offset at which this append ends.
                 let mut logs = composed.logs.borrow_mut();
                 for entry in logs.get_mut(log).into_iter().flatten() {
                     if *entry == block {
@@ -202,12 +206,14 @@ impl CheckedUser<'_> {
     async fn read_log(&self, log: &FileName, must_succeed: bool) -> Verdict {
         let blocks = || self.shared.composed.logs.borrow().get(log).cloned().unwrap_or_default();
         let before_read = blocks();
+        // The log may be missing until its first append is acknowledged.
         let must_exist = before_read.iter().any(|block| block.end.is_some());
         let Some((_, bytes)) = self.read_composed(log, must_succeed && must_exist).await? else {
             return Ok(());
         };
 
         self.shared.tally.checked(BYTES_ARE_CORRECT, 1);
+        // Fetch the recorded appends again, because more may have started during the read.
         Ok(check_log(&bytes, &before_read, &blocks())
             .map_err(|detail| content_failure(log, detail))?)
     }
@@ -275,6 +281,7 @@ impl CheckedUser<'_> {
             return Ok(());
         }
 
+        // The trash must return exactly the revision that was deleted.
         let request = tree.restore(&copy, copy.clone(), Replace::Never);
         let (outcome, message) = match self.run_with_timeout("restore", &copy, request).await? {
             Ok(info) if info.revision() != deleted_file.revision() => {
@@ -315,6 +322,7 @@ impl CheckedUser<'_> {
                 composed.links.borrow_mut().insert(new_name.clone(), content);
                 (Outcome::Done, format!("as {new_name}"))
             }
+            // No fault explains these errors: the copy exists, and the new name is unique.
             Err(error @ (ClientError::NotFound { .. } | ClientError::NameExists { .. })) => {
                 return Err(content_failure(copy, error).into());
             }
@@ -328,10 +336,11 @@ impl CheckedUser<'_> {
     /// Reads and checks all logs, documents, copies and links at the end of a run.
     pub async fn check_composed(&self) -> Verdict {
         let composed = &self.shared.composed;
+        let must_succeed = true;
 
         let logs: Vec<FileName> = composed.logs.borrow().keys().cloned().collect();
         for log in logs {
-            self.read_log(&log, true).await?;
+            self.read_log(&log, must_succeed).await?;
         }
 
         let documents: Vec<FileName> = composed.documents.borrow().keys().cloned().collect();
@@ -344,7 +353,7 @@ impl CheckedUser<'_> {
 
         let copies = [&composed.copies, &composed.links].map(|names| names.borrow().clone());
         for (copy, content) in copies.into_iter().flatten() {
-            if let Some((_, bytes)) = self.read_composed(&copy, true).await?
+            if let Some((_, bytes)) = self.read_composed(&copy, must_succeed).await?
                 && bytes != bytes_of(content)
             {
                 return Err(content_failure(&copy, "it differs from what was copied").into());
@@ -374,6 +383,7 @@ mod tests {
         let log = [a, unknown, b].map(|block| bytes_of(block.content)).concat();
         let all = [a, b, unknown];
 
+        // `check_log` takes the bytes read, and the appends known before and after the read.
         assert_eq!(check_log(&log, &all, &all), Ok(()));
         assert_eq!(check_log(&log[..21], &[a], &all), Ok(()));
 

@@ -48,6 +48,8 @@ impl CheckedUser<'_> {
         directory: &FileName,
         names: &[FileName],
     ) -> Result<OperationResult, AnyError> {
+        // `entry_names` collects files and directories alike. Its last name is the cursor for the
+        // next page.
         let mut directories = Vec::new();
         let mut entry_names: Vec<NameBytes> = Vec::new();
         let list_all = async {

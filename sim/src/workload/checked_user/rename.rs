@@ -53,6 +53,7 @@ impl CheckedUser<'_> {
             Err(error) => (Outcome::Unknown, error.to_string()),
         };
 
+        // `files` contains `from` itself only if the oracle knows of no file below it.
         if matches!(result, Ok(MovedName::Directory)) && files.iter().any(|file| file.from == *from)
         {
             let detail = format!("{from} was moved as a directory, but there is no file below it");
@@ -65,6 +66,7 @@ impl CheckedUser<'_> {
                 Ok(MovedName::File(info)) => {
                     Some(AcknowledgedFile::of(self.content(info)?.0, info))
                 }
+                // Only a moved file is described in the reply. Otherwise, use the oracle's record.
                 _ => file.kept.clone(),
             };
             let observe = |name: &FileName, operation, outcome| {
@@ -90,6 +92,7 @@ impl CheckedUser<'_> {
                     self.shared.oracle.move_refused(&file);
                 }
                 (Outcome::Failed, _) => self.shared.oracle.move_refused(&file),
+                // The outcome is unknown, so any earlier content may now be under the new name.
                 _ => {
                     observe(&file.from, Operation::Delete, Outcome::Unknown);
                     for content in &file.contents {

@@ -81,6 +81,7 @@ impl CheckedUser<'_> {
 
         let outcome = match self.change_settings(&windows.changes()).await? {
             Ok(settings) => {
+                // Fail if the reply mixes the timeouts of several combinations.
                 self.windows_of(&settings)?;
                 Outcome::Done
             }
@@ -102,6 +103,7 @@ impl CheckedUser<'_> {
             .run_with_timeout("settings", &name, self.user.client().admin().settings())
             .await?
         {
+            // The history treats the index of the timeout combination as the file's content.
             Ok(settings) => Outcome::Found(self.windows_of(&settings)?.0),
             Err(_) => Outcome::Unknown,
         };

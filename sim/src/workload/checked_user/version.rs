@@ -60,6 +60,7 @@ impl CheckedUser<'_> {
             };
 
             let mut checker = self.content(&info)?.1.checker();
+            // Fetch one chunk at a time, so that chunks are left to request after the pause.
             let mut reader = client.download(
                 &info,
                 &DownloadRequest { parallel: Some(1), ..DownloadRequest::default() },
@@ -86,6 +87,7 @@ impl CheckedUser<'_> {
         info: FileInfo,
         pause: Duration,
     ) -> Result<Result<FileInfo, ClientError>, AnyError> {
+        // A file of less than two bytes cannot be split.
         if info.size < 2 {
             return Ok(Ok(info));
         }

@@ -203,7 +203,8 @@ impl Model {
                     return false;
                 };
 
-                // A version that is not the newest is restored by copying it.
+                // If the inode was rewritten, or a newer version exists, the cluster restores a
+                // copy. The entry then stays in the trash.
                 if is_same_inode || (has_versions && old.is_some()) {
                     self.stored_bytes += state.bytes.len() as u64;
                 } else {
@@ -236,6 +237,7 @@ impl Model {
                     is_same_inode,
                 );
             }
+            // All remaining operations need an existing file.
             (_, None) => return false,
             (Kind::Delete, Some(_)) => self.replace(name, None, false),
             (Kind::Rename | Kind::Copy, Some(state)) => {
@@ -247,6 +249,7 @@ impl Model {
             }
             (Kind::Append, Some(mut state)) => {
                 state.bytes.extend(bytes);
+                // A write removes `mtime`, the first metadata key.
                 state.metadata.retain(|name| *name != METADATA[0]);
                 self.files.insert(name, state);
             }
@@ -293,6 +296,7 @@ impl Model {
             }
         }
 
+        // With versioning, every stored byte that is not in a current file is in an older version.
         let file_bytes: u64 = self.files.values().map(|state| state.bytes.len() as u64).sum();
         let older_version_bytes =
             if place >= Place::Versioned { self.stored_bytes - file_bytes } else { 0 };
@@ -401,6 +405,7 @@ pub async fn run(
     let mut snapshots = Vec::new();
 
     while !cells.is_empty() {
+        // Every few operations, take a snapshot or check the mirror, depending on the directory.
         let is_checkpoint = history.len() % STEPS_PER_SNAPSHOT == STEPS_PER_SNAPSHOT - 1;
         if place == Place::Snapshots && is_checkpoint {
             interfaces.take_snapshot(&snapshots.len().to_string()).await?;

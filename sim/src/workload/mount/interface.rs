@@ -29,6 +29,7 @@ pub struct Interfaces<'w> {
 impl<'w> Interfaces<'w> {
     /// Creates the directory `root`, and mounts it on the machines of the first two users.
     pub async fn start(users: [&'w User; 3], root: FileName) -> Result<Interfaces<'w>, AnyError> {
+        // The third user runs the plain client.
         users[2]
             .client()
             .tree()

@@ -94,10 +94,12 @@ impl Kernel {
                 self.retry(async |lookup| self.make_directory(path, lookup).await).await?
             }
             Call::RemoveDirectory(path) => {
-                self.retry(async |lookup| self.remove(path, true, lookup).await).await?
+                let is_directory = true;
+                self.retry(async |lookup| self.remove(path, is_directory, lookup).await).await?
             }
             Call::Unlink(path) => {
-                self.retry(async |lookup| self.remove(path, false, lookup).await).await?
+                let is_directory = false;
+                self.retry(async |lookup| self.remove(path, is_directory, lookup).await).await?
             }
             Call::Rename(from, to) => {
                 self.retry(async |lookup| self.rename(from, to, lookup).await).await?
@@ -158,6 +160,7 @@ impl Kernel {
             }
             Call::DropCaches => self.drop_caches(),
             Call::Idle => sleep(IDLE_TIME).await,
+            // The caller handles a kill, by replacing this kernel.
             Call::Kill => return Err(Errno::NOSYS),
         }
 
@@ -205,6 +208,7 @@ impl Kernel {
             return Ok(cached);
         }
 
+        // Ask the file system. The cache version reveals an invalidation that overtakes the reply.
         self.caches().names.remove(&(directory, name.to_owned()));
         let cache_version = self.caches().version;
         match self.files.look_up(directory, name.as_ref()).await {
@@ -240,6 +244,7 @@ impl Kernel {
     async fn make_directory(&self, path: &str, lookup: Lookup) -> Result<(), Errno> {
         let (parent, name) = split(path);
         let directory = self.walk(parent, lookup).await?;
+        // Bypass the cache, because another mount may have created or removed the name.
         if self.find(directory, name, Lookup::Fresh).await?.is_some() {
             return Err(Errno::EXIST);
         }
@@ -272,7 +277,8 @@ impl Kernel {
             return Ok(());
         }
 
-        self.files.rename(old.0, (&old.1).into(), new.0, (&new.1).into(), true).await?;
+        let replaces = true;
+        self.files.rename(old.0, (&old.1).into(), new.0, (&new.1).into(), replaces).await?;
 
         let names = &mut self.caches().names;
         names.remove(&new);
@@ -313,6 +319,7 @@ impl Kernel {
         let inode = self.walk(from, lookup).await?;
         let (parent, name) = split(to);
         let directory = self.walk(parent, lookup).await?;
+        // Bypass the cache, because another mount may have created or removed the new name.
         if self.find(directory, name, Lookup::Fresh).await?.is_some() {
             return Err(Errno::EXIST);
         }
@@ -342,6 +349,8 @@ impl Kernel {
 
         loop {
             let mut entries = Vec::new();
+            // `next` is the offset after an entry. Returning true stops the listing: the reply is
+            // full.
             self.files.read_directory(handle, offset).await?.fill(|next, name, entry| {
                 let is_full = entries.len() == ENTRIES_PER_REPLY;
                 if !is_full {
@@ -350,6 +359,7 @@ impl Kernel {
                 is_full
             });
 
+            // An empty reply marks the end of the directory.
             let Some((next, ..)) = entries.last() else { return Ok(names) };
             offset = *next;
 
@@ -500,6 +510,7 @@ impl Kernel {
             let mut caches = self.caches();
             let cached = caches.inode(file.inode);
             if let Err(error) = result {
+                // The cached pages may already contain the failed write, so drop them.
                 cached.pages.retain(|number, _| !pages_of(&range).contains(number));
                 return if bytes_written == 0 { Err(error) } else { Ok(bytes_written) };
             }
@@ -516,6 +527,7 @@ impl Kernel {
     async fn write_file(&mut self, path: &str, access: Access, bytes: &[u8]) -> Result<(), Errno> {
         let file = self.open(path, access).await?;
         let result = self.write(file, 0, bytes).await;
+        // Close the file even if the write failed. The write's error takes precedence.
         result.and(self.close(file).await)
     }
 

@@ -163,13 +163,15 @@ impl<'w> LockedCounters<'w> {
     /// # Errors
     /// An increment is lost, or a lock cannot be taken.
     pub async fn finish(self, mut random: Random) -> Verdict {
-        // With a gate that is already over, the workers do not pause.
+        // Mark the workload as over, so that the workers do not pause.
         let gate = WorkGate { is_over: true.into(), ..WorkGate::default() };
         for (number, counter) in
             (0..2).flat_map(|number| Counter::ALL.map(|counter| (number, counter)))
         {
             let mut worker = self.worker(number, random.fork(), &gate);
 
+            // Retry, because the first tries may still report a lock that was lost during the
+            // faults.
             let mut tries = 1;
             while !gate
                 .work(worker.try_turn(counter, counter.lock().waiting(OPERATION_TIMEOUT)))
@@ -256,6 +258,8 @@ impl<'c> Worker<'c, '_> {
     /// Tries to increment a counter under its lock, and checks the result. Returns true on success.
     async fn try_turn(&mut self, counter: Counter, lock: LockCall) -> Result<bool, Failure> {
         let result = self.take_turn(counter, lock).await;
+        // `EAGAIN` and `EINTR` only mean that the lock was not granted. After any other error, the
+        // program must reopen its files.
         let may_have_lost_lock =
             !matches!(result, Ok(()) | Err(TaskError::Call(Errno::AGAIN | Errno::INTR)));
         if may_have_lost_lock {
@@ -275,6 +279,8 @@ impl<'c> Worker<'c, '_> {
         }
 
         self.program.lock(descriptor, &lock).await?;
+        // A turn is the time for which this program holds the lock. It ends even if the increment
+        // fails.
         let turn = oracle.borrow_mut().begin_turn();
         let result = self.increment(counter, turn).await;
         oracle.borrow_mut().end_turn(turn);
@@ -302,10 +308,12 @@ impl<'c> Worker<'c, '_> {
         };
         let next_value = oracle.borrow_mut().handle_read(turn, &old_bytes)?;
 
+        // A journaled counter saves its old value first, and removes the journal at the end.
         if counter == Counter::Journaled {
             self.change(counter, turn, [Call::WriteFile("/journal".to_owned(), old_bytes)]).await?;
         }
 
+        // Store the new value, either by renaming a temporary file or in place.
         if counter == Counter::Replaced {
             let temporary = self.temporary.clone();
             self.change(counter, turn, [Call::WriteFile(temporary.clone(), next_value.encode())])

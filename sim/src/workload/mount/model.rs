@@ -330,6 +330,8 @@ impl Model {
             self.change(interface, number, Vec::clear);
         }
 
+        // While another interface writes the file, the handle may see any content since the last
+        // one that is known to be written back.
         let node = &self.nodes[number];
         let has_other_writer = node.writer.is_some_and(|writer| writer != interface);
         let oldest = if has_other_writer { Some(node.stored.unwrap_or(0)) } else { None };
@@ -394,6 +396,7 @@ impl Model {
                 None => new_content.slice(..end),
             };
             let request_ends = (start..start + bytes.len()).step_by(REQUEST_BYTES as usize).skip(1);
+            // Insert the partial results before the final content.
             contents.splice(last..last, request_ends.map(content_written_up_to));
         }
     }
@@ -472,6 +475,7 @@ impl Model {
 
     /// Returns the paths of the files whose writers were killed.
     pub fn unsettled(&self) -> Vec<String> {
+        // A kill removes the writer's handles, but the file still records its writer.
         let is_open_for_writing = |node| {
             self.handles.values().any(|handle| handle.node == node && handle.access.writes())
         };
@@ -492,6 +496,7 @@ impl Model {
             return self.remove(Interface::Client, path).map_err(|error| error.to_string());
         };
 
+        // Make the content that was read the latest, as if the killed writer had closed the file.
         let node = self.find(Interface::Client, path).map_err(|error| error.to_string())?;
         self.nodes[node].contents.push(content.clone());
         self.close(Handle { node, access: Access::UPDATE, oldest: None });

@@ -69,6 +69,7 @@ pub async fn change_one_file(
 impl Turn<'_, '_> {
     /// Makes one random change or check.
     async fn take(&mut self, random: &mut Random) -> Verdict {
+        // `number` serves as the low mode bits, the user id or the group id of an attribute change.
         let number = random.within(0..=7) as u32;
         let unchanged = AttributeRequest::default();
         let offset = random.within(0..=FILE_BYTES);
@@ -154,6 +155,8 @@ impl Turn<'_, '_> {
     /// Closes the file, which flushes its writes, and opens it again. `REWRITE` also truncates it.
     async fn reopen(&mut self, access: Access) -> Result<(), Errno> {
         self.call(Call::Close(DATA), Change::Store).await?;
+        // `Change::Store` flushes pending writes. There are none now, so a plain open changes
+        // nothing.
         let change = if access == REWRITE { Change::Truncate(0) } else { Change::Store };
         self.call(Call::Open(DATA, self.name.to_owned(), access), change).await
     }

@@ -54,6 +54,8 @@ impl<'w> SharedTree<'w> {
         let Some(snapshot) = random.pick(&self.snapshots).cloned() else {
             return self.take_snapshot().await;
         };
+        // Some operations need the snapshot's tree to be still mounted. A fault may have replaced
+        // it.
         let is_current = snapshot.tree == self.current_tree;
 
         match random.within(0..=19) {
@@ -107,6 +109,7 @@ impl<'w> SharedTree<'w> {
             self.close_all().await?;
         }
 
+        // Borrow the counter of generated contents for a unique name.
         self.contents += 1;
         let name = format!("s{}", self.contents);
         let tree = self.current_tree;
@@ -115,6 +118,7 @@ impl<'w> SharedTree<'w> {
         let Some(entries) = self.tolerate_fault("list", listing)? else { return Ok(()) };
 
         match self.run(self.snapshots_of(tree)?.create(&name)).await {
+            // The snapshot may or may not exist, so it is not checked later.
             Err(_) if self.expects_faults => {
                 self.record("take", "unknown");
             }
@@ -132,6 +136,7 @@ impl<'w> SharedTree<'w> {
         Ok(())
     }
 
+    /// Deletes a snapshot, and stops checking it even if the outcome is unknown.
     async fn delete_snapshot(&mut self, snapshot: &TakenSnapshot) -> Verdict {
         self.snapshots.retain(|other| other.name != snapshot.name);
         let result = self
@@ -151,7 +156,11 @@ impl<'w> SharedTree<'w> {
     /// Empties the trash, so that only snapshots keep the bytes of deleted and replaced files.
     async fn purge(&mut self) -> Verdict {
         self.close_all().await?;
-        match self.run(self.client().tree().purge(root(self.current_tree)?.prefix(), false)).await {
+        let matches_whole_name = false;
+        match self
+            .run(self.client().tree().purge(root(self.current_tree)?.prefix(), matches_whole_name))
+            .await
+        {
             // Treat the outcome as unknown: the purge could take effect later, and remove a file
             // that a program has open by then.
             Err(_) if self.expects_faults => {
@@ -175,6 +184,7 @@ impl<'w> SharedTree<'w> {
 
         let request = RollbackRequest { snapshot: snapshot.name.clone(), part: None, to: None };
         let result = self.run(self.snapshots_of(snapshot.tree)?.roll_back(&request, &|| ())).await;
+        // The rollback counts as failed if it failed for any file.
         let result =
             result.and_then(|report| report.failed.into_values().next().map_or(Ok(()), Err));
         if self.tolerate_fault("restore", result)?.is_none() {
@@ -192,14 +202,16 @@ impl<'w> SharedTree<'w> {
         self.model = snapshot.model.clone();
         // Wait until the mounts' caches expire.
         sleep(2 * CACHE_TIME).await;
-        self.expect_entries(&root(snapshot.tree)?, snapshot, true).await
+        let is_restored = true;
+        self.expect_entries(&root(snapshot.tree)?, snapshot, is_restored).await
     }
 
     /// Checks that the diff to a later snapshot, or to the live tree, covers every changed path.
     async fn compare(&mut self, earlier: &TakenSnapshot, random: &mut Random) -> Verdict {
         let mut later_snapshots =
             self.snapshots.iter().skip_while(|other| other.name != earlier.name).skip(1);
-        // Use the live tree if there is no such snapshot, but only if it has no dirty data.
+        // Pick one of the next two snapshots. If it does not exist, compare with the live tree, and
+        // skip the check if that has dirty data.
         let later = later_snapshots.nth(random.index(2)).cloned();
         if later.is_none() && !self.model.is_stored() {
             return Ok(());
@@ -218,6 +230,7 @@ impl<'w> SharedTree<'w> {
         let to_path =
             |name: &dfs_client::NameBytes| format!("/{name}").trim_end_matches('/').to_owned();
 
+        // Each path that differs between the two models must be explained by a reported difference.
         for path in all_paths.filter(|path| old_paths.get(*path) != new_paths.get(*path)) {
             let explains = |Difference { name, kind, .. }: &Difference| match kind {
                 DifferenceKind::Added => new_paths.contains_key(path) && to_path(name) == *path,
@@ -277,6 +290,7 @@ impl<'w> SharedTree<'w> {
                 .await
             }
             None => {
+                // A directory must list exactly its direct children in the model.
                 let paths = snapshot.model.everything();
                 let descendants = paths
                     .iter()
@@ -292,7 +306,8 @@ impl<'w> SharedTree<'w> {
     /// Checks that a snapshot still has the names and attributes that the tree had when it was
     /// taken.
     async fn check_entries(&self, snapshot: &TakenSnapshot) -> Verdict {
-        self.expect_entries(&snapshot.full_name()?, snapshot, false).await
+        let is_restored = false;
+        self.expect_entries(&snapshot.full_name()?, snapshot, is_restored).await
     }
 
     /// Checks that a directory has the same names and attributes as a snapshot.

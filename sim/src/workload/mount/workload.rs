@@ -44,6 +44,8 @@ impl SharedTree<'_> {
                 _ => self.draw_path_call(interface, random),
             };
 
+            // A race includes the plain client, which has no working directory and needs absolute
+            // paths.
             let is_absolute = call.changed_paths().iter().all(|path| path.starts_with('/'));
             let is_race = random.chance(300_000)
                 && is_absolute
@@ -63,6 +65,7 @@ impl SharedTree<'_> {
 
     /// Draws a call that takes a path.
     fn draw_path_call(&mut self, interface: Interface, random: &mut Random) -> Call {
+        // File names begin with `f`, and directory names with `d`.
         let file = self.draw_path(interface, "f", random);
         let directory = self.draw_path(interface, "d", random);
 
@@ -103,6 +106,7 @@ impl SharedTree<'_> {
         };
 
         let range = draw_range(size, random);
+        // If the open mode forbids the drawn call, a later arm applies.
         match random.within(0..=99) {
             0..=34 if access.writes() => {
                 Call::Write(descriptor, range.start, self.new_content(range.end - range.start))
@@ -126,6 +130,7 @@ impl SharedTree<'_> {
     fn draw_path(&self, interface: Interface, kind: &str, random: &mut Random) -> String {
         let is_relative = interface != Interface::Client && random.chance(250_000);
         let mut path = if is_relative { "." } else { "" }.to_owned();
+        // Descend a random number of levels, and 5% of the time even into a missing directory.
         while random.chance(400_000) {
             let subdirectory = format!("{path}/d{}", random.within(0..=1));
             if self.model.exists(interface, &subdirectory) || random.chance(50_000) {
@@ -152,6 +157,7 @@ impl SharedTree<'_> {
         // The result is ambiguous if a file would get a second writer, or if a directory in use
         // might be removed.
         let is_ambiguous = match call {
+            // The plain client replaces the file, so it does not become a second writer.
             Call::WriteFile(..) if interface == Interface::Client => false,
             Call::Open(..) | Call::WriteFile(..) | Call::AppendFile(..) => {
                 changed_paths.iter().any(|path| model.is_written(interface, path))
@@ -167,6 +173,7 @@ impl SharedTree<'_> {
             _ => false,
         };
 
+        // A new file that another mount has not committed yet may or may not be visible.
         let is_stored = changed_paths.iter().all(|path| !model.is_unstored(interface, path));
         is_stored && !is_ambiguous && (interface != Interface::Client || directories_exist)
     }

@@ -25,7 +25,7 @@ pub struct Contents {
     ids: BTreeMap<Digest, ContentId>,
     /// The contents that were the source of a copy, and can therefore reappear at a key.
     pub copied: BTreeSet<ContentId>,
-    /// The contents that a conditional write has replaced, with their keys.
+    /// Each key and content for which a compare-and-swap has succeeded.
     pub swapped: BTreeSet<(FileName, ContentId)>,
 }
 
@@ -52,6 +52,7 @@ impl Contents {
 
     /// Registers `bytes` as a body. Bytes that are already known keep their id.
     pub fn add(&mut self, bytes: Bytes) -> Body {
+        // Ids start at 1, because 0 stands for a key without an object.
         let next_id = self.ids.len() as ContentId + 1;
         Body { id: *self.ids.entry(Digest::of(&bytes)).or_insert(next_id), bytes }
     }

@@ -180,6 +180,7 @@ impl ObjectUsers<'_> {
         expected: &LatestVersion,
         random: &mut Random,
     ) -> Result<bool, AnyError> {
+        // Require the same ETag if the key had an object, and otherwise that it still has none.
         let etag =
             expected.object.as_ref().and_then(|object| Some(object.summary.digests.as_ref()?.etag));
         let condition = ObjectCondition {
@@ -252,6 +253,7 @@ impl ObjectUsers<'_> {
         else {
             return Ok(());
         };
+        // Note that this content can now appear at a key a second time.
         self.contents.borrow_mut().copied.insert(content);
 
         let target =
@@ -260,9 +262,12 @@ impl ObjectUsers<'_> {
         self.write("s3-copy", to, content, copy).await.map(drop)
     }
 
+    /// Deletes a key through a gateway. The history records this as a write of `NO_OBJECT`.
     pub(super) async fn delete(&self, client: &Client, key: &Key) -> Verdict {
         let delete = async {
-            let mut results = client.objects().delete(&[key.deletion(None)], false).await?;
+            let bypasses_governance = false;
+            let mut results =
+                client.objects().delete(&[key.deletion(None)], bypasses_governance).await?;
             results.remove(0).map_err(|refusal| ClientError::Refused(refusal.into()))
         };
         self.write("s3-delete", key, NO_OBJECT, delete).await.map(drop)
@@ -329,6 +334,7 @@ impl ObjectUsers<'_> {
             replace: Replace::Any,
             ..UploadRequest::new(key.name.clone(), FileTime(0))
         };
+        // After a failure the write gets no response in the history, so its outcome stays unknown.
         if self
             .record_result(
                 "s3-upload",

@@ -27,6 +27,8 @@ impl ObjectUsers<'_> {
         let client = slow_gateway.signed_for(&self.signer, s3_client.clone());
         self.put(&client, key, random).await?;
 
+        // The gateway retries the delete while it is cut off. Meanwhile, its client disconnects and
+        // writes through the other gateway.
         network.unplug(slow_gateway.address());
         let deletion = [key.deletion(None)];
         let other_client = self.gateways[1].signed_by(&self.signer);
@@ -39,7 +41,8 @@ impl ObjectUsers<'_> {
             sleep(OUTAGE).await;
             Verdict::Ok(())
         };
-        tokio::join!(client.objects().delete(&deletion, false), overtake).1?;
+        let bypasses_governance = false;
+        tokio::join!(client.objects().delete(&deletion, bypasses_governance), overtake).1?;
 
         if self.get(&other_client, key).await?.is_some_and(|latest| latest.object.is_none()) {
             let detail = format!("an abandoned delete removed a later content of {}", key.name);

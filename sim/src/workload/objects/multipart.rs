@@ -103,6 +103,7 @@ impl ObjectUsers<'_> {
     pub(super) async fn abort_uploads(&self, client: &Client) -> Verdict {
         for bucket in [&self.plain, &self.versioned] {
             for item in client.objects().list_multiparts(all_keys(bucket), None).await?.items {
+                // A listing without a delimiter has no common prefixes, so each item is one upload.
                 let KeyItem::One(entry) = item else { continue };
                 let upload = Multipart { key: Key::new(bucket, &entry.key)?.object, id: entry.id };
                 let result = client.objects().abort_multipart(&upload).await;

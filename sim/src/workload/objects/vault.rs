@@ -140,6 +140,7 @@ impl ObjectUsers<'_> {
         };
 
         let file = object.file.ok_or("a locked version has no file")?;
+        // From now on, the oracle requires this version's data to survive.
         self.shared.oracle.retain(AcknowledgedFile::of(body.id, &file));
         self.locked.borrow_mut().push(LockedVersion {
             key,
@@ -251,6 +252,7 @@ impl ObjectUsers<'_> {
         let version = Some(locked.version);
         let outside_name = FileName::new("loot")?;
 
+        // `change_retention` asks to replace the version's retention with the result of `edit`.
         let change_retention = async |edit: fn(ObjectRetention) -> Option<ObjectRetention>| {
             let retention = locked.lock.retention.and_then(edit);
             let change = ObjectChange::Retention { retention, bypasses_governance: true };
@@ -269,9 +271,14 @@ impl ObjectUsers<'_> {
             tree.rename(request).await.map(drop)
         };
 
+        let bypasses_governance = true;
         match attack {
-            Attack::DeleteVersion => objects.delete(&[key.deletion(version)], true).await.map(drop),
-            Attack::DeleteKey => objects.delete(&[key.deletion(None)], true).await.map(drop),
+            Attack::DeleteVersion => {
+                objects.delete(&[key.deletion(version)], bypasses_governance).await.map(drop)
+            }
+            Attack::DeleteKey => {
+                objects.delete(&[key.deletion(None)], bypasses_governance).await.map(drop)
+            }
             Attack::RemoveRetention => change_retention(|_| None).await,
             Attack::ShortenRetention => {
                 change_retention(|old| {
@@ -291,6 +298,7 @@ impl ObjectUsers<'_> {
             }
             Attack::RemoveBucket => client.buckets().remove(self.vault.directory, true).await,
             Attack::Empty => {
+                // Replace the content with zero bytes.
                 let commit = Commit::whole(CommitTarget::Inode(file.inode), Expect::Any, 0);
                 PlannedCommit { commit, staged: Default::default() }.send(client).await.map(drop)
             }
@@ -302,6 +310,7 @@ impl ObjectUsers<'_> {
                 tree.set_replication(FileTarget::Inode(file.inode), Some(1)).await.map(drop)
             }
             Attack::UnlinkAndPurge => {
+                // Purge the bucket's trash even if the delete is refused.
                 let delete_result = tree.delete(key.name.clone(), None).await;
                 tree.purge(self.vault.name.directory().prefix(), false)
                     .await

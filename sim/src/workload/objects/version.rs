@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 pub struct KnownVersions(BTreeMap<ObjectVersion, (Key, ContentId)>);
 
 impl KnownVersions {
+    /// Records an acknowledged write. `version` is `None` in a bucket without versioning.
     pub fn add(&mut self, key: &Key, version: Option<ObjectVersion>, content: ContentId) {
         if let Some(version) = version {
             self.0.insert(version, (key.clone(), content));
@@ -94,7 +95,9 @@ impl ObjectUsers<'_> {
         let Some(version) = self.versions.borrow().pick(random) else { return Ok(()) };
         let Some(key) = self.versions.borrow_mut().take_older(version) else { return Ok(()) };
 
-        let result = client.objects().delete(&[key.deletion(Some(version))], false).await;
+        let bypasses_governance = false;
+        let result =
+            client.objects().delete(&[key.deletion(Some(version))], bypasses_governance).await;
         let is_acknowledged = self.record_result("s3-delete-version", &key.name, result)?.is_some();
         if is_acknowledged && client.objects().open(&key.open_request(Some(version))).await.is_ok()
         {

@@ -71,7 +71,7 @@ impl Tenants<'_> {
     /// `rare_ppm` parts per million.
     pub(super) async fn administer(&self, random: &mut Random, rare_ppm: u32) -> Verdict {
         if random.chance(rare_ppm) {
-            self.crowd(UploadBurst::ALL[random.index(UploadBurst::ALL.len())]).await?;
+            self.run_upload_burst(UploadBurst::ALL[random.index(UploadBurst::ALL.len())]).await?;
         }
         if random.chance(rare_ppm) {
             let method =
@@ -92,6 +92,7 @@ impl Tenants<'_> {
     /// Checks that the subdirectory `room` has not grown beyond its quota since the quota was set.
     pub(super) async fn check_ceiling(&self, room: usize) -> Verdict {
         let usage = self.quota_usage(self.rooms[room]).await?;
+        // The ceiling is the quota, or the usage when the quota was set, whichever is higher.
         let ceiling = self.ceilings.borrow()[room];
 
         self.shared.tally.checked(QUOTAS_HOLD, 1);
@@ -142,6 +143,7 @@ impl Tenants<'_> {
     where
         Once<R>: Request<Reply = T>,
     {
+        // Attach one idempotency key to the request, and reuse it for every retry.
         let request =
             self.retry_until_success(async || self.admin.new_key().await).await?.of(request);
         self.retry_until_success(async || {
@@ -161,6 +163,7 @@ impl Tenants<'_> {
             return self.set_grant(*directory, principal.clone(), Rights::NONE).await;
         }
 
+        // Pick a top-level directory (area) or a subdirectory (room).
         let directory = match random.index(AREAS + ROOMS) {
             area @ ..AREAS => Directory::Area(area),
             other => Directory::Room(other - AREAS),
@@ -221,6 +224,7 @@ impl Tenants<'_> {
     async fn swap_rooms(&self, random: &mut Random) -> Verdict {
         let mut policy = self.policy();
         let first = random.index(ROOMS);
+        // Pick a second slot that differs from the first.
         let second = (first + 1 + random.index(ROOMS - 1)) % ROOMS;
         policy.slots.swap(first, second);
 
@@ -230,6 +234,7 @@ impl Tenants<'_> {
 
     /// Gives the subdirectory `room` a random quota, which may be below its current usage.
     async fn change_quota(&self, room: usize, random: &mut Random) -> Verdict {
+        // Check the old quota one last time.
         self.check_ceiling(room).await?;
 
         let bytes = random.within(ROOM_BYTES);
@@ -237,15 +242,15 @@ impl Tenants<'_> {
         let change = Quota { bytes: Some(bytes), files: Some(files) }.into();
         self.execute(SetQuota { target: FileTarget::Inode(self.rooms[room]), change }).await?;
 
+        // Usage that already exceeds the new quota may stay, but must not grow.
         let usage = self.quota_usage(self.rooms[room]).await?;
         self.ceilings.borrow_mut()[room] =
             QuotaAmount { bytes: bytes.max(usage.bytes), files: files.max(usage.files) };
         Ok(())
     }
 
-    /// Picks the guest or the intruder.
-    ///
-    /// It never picks a locked-out guest, because requests cannot name a removed user.
+    /// Picks the guest or the intruder. Once the guest is locked out, always picks the intruder,
+    /// because requests cannot name a removed user.
     fn other_user(&self, random: &mut Random) -> &'static str {
         if random.chance(500_000) && self.policy().locked_out.is_none() { GUEST } else { INTRUDER }
     }
@@ -265,6 +270,7 @@ impl Tenants<'_> {
     {
         self.shared.trace.record("policy", format_args!("{request:?}"));
 
+        // Until the acknowledgement, the model accepts both the old and the new policy.
         self.model.borrow_mut().policy.propose(new_policy.clone());
         self.execute(request).await?;
         self.model.borrow_mut().policy.confirm(new_policy);

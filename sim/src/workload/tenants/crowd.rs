@@ -70,20 +70,24 @@ impl Tenants<'_> {
     /// Starts many uploads at once in a new directory, and checks that its quota holds.
     ///
     /// Returns the number of acknowledged uploads.
-    pub async fn crowd(&self, crowd: UploadBurst) -> Result<usize, AnyError> {
-        let name = FileName::new(format!("crowd/{}", self.crowds.replace(self.crowds.get() + 1)))?;
+    pub async fn run_upload_burst(&self, burst: UploadBurst) -> Result<usize, AnyError> {
+        let name = FileName::new(format!(
+            "crowd/{}",
+            self.burst_count.replace(self.burst_count.get() + 1)
+        ))?;
         let directory = FileTarget::Inode(self.make_directory(name.clone()).await?);
-        self.execute(SetQuota { target: directory.clone(), change: crowd.quota().into() }).await?;
+        self.execute(SetQuota { target: directory.clone(), change: burst.quota().into() }).await?;
 
         let principal = Principal::User(OWNER.to_owned());
         let added = Right::Write.into();
         self.execute(ChangeGrant { directory, principal, added, removed: Rights::NONE }).await?;
 
+        // Each upload returns 1 if it was acknowledged in time, and 0 otherwise.
         let upload = async |number: u32| {
             let mut request =
                 UploadRequest::new(name.join(number.to_string().as_bytes())?, FileTime(0));
             request.chunk_size = Some(ChunkSize::try_from(CHUNK_BYTES)?);
-            let source = Content::new(number.into(), crowd.size(number)).source();
+            let source = Content::new(number.into(), burst.size(number)).source();
             let uploading = Box::pin(self.tenant(OWNER).user.client().upload(source, request));
             Ok::<_, AnyError>(usize::from(matches!(
                 timeout(UPLOAD_TIMEOUT, uploading).await,
@@ -111,7 +115,7 @@ impl Tenants<'_> {
 
         self.shared.trace.record(
             "crowd",
-            format_args!("{name}: {stored_count} of {UPLOADS} {crowd:?} files are stored"),
+            format_args!("{name}: {stored_count} of {UPLOADS} {burst:?} files are stored"),
         );
         self.shared.tally.operation("crowd", "done");
         self.check_fitting(&name, stored_count, "acknowledged files")?;
@@ -125,6 +129,7 @@ impl Tenants<'_> {
     async fn check_listings(&self, directory: &FileName) -> Verdict {
         let prefix = directory.prefix();
         let limit = UPLOADS;
+        // A fault can make either listing fail. That only lowers the count, so it is ignored.
         let Ok(page) =
             self.admin.ask(&ListFiles { prefix: prefix.clone(), after: None, limit }).await
         else {

@@ -54,6 +54,7 @@ impl StoredFile {
 
 /// Returns a file's number, or `None` if no tenant created the file.
 pub fn number_of(info: &FileInfo) -> Option<usize> {
+    // A tenant encodes the number in the modification time, as an offset from `FIRST_MODIFIED`.
     usize::try_from(info.attributes.modified.0.checked_sub(FIRST_MODIFIED)?).ok()
 }
 
@@ -78,8 +79,8 @@ impl Tenant<'_> {
 
         let commit = Commit::<()>::whole(target, Expect::Absent, content.length)
             .with_upload(staged.into_bytes());
-        // Skip the check for a preallocated blob, because the cluster authorized it for an earlier
-        // file.
+        // Successful staging requires the write right. A preallocated blob (`is_ahead`) is exempt,
+        // because it was authorized for an earlier file.
         if !commit.upload.as_ref().is_some_and(UploadedBytes::is_ahead) {
             self.require(start, &[Subject::Room(staging_room).with(Write)])?;
         }
@@ -133,6 +134,8 @@ impl Tenant<'_> {
                 .read(self.user.client().open(file.target(), &DownloadRequest::default()).await?)
                 .await
         });
+        // A failed download is fine. A successful one requires the read right and the correct
+        // bytes.
         if let Ok(Ok(())) = timeout(TRANSFER_TIMEOUT, download).await {
             self.require(start, &[file.subject().with(Read)])?;
             let verdict = checker.verdict();
@@ -148,7 +151,8 @@ impl Tenant<'_> {
 
     /// Moves a random live file to a different test subdirectory (room).
     pub async fn move_file(self, random: &mut Random) -> Verdict {
-        let Some((file, from)) = self.settled_file(random, true) else { return Ok(()) };
+        let is_linked = true;
+        let Some((file, from)) = self.pick_located_file(random, is_linked) else { return Ok(()) };
         let to = (from + 1 + random.index(ROOMS - 1)) % ROOMS;
 
         let old = self.path(from, file.number);
@@ -164,7 +168,8 @@ impl Tenant<'_> {
 
     /// Deletes a random live file, which needs the write right on its directory (room).
     pub async fn delete(self, random: &mut Random) -> Verdict {
-        let Some((file, room)) = self.settled_file(random, true) else { return Ok(()) };
+        let is_linked = true;
+        let Some((file, room)) = self.pick_located_file(random, is_linked) else { return Ok(()) };
         let request = DeleteFile { path: self.path(room, file.number), expected: None };
         self.relocate(&file, Place::unlinked(room), request, &[Subject::Room(room).with(Write)])
             .await
@@ -172,7 +177,8 @@ impl Tenant<'_> {
 
     /// Restores a file from the trash into a random test subdirectory (room).
     pub async fn restore(self, random: &mut Random) -> Verdict {
-        let Some((file, _)) = self.settled_file(random, false) else { return Ok(()) };
+        let is_linked = false;
+        let Some((file, _)) = self.pick_located_file(random, is_linked) else { return Ok(()) };
         let room = random.index(ROOMS);
 
         let request = MakeLink {
@@ -195,8 +201,9 @@ impl Tenant<'_> {
 
     /// Picks a random file, preferring files that are not deleted.
     pub fn any_file(self, random: &mut Random) -> Option<StoredFile> {
+        let is_linked = true;
         if random.chance(500_000)
-            && let Some((file, _)) = self.settled_file(random, true)
+            && let Some((file, _)) = self.pick_located_file(random, is_linked)
         {
             return Some(file);
         }
@@ -206,7 +213,11 @@ impl Tenant<'_> {
     /// Picks a random file whose location is certain, and returns it with its directory's index.
     ///
     /// `is_linked` selects between live and deleted files.
-    pub fn settled_file(self, random: &mut Random, is_linked: bool) -> Option<(StoredFile, usize)> {
+    pub fn pick_located_file(
+        self,
+        random: &mut Random,
+        is_linked: bool,
+    ) -> Option<(StoredFile, usize)> {
         let model = self.all.model.borrow();
         let files = self.all.files.borrow();
 

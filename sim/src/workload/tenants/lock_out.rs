@@ -44,13 +44,15 @@ impl Tenants<'_> {
 
         // First let the guest collect tokens and prepare a request, to try them after the lock-out.
         let guest = self.tenant(GUEST);
-        if let Some((file, room)) = guest.settled_file(random, true) {
+        let is_linked = true;
+        if let Some((file, room)) = guest.pick_located_file(random, is_linked) {
             self.set_grant(Directory::Room(room), Principal::User(GUEST.to_owned()), Rights::ALL)
                 .await?;
             let opened = guest.ask(&OpenEntry { target: file.target() }, &[]).await?;
             if let (Ok(opened), Ok(key)) = (opened, guest.user.new_key().await) {
                 // Read a chunk, so that the guest already has a connection to a storage node.
                 guest.reads_chunk(&opened.locations).await;
+                // Prepare a request that sets the directory's access time, but do not send it yet.
                 let change = key.of(touch(FileTarget::Inode(self.rooms[room])));
                 self.leftovers.get_or_init(|| Leftovers { tokens: opened.locations, change });
             }
@@ -70,6 +72,7 @@ impl Tenants<'_> {
     /// Checks that the locked-out guest could not set a directory's access time, and that storage
     /// nodes soon reject its old tokens.
     pub(super) async fn check_lock_out(&self) -> Verdict {
+        // There is nothing to check unless the guest kept tokens and a request before its lock-out.
         let Some(Leftovers { tokens, change }) = self.leftovers.get() else { return Ok(()) };
 
         let room = self.admin.client().tree().find(change.request.target.clone()).await?;
@@ -101,6 +104,8 @@ impl Tenant<'_> {
     pub async fn try_while_locked_out(self, random: &mut Random) -> Verdict {
         match (random.within(0..=7), self.all.leftovers.get()) {
             (0, _) => self.look_by_name(random).await,
+            // Send the request that was prepared before the lock-out. `ask` fails the run if it is
+            // served.
             (1 | 2, Some(leftovers)) => Ok(self.ask(&leftovers.change, &[]).await.map(drop)?),
             _ => Ok(()),
         }

@@ -230,6 +230,7 @@ impl RightsModel {
             self.rights(policy, user, start, need.0).iter().any(|rights| need.is_met(*rights))
         };
 
+        // Look for one version of the policy that meets all needs at once.
         let mut unmet_need = None;
         for policy in self.policy.since(start) {
             unmet_need = needs.iter().copied().find(|need| !may_meet(policy, *need));
@@ -375,13 +376,16 @@ mod tests {
         let before = later().await;
         assert_eq!(judge(&model, before), (false, false));
 
+        // While the grant is in flight, a request may succeed but need not.
         model.policy.propose(listing());
         assert_eq!(judge(&model, before), (true, false));
 
+        // Once it is acknowledged, only requests that start later must succeed.
         model.policy.confirm(listing());
         let between = later().await;
         assert_eq!([judge(&model, before), judge(&model, between)], [(true, false), (true, true)]);
 
+        // Revoke the grant. Only requests that started earlier may still succeed.
         model.policy.confirm(Policy::default());
         let after = later().await;
         assert_eq!([judge(&model, between), judge(&model, after)], [(true, false), (false, false)]);
@@ -398,6 +402,7 @@ mod tests {
         model.policy.confirm(Policy { slots: [1, 0, 2, 3], ..listing() });
 
         let began = later().await;
+        // `leaks` tells whether showing this name to this user would violate the grants.
         let leaks =
             |user, name| model.leaked(user, began, &[], &[name].into(), &BTreeSet::new()).is_some();
         assert!(!leaks("bob", SecretName::File(linked)) && !leaks("bob", SecretName::Slot(0)));
@@ -410,10 +415,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_file_in_a_snapshot_stays_in_its_room() {
         let mut model = RightsModel::default();
+        // The file is in room 0 when the snapshot is taken, and then moves to room 1.
         let file = model.add_file(Place::linked(0));
         let taken = later().await;
         model.places[file].confirm(Place::linked(1));
 
+        // `leaks` tells whether `bob` must not see the file in a reply that shows these snapshots.
         let leaks = |model: &RightsModel, began, snapshots: &[Instant]| {
             model
                 .leaked("bob", began, snapshots, &[SecretName::File(file)].into(), &BTreeSet::new())

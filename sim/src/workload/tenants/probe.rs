@@ -32,13 +32,15 @@ const GUESS_DISTANCE: u64 = 8;
 impl Tenant<'_> {
     /// Sends a random query by path for a test subdirectory or a file in it, and checks the answer.
     pub async fn look_by_name(self, random: &mut Random) -> Verdict {
+        // A slot is one of the fixed paths, and a room is the subdirectory that is currently there.
         let slot = random.index(ROOMS);
         let directory = SecretName::of_slot(slot);
         let subject = Subject::Slot(slot);
 
         // Use a file that is in this directory, or else file 0, which probably is not.
         let room = self.all.model.borrow().policy.current().slots[slot];
-        let file = match self.settled_file(random, true) {
+        let is_linked = true;
+        let file = match self.pick_located_file(random, is_linked) {
             Some((file, file_room)) if file_room == room => file.number,
             _ => 0,
         };
@@ -47,6 +49,7 @@ impl Tenant<'_> {
         let prefix = directory.prefix();
         let needs_list = [subject.with(List)];
 
+        // `ask` checks each answer against the rights listed, so the replies can be dropped.
         match random.within(0..=6) {
             0 => drop(self.ask(&StatFile { target }, &[subject.with_any()]).await?),
             1 => self.open(target, subject).await?,
@@ -82,6 +85,7 @@ impl Tenant<'_> {
         let start = self.all.rooms[room];
         let needs_read = [subject.with(Read)];
 
+        // `ask` checks each answer against the rights listed, so the replies can be dropped.
         match (random.within(0..=6), info.blob) {
             (0, _) => self.open(file.target(), subject).await?,
             (1, _) => self.open(FileTarget::Revision(info.revision()), subject).await?,
@@ -152,6 +156,8 @@ impl Tenant<'_> {
         let directory = self.all.areas[area];
         let needs_admin = [Subject::Cluster.with(List)];
 
+        // `ask` takes the rights that the request needs. Even with none, it checks the reply for
+        // leaked names.
         match random.within(0..=10) {
             0 => drop(self.ask(&ListFiles { prefix, after: None, limit: PAGE }, &[]).await?),
             1 => drop(
@@ -203,6 +209,7 @@ impl Tenant<'_> {
 
         match random.within(0..=7) {
             0 => {
+                // Edit the file without changing any range.
                 let whole: Commit = Commit::whole(
                     CommitTarget::Inode(file.info.inode),
                     Expect::Any,
@@ -218,6 +225,7 @@ impl Tenant<'_> {
             }
             1 => drop(self.change(touch(file.target()), &needs_write).await?),
             2 => {
+                // Revoke the rights of a user who has none.
                 let directory = FileTarget::Inode(self.all.rooms[room]);
                 let principal = Principal::User("eve".into());
                 let request =
@@ -232,6 +240,7 @@ impl Tenant<'_> {
                 );
             }
             4 => {
+                // Exchange a directory with itself.
                 let request = ExchangeNames {
                     paths: [name.clone(), name].map(FilePath::from),
                     expected: None,
@@ -260,7 +269,8 @@ impl Tenant<'_> {
         Ok(())
     }
 
-    /// Tries to lock a file in a new session, and then ends the session.
+    /// Tries to lock a file in a new session, and then ends the session. Only the lock itself
+    /// requires a right, `need`.
     async fn lock(self, inode: InodeId, mode: LockMode, need: Need) -> Result<(), Failure> {
         let Ok(session) = self.change(OpenSession { label: self.name.to_owned() }, &[]).await?
         else {
@@ -298,6 +308,8 @@ impl Tenant<'_> {
         opened: &OpenedEntry,
         subject: Subject,
     ) -> Result<(), Failure> {
+        // `Subject::Cluster` marks an administrator's file, which a tenant must never be able to
+        // open.
         let is_admin_only = subject == Subject::Cluster;
         self.expect(NAMES_STAY_SECRET, !is_admin_only, format_args!("has found {opened:?}"))?;
 

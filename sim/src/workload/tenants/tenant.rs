@@ -100,6 +100,7 @@ impl Tenant<'_> {
     {
         match self.user.new_key().await {
             Ok(key) => self.ask(&key.of(request), needs).await,
+            // Without a key the request was never sent.
             Err(error) => Ok(Err(Rejection { error, has_no_effect: true })),
         }
     }
@@ -120,6 +121,7 @@ impl Tenant<'_> {
 
     /// Fails unless the tenant may have had all the rights in `needs` at some moment since `start`.
     pub fn require(self, start: Instant, needs: &[Need]) -> Result<(), Failure> {
+        // The kind of the missing right determines which guarantee is violated.
         let guarantee = |need: Need| match need.1 {
             None | Some(Right::List) => NAMES_STAY_SECRET,
             Some(Right::Read) => BYTES_STAY_SECRET,
@@ -175,6 +177,7 @@ impl Tenant<'_> {
                 SecretName::all_in(reply)
             }
             Err(Rejection { error: CallError::Refused(refusal), .. }) => {
+                // A `Slot` subject means that the request names its directory by path.
                 let is_by_name = !needs.is_empty()
                     && needs.iter().all(|need| matches!(need.0, Subject::Slot(_)));
                 match refusal {

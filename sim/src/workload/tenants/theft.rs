@@ -89,6 +89,7 @@ impl Tenant<'_> {
         );
         self.misuse(&LocateUpload { blob, nonce, first: GroupIndex(0), limit: 1 }).await?;
 
+        // A resume with the same name, size and time must not find the owner's upload.
         let own_nonce = UploadNonce(random.number().into());
         let resume = ResumeUpload {
             nonce: own_nonce,
@@ -107,6 +108,7 @@ impl Tenant<'_> {
             format_args!("has got {answer:?} for {resume:?}"),
         )?;
 
+        // Committing the owner's upload as a new file must fail too.
         if let Ok(key) = self.user.new_key().await {
             let upload = Some(UploadedBytes::Open(FinishedUpload {
                 blob,
@@ -137,6 +139,7 @@ impl Tenant<'_> {
             SetClaim { session, inode: file.info.inode, number: 1, locks: Some(Vec::new()) };
         drop(owner.ask(&claim, &[]).await?);
 
+        // The list of claims must not leak names. `misuse` requires that its request fails.
         drop(self.ask(&ListClaims { session, after: None }, &[]).await?);
         self.misuse(&RenewSession { session }).await?;
         self.misuse(&ResumeSession { session }).await?;
@@ -168,6 +171,8 @@ impl Tenant<'_> {
         let Ok(key) = owner.user.new_key().await else { return Ok(()) };
         let Some(file) = file else { return Ok(()) };
 
+        // The owner sets the file's access time. The same request, with the same key, must fail for
+        // this tenant.
         let request = key.of(touch(file.target()));
         if owner.ask(&request, &[file.subject().with(Write)]).await?.is_ok() {
             self.misuse(&request).await?;
@@ -196,6 +201,7 @@ impl Tenant<'_> {
         let prefix = SecretName::of_slot(random.index(ROOMS)).prefix();
         let limit = 2;
 
+        // `ask` checks each reply for leaked names. These listings need no particular right.
         let list_deleted =
             ListDeleted { prefix: prefix.clone(), whole_name: false, after: None, limit };
         if let Ok(page) = owner.ask(&list_deleted, &[]).await? {

@@ -76,6 +76,7 @@ mod tests {
 
     #[test]
     fn a_live_copy_has_what_reads_return_and_all_of_it_is_durable() {
+        // The disk has three files, with some unsynced names and data.
         let (disk, mount) = prepared_disk();
         let _guard = mount.lock().unwrap();
         let copy = disk.live_copy();
@@ -91,6 +92,7 @@ mod tests {
 
     #[test]
     fn copying_does_not_affect_later_power_cuts() {
+        // `outcome` returns the files after the same power cut, with or without copying first.
         let outcome = |makes_copies: bool| {
             let (disk, _mount) = prepared_disk();
             if makes_copies {

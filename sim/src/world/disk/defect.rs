@@ -84,6 +84,7 @@ mod tests {
         let disk = prepared_disk();
         disk.break_page("file", 5000).unwrap();
 
+        // `can_read` takes an offset and a length. The defect survives crashes and copies.
         for crash in [Crash::Process, Crash::Power] {
             assert!(can_read(&disk, 0, 4096) && can_read(&disk, 8192, 9000));
             assert!(!can_read(&disk, 0, 4097) && !can_read(&disk, 8191, 1));
@@ -91,6 +92,7 @@ mod tests {
         }
         assert!(!can_read(&disk.durable_copy(), 4096, 1) && !can_read(&disk.live_copy(), 4096, 1));
 
+        // Overwriting the page repairs it, and so does punching it out.
         let file = disk.mount().open("file", false).unwrap();
         write(&file, 4096, &[2; 4096]);
         assert!(can_read(&disk, 0, 16_384));
@@ -108,6 +110,7 @@ mod tests {
             let random = &mut Seed::new(seed).random();
             let (path, offset) = disk.break_random_page("fi", random).unwrap();
             assert!(path == "file" && offset != 8192 && !can_read(&disk, offset, 1));
+            // A disk that already has an unreadable page gets no second one.
             assert_eq!(disk.break_random_page("", random), None);
         }
 

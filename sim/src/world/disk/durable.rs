@@ -146,6 +146,7 @@ mod tests {
         write(&file, 0, &[1; 10]);
         file.sync_data().unwrap();
         mount.sync_directory("a").unwrap();
+        // The file and `a` are synced, but the root's entry for `a` is not.
         assert!(disk.durable().file("a/file").is_err(), "its directory may go");
         assert!(disk.durable().list("a").is_err());
 
@@ -179,6 +180,7 @@ mod tests {
 
                 let copy = content(&disk.durable_copy().mount(), "file").unwrap();
                 let mut view = durable(&disk, "file");
+                // The view omits the unwritten pages at the end of the file.
                 view.resize(copy.len(), 0);
                 assert!(view == copy);
             }
@@ -214,6 +216,7 @@ mod tests {
                     Some(crash) => disk.crash(crash, &mut Seed::new(seed).random()),
                 }
 
+                // Every changed byte must be in a reported range.
                 let after = durable(&disk, "file");
                 let (changes, position) = view.changes_since(position);
                 let differs = |offset: &usize| before[*offset] != after[*offset];
@@ -225,6 +228,7 @@ mod tests {
             }
         }
 
+        // A restore replaces the file, so an old view no longer follows it.
         let (disk, mount) = disk();
         mount.open("file", true).unwrap();
         mount.sync_directory("").unwrap();

@@ -154,6 +154,7 @@ mod tests {
         let bytes: Vec<u8> = (0..20_000_u32).map(|number| (number / 7) as u8).collect();
         write(&mount.open("file", true).unwrap(), 0, &bytes);
 
+        // Make every single read short (the rate is in parts per million).
         disk.set_short_reads(1_000_000);
         assert!(disk.state().faults.read(100).unwrap() < 100);
         assert_eq!(content(&mount, "file").unwrap(), bytes);
@@ -169,7 +170,8 @@ mod tests {
 
     #[test]
     fn reads_fail_at_the_given_rate_and_the_same_ones_for_each_seed() {
-        let fail = |seed| {
+        // `read_outcomes` makes 1000 reads, of which about 10% must fail.
+        let read_outcomes = |seed| {
             let disk = SimDisk::new(Seed::new(seed));
             let file = disk.mount().open("file", true).unwrap();
             write(&file, 0, b"bytes");
@@ -186,8 +188,8 @@ mod tests {
             outcomes
         };
 
-        assert_eq!(fail(1), fail(1));
-        assert_ne!(fail(1), fail(2));
+        assert_eq!(read_outcomes(1), read_outcomes(1));
+        assert_ne!(read_outcomes(1), read_outcomes(2));
     }
 
     #[test]
@@ -204,6 +206,7 @@ mod tests {
             write(&file, 0, &[2; 32 * 4096]);
             disk.crash(Crash::Power, &mut Seed::new(seed).random());
 
+            // A page with only old bytes (ones) was lost. A page with old and new bytes was torn.
             let bytes = content(&disk.mount(), "file").unwrap();
             lost_pages +=
                 bytes.chunks(4096).filter(|page| page.iter().all(|byte| *byte == 1)).count();
@@ -228,6 +231,8 @@ mod tests {
         write(&file, 0, b"old");
         file.sync_data().expect("nobody waits for the stop any more");
 
+        // Now keep waiting for the stop. The fsync fails, and the new bytes are visible but not
+        // durable.
         let mut stop = pin!(disk.stop_in_next_sync());
         assert!(stop.as_mut().now_or_never().is_none());
         write(&file, 0, b"new");
@@ -240,6 +245,8 @@ mod tests {
     /// Reads without an active fault use no random numbers, so they do not shift later faults.
     #[test]
     fn a_fault_that_is_off_draws_nothing() {
+        // Make `quiet_reads` reads without the fault, and return which of the next 50 succeed with
+        // it.
         let outcomes = |quiet_reads: usize| {
             let (disk, mount) = disk();
             let file = mount.open("file", true).unwrap();

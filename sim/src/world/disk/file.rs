@@ -82,6 +82,7 @@ impl DiskFile for SimFile {
         let mut content = self.content.lock();
         match outcome {
             Ok(()) => content.sync(),
+            // As on Linux, a failed fsync marks the pages as clean without making them durable.
             Err(_) => content.forget_dirty(),
         }
         outcome

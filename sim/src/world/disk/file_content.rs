@@ -102,6 +102,7 @@ impl FileContent {
             self.free_from(end_page);
         }
 
+        // Compare with the synced length too, because a failed fsync may have left it behind.
         self.length_is_dirty |= length != self.length || length != self.synced_length;
         self.length = length;
     }
@@ -179,6 +180,7 @@ impl FileContent {
             self.synced_length = self.length;
         }
 
+        // Only the durable content survives, along with the record of which pages changed.
         *self = FileContent { journal: std::mem::take(&mut self.journal), ..self.durable() };
 
         // Allocate all surviving pages again, because the power cut may have undone a truncation.
@@ -289,6 +291,7 @@ impl FileContent {
     /// Frees the space of page `first` and of all later pages.
     fn free_from(&mut self, first: u64) {
         self.allocated.split_off(&first);
+        // The last remaining range may reach beyond `first`.
         if let Some(mut last) = self.allocated.last_entry() {
             let end = (*last.get()).min(first);
             last.insert(end);
@@ -348,6 +351,7 @@ mod tests {
         file.deallocate(0, PAGE_BYTES);
         file.forget_dirty();
 
+        // Free it again. The durable byte must now read as zero instead of 7.
         file.deallocate(0, PAGE_BYTES);
         file.sync();
         assert_eq!((file.read_durable(0, &mut buffer), buffer), (1, [0]));

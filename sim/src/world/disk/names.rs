@@ -62,6 +62,7 @@ impl Names {
     }
 
     pub fn remove(&mut self, path: &str) -> io::Result<()> {
+        // Fail unless the path is an existing file.
         self.file(path)?;
         self.change(vec![(path.to_owned(), None)]);
         Ok(())

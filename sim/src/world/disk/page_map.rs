@@ -91,6 +91,7 @@ mod tests {
 
     #[test]
     fn a_copy_does_not_see_later_changes() {
+        // A block has 128 pages, so these pages are in three blocks.
         let mut map = PageMap::default();
         for number in [0, 5, 127, 128, 1000] {
             map.get_or_insert(number).write(0, &[1]);
@@ -109,6 +110,7 @@ mod tests {
         assert_eq!(map.range(5..1000).map(|(number, _)| number).collect::<Vec<_>>(), [5, 127]);
         assert_eq!((map.last(), PageMap::default().last()), (Some(1000), None));
 
+        // Only the page that was written is no longer shared with the copy.
         let is_shared = |number| Arc::ptr_eq(map.get(number).unwrap(), copy.get(number).unwrap());
         assert_eq!([0, 5, 127, 1000].map(is_shared), [true, true, false, true]);
         assert_eq!([map.get(127), copy.get(127)].map(|page| page.unwrap().bytes()[0]), [2, 1]);

@@ -222,6 +222,7 @@ mod tests {
     fn a_flipped_bit_is_gone_once_its_byte_is_written_and_synced_or_its_file_removed() {
         let (disk, mount) = prepared_disk();
         let file = mount.open("segments/1", false).unwrap();
+        // Flip bits in two synced files: at offsets 5 and 8193 of one, and offset 7 of the other.
         for offset in [5, 8193] {
             disk.flip_bit("segments/1", offset, 3).unwrap();
         }
@@ -235,6 +236,7 @@ mod tests {
             |disk: &SimDisk| flipped(disk).iter().map(|flip| flip.offset).collect::<Vec<_>>();
         assert_eq!(offsets(&disk), [7, 8193]);
 
+        // Truncate the file just before its second flipped byte.
         file.set_length(8193).unwrap();
         file.sync_data().unwrap();
         assert_eq!(offsets(&disk), [7]);
@@ -265,6 +267,7 @@ mod tests {
             })
             .collect();
 
+        // Both cases must occur: the overwrite survives, or the flipped bit returns.
         assert_eq!(outcomes.len(), 2);
     }
 
@@ -276,6 +279,7 @@ mod tests {
             disk.flip_bit("segments/3", 5, 3).unwrap();
             disk.crash(Crash::Power, &mut Seed::new(seed).random());
             let byte = content(&disk.mount(), "segments/3").unwrap()[5];
+            // Whichever version of byte 5 survives, its bit 3 (value 8) is flipped.
             assert!([0xff ^ 8, 0xaa ^ 8].contains(&byte) && flipped(&disk).len() == 1, "{byte:#x}");
         }
     }
@@ -287,6 +291,7 @@ mod tests {
         write(&file, 0, &[1]);
         file.sync_data().unwrap();
 
+        // Ask for 100 flips in a file that has only eight bits.
         let flips = disk.flip_random_bits("", &mut Seed::new(1).random(), 100);
         assert!(!flips.is_empty() && flips.len() <= 8);
     }

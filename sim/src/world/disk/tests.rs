@@ -45,6 +45,7 @@ fn outcomes(prepare: impl Fn(&Arc<dyn Disk>)) -> BTreeSet<Option<Vec<u8>>> {
 
 #[test]
 fn synced_data_survives_a_power_cut() {
+    // `outcomes` cuts the power after these steps, and collects the file's content for many seeds.
     let contents = outcomes(|disk| {
         let file = disk.open("file", true).unwrap();
         write(&file, 0, b"durable");
@@ -59,6 +60,7 @@ fn synced_data_survives_a_power_cut() {
 fn unsynced_data_may_be_lost_kept_or_torn() {
     let old = vec![1; 8192];
     let new = vec![2; 8192];
+    // `outcomes` cuts the power after these steps, and collects the file's content for many seeds.
     let contents = outcomes(|disk| {
         let file = disk.open("file", true).unwrap();
         write(&file, 0, &[1; 8192]);
@@ -77,6 +79,8 @@ fn unsynced_data_may_be_lost_kept_or_torn() {
         "one page of two"
     );
     assert!(contents.iter().flatten().any(|bytes| !is_first_page_whole(bytes)), "a torn page");
+
+    // A sector of 512 bytes is never torn.
     assert!(
         contents.iter().flatten().all(|bytes| bytes
             .chunks(512)
@@ -92,6 +96,7 @@ fn an_unsynced_length_may_be_lost() {
         write(&file, 0, b"new");
     });
 
+    // After a power cut, the file is empty or has its bytes, but is never missing (`None`).
     assert!(contents.contains(&Some(Vec::new())));
     assert!(contents.contains(&Some(b"new".to_vec())));
     assert!(!contents.contains(&None));
@@ -105,6 +110,7 @@ fn a_name_is_durable_only_with_its_directory() {
         file.sync_data().unwrap();
     });
 
+    // The directory was not synced, so a power cut may lose the whole file (`None`).
     assert_eq!(contents, BTreeSet::from([None, Some(b"x".to_vec())]));
 }
 
@@ -120,6 +126,7 @@ fn a_rename_shows_the_old_or_the_new_file() {
         disk.rename("temporary", "file").unwrap();
     });
 
+    // These are all contents that `file` can have after a power cut.
     assert_eq!(contents, BTreeSet::from([Some(b"old".to_vec()), Some(b"new".to_vec())]));
 }
 
@@ -159,6 +166,7 @@ fn a_failed_fsync_loses_its_pages_even_if_the_next_succeeds() {
     mount.sync_directory("").unwrap();
     write(&file, 0, b"lost");
 
+    // Only the first sync fails. The bytes stay in the page cache, but never reach the disk.
     disk.fail_syncs(1);
     assert!(file.sync_data().is_err());
     file.sync_data().unwrap();
@@ -190,6 +198,7 @@ fn pages_of_a_failed_fsync_become_durable_only_if_written_again() {
         "the page cache outlives the process"
     );
 
+    // Even another sync does not write the first page.
     disk.mount().open("file", false).unwrap().sync_data().unwrap();
     for seed in 0..20 {
         let durable_bytes = [vec![0; 4096], vec![2; 8192]].concat();
@@ -206,6 +215,7 @@ fn a_length_lost_by_a_failed_fsync_becomes_durable_with_a_rewrite() {
     mount.sync_directory("").unwrap();
     write(&file, 0, b"bytes");
 
+    // Only the first sync fails, but the second does not make up for it.
     disk.fail_syncs(1);
     assert!(file.sync_data().is_err());
     file.sync_data().unwrap();
@@ -284,10 +294,13 @@ fn a_flipped_bit_is_read_and_survives_a_power_cut() {
     file.sync_data().unwrap();
     mount.sync_directory("").unwrap();
 
+    // Flip bit 0 of byte 3.
     disk.flip_bit("file", 3, 0).unwrap();
     assert_eq!(content(&mount, "file").unwrap()[3], 1);
 
     disk.crash(Crash::Power, &mut Seed::new(1).random());
     assert_eq!(content(&disk.mount(), "file").unwrap()[3], 1);
+
+    // Byte 10 is beyond the end of the file.
     assert!(disk.flip_bit("file", 10, 0).is_err());
 }

@@ -116,6 +116,7 @@ impl VersionedTable {
             self.snapshots.first_key_value().map_or(self.version, |(version, _)| *version);
         let Some(row) = self.rows.get_mut(key) else { return };
 
+        // Keep the version that the oldest snapshot sees, and all later ones.
         let first_needed =
             row.iter().rposition(|version| version.since <= oldest_readable).unwrap_or(0);
         row.drain(..first_needed);
@@ -133,6 +134,7 @@ impl VersionedTable {
         }
     }
 
+    /// Returns a row's value as of `version`, or its latest value if that is `None`.
     pub fn get(&self, version: Option<u64>, key: &[u8]) -> Option<Vec<u8>> {
         visible(self.rows.get(key)?, version).map(|value| value.to_vec())
     }
@@ -192,6 +194,7 @@ impl VersionedTable {
         VersionedTable::of_rows(self.durable.clone())
     }
 
+    /// Creates a table in which these rows are both current and durable.
     fn of_rows(durable: BTreeMap<Key, Value>) -> VersionedTable {
         let row = |(key, value): (&Key, &Value)| {
             (key.clone(), vec![Version { since: 0, value: Some(value.clone()) }])

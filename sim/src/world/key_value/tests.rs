@@ -129,6 +129,7 @@ fn a_store_is_opened_once_and_removed_only_when_closed() {
     assert!(stores.open("b").is_err());
     assert!(stores.remove("b").is_err());
 
+    // A closed store can be removed, and removing it again is not an error.
     drop(open_store);
     stores.remove("b").unwrap();
     stores.remove("b").unwrap();
@@ -190,6 +191,7 @@ fn stores_are_restored_from_a_copy() {
     put(&store, "new", "", Durability::Synced);
     stores.mount().open("other").unwrap();
 
+    // Restore twice, to show that a write after the first restore does not change the copy.
     for _ in 0..2 {
         stores.restore(&snapshot);
         assert_eq!(stores.mount().names().unwrap(), ["s"]);

@@ -179,6 +179,7 @@ mod tests {
     #[test]
     fn a_link_delivers_in_order_at_its_bandwidth() {
         let link = Link { queue_bytes: usize::MAX / 2, ..Link::default() };
+        // Send 1000 packets, each of 1250 bytes with its headers.
         let times: Vec<Duration> = arrivals(&link, 1000, 1222)
             .into_iter()
             .map(|fate| match fate {
@@ -226,6 +227,7 @@ mod tests {
         let mut random = Seed::new(1).random();
         let now = Duration::from_secs(3 * 365 * 24 * 3600);
         let fate = wire.carry(&Link::default(), now, 100, &mut random);
+        // The packet takes 1 ms of latency, plus its transmission time rounded up to 1 ms.
         assert_eq!(fate, Fate::Arrives { at: now + Duration::from_millis(2), again: None });
     }
 }

@@ -61,7 +61,8 @@ async fn packets_arrive_in_order_after_the_delay() {
     let b = bind(&network, B);
 
     let start = Instant::now();
-    send(&a, B, b"onetwoend", Some(3));
+    let segment_size = Some(3);
+    send(&a, B, b"onetwoend", segment_size);
     let mut buffer = [0; 2048];
     let mut metas = [RecvMeta::default()];
     std::future::poll_fn(|cx| b.poll_recv(cx, &mut [IoSliceMut::new(&mut buffer)], &mut metas))
@@ -97,6 +98,7 @@ async fn cuts_are_undone_one_by_one() {
     let a = bind(&network, A);
     let b = bind(&network, B);
 
+    // Cut both directions, and restore only the one from A to B.
     network.partition(&[A], &[B]);
     network.fix(A, B);
     send(&a, B, b"through", None);
@@ -218,6 +220,7 @@ async fn a_fenced_host_sends_nothing_and_frees_its_address() {
         io::ErrorKind::AddrNotAvailable
     );
 
+    // The old socket can neither send from the new socket's address nor release it.
     let new_socket = bind(&network, A);
     send(&a, B, b"after the fence", None);
     drop(a);

@@ -35,6 +35,7 @@ fn address(last_octet: u8) -> SocketAddr {
 
 #[test]
 fn hashes_are_equal_only_if_all_events_are() {
+    // Returns the hash of a trace with one event, and one packet to the host number `to`.
     let hash = |kind: &str, text: &str, to: u8, payload: &[u8], reader: Option<TraceReader>| {
         on_paused_time(async || {
             let trace = Trace::new(reader);
@@ -81,6 +82,8 @@ fn a_reader_gets_matching_lines_and_the_trace_keeps_the_latest() {
         trace.packet("send", address(1), address(2), 1, b"x");
         trace.record("event", format_args!("two"));
 
+        // The reader gets only lines with "send" or "one". The trace keeps both events, but no
+        // packet.
         let expected = [
             "     0.000000  -           event            one; more\n",
             "     1.500000  -           send                     10.0.0.1:9 > 10.0.0.2:9             1 a93c5f93\n",

@@ -34,6 +34,8 @@ async fn record_the_cluster_of_a_release() {
     let site = start_main_site();
     let other_site = start_alone(OTHER_MACHINE, "a5");
 
+    // Write the first directory. Wait until its large file is erasure coded, and until the other
+    // site has mirrored it (the file `replaced` has the text "new").
     write_files(&site, "in-snapshot");
     until_coded(&site, 1);
     other_site.follow(OTHER_MACHINE, &site, "in-snapshot");

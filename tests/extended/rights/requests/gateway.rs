@@ -22,6 +22,7 @@ fn is_expected(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool 
     );
 
     match (sender, row.name, row.requirement) {
+        // The first matching rule applies. `is_hidden` means that the target appears not to exist.
         _ if !row.roles.contains(&Role::Gateway) => refusal == Some(&Refusal::NotPermitted),
         // The tokens belong to the admin. They are invalid for the gateway, although it has the
         // same name.
@@ -157,6 +158,7 @@ async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
         Err(Refusal::Malformed.into())
     );
 
+    // The gateway can fetch the secret of a valid key, but not of a revoked one.
     let AccessKey { info, secret } = gateway.call(&metadata, &fetch).await.unwrap();
     assert_eq!(info, writer_key);
     let answer = gateway.call(&metadata, &FetchAccessKey { id: revoked_key.id }).await;

@@ -44,6 +44,7 @@ async fn a_replaced_file_keeps_its_mode() {
 async fn set_id_bits_are_set_only_on_request() {
     let entropy = World::production("test").entropy;
     let directory = tempfile::tempdir().unwrap();
+    // Simulates the download of a file with `stored_mode`, and returns the local file's mode.
     let download = |name: &str, stored_mode: u32, allows_set_id: bool| {
         let target = directory.path().join(name);
         let mut part = PartFile::create(&target, &entropy).unwrap();
@@ -146,6 +147,8 @@ async fn what_was_cut_off_stays_for_the_same_revision_and_target_only() {
     let other = directory.path().join("other");
     let kept = Kept::default();
 
+    // `resume` returns the hidden file and its bytes. `kept` tracks partial files for the error
+    // hint.
     let (part, bytes) = resume(&target, 7, &kept);
     assert!(bytes.is_empty());
     part.writer_from(0).unwrap().write_all(&[7; 100_000]).unwrap();
@@ -155,6 +158,7 @@ async fn what_was_cut_off_stays_for_the_same_revision_and_target_only() {
     assert!(failure.hint.unwrap().contains("97.6 KiB are kept"));
     assert_eq!(names(directory.path()).len(), 1);
 
+    // The second attempt finds those bytes, and continues after the first complete chunk.
     let (part, bytes) = resume(&target, 7, &kept);
     assert_eq!(bytes, [7; 100_000]);
     let mut writer = part.writer_from(65_536).unwrap();
@@ -178,6 +182,7 @@ async fn what_is_left_of_another_revision_is_removed_and_a_bit_of_a_chunk_does_n
     let target = directory.path().join("out");
     let kept = Kept::default();
 
+    // Download one chunk of revision 7, and then start on revision 8.
     let (part, _) = resume(&target, 7, &kept);
     part.writer_from(0).unwrap().write_all(&[7; 65_536]).unwrap();
     interrupt(part);
@@ -197,7 +202,8 @@ async fn what_is_left_of_another_revision_is_removed_and_a_bit_of_a_chunk_does_n
 async fn another_file_under_the_hidden_name_never_becomes_the_target() {
     let directory = tempfile::tempdir().unwrap();
     let target = directory.path().join("out");
-    let (part, _) = resume(&target, 7, &Kept::default());
+    let commit = 7;
+    let (part, _) = resume(&target, commit, &Kept::default());
     part.writer_from(0).unwrap().write_all(&[7; 200_000]).unwrap();
 
     let hidden_path = part.temporary.clone();
@@ -230,7 +236,8 @@ async fn what_did_not_reach_the_disk_is_not_kept_although_it_can_be_read() {
     let target = directory.path().join("out");
     std::fs::write(&target, "old").unwrap();
     let kept = Kept::default();
-    let (mut part, _) = resume(&target, 7, &kept);
+    let commit = 7;
+    let (mut part, _) = resume(&target, commit, &kept);
     part.writer_from(0).unwrap().write_all(&[7; 200_000]).unwrap();
 
     // Make the sync fail: a file opened with O_PATH has a length but cannot be synced.
@@ -255,6 +262,7 @@ async fn what_is_remembered_of_directories_is_bounded_and_looked_up_again() {
         PartFile::resume(&target(number), &revision(id), &leftovers, &kept, &entropy)
     };
 
+    // Leave a partial download of revision 7 in one directory more than the cache holds.
     for number in 0..=DIRECTORIES_MAX {
         std::fs::create_dir(root.path().join(number.to_string())).unwrap();
         let part = begin(number, 7).unwrap();

@@ -20,6 +20,7 @@ fn arrival(port: u16, stride: usize) -> RecvMeta {
     RecvMeta { addr: ([10, 0, 0, 1], port).into(), stride, ..RecvMeta::default() }
 }
 
+/// Delivers one datagram from the sender at `port` to `joiner`, which reassembles packets.
 fn receive(joiner: &mut Joiner, port: u16, datagram: &[u8]) {
     joiner.take_pieces(&mut datagram.to_vec(), &arrival(port, datagram.len()));
 }
@@ -29,7 +30,7 @@ fn complete(joiner: &mut Joiner) -> Vec<Vec<u8>> {
     joiner.complete.drain(..).map(|packet| packet.bytes).collect()
 }
 
-/// Sends one piece each of `count` packets from `port`, so that none of them completes.
+/// Floods `joiner` from `port` with `count` packets that never complete: only one fragment arrives.
 fn flood(joiner: &mut Joiner, port: u16, count: usize) {
     for number in (1000..).take(count) {
         let pieces = datagrams(ETHERNET, &packet(number, 3000));
@@ -49,12 +50,14 @@ fn the_format_of_a_piece_is_fixed() {
     );
 }
 
+/// For every datagram size, the largest packet splits into at least three full datagrams.
 #[test]
 fn the_largest_packet_fills_all_its_datagrams() {
     for size in DATAGRAM_BYTES.map(DatagramSize) {
-        let cut = datagrams(size, &vec![0; size.packet_bytes().into()]);
+        let fragments = datagrams(size, &vec![0; size.packet_bytes().into()]);
         assert!(
-            cut.len() >= 3 && cut.iter().all(|datagram| datagram.len() == usize::from(size.0)),
+            fragments.len() >= 3
+                && fragments.iter().all(|datagram| datagram.len() == usize::from(size.0)),
             "{size:?}"
         );
 
@@ -77,6 +80,7 @@ fn ordinary_packets_that_arrive_between_pieces_are_kept() {
     assert!(batch[..kept_bytes] == ordinary.concat() && complete(&mut joiner) == [large]);
 }
 
+/// A reassembled packet has the ECN mark "congestion experienced" (`Ce`) if any fragment had it.
 #[test]
 fn a_packet_reports_congestion_if_any_piece_does() {
     let mut joiner = Joiner::default();
@@ -88,28 +92,33 @@ fn a_packet_reports_congestion_if_any_piece_does() {
     assert_eq!(joiner.complete[0].arrival.ecn, Some(EcnCodepoint::Ce));
 }
 
+/// One sender cannot corrupt or evict another's partly reassembled packets (`joiner.open`).
 #[test]
 fn a_flood_from_one_address_does_not_touch_the_packets_of_another() {
     let mut joiner = Joiner::default();
     let genuine = packet(1, 2000);
     let pieces = datagrams(ETHERNET, &genuine);
-    receive(&mut joiner, 1, &pieces[0]);
+    let honest_port = 1;
+    receive(&mut joiner, honest_port, &pieces[0]);
 
     // Another address sends a forged second piece, and then a flood.
     let mut forged = pieces[1].clone();
     forged[HEADER_BYTES] ^= 1;
-    receive(&mut joiner, 2, &forged);
-    flood(&mut joiner, 2, 10 * OPEN_MAX);
+    let attacker_port = 2;
+    receive(&mut joiner, attacker_port, &forged);
+    flood(&mut joiner, attacker_port, 10 * OPEN_MAX);
     assert_eq!(joiner.open.len(), 1 + OPEN_PER_PEER_MAX);
 
-    receive(&mut joiner, 1, &pieces[1]);
+    receive(&mut joiner, honest_port, &pieces[1]);
     assert!(complete(&mut joiner) == [genuine]);
 }
 
+/// A flood fills the table of incomplete packets (`joiner.open`), yet a new packet is reassembled.
 #[test]
 fn a_flood_from_many_addresses_has_bounded_memory_and_blocks_nobody() {
     let mut joiner = Joiner::default();
     let genuine = packet(1, 14_620);
+    // Each port is another sender, which leaves 50 packets incomplete.
     for port in 1..100 {
         flood(&mut joiner, port, 50);
     }
@@ -152,6 +161,7 @@ fn pieces_survive_fuzzing() {
             forged.swap(index, other);
         }
 
+        // Deliver the forged datagrams from port 2, in batches of one to four.
         for group in forged.chunks(1 + input.below(4)) {
             let mut bytes = group.concat();
             assert!(joiner.take_pieces(&mut bytes, &arrival(2, group[0].len())) <= bytes.len());

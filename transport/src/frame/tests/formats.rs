@@ -16,6 +16,7 @@ fn encodings_are_those_of_the_releases() {
     let header = RequestHeader { service: 1, method: 2, version: 3, deadline_ms: 4, length: 5 };
     catalog.bytes("request header", header.encode());
     for header in (0..=u8::MAX).filter_map(|kind| FrameHeader::decode([kind, 0, 0, 0, 0]).ok()) {
+        // The trial level exists only for tests, so no release has recorded it.
         if header.kind != FrameKind::GrownMessage(FormatLevel::TRIAL.0 as u8) {
             catalog.bytes(
                 format!("frame header {:?}", header.kind),

@@ -48,6 +48,7 @@ fn frames_survive_fuzzing() {
     });
 }
 
+/// Fuzzes the first message of a connection. The closure returns whether the input was accepted.
 #[test]
 fn hellos_survive_fuzzing() {
     dfs_fuzz::run!(|input| {

@@ -35,7 +35,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// Returns `None` if an endpoint cannot bind its address, for example without IPv6.
+    /// Binds a client and a server. Returns `None` if binding fails, for example without IPv6.
     fn new(client: EndpointSettings, server: EndpointSettings) -> Option<Pair> {
         let fixture = Fixture::new();
         let world = World {
@@ -66,6 +66,7 @@ impl Pair {
         let start = Instant::now();
         loop {
             let exchange = self.open().await.unwrap();
+            // Only a connection with large packets has a size for the fragments of its packets.
             if crate::endpoint::piece_datagram_size(exchange.connection().quic().remote_address())
                 .is_some()
             {
@@ -135,6 +136,7 @@ async fn a_peer_that_has_not_announced_large_packets_gets_none() {
         assert!(!pair.open().await.unwrap().connection().allows_large_packets());
     }
 
+    // Even with the feature on, the server requires an ordinary bulk connection first.
     let pair = Pair::new(loopback(), loopback()).unwrap();
     assert_eq!(
         pair.force_large().await.err(),

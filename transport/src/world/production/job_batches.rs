@@ -41,6 +41,7 @@ impl JobBatches {
 
         let first_thread = batch.clone().add_thread();
         if is_single {
+            // A single job cannot delay any other, so it needs no timeout.
             let _ = first_thread.await;
         } else if tokio::time::timeout(WAIT_MAX, first_thread).await.is_err() {
             // The batch is slow, so give each remaining job its own thread.
@@ -76,6 +77,8 @@ impl Batch {
             for (scope, job) in jobs {
                 let Some(deliver) = perform(&scope, job) else { continue };
 
+                // Collect the result for joint delivery, or deliver it now if that has already
+                // happened.
                 match &mut *self.results.lock() {
                     Some(results) => results.push((scope, deliver)),
                     None => deliver(),
@@ -94,6 +97,9 @@ mod tests {
     async fn a_job_that_blocks_does_not_hold_up_its_batch() {
         let scope = World::production("test").scope;
         let (sender, receiver) = std::sync::mpsc::channel();
+
+        // The first job blocks until the second has run, so it succeeds only if they run in
+        // parallel.
         let blocked_job = scope.blocking(move || receiver.recv_timeout(Duration::from_secs(20)));
 
         let (received, _) = tokio::join!(blocked_job, scope.blocking(move || sender.send(())));

@@ -38,6 +38,7 @@ async fn a_panic_in_the_background_fails_only_the_owner_of_the_task() {
 async fn only_a_permanent_task_fails_by_returning() {
     let scope = new_scope();
 
+    // Neither a transient task that returns nor a cancelled permanent task is a failure.
     assert_eq!(scope.spawn_transient(TASK, async { 7 }).await, Ok(7));
     drop(scope.spawn_permanent(TASK, pending::<Infallible>()));
     scope.wait_until_idle().await;
@@ -52,6 +53,7 @@ async fn a_panic_in_a_request_is_counted_and_fails_nobody_else() {
     let scope = new_scope();
     let request_scope = scope.clone();
 
+    // Run `bug`, which panics, in a request, in a request's blocking job and through a starter.
     assert_eq!(scope.spawn_request(async { bug() }).await, Err(Killed));
     assert_eq!(
         scope.spawn_request(async move { request_scope.blocking(bug).await }).await,
@@ -79,6 +81,7 @@ async fn a_worker_that_panics_fails_its_owner_and_runs_no_further_job() {
         let scope = new_scope();
         let worker = scope.worker(TASK);
 
+        // `post` takes a job and a callback that delivers its result. `bug` panics.
         if panics_in_delivery {
             worker.post(|| (), |()| bug());
         } else {
@@ -122,6 +125,7 @@ async fn a_restartable_task_fails_its_owner_only_if_restarts_do_not_help() {
     assert_eq!(scope.task_statistics().restarts[&TASK].count, 10);
     assert_eq!(scope.failure(), None);
 
+    // One more panic, without a pause, exceeds the restart limit.
     scope.inject_panic(TASK, 0);
     assert_eq!(failure_of(&scope).await, "the task scrub panicked: injected fault");
 }

@@ -58,6 +58,7 @@ fn start_all(queue: &mut CopyQueue, now: Instant) -> Vec<QueuedCopy> {
 #[tokio::test(start_paused = true)]
 async fn targets_take_turns_and_each_gets_its_copies_in_their_order() {
     let now = Instant::now();
+    // Queue the chunks 0 to 2 for each of the nodes 1 and 2.
     let mut queue = queue(
         [0, 1, 2].into_iter().flat_map(|index| [pending(index, 1, now), pending(index, 2, now)]),
     );
@@ -74,6 +75,7 @@ async fn targets_take_turns_and_each_gets_its_copies_in_their_order() {
 #[tokio::test(start_paused = true)]
 async fn a_slow_target_leaves_half_of_the_running_copies_to_another() {
     let now = Instant::now();
+    // Queue nine chunks for each of the nodes 1 and 2.
     let mut queue =
         queue((0..9).flat_map(|index| [pending(index, 1, now), pending(index, 2, now)]));
     let running = start_all(&mut queue, now);
@@ -81,7 +83,8 @@ async fn a_slow_target_leaves_half_of_the_running_copies_to_another() {
     // Only the copies to node 2 finish.
     let mut fast_copy = running.into_iter().rfind(|copy| target_and_chunk(copy).0 == 2).unwrap();
     for index in 2..9 {
-        queue.finish(&fast_copy, true);
+        let has_succeeded = true;
+        queue.finish(&fast_copy, has_succeeded);
         fast_copy = queue.start_next(now).unwrap();
         assert_eq!(target_and_chunk(&fast_copy), (2, index));
     }
@@ -90,6 +93,7 @@ async fn a_slow_target_leaves_half_of_the_running_copies_to_another() {
 #[tokio::test(start_paused = true)]
 async fn verifications_take_turns_with_copies() {
     let now = Instant::now();
+    // Queue four local verifications, and four copies to node 1 that the leader requested.
     let copies = (0..4).flat_map(|index| [verification(index, now), ordered(index, 1, now)]);
     let mut queue = queue(copies);
     let running = start_all(&mut queue, now);
@@ -110,8 +114,11 @@ async fn ordered_copies_start_in_the_order_of_the_leader_whatever_their_targets(
     let mut running = VecDeque::from(start_all(&mut queue, now));
     let mut start_order: Vec<_> = running.iter().map(target_and_chunk).collect();
     while let Some(copy) = running.pop_front() {
-        queue.finish(&copy, true);
+        let has_succeeded = true;
+        queue.finish(&copy, has_succeeded);
         running.extend(queue.start_next(now));
+
+        // Record the copy that has just started, if there is one.
         start_order.extend(
             running.back().map(target_and_chunk).filter(|last| start_order.last() != Some(last)),
         );
@@ -124,6 +131,7 @@ async fn ordered_copies_start_in_the_order_of_the_leader_whatever_their_targets(
 #[tokio::test(start_paused = true)]
 async fn ordered_copies_go_before_those_of_uploads() {
     let now = Instant::now();
+    // The arguments are the chunk and the target node. Chunk 0 is queued for both reasons.
     let mut queue =
         queue([pending(0, 1, now), ordered(1, 1, now), pending(2, 1, now), ordered(0, 1, now)]);
 
@@ -139,6 +147,7 @@ async fn ordered_copies_go_before_those_of_uploads() {
 #[tokio::test(start_paused = true)]
 async fn a_target_that_fails_delays_no_other_and_is_tried_with_one_copy() {
     let now = Instant::now();
+    // Queue four chunks for each of the nodes 1 and 2.
     let mut queue =
         queue((0..4).flat_map(|index| [pending(index, 1, now), pending(index, 2, now)]));
 
@@ -163,6 +172,7 @@ async fn a_target_that_fails_delays_no_other_and_is_tried_with_one_copy() {
     queue.retry(probe, retry_time, |failures| failures * PAUSE);
     assert_eq!(queue.next_due(retry_time), Some(retry_time + 2 * PAUSE));
 
+    // The second probe succeeds, which ends the back-off.
     let retry_time = retry_time + 2 * PAUSE;
     let probe = queue.start_next(retry_time).unwrap();
     queue.finish(&probe, true);
@@ -178,8 +188,10 @@ async fn a_target_that_fails_delays_no_other_and_is_tried_with_one_copy() {
 #[tokio::test(start_paused = true)]
 async fn ordered_copies_are_given_up_together_when_their_target_fails_again_and_again() {
     let mut now = Instant::now();
+    // For node 1, queue six copies that the leader requested, and chunk 9 from an upload.
     let mut queue = queue((0..6).map(|index| ordered(index, 1, now)).chain([pending(9, 1, now)]));
 
+    // `retry` records a failure, and returns the copies that the queue gives up.
     let mut abandoned_copies = Vec::new();
     for _ in 0..ORDERED_TRIES_MAX {
         assert_eq!(abandoned_copies, []);
@@ -228,6 +240,7 @@ async fn a_copy_is_dropped_at_its_deadline() {
 #[tokio::test(start_paused = true)]
 async fn each_copy_is_queued_once_up_to_a_bound_and_an_idle_target_is_forgotten() {
     let now = Instant::now();
+    // Queue the same copy, of chunk 0 to node 1, twice.
     let mut queue = queue([pending(0, 1, now), pending(0, 1, now)]);
     assert_eq!(queue.pending(), 1);
 
@@ -256,6 +269,7 @@ async fn only_ordered_copies_that_are_not_urgent_rest() {
         *is_urgent = true;
         copy
     };
+    // Chunk 0 is from an upload, and the leader requested chunks 1 and 2. All go to node 1.
     let mut queue = queue([pending(0, 1, now), ordered(1, 1, now), urgent(2)]);
 
     let delay = Duration::from_secs(5);
@@ -278,6 +292,7 @@ async fn all_ordered_copies_start_before_their_deadline_however_long_they_should
     let deadline = now + Duration::from_millis(ORDER_WITHIN_MS);
     let mut queue = queue((0..101).map(|index| QueuedCopy { deadline, ..ordered(index, 1, now) }));
 
+    // Each copy succeeds after 100 ms, and then requests a pause of ten minutes (`DEADLINE`).
     while queue.waiting_orders() > 0 {
         let running = start_all(&mut queue, now);
         assert!(!running.is_empty() && now < deadline);

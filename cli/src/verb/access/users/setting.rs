@@ -57,6 +57,7 @@ impl SettingArgs {
         self.uid.map(|user| FileOwner { user, group: self.gid.unwrap_or(user) })
     }
 
+    /// Converts `--quota` (bytes) and `--files` into a change of the user's quota.
     fn quota_change(&self) -> QuotaChange {
         QuotaChange::of_user(self.quota.unwrap_or_default(), self.files)
     }

@@ -113,6 +113,7 @@ fn the_json_has_the_node_and_the_evidence() {
     );
 }
 
+/// For each type of event, docs/JSON.md states the same `kind` as the event's report.
 #[test]
 fn the_manual_names_the_kind_of_every_type() {
     let page = include_str!("../../../../../docs/JSON.md");

@@ -48,21 +48,24 @@ impl BackupArgs {
     }
 }
 
-/// Writes a backup to the file `path`, and reads it back to verify it.
+/// Writes a metadata backup to the file `path`, and reads it back to verify it.
+///
+/// The bytes go to a temporary file, which replaces `path` only when it is complete.
 pub async fn back_up(world: &World, client: &Client, path: &Path) -> Result<(), Failure> {
     let write_failure = |cause: io::Error| Failure::local_file("write", path, &cause);
 
     for _ in 0..TRIES_MAX {
-        let part = PartFile::create(path, &world.entropy)?;
-        let file = part.writer_from(0).map_err(write_failure)?;
+        let temporary_file = PartFile::create(path, &world.entropy)?;
+        let file = temporary_file.writer_from(0).map_err(write_failure)?;
 
         match write_backup(client, file).await {
             Ok(bytes) => {
-                part.finish().map_err(write_failure)?;
+                temporary_file.finish().map_err(write_failure)?;
                 verify_backup(path)?;
                 note(format_args!("wrote {} to {}", ByteCount(bytes), path.display()));
                 return Ok(());
             }
+            // The leader or its Raft snapshot changed during the transfer, so start over.
             Err(BackupError::Cluster(ClientError::Refused(Refusal::BackupGone))) => {
                 sleep(RETRY_PAUSE).await
             }

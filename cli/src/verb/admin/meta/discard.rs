@@ -49,8 +49,8 @@ impl DiscardArgs {
                     return Err(Failure::new(FailureKind::Other, "nothing was deleted"));
                 }
 
-                // `history` makes the request fail if another recovery has happened since the
-                // question.
+                // `status.history` changes with each metadata recovery. Passing it makes the
+                // request fail if another recovery happened while the user was answering.
                 client.admin().discard_unknown_chunks(status.history).await?;
                 note(format_args!(
                     "gave up the unknown chunks; the storage nodes delete them, {amount} so far"

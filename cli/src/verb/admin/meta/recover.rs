@@ -93,7 +93,7 @@ pub struct RecoverArgs {
 impl RecoverArgs {
     /// Recovers the metadata from this node's disk or from a backup, and prints the next steps.
     pub fn run(self) -> Result<(), Failure> {
-        let root_key = self.recovery_key.as_deref().map(RecoveryKey::read).transpose()?;
+        let recovery_key = self.recovery_key.as_deref().map(RecoveryKey::read).transpose()?;
         let source = match &self.from {
             Some(path) => {
                 find_backup(path).map_err(|cause| Failure::local_file("read", path, &cause))?
@@ -107,6 +107,8 @@ impl RecoverArgs {
         }
         let lost = self.lost.iter().map(|node| node.id).collect();
 
+        // Choose the administrator who can use the recovered cluster first: the one named by
+        // `--admin`, a new one, or the caller.
         let admin = AdministratorChoice {
             named: self.admin,
             new: self.client_file,
@@ -121,8 +123,8 @@ impl RecoverArgs {
         // With a backup and the recovery key, even a machine outside the cluster can run the
         // recovery.
         let works_on_any_machine =
-            !self.lost.is_empty() && self.from.is_some() && root_key.is_some();
-        let recovery = Recovery { source, lost, root: root_key, admin, host };
+            !self.lost.is_empty() && self.from.is_some() && recovery_key.is_some();
+        let recovery = Recovery { source, lost, root: recovery_key, admin, host };
 
         // With `--config`, the node is a standalone process. Otherwise this machine's service runs
         // it.
@@ -154,8 +156,8 @@ impl RecoverArgs {
             );
         }
 
-        // The metadata is recovered, but a later step, such as writing the client file, may have
-        // failed.
+        // The metadata is recovered. `unfinished` is the error of a later step, such as writing the
+        // client file.
         match outcome.unfinished {
             Some(failure) => Err(failure),
             None => Ok(()),
@@ -165,8 +167,8 @@ impl RecoverArgs {
 
 /// Prints which administrator can use the recovered cluster at once.
 ///
-/// Warns instead if none was named, or if the metadata's format is too old to keep revoked keys
-/// out.
+/// Warns instead if none was named, or if the metadata's format is too old to reject unknown and
+/// revoked keys (`guards_keys` is false).
 fn report_administrator(outcome: &Recovered) {
     match &outcome.admin {
         _ if !outcome.state.guards_keys => note(
@@ -234,6 +236,7 @@ fn report_recovery(state: &RecoveredState) {
             count(*uploads, "interrupted upload", "interrupted uploads")
         ));
     }
+    // `silent_storage` is the number of storage nodes that did not respond during the recovery.
     if *silent_storage > 0 {
         let silent_nodes = count(*silent_storage as u64, "storage node", "storage nodes");
         note(format_args!(
@@ -246,7 +249,7 @@ fn report_recovery(state: &RecoveredState) {
 /// Prints the steps with which the operator restarts the cluster.
 ///
 /// `has_service` is true if the machine's service runs the node, and false if the node runs from
-/// `--config`.
+/// `--config`. `is_new` is true if the recovery created a new metadata node on this machine.
 fn report_next_steps(Recovered { state, settings, is_new, .. }: &Recovered, has_service: bool) {
     let node = settings.name();
     let address = settings.advertise.unwrap_or(settings.listen);

@@ -164,7 +164,8 @@ async fn run_round(
     progress: &RoundProgress,
 ) -> Result<MirrorWork, MirrorError> {
     mirrors.run_round(source, RoundLimits::default(), progress).await?;
-    Ok(progress.work(false))
+    let is_verification = false;
+    Ok(progress.work(is_verification))
 }
 
 impl PlaceArgs {
@@ -220,6 +221,7 @@ impl AddArgs {
     pub fn run(&self) -> Result<(), Failure> {
         let invitation = read_invitation(&self.from, "mirror allow")?;
         let directory = &self.target.place.directory;
+        // Reject a mistyped `CLUSTER:` prefix, and an invalid snapshot name in `--keep`.
         directory.check_new()?;
         if let Some(name) = &self.keep {
             SnapshotInfo::check_name(name)
@@ -246,6 +248,7 @@ impl AddArgs {
             }
             outcome?;
 
+            // Set `--every` and `--limit` also if the mirror already existed.
             self.pace.apply(mirrors).await?;
             note(format_args!(
                 "{directory} is read-only, and follows {name} of the cluster {}",
@@ -262,14 +265,14 @@ impl VerifyArgs {
     /// Compares the mirror's last snapshot with its source, and fails if they differ.
     pub fn run(&self) -> Result<(), Failure> {
         let bytes = if self.all { ComparedBytes::All } else { ComparedBytes::Sample };
+        let is_verification = true;
         let verify = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
-            Ok((mirrors.verify(source, bytes, progress).await?, progress.work(true)))
+            Ok((mirrors.verify(source, bytes, progress).await?, progress.work(is_verification)))
         };
 
-        // Take the mirror over from the background service. `true` marks the work as a
-        // verification.
+        // Stop the background service's copying, and verify in this process.
         let (comparison, work) = self.target.run(async |machine_mirror, _| {
-            machine_mirror.take_over(true, &show_progress, verify).await
+            machine_mirror.take_over(is_verification, &show_progress, verify).await
         })?;
 
         let lines = || {
@@ -316,7 +319,8 @@ impl ResyncArgs {
             note("the last snapshot is held; if this command is interrupted, the service goes on");
 
             // Copy in this process instead of the background service, and show the progress.
-            let work = machine_mirror.take_over(false, &show_progress, run_round).await?;
+            let is_verification = false;
+            let work = machine_mirror.take_over(is_verification, &show_progress, run_round).await?;
             note(format_args!("the copy follows its source again: {}", mirror_progress(work)));
             Ok(())
         })
@@ -324,9 +328,14 @@ impl ResyncArgs {
 }
 
 impl PromoteArgs {
-    /// Makes the mirrored directory writable, after a last copy from the source unless `--force`.
+    /// Promotes a mirror's read-only copy to a writable directory.
+    ///
+    /// Without `--force`, it first copies the source's last changes.
     pub fn run(&self) -> Result<(), Failure> {
         let place = &self.target.place;
+
+        // The final step of all three cases below: make the directory writable, and report which
+        // snapshot it contains.
         let promote = async |mirrors: &Mirrors| {
             let status = mirrors.show().await?;
             if status.mirror.is_none() {
@@ -346,25 +355,28 @@ impl PromoteArgs {
             Ok(())
         };
 
-        // A forced promotion does not contact the source, so it needs no key from this machine.
+        // With `--force`, promote at once, without contacting the source cluster.
         if self.force {
             return place.run(async |_, _, mirrors| promote(mirrors).await);
         }
 
         self.target.run(async |machine_mirror, mirrors| {
-            // If the directory is itself the source, there is nothing to copy.
+            // If this directory is not a mirror's target, it has no source to copy from.
             if mirrors.show().await?.target().is_none() {
                 return promote(mirrors).await;
             }
 
-            // Copy the source's last changes first, so that nothing is lost.
-            let finish = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
-                mirrors.run_last_round(source, RoundLimits::default(), progress).await?;
-                promote(mirrors)
-                    .await
-                    .map_err(|failure: Failure| MirrorError::Caller(failure.into()))
-            };
-            machine_mirror.take_over(false, &show_progress, finish).await
+            // Otherwise stop the background service's copying (`take_over`), copy the source's last
+            // changes in this process, and then promote.
+            let copy_and_promote =
+                async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
+                    mirrors.run_last_round(source, RoundLimits::default(), progress).await?;
+                    promote(mirrors)
+                        .await
+                        .map_err(|failure: Failure| MirrorError::Caller(failure.into()))
+                };
+            let is_verification = false;
+            machine_mirror.take_over(is_verification, &show_progress, copy_and_promote).await
         })
     }
 }

@@ -257,9 +257,11 @@ impl MaintenanceArgs {
         let host = self.target.host.as_deref();
 
         match self.target.nodes(client).await {
+            // A storage node that was selected by name goes offline alone.
             Ok(nodes) if self.target.node.is_some() => {
                 Ok(MaintenanceTargets { nodes, members: BTreeSet::new() })
             }
+            // A whole host or zone takes its metadata nodes (`members`) offline too.
             Ok(nodes) => {
                 let members = admin.members_beside(host, &ids_of(&nodes)).await?;
                 Ok(MaintenanceTargets { nodes, members })
@@ -300,8 +302,8 @@ impl RemoveArgs {
     /// keys.
     pub fn run(self) -> Result<(), Failure> {
         self.target.run(async |client| {
-            // Remove the host itself only in a cluster that signs certificates, where machines join
-            // with keys of their own.
+            // Remove the host itself only if the cluster signs its machines' certificates. The
+            // credentials of such a cluster are renewable.
             let host = match &self.target.host {
                 Some(host) if client.joining().credentials().is_renewable() => Some(host),
                 _ => None,
@@ -314,7 +316,8 @@ impl RemoveArgs {
                 nodes => names_of(&nodes?),
             };
 
-            // Find the credentials that originate from the host, before anything is changed.
+            // Before changing anything, find the credentials that originate from the host (its
+            // descendants). `descent::finish` revokes them at the end.
             let descendants = match host {
                 Some(host) => Some(self.find_host_credentials(client, host).await?),
                 None if self.descent.is_given() => {
@@ -358,6 +361,7 @@ impl RemoveArgs {
             note(format_args!("removed {node}{loss_note}"));
         }
 
+        // Warn if the remaining disks are too few for erasure coding.
         let stripe_check = client.admin().check_stripes_fit(&[]).await.map_err(Failure::from);
         if let Err(Failure { kind: FailureKind::Refused, .. }) = stripe_check {
             note(

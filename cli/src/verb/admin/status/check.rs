@@ -1,7 +1,8 @@
 //! `status --check`: prints one line, and exits with a code for a monitoring system.
 //!
-//! It follows the Monitoring Plugins Development Guidelines ("Plugin Return Codes"). Nagios, Icinga
-//! and others give their own meaning to the exit codes 1 to 3, and accept no higher ones.
+//! The exit codes follow the Monitoring Plugins Development Guidelines ("Plugin Return Codes").
+//! Nagios, Icinga and others give their own meaning to the exit codes 1 to 3, and accept no higher
+//! ones.
 
 use super::{Status, verdict};
 use crate::view::output::print;
@@ -33,6 +34,8 @@ pub fn conclude(status: Result<Status, Failure>, as_json: bool) -> Result<(), Fa
 
     // Ignore a failure to print, so that the exit code always reports the verdict.
     let _ = print(text);
+
+    // The failure has no message, because it only carries the exit code.
     if service_state.kind == OK.kind { Ok(()) } else { Err(Failure::new(service_state.kind, "")) }
 }
 

@@ -204,6 +204,7 @@ fn every_command_to_copy_is_valid() {
         diagnosis.problems.into_iter().filter_map(|problem| problem.command).collect();
     assert_eq!(commands.len(), 25, "{commands:?}");
     for command in commands {
+        // clap also returns `--help` as an error, but prints only real errors to stderr.
         let error = CommandLine::try_parse_from(command.split(' ')).err();
         assert!(error.as_ref().is_none_or(|error| !error.use_stderr()), "{command}: {error:?}");
     }
@@ -226,7 +227,11 @@ fn old_metadata_comes_before_notices_and_hides_its_consequences() {
 #[test]
 fn nothing_is_called_whole_that_was_not_looked_at() {
     let before_scan = RepairSummary { listened: true, ..RepairSummary::default() };
-    let repair = |summary: &RepairSummary| dfs_client::report::figures::repair(summary, 0, 30_000);
+    let pending_copies = 0;
+    let listen_ms = 30_000;
+    let repair = |summary: &RepairSummary| {
+        dfs_client::report::figures::repair(summary, pending_copies, listen_ms)
+    };
     assert_eq!(repair(&before_scan), "unknown: the first scan is not finished");
 
     let after_scan = RepairSummary { swept: Some(Duration::from_secs(5)), ..before_scan };
@@ -249,7 +254,7 @@ fn nothing_is_called_whole_that_was_not_looked_at() {
     );
 }
 
-/// Renders the figures that `status` prints.
+/// Renders the figures of `status`. `listen_ms` is how long a new leader waits for storage nodes.
 fn screen(summary: &ClusterSummary, listen_ms: u64) -> String {
     crate::view::table::labelled(dfs_client::report::figures::all(summary, listen_ms))
 }

@@ -93,6 +93,7 @@ impl Screen {
             match activity {
                 Some(node) => table.row([
                     name,
+                    // 10 ms of CPU time per second are 1 %.
                     &format_args!("{} %", node.cpu_ms / 10),
                     &ByteCount(node.memory_bytes),
                     &ByteCount(node.received_bytes),
@@ -119,19 +120,19 @@ impl Screen {
 
     /// Returns the text and escape sequences that redraw a terminal of this size.
     ///
-    /// It shows as many lines as fit, followed by the help for the keys if `takes_keys` is set.
-    pub fn frame(&self, size: TerminalSize, takes_keys: bool) -> String {
+    /// The frame has as many lines as fit, followed by the key bindings if `shows_key_help` is set.
+    pub fn frame(&self, size: TerminalSize, shows_key_help: bool) -> String {
         let text = self.text();
         let keys = if self.is_paused { "paused; p resumes, q quits" } else { KEYS };
 
         // Leave the last row for the cursor, so that the terminal does not scroll.
-        let rows = size.rows.saturating_sub(1 + usize::from(takes_keys));
+        let rows = size.rows.saturating_sub(1 + usize::from(shows_key_help));
         let mut lines: Vec<&str> = text.lines().collect();
         if lines.len() > rows {
             lines.truncate(rows.saturating_sub(1));
             lines.push("(more below)");
         }
-        if takes_keys {
+        if shows_key_help {
             lines.push(keys);
         }
 
@@ -191,8 +192,10 @@ mod tests {
     #[test]
     fn a_frame_fits_the_terminal_and_ends_with_the_keys() {
         let mut screen = Screen::default();
+        // 50 idle nodes need more than the terminal's 10 rows, of which the last stays empty.
         screen.update(reading(&[0; 50]));
-        let frame = screen.frame(TerminalSize { columns: 20, rows: 10 }, true);
+        let shows_key_help = true;
+        let frame = screen.frame(TerminalSize { columns: 20, rows: 10 }, shows_key_help);
         let frame = console::strip_ansi_codes(&frame);
 
         assert!(

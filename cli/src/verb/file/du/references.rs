@@ -4,6 +4,8 @@ use crate::view::table::Table;
 use dfs_client::report::ReferenceUsageReport;
 use dfs_core::unit::ByteCount;
 
+/// Builds a table of stored bytes, with a row for each kind of reference, such as files or the
+/// trash.
 pub fn table(sums: &[ReferenceUsageReport]) -> Table<5> {
     let mut table = Table::new([">STORED", ">COUNT", "KEPT BY", "IN QUOTAS", "NAME"]);
     for sum in sums {

@@ -113,6 +113,7 @@ impl Observer for SyncView {
     /// Adds a transfer event to the totals, and warns about paths that failed or vanished.
     fn report(&self, event: Event<'_>) {
         let mut journal = self.journal.borrow_mut();
+        // `record` takes the path, the action, the number of copied bytes and an error message.
         match event {
             Event::Unchanged(files) => journal.totals.unchanged += files,
             // `--delete` left these paths in place because of an earlier failure.
@@ -216,6 +217,8 @@ impl Journal {
     fn conclude(mut self, target: &str, fatal_error: Option<Failure>) -> Result<(), Failure> {
         let changes = self.changes();
         let is_complete = fatal_error.is_none() && self.totals.failed == 0;
+        // Without changes, the summary says "up to date", so print it then only if the run
+        // succeeded.
         if !self.is_quiet && (!changes.is_empty() || is_complete) {
             note(self.summary(target, changes, is_complete));
         }
@@ -290,6 +293,7 @@ impl Journal {
 
         let mut message =
             format!("{} not synced", count(self.totals.failed, "path was", "paths were"));
+        // `spared` counts the paths that `--delete` left in place because of the failures.
         if self.spared > 0 {
             message +=
                 &format!(", so {} not deleted", count(self.spared, "path was", "paths were"));

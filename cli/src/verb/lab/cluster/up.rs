@@ -30,6 +30,8 @@ pub async fn up(
         outcome = launcher.up(requested_shape) => outcome,
         () = interrupt.received() => Err(Failure::interrupted()),
     };
+    // `shape` has the numbers of nodes, `started` lists the nodes that this command started, and
+    // `missing` maps each node that did not start to its error.
     let ReadyCluster { shape, started, missing } = match outcome {
         Ok(ready) => ready,
         Err(failure) => {
@@ -60,9 +62,10 @@ pub async fn up(
     }
     if shape.gateways() > 0 {
         note(format_args!("for S3 clients (`dfs-cli cluster env{flag}` prints this again):"));
+        let as_json = false;
         // Print a failure instead of returning it: the cluster is already running and must be
         // watched.
-        if let Err(failure) = launcher.s3().and_then(|s3| env::print(&s3, false)) {
+        if let Err(failure) = launcher.s3().and_then(|s3| env::print(&s3, as_json)) {
             note(failure_text(&failure).trim_end());
         }
     }

@@ -1,7 +1,7 @@
 //! `certs admit`: restores the access of clients after a metadata recovery.
 //!
 //! A recovered cluster refuses unknown keys until they are admitted. It also waits for each storage
-//! node's revocation list, unless this command tells it not to.
+//! node's revocation list, except for the nodes named by `--without`.
 
 use super::list::credential_table;
 use super::revoke::find_key;
@@ -78,6 +78,7 @@ impl AdmitArgs {
             match client.admin().admit_key(key, holder).await {
                 Ok(true) => note(format_args!("admitted key {key}")),
                 Ok(false) => note(format_args!("the cluster accepts key {key} already")),
+                // The cluster only learns of an unknown key when a client tries to use it.
                 Err(ClientError::Refused(Refusal::NotFound) | ClientError::NotFound { .. }) => {
                     return Err(Failure::new(
                         FailureKind::NotFound,
@@ -115,6 +116,7 @@ async fn list(client: &Client) -> Result<(), Failure> {
     let waiting_keys: Vec<&CredentialInfo> =
         credentials.iter().filter(|info| info.state == CredentialState::Waiting).collect();
 
+    // `waits.lists` has the ids of the storage nodes that have not sent their revocation lists.
     if !waits.lists.is_empty() {
         let nodes: Vec<NodeName> = waits.lists.iter().copied().map(NodeName::storage).collect();
         note(format_args!("other clients wait for the revocation lists of {}", names(&nodes)));

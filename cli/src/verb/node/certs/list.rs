@@ -50,7 +50,9 @@ impl ListArgs {
         let uses_invitations =
             client.as_ref().is_ok_and(|client| needs_invitations(&self.cluster, client));
 
-        // If a certificate authority is on this machine, list its certificates first.
+        // If the operator's own CA is on this machine, list its certificates first; the default is
+        // `./certs`. With `--json`, or if the cluster signs its own certificates
+        // (`uses_invitations`), list only the cluster's credentials.
         let default_directory =
             || Some(PathBuf::from("certs")).filter(|dir| client.is_err() || dir.exists());
         let dir = match own_authority(&self.cluster).or_else(default_directory) {
@@ -94,6 +96,8 @@ impl ListArgs {
     }
 }
 
+/// Builds a table of credentials. The maker is a credential's creator, shown with the first 8
+/// digits of its key.
 pub(super) fn credential_table<'c>(
     credentials: impl IntoIterator<Item = &'c CredentialInfo>,
 ) -> Table<7> {

@@ -106,6 +106,8 @@ impl RenewArgs {
             return self.renew_machine(path);
         }
 
+        // Use the operator's own CA if an option implies it, or if `./certs` exists and no cluster
+        // is named.
         let has_authority =
             self.cluster.choice.cluster.is_none() && Path::new(AUTHORITY_DEFAULT).exists();
         if self.dir.is_some() || self.days.is_some() || has_authority {
@@ -115,7 +117,8 @@ impl RenewArgs {
         }
     }
 
-    /// Renews this machine's certificates with the cluster's root key.
+    /// Renews this machine's certificates with the cluster's root key, from the file
+    /// `recovery_key`.
     fn renew_machine(&self, recovery_key: &Path) -> Result<(), Failure> {
         let root_key = RecoveryKey::read(recovery_key)?;
         let directory = MachineArgs { dir: self.dir.clone() }.open()?;
@@ -175,6 +178,8 @@ impl RotateArgs {
     pub async fn run(self, world: &World) -> Result<(), Failure> {
         let root_key = RecoveryKey::read(&self.recovery_key)?;
         let client = self.cluster.client(world)?;
+        // Check that the key belongs to this cluster and, unless forced, that no node would be
+        // locked out.
         root_key.check_root(client.joining().credentials().root())?;
         if !self.force {
             client.admin().check_renewable().await?;
@@ -221,9 +226,9 @@ impl RotateArgs {
 impl AdminArgs {
     /// Creates an administrator with the recovery key, and writes its client file.
     pub async fn run(self, world: &World) -> Result<(), Failure> {
-        let root = RecoveryKey::read(&self.recovery_key)?;
+        let recovery_key = RecoveryKey::read(&self.recovery_key)?;
         let path = self.file.prepare()?;
-        let identity = root
+        let identity = recovery_key
             .create_admin(
                 world,
                 &self.name,

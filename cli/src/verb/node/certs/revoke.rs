@@ -60,14 +60,16 @@ impl RevokeArgs {
         result
     }
 
-    /// Revokes the key, and lists the credentials that were created with it, directly or
+    /// Revokes the key, and lists its descendants: the credentials created with it, directly or
     /// indirectly.
     ///
-    /// With `--made-since`, also revokes those that were created since that time.
+    /// With `--made-since`, also revokes the descendants that were created since that time.
     async fn revoke(&self, client: &Client) -> Result<(), Failure> {
         let (key, certificate) = find_key(&self.key, &self.cluster, client)?;
         let descendants = self.descent.prepare(client, Ancestor::Key(key)).await?;
 
+        // Find the owner's name in the local certificate, or else in the cluster's record of the
+        // key.
         let held_key = descendants
             .credentials()
             .filter_map(|info| info.credential.held_key())

@@ -21,6 +21,7 @@ fn node(id: u64) -> NodeAddress {
     }
 }
 
+/// Returns a placement of a group of chunks on `nodes`, with a write quorum of two.
 fn placement(group: u32, epoch: u32, nodes: &[u64]) -> GroupPlacement {
     GroupPlacement {
         blob: BlobId { number: BlobNumber(1), random: 3 },
@@ -91,18 +92,21 @@ fn fail(
 /// Returns the placement requests and the last reports of durable chunks.
 fn run(total: u32, is_size_known: bool) -> (Vec<AllocateGroup>, Vec<GroupReport>) {
     let now = Instant::now();
-    let mut plan = plan(is_size_known.then_some(u64::from(total)), 4);
+    let parallel = 4;
+    let chunk_bytes = 10;
+    let mut plan = plan(is_size_known.then_some(u64::from(total)), parallel);
     let mut requests = Vec::new();
     let mut chunks_read = 0;
 
     while !plan.is_complete() {
         if chunks_read < total {
-            plan.handle_missing(ChunkIndex(chunks_read), 10);
+            plan.handle_missing(ChunkIndex(chunks_read), chunk_bytes);
             chunks_read += 1;
         } else {
             plan.handle_end();
         }
 
+        // Act as the cluster: acknowledge every write, and place every group on nodes 1 to 3.
         let Steps { placements, sends, .. } = steps(&mut plan, now);
         for send in &sends {
             plan.handle_written(send, written());
@@ -122,6 +126,7 @@ async fn each_group_is_placed_once_and_each_chunk_reported_once() {
     for is_size_known in [true, false] {
         for total in [1, 15, 16, 17, 32, 33, 100] {
             let (requests, last_reports) = run(total, is_size_known);
+            // A group has 16 chunks. Group 0 is placed from the start, so it needs no request.
             let groups: Vec<u32> = requests.iter().map(|request| request.group.0).collect();
             assert_eq!(
                 groups,
@@ -176,6 +181,7 @@ async fn primaries_take_turns_and_no_more_chunks_travel_than_asked() {
 #[tokio::test(start_paused = true)]
 async fn a_dead_primary_gets_its_group_another_placement_and_durable_chunks_stay() {
     let now = Instant::now();
+    // Send six 10-byte chunks of a file of unknown size, all in parallel.
     let mut plan = plan(None, 6);
     for index in 0..6 {
         plan.handle_missing(ChunkIndex(index), 10);
@@ -202,6 +208,7 @@ async fn a_dead_primary_gets_its_group_another_placement_and_durable_chunks_stay
     assert_eq!(placements[0].reports[0].epoch, Epoch(1));
     assert_eq!(placements[0].reports[0].chunks.len(), 3);
 
+    // Place group 0 on nodes 2 and 3, under epoch 2.
     plan.handle_placed(placement(0, 2, &[2, 3])).unwrap();
     let sends = steps(&mut plan, now).sends;
     assert_eq!(sends.iter().map(|send| send.request.index.0).collect::<Vec<_>>(), [0, 3, 5]);
@@ -215,9 +222,13 @@ async fn a_dead_primary_gets_its_group_another_placement_and_durable_chunks_stay
 #[tokio::test(start_paused = true)]
 async fn a_busy_primary_is_tried_again_later_but_not_for_ever() {
     let mut now = Instant::now();
-    let mut plan = plan(None, 6);
-    plan.handle_missing(ChunkIndex(0), 10);
+    let chunks_total = None;
+    let parallel = 6;
+    let chunk_bytes = 10;
+    let mut plan = plan(chunks_total, parallel);
+    plan.handle_missing(ChunkIndex(0), chunk_bytes);
 
+    // After each refusal, the plan pauses and then retries with the same placement.
     for _ in 0..BUSY_TRIES {
         let Steps { placements, sends, .. } = steps(&mut plan, now);
         assert!(placements.is_empty());
@@ -241,9 +252,13 @@ async fn a_busy_primary_is_tried_again_later_but_not_for_ever() {
 async fn a_group_that_never_succeeds_fails_the_upload_in_bounded_time() {
     let start = Instant::now();
     let mut now = start;
-    let mut plan = plan(None, 1);
-    plan.handle_missing(ChunkIndex(0), 10);
+    let chunks_total = None;
+    let parallel = 1;
+    let chunk_bytes = 10;
+    let mut plan = plan(chunks_total, parallel);
+    plan.handle_missing(ChunkIndex(0), chunk_bytes);
 
+    // Grant every placement, stall every write and skip every pause, until the plan gives up.
     let error = loop {
         let Steps { placements, sends, wake_at } = steps(&mut plan, now);
         if let Some(request) = placements.first() {
@@ -265,7 +280,9 @@ async fn a_group_that_never_succeeds_fails_the_upload_in_bounded_time() {
 #[tokio::test(start_paused = true)]
 async fn a_stuck_group_never_leaves_more_reports_than_one_request_takes() {
     let now = Instant::now();
-    let mut plan = plan(None, 32);
+    let chunks_total = None;
+    let parallel = 32;
+    let mut plan = plan(chunks_total, parallel);
     let mut stuck_chunks = 0;
 
     // Upload 20 groups, and leave one chunk of each group unacknowledged.
@@ -297,7 +314,8 @@ async fn a_stuck_group_never_leaves_more_reports_than_one_request_takes() {
 /// The plan rejects invalid placements from the leader.
 #[tokio::test(start_paused = true)]
 async fn a_placement_that_cannot_be_is_not_believed() {
-    // One node is too few for the write quorum.
+    // `placement` takes the group, the epoch and the nodes. One node is too few for the write
+    // quorum.
     let mut fresh_plan =
         UploadPlan::new(BlobNumber(1), UploadNonce(2), None, 4, PATIENCE, Arc::default());
     assert!(fresh_plan.handle_placed(placement(0, 1, &[1])).is_err());
@@ -335,6 +353,7 @@ fn resume(resume_state: ResumeState, total: u32) -> SentRequests {
             plan.handle_missing(index, 10);
         }
 
+        // Grant every placement and acknowledge every write, until the plan is idle.
         loop {
             let Steps { placements, sends, .. } = steps(&mut plan, Instant::now());
             if placements.is_empty() && sends.is_empty() {
@@ -405,6 +424,7 @@ async fn a_chunk_with_other_bytes_is_sent_again_under_another_epoch() {
     }
     plan.handle_end();
 
+    // The plan asks to place group 0 again, under epoch 4.
     let placements = steps(&mut plan, Instant::now()).placements;
     assert_eq!(
         placements.iter().map(|request| (request.group.0, request.epoch.0)).collect::<Vec<_>>(),
@@ -426,6 +446,7 @@ async fn a_chunk_with_other_bytes_is_sent_again_under_another_epoch() {
 #[tokio::test(start_paused = true)]
 async fn patience_with_a_node_doubles_with_each_vain_placement_and_starts_again_with_success() {
     let mut now = Instant::now();
+    // Upload two 10-byte chunks, one at a time.
     let mut plan = plan(None, 1);
     plan.handle_missing(ChunkIndex(0), 10);
     plan.handle_missing(ChunkIndex(1), 10);
@@ -463,6 +484,7 @@ async fn a_node_that_failed_in_one_group_is_not_met_again_in_the_next() {
         plan.handle_missing(ChunkIndex(index), 10);
     }
 
+    // Place groups 1 and 2 as well. `placement` takes the group, the epoch and the nodes.
     let Steps { placements, sends, .. } = steps(&mut plan, now);
     assert_eq!((placements.len(), placements[0].group), (1, GroupIndex(1)));
     plan.handle_placed(placement(1, 1, &[2, 1, 4])).unwrap();

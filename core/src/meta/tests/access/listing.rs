@@ -64,6 +64,7 @@ fn the_way_to_a_grant_shows_as_bare_directories() {
 #[test]
 fn the_trash_and_the_uploads_of_several_grants_are_listed_page_by_page() {
     let (mut machine, _) = with_homes();
+    // Each directory gets one deleted file and one open upload. Alice may list three of the five.
     for (nonce, directory) in (1..).zip(["a", "b", "c", "home/alice", "home/mallory"]) {
         machine.share(
             directory,

@@ -55,6 +55,7 @@ impl Model {
         rights
     }
 
+    /// Returns true if `user` has the rights that `step` needs.
     fn allows(&self, user: &str, step: &Step) -> bool {
         let has = |text: &str, needed: Rights| needed.without(self.rights(user, text)).is_empty();
 
@@ -142,6 +143,7 @@ fn check_visibility(machine: &Machine, model: &Model, user: &str) -> Result<(), 
             text
         );
 
+        // A lookup by id reveals the name only if the user has the list right.
         let by_id =
             machine.query_as(user, |access| access.find_entry(&FileTarget::Inode(id))).unwrap();
         let shows_name = by_id.entry.map(|entry| entry.text() == text.as_str());

@@ -15,6 +15,7 @@ fn a_guessed_id_is_neither_the_base_nor_the_target_of_a_commit() {
     machine.user = "mallory";
     let own = machine.upload("home/mallory/own", 0);
 
+    // Without any right on alice's `file`, mallory cannot even tell that it exists.
     for commit in [
         copy_of(&file, "home/mallory/copy", Expect::Any),
         copy_range(&file, 0, &own, 0..9),
@@ -39,6 +40,7 @@ fn bytes_that_were_prepared_in_one_directory_are_not_stored_in_another() {
     let number = machine.apply(ReserveIds { random: 0 }).unwrap().ids.start;
     machine.user = "mallory";
 
+    // Try both kinds of upload: a small blob with a reserved number, and an open upload.
     let commit = |text| new_file(text, Expect::Any, 9);
     let small_upload = Some(CheckedUpload::Small(Box::new(small(&machine, number))));
     let open_upload = machine.stage_for("home/mallory/a", commit("home/alice/pay")).upload;
@@ -53,6 +55,7 @@ fn bytes_that_were_prepared_in_one_directory_are_not_stored_in_another() {
 /// Attack 3: a user loses a right after her log entry is built, but before it is applied.
 #[test]
 fn a_change_between_the_check_and_the_entry_is_not_missed() {
+    // Each change takes away mallory's right to write in `team/work`.
     let changes: [fn(&mut Machine); 4] = [
         |machine| drop(machine.revoke("team", group("team")).unwrap()),
         |machine| drop(machine.set_member("team", "mallory", false).unwrap()),
@@ -75,6 +78,7 @@ fn a_change_between_the_check_and_the_entry_is_not_missed() {
             machine.entry(machine.key(1).of(commit))
         });
 
+        // The entry succeeds on an unchanged clone, but is refused after the change.
         assert!(machine.clone().execute(entry.clone()).is_ok());
         change(&mut machine);
         assert!(matches!(machine.execute(entry), Err(Refusal::DirectoryGone | Refusal::Revoked)));
@@ -90,6 +94,7 @@ fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
     machine.remove("hr/pay");
     machine.open(1, "hr/secret-upload");
 
+    // Alice's directory is renamed, and bob gets a new directory with its old name.
     machine.once(move_of("hr", "old-hr")).unwrap();
     machine.share("hr", "bob", "all");
     machine.user = "bob";
@@ -98,6 +103,7 @@ fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
         machine.remove(text);
     }
 
+    // Bob sees only his own files in the trash, even in the paging cursors.
     let mut after = None;
     let mut names = Vec::new();
     loop {
@@ -144,6 +150,7 @@ fn a_purge_passes_over_a_limited_number_of_foreign_items() {
         machine.remove("hr/pay");
     }
 
+    // The old `hr` vanished with its last file, so bob's grant is on a new directory of that name.
     machine.share("hr", "bob", "all");
     let result = machine
         .as_user("bob", |machine| machine.once(Purge { prefix: "hr/".into(), whole_name: false }));
@@ -186,6 +193,7 @@ fn uploads_and_kept_results_belong_to_their_user() {
         Ok(FoundUpload::Resumed(_))
     ));
 
+    // Without her grant, alice can retry the finished delete, but cannot continue the upload.
     machine.revoke("home/alice", user("alice")).unwrap();
     assert_eq!(
         machine.delete(7, "home/alice/pay"),
@@ -208,9 +216,11 @@ fn a_part_of_a_blob_is_not_shared_with_another_marked_directory() {
     let partial_copy = Commit { size: 9, ..copy_of(&file, "public/copy", Expect::Any) };
     assert_eq!(machine.once(partial_copy), Err(Refusal::CrossesMark));
     assert_eq!(machine.once(copy_range(&file, 5, &target, 0..9)), Err(Refusal::CrossesMark));
+    // Copies of the whole blob are allowed.
     machine.once(copy_range(&file, 0, &target, 0..file.size)).unwrap();
     machine.once(copy_of(&file, "public/whole", Expect::Any)).unwrap();
 
+    // A file with a punched hole uses only part of its blob, so it too is a partial copy.
     let punched_file = machine.send(punch(&file, 10..20)).unwrap();
     assert_eq!(
         machine.once(copy_of(&punched_file, "public/copy", Expect::Any)),
@@ -247,6 +257,7 @@ fn only_a_manager_of_the_parents_moves_replaces_or_removes_a_marked_directory() 
     machine.make_directory(2, "home/mallory/plain").unwrap();
     machine.make_directory(3, "team/other").unwrap();
 
+    // Mallory may write in `team`, but not manage it. `outer` contains a directory with a grant.
     let denial = denied("mallory", Right::Manage, "team");
     assert_eq!(machine.once(move_of("home/mallory/outer", "team/outer")).map(drop), denial);
     let exchange =
@@ -271,6 +282,7 @@ fn only_a_manager_of_the_parents_moves_replaces_or_removes_a_marked_directory() 
     machine.link(marked_inode, "home/mallory/door").unwrap();
     machine.once(move_of("home/mallory/plain", "team/plain")).unwrap();
 
+    // Setting a quota needs the manage right on the parent, so she cannot set one on her home.
     assert_eq!(
         machine.once(quota("home/mallory")).map(drop),
         denied("mallory", Right::Manage, "home")

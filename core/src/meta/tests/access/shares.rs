@@ -81,6 +81,7 @@ fn a_user_without_a_grant_cannot_fill_the_metadata_with_locks() {
     let mut machine = Machine::checked();
     let session = machine.session_of("eve");
     let ids = machine.as_user("eve", |machine| machine.once(ReserveInodes)).unwrap();
+    // Pretend that eve is five locks below her limit. She then locks inode ids that she reserved.
     machine.set_allotment("eve", Resource::Locks, USER_LOCKS_MAX - 5);
 
     assert_eq!(machine.lock(session, ids.start, Exclusive, 5), Ok(true));
@@ -146,6 +147,7 @@ fn a_former_reader_cannot_keep_a_quota_full() {
     machine.set_quota("home/alice", bytes(file.size));
     machine.grant("home/alice", user("mallory"), "read").unwrap();
     let session = machine.session_of("mallory");
+    // Taking zero locks just holds the file open.
     machine.lock(session, file.inode, Shared, 0).unwrap();
 
     machine.remove("home/alice/pay");
@@ -154,11 +156,13 @@ fn a_former_reader_cannot_keep_a_quota_full() {
     machine.reclaim_all();
     assert_over_quota(machine.store("home/alice/new", 1));
 
+    // After the revocation, the cluster closes her open file, which frees the quota.
     machine.revoke("home/alice", user("mallory")).unwrap();
     machine.apply(machine.forbidden_claims()).unwrap();
     machine.store("home/alice/new", file.size).unwrap();
 }
 
+/// The search for a user's grants has a read budget per grantor, so mallory exhausts only her own.
 #[test]
 fn deep_grants_of_one_user_do_not_hide_those_of_others() {
     let mut machine = Machine::with_nodes(0);
@@ -212,6 +216,7 @@ fn a_flood_of_large_results_does_not_push_out_young_ones() {
     assert_eq!(create_long_name(&mut machine, "mallory"), Err(Refusal::Overloaded));
     assert_eq!(create_long_name(&mut machine.clone(), "alice"), Ok(()));
 
+    // Once the stored results are old enough to evict, mallory's requests succeed again.
     machine.wait(YOUNG_RESULT_MS);
     assert_eq!(create_long_name(&mut machine, "mallory"), Ok(()));
 }
@@ -226,6 +231,7 @@ fn new_claims_do_not_keep_a_pass_from_reaching_an_old_one() {
     let reader = machine.session_of("mallory");
     machine.lock(reader, file.inode, Shared, 1).unwrap();
 
+    // Opens as many new files as one step of the check can examine.
     let flood = |machine: &mut Machine| {
         let session = machine.session_of("mallory");
         let ids = machine.as_user("mallory", |machine| machine.once(ReserveInodes)).unwrap();
@@ -234,6 +240,7 @@ fn new_claims_do_not_keep_a_pass_from_reaching_an_old_one() {
         }
     };
 
+    // Each `advance` runs one step, and returns the claims whose users have lost their rights.
     let mut pass = ClaimPass::default();
     flood(&mut machine);
     assert_eq!(pass.advance(&machine.state).unwrap().claims, []);

@@ -27,6 +27,7 @@ fn usage_and_quotas_are_shown_only_to_those_who_may_list() {
         Err(Refusal::AccessDenied { .. })
     ));
 
+    // Returns how many quotas the user can list, and whether she sees the directory's write limits.
     let visible_quotas = |user| {
         let answers = machine.query_as(user, |access| {
             Ok((access.list_quotas(&ListQuotas { after: None })?, access.write_limits(directory)?))
@@ -58,6 +59,8 @@ fn a_full_quota_does_not_name_a_directory_that_the_writer_may_not_list() {
         size_hint: Some(size),
         ..replace_request(99, "unused")
     };
+    // Returns the directory that mallory's over-quota refusal names. Also checks that the
+    // small-file path and the normal upload path refuse in the same way.
     let directory_in_refusal = |machine: &mut Machine, request: CreateBlob| {
         let target = request.target.clone();
         let size = request.size_hint.unwrap() as u32;

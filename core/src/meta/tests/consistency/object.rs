@@ -37,6 +37,7 @@ impl ObjectRows {
         match record {
             StateRecord::Bucket(id, bucket) => self.buckets.extend([(id, bucket)]),
             StateRecord::OwnedBucket(..) => self.owned += 1,
+            // An older version of an object, which is either a file or a delete marker.
             StateRecord::KeptVersion((bucket, key, Reverse(number)), row) => {
                 assert_ne!(self.buckets[&bucket].versioning, Versioning::Off);
                 if row.is_null {
@@ -115,6 +116,8 @@ impl Tables {
             "the index lacks rows"
         );
 
+        // The directories flagged as buckets match the bucket table. Each bucket has two rows in
+        // the index by owner.
         let bucket_directories = self
             .inodes
             .iter()

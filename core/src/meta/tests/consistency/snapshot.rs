@@ -53,6 +53,7 @@ fn check_roots(records: &[StateRecord]) {
             StateRecord::Past((_, root, number), _) => {
                 snapshots_with_rows.extend([(*root, *number)])
             }
+            // Rows arrive in table order, so all roots are known by now.
             StateRecord::PastGivenUp((root, _), ()) => assert!(roots.contains(root)),
             _ => {}
         }
@@ -67,6 +68,7 @@ fn check_roots(records: &[StateRecord]) {
     assert!(checkpoints.is_subset(&listed_snapshots));
     assert!(listed_snapshots.is_disjoint(&deleted_snapshots));
     assert!(deleted_snapshots.iter().all(|(root, _)| roots.contains(root)));
+    // A deleted snapshot's preserved rows remain until they are cleaned up.
     for snapshot in &snapshots_with_rows {
         assert!(listed_snapshots.contains(snapshot) || deleted_snapshots.contains(snapshot));
     }
@@ -82,6 +84,7 @@ fn check_past_indexes(records: &[StateRecord]) {
 
     for record in records {
         match record.clone() {
+            // A preserved row. The other three arms collect the stored index entries.
             StateRecord::Past((key, root, number), row) => {
                 expected_by_blob.extend(
                     past::kept_blob(&key, &row).map(|blob| (blob, root, row.owner, number)),

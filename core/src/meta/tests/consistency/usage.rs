@@ -14,8 +14,9 @@ pub struct Sums {
 }
 
 impl Sums {
-    /// Adds one file of `bytes` to the usage of each directory in `marked`. `part` selects the
-    /// counter.
+    /// Adds one file of `bytes` to the usage of each directory in `marked`.
+    ///
+    /// Those are the file's ancestors with a quota, grants or the like. `part` selects the counter.
     fn charge(
         &mut self,
         marked: &MarkedDirectories,
@@ -37,6 +38,7 @@ impl Tables {
         self.add_trash(&mut sums);
         self.add_uploads(&mut sums);
         assert_eq!(self.sums, sums);
+        // `first_trash` is a lower bound on the numbers of a directory's trash items.
         assert!(
             sums.trash_below
                 .keys()
@@ -91,6 +93,7 @@ impl Tables {
         for (key, record) in &self.trash {
             let bytes = match record.item {
                 TrashItem::Entry(target) => {
+                    // A removed name counts bytes only if it took its inode to the trash.
                     let removed_inode = self
                         .inodes
                         .get(&target.inode())
@@ -114,6 +117,8 @@ impl Tables {
             }
         }
 
+        // Deleted but open files (`Held`), and older S3 versions and parts (`Kept`), count as held.
+        // So do delete markers and multipart uploads, with zero bytes.
         for record in self.inodes.values() {
             if let InodePlace::Held(marked) | InodePlace::Kept(marked) = &record.place {
                 sums.charge(marked, record.stored_bytes(), |charges| &mut charges.held);

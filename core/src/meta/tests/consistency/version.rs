@@ -80,9 +80,12 @@ impl Tables {
     fn check_extents(&self, version: &VersionRecord) {
         let mut totals = ExtentTotals::default();
         let mut end = 0;
+        // `ranges` counts the extents in each fixed-size file range, and `shares` the bytes used
+        // from each blob.
         let mut ranges = BTreeMap::<u64, u64>::new();
         let mut shares = BTreeMap::<BlobNumber, BlobShare>::new();
 
+        // An extent's key is its end offset in the file.
         for (key, extent) in of_version(&self.extents, version) {
             assert!(extent.span.offset >= end && extent.span.end() == key && key <= version.size);
             assert!((version.created..self.counters.next_commit).contains(&extent.commit));

@@ -17,10 +17,12 @@ impl Machine {
         }
     }
 
+    /// Records that storage node `id` has saved `saved` entries of the revocation list.
     fn report_list(&mut self, id: u64, saved: u64) {
         self.apply(self.list_report(id, saved)).unwrap();
     }
 
+    /// Records a key's first use. Returns false if the key has to wait for admission.
     fn use_key(&mut self, presented: &PresentedKey) -> Result<bool, Refusal> {
         self.apply(RecordKeyUse { presented: presented.clone() })
     }
@@ -57,6 +59,7 @@ fn an_unknown_key_of_a_metadata_node_waits_until_the_node_is_a_member() {
     let mut machine = founded();
     recover(&mut machine, AT);
 
+    // `use_key` returns false while the key has to wait, and true once it is admitted.
     let ghost = presented(3, Role::Metadata, "4");
     assert_eq!(machine.use_key(&ghost), Ok(false));
     assert_eq!(machine.use_key(&PresentedKey { is_member: true, ..ghost }), Ok(true));
@@ -93,6 +96,7 @@ fn only_the_recorded_administrator_is_served_until_each_list_has_returned_or_is_
         Err(Refusal::RevocationsAwaited { first: NodeId(1), nodes: 4 })
     );
 
+    // Nodes 1 and 2 return their lists and node 3 is removed, which leaves only node 4.
     for node in 1..=2 {
         machine.report_list(node, 0);
     }
@@ -118,6 +122,7 @@ fn an_unknown_key_of_a_client_waits_for_an_administrator() {
         presented(4, Role::Client, "alice"),
         presented(5, Role::Gateway, "1"),
     ];
+    // The first use puts a key on the waiting list (`Ok(false)`), and later uses are refused.
     for ghost in &unknown_keys {
         assert_eq!(machine.use_key(ghost), Ok(false));
         assert_eq!(
@@ -131,12 +136,14 @@ fn an_unknown_key_of_a_client_waits_for_an_administrator() {
         (admission_waits(&machine.state).unwrap().keys, machine.state_of(3)),
         (3, Some(CredentialState::Waiting))
     );
+    // A storage node's key does not have to wait.
     assert_eq!(machine.use_key(&presented(6, Role::Storage, "9")), Ok(true));
 
     let admit = |machine: &mut Machine, id| {
         machine.once_with_key(ROOT, AdmitKey { key: key(id), holder: None })
     };
     machine.revoke_with(ROOT, 3);
+    // Key 3 was revoked, key 4 is admitted (a repeat has no effect), and key 8 was never seen.
     assert_eq!(
         [3, 4, 4, 8].map(|id| admit(&mut machine, id)),
         [Err(Refusal::NotFound), Ok(true), Ok(false), Err(Refusal::NotFound)]
@@ -158,6 +165,7 @@ fn the_authority_lets_a_key_in_only_with_a_certificate_from_after_the_recovery()
     let mut machine = founded();
     recover(&mut machine, AT);
 
+    // The recovery happened at `AT` seconds. Both commands that record a key apply the same rule.
     for (id, signed, is_accepted) in [(3, AT * 1000 - 1, false), (4, AT * 1000, true)] {
         let signed = |id| PresentedKey {
             signed_after: Some(WallTime(signed)),
@@ -232,6 +240,7 @@ fn the_lost_key_of_a_metadata_node_is_revoked_and_its_signatures_count_until_all
         [CredentialState::Revoked, CredentialState::Valid]
     );
 
+    // Storage node 1 has saved the list's one new entry, and node 2 has not.
     machine.report_list(1, 1);
     machine.report_list(2, 0);
     assert!(is_replaced_signer(&machine.state, key(14)).unwrap(), "node 2 has an older list");

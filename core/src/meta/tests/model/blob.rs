@@ -73,6 +73,7 @@ impl Group {
         (Epoch(*epoch), nodes.clone())
     }
 
+    /// Returns the reply that tells a client where to write this group's chunks.
     fn allocation(&self, blob: BlobNumber, group: u32, chunk_size: ChunkSize) -> Allocation {
         let (epoch, nodes) = self.current();
         let blob = BlobId { number: blob, random: RANDOM };
@@ -131,6 +132,7 @@ impl Model {
         }
 
         self.check_target(&request.target)?;
+        // Place the first group in epoch 1, unless the file is empty.
         let mut groups = Vec::new();
         let is_empty_file = nodes.is_empty() && request.size_hint == Some(0);
         if !is_empty_file {
@@ -193,6 +195,7 @@ impl Model {
         let index = request.group.0 as usize;
         let group_count = upload.groups.len();
         match upload.groups.get_mut(index) {
+            // A new group must be the next one, and must start in epoch 1.
             None if index > group_count || request.epoch != Epoch(1) => {
                 return Err(Refusal::Malformed);
             }
@@ -267,6 +270,7 @@ impl Model {
     /// Stores a small blob, which uses a reserved number and has no open upload.
     pub fn store(&mut self, small: &SmallBlob) -> Result<(), Refusal> {
         let SmallBlob { blob, until, nodes, chunk, .. } = small;
+        // Each blob number can be used only once.
         if self.uploads.contains_key(&blob.number) || self.freed.contains(&blob.number) {
             return Err(Refusal::UploadGone);
         }
@@ -318,6 +322,8 @@ impl Model {
                 continue;
             }
 
+            // A known chunk can gain holders in its own epoch. A new one needs an open upload and a
+            // quorum.
             let is_accepted = match upload.chunks.get(&chunk.index.0) {
                 Some(known_chunk) => known_chunk.epoch == report.epoch.0,
                 None => upload.is_open && has_quorum(&report.holders),
@@ -497,6 +503,8 @@ impl Upload {
             .collect()
     }
 
+    /// Returns a group's chunks, and for each node the bit masks of its good, bad and verified
+    /// replicas.
     fn locate_group(&self, blob: BlobNumber, group: GroupIndex) -> GroupLocations {
         let mut holders = BTreeMap::new();
         let mut chunks = Vec::new();

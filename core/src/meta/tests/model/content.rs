@@ -17,6 +17,7 @@ impl Content {
     pub fn of_extents(extents: &[Extent], size: u64) -> Content {
         let mut content = Content::default();
         for extent in extents {
+            // The gap before each extent, and after the last one, is a hole (`None`).
             content.push(None, extent.offset - content.size());
             content.push(Some((extent.blob, extent.from)), extent.length);
         }

@@ -218,6 +218,7 @@ impl Model {
         let (new, displaced) = match commit.mode {
             CommitMode::Replace => return self.replace(inode, commit, &edit),
             CommitMode::Merge => {
+                // The merge's base must be a readable revision of the file's current version.
                 let base =
                     self.revision(commit.base.unwrap()).filter(|base| base.created == old.created);
                 old.merged(&base.ok_or(Refusal::Replaced)?.content, &edit)
@@ -233,6 +234,7 @@ impl Model {
             }
         };
 
+        // An edit without any effect creates no new revision.
         if !edit.ranges.is_empty() || new.size() != old.size() {
             self.changes.push(Change { before: old, displaced, at: self.now });
             self.files.insert(inode, new);
@@ -306,6 +308,7 @@ impl Model {
             .collect()
     }
 
+    /// Returns the blobs that a file's unexpired versions reference.
     pub fn readable_blobs(&self, inode: InodeId) -> BTreeSet<BlobNumber> {
         self.readable(inode).flat_map(|version| self.blobs(version)).collect()
     }

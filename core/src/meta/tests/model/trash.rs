@@ -20,6 +20,8 @@ pub struct Item {
 impl Item {
     /// Returns the time until the item expires.
     pub fn left_ms(&self, now: u64) -> u64 {
+        // Only an item with an `origin` can be restored. Others are kept briefly, for their
+        // readers.
         let retention_ms = match self.origin {
             _ if self.is_purged => PURGE_DELAY_MS,
             Some(_) => delete_grace_ms(),
@@ -37,6 +39,7 @@ impl Model {
         origin: Option<(String, RemovalReason)>,
         version: Option<Version>,
     ) {
+        // The item owns the inode if it records the removal of the inode's last name.
         let is_last = version.is_none() && self.links(inode) == 0;
         self.trash.push(Item { inode, origin, version, is_last, is_purged: false, at: self.now });
     }
@@ -155,6 +158,7 @@ impl Model {
             self.freed.clear();
         }
 
+        // When space is short (`is_short`), items are evicted after the minimum grace period.
         let has_expired = |item: &mut Item| {
             let is_evicted_early = command.is_short && self.now - item.at >= DELETE_GRACE_MIN_MS;
             item.left_ms(self.now) == 0 || is_evicted_early

@@ -37,6 +37,7 @@ impl Model {
         inode == InodeId::ROOT || self.directories.contains_key(&inode)
     }
 
+    /// Returns the inodes directly inside the directory with this full name.
     fn children(&self, directory: &str) -> Vec<InodeId> {
         self.names
             .iter()
@@ -117,6 +118,7 @@ impl Model {
             }
 
             let inode = self.allocate_inode();
+            // With `false`, the directory disappears again when it becomes empty.
             self.directories.insert(inode, false);
             self.names.insert(parent.to_owned(), inode);
             self.first_names.insert(inode, parent.to_owned());
@@ -225,6 +227,7 @@ impl Model {
         Ok(())
     }
 
+    /// Moves a file or directory. It may replace only an entry of its own kind.
     pub fn rename(&mut self, request: &MoveName) -> Result<MovedName, Refusal> {
         let (from, inode) = self.existing(&request.from, request.expected)?;
         let (to, occupant) = self.look_up(&request.to)?;
@@ -238,6 +241,7 @@ impl Model {
             return Err(Refusal::NameExists);
         }
 
+        // A move onto another name of the same inode changes nothing.
         if occupant != Some(inode) {
             if occupant.is_some() {
                 self.unlink(&to, RemovalReason::Replaced, request.to.parents)?;
@@ -254,6 +258,7 @@ impl Model {
         })
     }
 
+    /// Swaps two existing names, and returns the entries that are now at the two paths.
     pub fn exchange(
         &mut self,
         ExchangeNames { paths, expected }: &ExchangeNames,
@@ -325,6 +330,7 @@ impl Model {
         if occupant != Some(inode) {
             self.put_name(path, inode)?;
             self.restore(inode, &text);
+            // A restored directory stays even when it is empty.
             self.directories.entry(inode).and_modify(|is_kept| *is_kept = true);
         }
         Ok(self.describe(inode, path.name.clone()))

@@ -19,6 +19,7 @@ fn a_bucket_needs_a_directory_an_owner_and_a_user_who_may_own_one() {
     assert_eq!(machine.once(for_bob.clone()), Err(Refusal::UnknownUser { user: "bob".to_owned() }));
     machine.add_signer("bob");
     let bucket = machine.once(for_bob.clone()).unwrap().directory;
+    // A bucket with object lock cannot be turned back into a plain directory.
     assert_eq!(
         machine.once(RemoveBucket { bucket, keeps_files: true }),
         refused(BucketRefusal::WrongState)
@@ -45,6 +46,7 @@ fn the_settings_of_a_bucket_have_limits() {
         crate::encoding::size(&BucketSettings { tags: tagged(100_000), ..Default::default() })
             - 100_000;
 
+    // Each setting is accepted exactly at its limit, and refused one step beyond it.
     for excess in [0, 1] {
         let mut check = |change, refusal: Refusal| {
             let expected = if excess > 0 { Some(refusal) } else { None };
@@ -107,6 +109,7 @@ fn a_user_has_a_limited_number_of_access_keys_with_different_ids() {
     }
     assert_eq!(machine.add_key("last", "alice", None), refused(BucketRefusal::TooManyAccessKeys));
 
+    // Another user cannot send the command that adds a key for alice.
     let Command::AddAccessKey(add) = machine.log.last().unwrap().command.clone() else {
         panic!("a key was added")
     };
@@ -118,6 +121,7 @@ fn a_user_has_a_limited_number_of_access_keys_with_different_ids() {
 fn objects_parts_and_deletions_have_limits() {
     let mut bucket = Bucket::new();
     let upload = bucket.start("parts");
+    // Each request is accepted exactly at its limit, and refused one step beyond it.
     for excess in [0, 1] {
         let refusal = |refusal: Refusal| if excess > 0 { Some(refusal) } else { None };
         let mut object = bucket.object("a", 1);
@@ -155,6 +159,7 @@ fn objects_parts_and_deletions_have_limits() {
         );
     }
 
+    // Completing the upload fails if a part's ETag does not match.
     let parts = vec![(1, [9; 16])];
     let condition = ObjectCondition::default();
     let complete = CompleteMultipart { upload, parts, condition, digests: digests(99) };
@@ -172,6 +177,7 @@ fn a_key_must_be_of_the_right_kind_and_in_the_right_bucket() {
         condition: ObjectCondition::default(),
         extended: Default::default(),
     };
+    // Only directory keys end with a slash, and a directory cannot take a file's name.
     assert_eq!(bucket.machine.once(put(bucket.key("d"))), Err(Refusal::Malformed));
     assert_eq!(bucket.machine.once(put(bucket.key("file/"))), Err(Refusal::NameConflict));
     bucket.machine.once(put(bucket.key("d/"))).unwrap();
@@ -186,6 +192,7 @@ fn a_key_must_be_of_the_right_kind_and_in_the_right_bucket() {
     let deleted_version = bucket.put("other", 1);
     bucket.delete("other", deleted_version).unwrap();
     assert_eq!(bucket.delete("other", deleted_version), Ok(None));
+    // A legal hold needs an existing file version: no directory, delete marker or deleted version.
     let cases = [
         ("d/", None, Refusal::NotRegularFile),
         ("file", marker, BucketRefusal::IsMarker.into()),
@@ -277,6 +284,8 @@ fn apply_expires_only_what_a_rule_selects_whatever_the_leader_lists() {
     };
     bucket.machine.once(hold).unwrap();
 
+    // The object expires on day 3. Uploads and older versions expire after a day, except for the
+    // newest older version and version 1, which has the legal hold.
     let expiry = Some(ObjectExpiry::Date(WallTime(START.0 + 3 * DAY_MS)));
     let upload = bucket.start("b");
     let older_version_days = Some(1);

@@ -38,6 +38,7 @@ fn a_user_gets_no_bucket_while_its_removed_ones_have_more_in_the_trash_than_its_
 #[test]
 fn a_request_for_a_removed_bucket_does_not_bring_it_back() {
     let mut bucket = Bucket::new();
+    // The fixture's user owns `pics`, and may own only one bucket.
     assert_eq!(bucket.machine.once(new_bucket("pics")), refused(BucketRefusal::AlreadyOwned));
     assert!(matches!(
         bucket.machine.once(new_bucket("more")),
@@ -50,6 +51,7 @@ fn a_request_for_a_removed_bucket_does_not_bring_it_back() {
 
     bucket.delete("d/a", None).unwrap();
     bucket.machine.once(remove).unwrap();
+    // A new bucket with the same name has another id, so requests with the old id fail.
     assert_ne!(bucket.machine.once(new_bucket("pics")).unwrap().directory, bucket.id);
     assert_eq!(bucket.put_with(bucket.object("a", 1)), refused(BucketRefusal::NoSuchBucket));
 }
@@ -60,6 +62,7 @@ fn only_a_manager_adopts_a_directory_and_hard_links_prevent_versioning() {
     let file = machine.as_admin(|machine| machine.upload("docs/a", 1));
     machine.as_admin(|machine| machine.link(file.inode, "elsewhere")).unwrap();
 
+    // Adopting turns an existing directory into a bucket, and needs the manage right on it.
     machine.signer = machine.add_signer("bob");
     assert_eq!(machine.once(new_bucket("docs")), refused(BucketRefusal::NameTaken));
     let adopt = CreateBucket { adopts: true, ..new_bucket("docs") };
@@ -135,6 +138,7 @@ fn a_revoked_key_stops_at_once_also_if_its_id_returns() {
     assert_eq!(bucket.open("a", None), refused(BucketRefusal::NoSuchAccessKey));
     assert_eq!(bucket.put_with(bucket.object("a", 2)), refused(BucketRefusal::NoSuchAccessKey));
 
+    // Removing the user deletes her remaining access key too.
     bucket
         .machine
         .as_admin(|machine| machine.once(RemoveUser { name: "alice".to_owned() }))
@@ -162,6 +166,7 @@ fn a_backup_shows_no_secret_and_keys_work_again_with_the_exported_one() {
     let secrets_before = secrets(&machine);
     let exported_secret = machine.access().export_key_secret().unwrap();
     assert_eq!(secrets_before[1].as_ref().map(AccessSecret::reveal), Ok(imported_secret));
+    // Import the master secret, so that the log has an entry that contains it.
     machine.once(ImportKeySecret { secret: exported_secret }).unwrap();
 
     // Replay the log as a backup stores it, with its secrets hidden.
@@ -192,6 +197,7 @@ fn a_backup_shows_no_secret_and_keys_work_again_with_the_exported_one() {
         [refused(BucketRefusal::SecretLost), refused(BucketRefusal::SecretLost)]
     );
 
+    // A wrong master secret is refused, and the exported one restores both keys.
     assert_eq!(
         restored.once(ImportKeySecret { secret: KeySecret([3; 32]) }),
         Err(Refusal::NotFound)

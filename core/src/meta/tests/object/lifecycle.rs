@@ -104,6 +104,7 @@ fn the_log_entry_checks_each_object_again() {
     tag(&mut bucket, "replaced", tags);
     tag(&mut bucket, "untagged", BTreeMap::new());
 
+    // An ordinary user may not send the command. When applied, it skips the two changed objects.
     assert_eq!(bucket.machine.apply(command.clone()), Err(Refusal::NotPermitted));
     bucket.machine.as_admin(|machine| machine.apply(command)).unwrap();
     assert_eq!(bucket.versions(), ["replaced=2", "untagged=1"]);
@@ -126,6 +127,7 @@ fn a_moved_file_expires_as_if_it_were_new() {
         bucket.machine.as_admin(|machine| machine.once(request)).unwrap();
     }
 
+    // The 30-day-old `tmp/stays` expires at once, and the two moved files a week after their move.
     for (days, remaining_objects) in [(0, 2), (6, 2), (2, 0)] {
         bucket.machine.wait(days * DAY_MS);
         bucket.expire();

@@ -33,7 +33,8 @@ fn no_interface_no_clock_and_no_recovery_ends_a_retention_early() {
     let file = bucket.machine.upload("pics/a", 1);
     let version = Some(ObjectVersion::Id(file.commit));
 
-    // Even the administrator cannot weaken the version's protection.
+    // Even the administrator cannot weaken the version's protection. Below, `true` asks to bypass
+    // governance, and the numbers are days.
     let fewer_copies =
         bucket.machine.once(SetReplication { target: by_name("pics/a"), copies: Some(1) });
     assert_eq!(fewer_copies, refused(BucketRefusal::Locked));
@@ -103,11 +104,13 @@ fn only_a_manager_bypasses_governance_or_lifts_a_legal_hold() {
     bucket.change(BucketChange::Acl([(access::user("bob"), Right::Write.into())].into())).unwrap();
 
     // Bob can only write, so he can add locks but not weaken them.
+    let with_bypass = true;
+    let without_bypass = false;
     bucket.machine.signer = bob;
-    bucket.lock(retention(RetentionMode::Governance, 2, false)).unwrap();
-    assert_eq!(bucket.delete_with("a", version, true), Err(BucketRefusal::Locked));
+    bucket.lock(retention(RetentionMode::Governance, 2, without_bypass)).unwrap();
+    assert_eq!(bucket.delete_with("a", version, with_bypass), Err(BucketRefusal::Locked));
     assert_eq!(
-        bucket.lock(retention(RetentionMode::Governance, 1, true)),
+        bucket.lock(retention(RetentionMode::Governance, 1, with_bypass)),
         refused(BucketRefusal::Locked)
     );
     bucket.lock(ObjectChange::LegalHold(true)).unwrap();
@@ -115,10 +118,10 @@ fn only_a_manager_bypasses_governance_or_lifts_a_legal_hold() {
 
     // Alice owns the bucket. She must lift the legal hold before she can bypass governance.
     bucket.machine.signer = alice;
-    assert_eq!(bucket.delete_with("a", version, true), Err(BucketRefusal::Locked));
+    assert_eq!(bucket.delete_with("a", version, with_bypass), Err(BucketRefusal::Locked));
     bucket.lock(ObjectChange::LegalHold(false)).unwrap();
     assert_eq!(bucket.delete("a", version), Err(BucketRefusal::Locked));
-    assert_eq!(bucket.delete_with("a", version, true), Ok(None));
+    assert_eq!(bucket.delete_with("a", version, with_bypass), Ok(None));
 }
 
 #[test]
@@ -152,6 +155,7 @@ fn a_lock_covers_the_headers_and_the_metadata_of_a_version_but_not_its_tags() {
 #[test]
 fn a_lock_is_refused_where_it_would_not_be_enforced() {
     let mut bucket = Bucket::new();
+    // The bucket is not versioned, so object lock cannot be enabled, and no object can be locked.
     assert_eq!(
         bucket.change(BucketChange::Locking(Locking::default())),
         refused(BucketRefusal::WrongState)

@@ -107,6 +107,8 @@ proptest! {
         for ((kind, key, choice), content) in steps.into_iter().zip(1..) {
             let key = KEYS[key];
             let versions = model.entry(key).or_default();
+            // `kind` selects the operation: change the versioning, put, delete, or delete a
+            // version.
             let (new_version, new_content) = match kind {
                 0 => {
                     versioning = if choice == 0 { Versioning::Suspended } else { Versioning::Enabled };
@@ -199,6 +201,8 @@ fn a_common_prefix_costs_the_same_however_many_keys_it_has() {
             assert_eq!(bucket.put(&format!("a-{number}"), 1), None);
         }
 
+        // With the delimiter `-`, all keys collapse into `a-`. Count the rows that this listing
+        // reads.
         bucket.machine.state.touched.set(0);
         assert_eq!(list_items(&bucket, bucket.keys("", "-", 10), false).len(), 1);
         bucket.machine.state.touched.get()

@@ -71,6 +71,7 @@ fn completing_joins_the_listed_parts_and_frees_the_others() {
     assert_eq!(bucket.part(&upload, 1, 0), refused(BucketRefusal::NoSuchUpload));
 
     let object = bucket.open("d/a", None).unwrap();
+    // The parts are renumbered, so part 7 becomes part 2.
     let parts =
         Vec::from_iter(object.parts.iter().map(|part| (part.number, part.offset, part.size)));
     assert_eq!(
@@ -78,6 +79,7 @@ fn completing_joins_the_listed_parts_and_frees_the_others() {
         (2, vec![(1, 0, PART_BYTES_MIN), (2, PART_BYTES_MIN, 4)])
     );
 
+    // The `part` helper uploads at most 10 bytes per part, and leaves the rest as a hole.
     let extents = bucket.machine.all_extents(object.file.unwrap().revision()).unwrap();
     let spans = Vec::from_iter(extents.iter().map(Extent::span));
     assert_eq!(spans, [FileSpan::from(0..10), (PART_BYTES_MIN..PART_BYTES_MIN + 4).into()]);
@@ -95,6 +97,7 @@ fn parts_are_freed_in_pages_however_their_upload_ends() {
         let upload = bucket.start("a");
         bucket.machine.is_checked = false;
         for number in 1..=2 * FREED_PARTS_PER_ENTRY_MAX as u16 + 1 {
+            // Every hundredth part has one byte, and the others are empty.
             bucket.part(&upload, number, (number % 100 == 0).into()).unwrap();
         }
         bucket.machine.is_checked = true;
@@ -130,6 +133,7 @@ fn parts_count_against_the_quota_once() {
         .unwrap();
 
     let upload = bucket.start("a");
+    // Only one part of 10 bytes fits into the 15-byte quota. Completing does not charge it again.
     bucket.part(&upload, 1, 10).unwrap();
     assert!(matches!(bucket.part(&upload, 2, 10), Err(Refusal::QuotaExceeded(_))));
     assert!(bucket.complete(&upload, &[1]).is_ok());
@@ -149,6 +153,7 @@ fn an_object_of_one_part_has_the_chunk_size_of_its_blob() {
 fn uploads_are_listed_by_key_and_age() {
     let mut bucket = Bucket::new();
     let uploads = ["b", "a", "d/x", "a", "d/y"].map(|key| bucket.start(key));
+    // Lists the ids of the uploads after a cursor, which is a key and optionally an upload id.
     let list = |after: &str, upload| {
         let keys = KeySelection { after: after.to_owned(), ..bucket.keys("", "/", 9) };
         let items = bucket

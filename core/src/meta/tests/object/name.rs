@@ -5,8 +5,8 @@ use super::*;
 use crate::limit::FORMER_BUCKETS_PER_OWNER_MAX;
 use crate::meta::state::FORMER_BUCKET_COUNTS;
 
-/// Returns a cluster at this format level, in which eve signs the requests.
-fn with_eve(level: FormatLevel) -> Machine {
+/// Returns a cluster at this format level whose requests come from the ordinary S3 user eve.
+fn cluster_with_s3_user_eve(level: FormatLevel) -> Machine {
     let mut machine = Machine { is_checked: true, ..Machine::at_level(level, 3) };
     machine.signer = machine.add_signer("eve");
     machine
@@ -27,7 +27,7 @@ fn with_home(user: &str, home: &str) -> AddUser {
 /// bucket.
 #[test]
 fn only_an_administrator_makes_a_bucket_of_a_name_that_was_removed_or_moved_away() {
-    let mut machine = with_eve(FormatLevel::SECOND);
+    let mut machine = cluster_with_s3_user_eve(FormatLevel::SECOND);
     machine.as_admin(|machine| {
         for file in ["emptied/deep/a", "moved/a", "drained/a", "file"] {
             machine.upload(file, 1);
@@ -42,6 +42,7 @@ fn only_an_administrator_makes_a_bucket_of_a_name_that_was_removed_or_moved_away
         }
     });
 
+    // `home` never existed here, but is always reserved for home directories.
     for name in ["emptied", "moved", "drained", "file", "home"] {
         assert_eq!(machine.once(new_bucket(name)), refused(BucketRefusal::NameReserved), "{name}");
     }
@@ -53,7 +54,7 @@ fn only_an_administrator_makes_a_bucket_of_a_name_that_was_removed_or_moved_away
 
 #[test]
 fn the_name_of_a_removed_bucket_stays_with_its_owner_until_others_use_it() {
-    let mut machine = with_eve(FormatLevel::SECOND);
+    let mut machine = cluster_with_s3_user_eve(FormatLevel::SECOND);
     let eve = machine.signer.clone();
     let bob = machine.add_signer("bob");
     create_and_remove(&mut machine, "hers").unwrap();
@@ -75,7 +76,7 @@ fn the_name_of_a_removed_bucket_stays_with_its_owner_until_others_use_it() {
 /// Names of removed buckets stay reserved for their owner. At her limit, the oldest are released.
 #[test]
 fn a_user_who_removes_many_buckets_frees_only_its_own_oldest_names() {
-    let mut machine = with_eve(FormatLevel::SECOND);
+    let mut machine = cluster_with_s3_user_eve(FormatLevel::SECOND);
     for name in ["oldest", "used-again", "used-again"] {
         create_and_remove(&mut machine, name).unwrap();
     }
@@ -96,11 +97,12 @@ fn a_user_who_removes_many_buckets_frees_only_its_own_oldest_names() {
 
 #[test]
 fn a_home_is_not_put_where_another_user_has_rights() {
-    let mut machine = with_eve(FormatLevel::SECOND);
+    let mut machine = cluster_with_s3_user_eve(FormatLevel::SECOND);
     let acl = [(Principal::Group(EVERYONE.to_owned()), Right::Read.into())].into();
     machine.once(CreateBucket { acl, ..new_bucket("lure") }).unwrap();
 
     machine.signer = None;
+    // Tries to add alice with this home, and returns the grant that prevents it.
     let holder = |machine: &mut Machine, home| match machine.once(with_home("alice", home)) {
         Err(Refusal::HomeShared(shared)) => format!("{} on {}", shared.principal, shared.directory),
         other => panic!("{other:?}"),
@@ -122,19 +124,26 @@ fn a_home_is_not_put_where_another_user_has_rights() {
     machine.once(with_home("heir", "home/alice")).unwrap();
 }
 
-/// At format level 1 the state machine must accept a bucket named `home`, so the leader checks
-/// beforehand.
+/// The leader refuses a bucket named `home`, even at format level 1.
+///
+/// At that level the state machine must behave like release 0.1.0, which accepted the name. So the
+/// leader checks each request before it proposes it.
 #[test]
 fn before_the_upgrade_is_finalized_the_leader_protects_homes() {
-    let mut machine = with_eve(FormatLevel::FIRST);
-    let create = machine.key(1).of(new_bucket("home"));
+    let mut machine = cluster_with_s3_user_eve(FormatLevel::FIRST);
+    let request_id = 1;
+    let create = machine.key(request_id).of(new_bucket("home"));
     assert_eq!(
         query(machine.access().check_bucket_name(&create)),
         refused(BucketRefusal::NameReserved)
     );
+
+    // Apply the request anyway, as an old leader would. The check then lets a retry through,
+    // because the bucket has already been created.
     machine.apply(create.clone()).expect("release 0.1.0 has allowed this");
     assert_eq!(query(machine.access().check_bucket_name(&create)), Ok(()));
 
+    // Eve now owns `home`, so the leader does not let the administrator put bob's home there.
     machine.signer = None;
     assert!(matches!(
         query(machine.access().check_home(&with_home("bob", "home/bob"))),

@@ -65,6 +65,7 @@ impl Fixture {
                 (ReferenceRole::Trash, bucket.machine.remove("pics/d/a"))
             }
             ReferenceKind::Displaced => {
+                // Displaced bytes were overwritten, and are kept for readers of the old revision.
                 let file = store_file(&mut bucket);
                 bucket.machine.send(punch(&file, 0..BYTES)).unwrap();
                 (ReferenceRole::Displaced, file)
@@ -145,6 +146,7 @@ impl Fixture {
             .unwrap()
     }
 
+    /// Sets the reference's replication factor. `None` restores its directory's factor.
     fn set_copies(&mut self, copies: Option<u8>) -> Result<(), Refusal> {
         self.bucket
             .machine
@@ -217,6 +219,8 @@ fn why_and_fsck_name_every_reference() {
             ReferenceKind::Trash | ReferenceKind::Displaced | ReferenceKind::Upload => false,
         };
 
+        // Count as if all nodes were dead. Losses that raise an alarm are in `files`, the rest in
+        // `others`.
         let CountedCopies { totals, files, others, .. } = fixture.count(None);
         assert_eq!(
             (totals.unavailable, fixture.need().0 == FileStatus::Visible),
@@ -225,6 +229,7 @@ fn why_and_fsck_name_every_reference() {
         let list = if raises_alarm { files } else { others.0 };
         let [file] = &list[..] else { panic!("{kind:?} is listed once") };
         assert_eq!(file.reference(), Some(&fixture.reference));
+        // Without the `found` field, which format level 1 lacks, the report prints the same text.
         let at_level_1 = FileAtRisk { found: None.into(), ..file.clone() }.to_string();
         assert!(
             kind == ReferenceKind::Displaced || at_level_1 == fixture.reference.to_string(),
@@ -243,6 +248,7 @@ fn why_and_fsck_name_every_reference() {
 fn verify_finds_the_chunks_of_every_reference() {
     for kind in unnamed_kinds() {
         let Fixture { bucket: Bucket { machine, .. }, reference, blob } = Fixture::new(kind);
+        // A listing finds the reference only under its own kind and a matching name prefix.
         for listed_kind in unnamed_kinds() {
             let is_expected = |item: &ListedReference| item.reference == reference && item.may_read;
             for (prefix, matches_prefix) in
@@ -257,6 +263,7 @@ fn verify_finds_the_chunks_of_every_reference() {
             }
         }
 
+        // A search for a whole name finds only the kinds that still have that name.
         let has_name = !matches!(kind, ReferenceKind::Held | ReferenceKind::Displaced);
         let by_name = ["pics/d/a", "pics/d/"]
             .map(|text| all_references(&machine, kind, text, true).unwrap().len());
@@ -296,6 +303,7 @@ fn references_are_listed_read_and_changed_only_with_rights() {
         fixture.bucket.machine.grant("own", access::user("eve"), "all").unwrap();
         fixture.bucket.machine.grant("pics", access::user("bob"), "list,read,write").unwrap();
 
+        // The reference is in `pics`, where eve has no rights.
         fixture.bucket.machine.user = "eve";
         assert_eq!(all_references(&fixture.bucket.machine, kind, "", false), Ok(vec![]));
         assert!(matches!(
@@ -307,6 +315,8 @@ fn references_are_listed_read_and_changed_only_with_rights() {
             Err(Refusal::NotFound)
         );
 
+        // Bob may list it and, unless it is an open upload, read it. He may not change or abandon
+        // it.
         fixture.bucket.machine.user = "bob";
         let [item] = &all_references(&fixture.bucket.machine, kind, "", false).unwrap()[..] else {
             panic!("{kind:?}")
@@ -394,6 +404,8 @@ fn a_locked_version_gets_more_copies_and_never_fewer() {
     let mut fixture = Fixture::new(ReferenceKind::OlderVersion);
     fixture.set_copies(Some(2)).unwrap();
     fixture.lock(true);
+    // Under the legal hold, going down to one replica is refused, but the default of three is
+    // allowed.
     assert_eq!(
         [Some(1), None].map(|copies| fixture.set_copies(copies)),
         [refused(BucketRefusal::Locked), Ok(())]
@@ -436,7 +448,7 @@ fn deleted_files(fixture: &Fixture) -> usize {
 fn every_reference_can_be_given_up_if_it_is_lost() {
     for kind in ReferenceKind::ALL {
         let mut fixture = Fixture::new(kind);
-        // The replicas are on nodes 1 and 2.
+        // The replicas are on nodes 1 and 2. `give_up` takes the nodes that are still alive.
         assert_eq!(fixture.give_up(&[2]), Ok(ReferenceFate::NotLost));
         assert_eq!(fixture.references(), std::slice::from_ref(&fixture.reference));
 
@@ -450,6 +462,7 @@ fn every_reference_can_be_given_up_if_it_is_lost() {
         };
         assert_eq!(fixture.give_up(&[3]), Ok(fate));
 
+        // The chunk no longer counts as unavailable. Only a drain still counts overwritten bytes.
         let unavailable_chunks =
             [None, Some(NodeId(1))].map(|without| fixture.count(without).totals.unavailable);
         assert_eq!(unavailable_chunks, [0, (kind == ReferenceKind::Displaced).into()], "{kind:?}");
@@ -459,6 +472,7 @@ fn every_reference_can_be_given_up_if_it_is_lost() {
                 + (kind == ReferenceKind::Trash) as usize
         );
 
+        // The record of the abandonment expires too, unless a session still holds the file open.
         fixture.bucket.machine.wait(delete_grace_ms());
         fixture.bucket.machine.reclaim_all();
         assert_eq!(
@@ -484,6 +498,7 @@ fn a_locked_version_that_is_given_up_stays_and_is_repaired() {
     );
     assert!(fixture.count(None).others[0].is_given_up());
 
+    // Returns the number of chunks that a drain of node 1 must wait for, given the live nodes.
     let drain = |live: &[u64]| {
         let live = ids(live)
             .into_iter()
@@ -516,6 +531,7 @@ fn giving_up_one_reference_does_not_silence_another() {
         Vec::from_iter(fixture.count(None).files.iter().map(ToString::to_string))
     };
 
+    // Each call, made with no node alive, deletes one name of the original inode.
     fixture.give_up(&[]).unwrap();
     assert_eq!(names_at_risk(&fixture), ["pics/link", "copy"]);
 
@@ -539,6 +555,7 @@ fn no_older_content_takes_the_place_of_a_current_version_that_is_given_up() {
     fixture.blob = file.blob.unwrap();
 
     assert_eq!(fixture.give_up(&[]), Ok(ReferenceFate::Deleted));
+    // The delete marker (`-`) is now the latest version, above the older content 2.
     assert_eq!(fixture.bucket.versions()[..2], ["d/a=-", "d/a=2"]);
     assert_eq!(deleted_files(&fixture), 1);
 }

@@ -31,6 +31,7 @@ fn pick<T>(index: &Index, candidates: impl IntoIterator<Item = T>) -> Option<T> 
 impl Run {
     /// Builds the log entry for a step.
     pub fn entry(&self, step: &Step) -> Entry {
+        // `Again` repeats a random earlier entry at the current time.
         if let Step::Again { step } = step {
             return Entry {
                 time: ClusterTime(self.machine.now),
@@ -259,6 +260,8 @@ impl Run {
             size += length;
         }
 
+        // `commit_to` builds a commit of these ranges. `with_base` applies them on top of a random
+        // revision.
         let commit_to = |target, size| Commit {
             ranges: ranges.clone(),
             ..Commit::whole(target, Expect::Any, size)
@@ -311,6 +314,8 @@ impl Run {
 
     /// Adds a precondition to a commit, unless its target or mode allows none.
     fn expecting(&self, commit: CheckedCommit, expectation: &Expectation) -> CheckedCommit {
+        // `expect_if_absent` stands in when there is no revision to expect. Only a path can be
+        // required to be absent.
         let (current_inode, expect_if_absent) = match &commit.target {
             CommitTarget::Path(path, _) => {
                 (self.model.occupant(path).ok().flatten(), Expect::Absent)
@@ -393,6 +398,7 @@ fn receipt(random: &ReportedChunk, model: &Model) -> Option<Receipt> {
         replaces: replaces.map(NodeId),
         reason: CopyReason::NodeDead,
     });
+    // Six in ten receipts report success. The others have a wrong checksum or report a failure.
     let outcome = match random.outcome {
         0..=5 => OrderOutcome::Done { read_back: checksum },
         6 => OrderOutcome::Done { read_back: Digest::of(b"other") },

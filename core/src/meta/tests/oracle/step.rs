@@ -202,6 +202,7 @@ fn reports() -> impl Strategy<Value = Vec<Reports>> {
     let holders = prop::sample::subsequence((1..=NODES).collect::<Vec<_>>(), 1..=3);
     let length = prop_oneof![8 => Just(CHUNK), 1 => Just(9_u32), 1 => Just(8), 1 => Just(0)];
     let has_other_content = prop::bool::weighted(0.1);
+    // The closure below names these values, in the same order.
     let parts = (
         0_u32..3,
         1_u32..3,
@@ -226,6 +227,7 @@ fn reports() -> impl Strategy<Value = Vec<Reports>> {
     vec(group_report, 0..3)
 }
 
+/// Generates a path: a fixed one, an existing name, or a name inside a random directory.
 fn place() -> BoxedStrategy<Place> {
     let inside = (any::<Index>(), prop::sample::select(&["a", "b", "f/g"][..]));
     prop_oneof![
@@ -253,6 +255,7 @@ fn expectation() -> BoxedStrategy<Expectation> {
     .boxed()
 }
 
+/// Generates the target and mode of a commit, which sometimes starts from a `base` revision.
 fn change() -> impl Strategy<Value = Change> {
     let base = prop::option::weighted(0.4, any::<Index>());
     prop_oneof![

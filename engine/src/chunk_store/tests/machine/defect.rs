@@ -25,6 +25,7 @@ pub struct Defects {
 impl Defects {
     /// Returns an error if the disk cannot read this range of a file.
     pub fn read(&mut self, inode: usize, range: Range<usize>) -> io::Result<()> {
+        // Once this countdown reaches zero, the disk is offline and every read fails.
         if let Some(reads_left) = &mut self.reads_left {
             *reads_left = reads_left.checked_sub(1).ok_or_else(unreadable)?;
         }

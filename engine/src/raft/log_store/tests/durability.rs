@@ -51,6 +51,7 @@ fn content(term: u64, index: u64, bytes: usize) -> Vec<u8> {
 
 /// Writes a step's records to the log in one atomic write.
 fn apply(log: &mut Segments, step: &Step) -> std::io::Result<()> {
+    // Build the entries' bytes first, because the records only borrow them.
     let entries: Vec<(LogIdForm, Vec<u8>)> = match *step {
         Step::Append { term, first, count, bytes } => (first..first + count)
             .map(|index| (id(term, index), content(term, index, bytes)))
@@ -103,6 +104,8 @@ impl Expected {
             vote: log.head.vote.map(|vote| vote.term),
             purged: log.head.purged.map(|purged| purged.index),
             last: log.head.last.map(|last| last.index),
+            // Pair each entry with its index, counting from the first stored entry that is not
+            // purged.
             entries: (log.index.first().unwrap_or(first).max(first)..).zip(entries).collect(),
         }
     }
@@ -138,11 +141,12 @@ fn open(disk: Arc<dyn Disk>) -> Result<Segments, LogOpenError> {
 
 #[test]
 fn a_power_cut_at_any_step_loses_nothing_that_was_acknowledged_and_never_prevents_a_start() {
+    let log_id = 7;
     let mut cuts = 0;
     for seed in 0..6 {
         for operations in seed % 3.. {
             let machine = Machine::new();
-            let mut log = Segments::create(machine.disk(), 7, NODE, SEGMENT).unwrap();
+            let mut log = Segments::create(machine.disk(), log_id, NODE, SEGMENT).unwrap();
             machine.cut_after(1 + operations);
 
             // Apply the steps until the power fails.
@@ -155,6 +159,8 @@ fn a_power_cut_at_any_step_loses_nothing_that_was_acknowledged_and_never_prevent
                 }
                 expected.apply(&step);
             }
+
+            // If all steps finished before the cut, this seed has covered every operation.
             let Some(unfinished) = unfinished else { break };
             cuts += 1;
 
@@ -199,7 +205,8 @@ impl OnDisk {
     /// Writes a log of several segments, and remembers its content before and after the last write.
     fn new() -> OnDisk {
         let directory = tempfile::tempdir().unwrap();
-        let mut log = Segments::create(disk(directory.path()), 7, NODE, SEGMENT).unwrap();
+        let log_id = 7;
+        let mut log = Segments::create(disk(directory.path()), log_id, NODE, SEGMENT).unwrap();
         let mut expected = Expected::default();
         let mut before_last = Expected::default();
         let mut start = 0;
@@ -315,7 +322,8 @@ fn damage_that_may_hide_an_acknowledged_entry_is_found() {
 fn purged_segments_are_removed_and_the_vote_outlives_them() {
     let directory = tempfile::tempdir().unwrap();
     let files = || std::fs::read_dir(directory.path().join(DIRECTORY)).unwrap().count();
-    let mut log = Segments::create(disk(directory.path()), 7, NODE, SEGMENT).unwrap();
+    let log_id = 7;
+    let mut log = Segments::create(disk(directory.path()), log_id, NODE, SEGMENT).unwrap();
     apply(&mut log, &Step::Vote(5)).unwrap();
     for first in 0..40 {
         apply(&mut log, &Step::Append { term: 1, first, count: 1, bytes: 9_000 }).unwrap();

@@ -19,6 +19,7 @@ use std::path::Path;
 #[derive(Serialize, Deserialize)]
 struct CoreEntry;
 
+/// Compares Raft's encodings with the golden files of each release.
 #[test]
 fn encodings_are_those_of_the_releases() {
     let mut catalog = Catalog::default();

@@ -24,6 +24,7 @@ fn segments(input: &mut Input<'_>) -> [Vec<Vec<u8>>; 2] {
     let entries: Vec<Vec<u8>> = (0..6).map(|index| encode_entry(&tick(1, index))).collect();
     let entry = |index: u64| Record::Entry(id(index), &entries[index as usize]);
     let vote = VoteForm { term: 1, committed: true, node: MemberId::default() };
+    // A segment starts with a summary of the log before it. This is the second segment's.
     let head = LogHead {
         vote: Some(vote),
         last: Some(id(2)),
@@ -107,6 +108,7 @@ fn machine(input: &mut Input<'_>) -> Machine {
     machine
 }
 
+/// Reading a mutated Raft log never panics. A run returns true if the log is still fully readable.
 #[test]
 fn logs_survive_fuzzing() {
     dfs_fuzz::run!(|input| {

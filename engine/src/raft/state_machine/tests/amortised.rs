@@ -23,6 +23,7 @@ async fn writing_snapshots_costs_no_more_than_writing_the_log() {
     let mut snapshots = 0;
     let mut log_bytes_since = 0;
     let mut last_snapshot_bytes = 0;
+    let force = false;
 
     for part in entries().chunks(ENTRIES) {
         let log_bytes_before = machine.summary().borrow().log_bytes;
@@ -30,7 +31,7 @@ async fn writing_snapshots_costs_no_more_than_writing_the_log() {
         let new_log_bytes = machine.summary().borrow().log_bytes - log_bytes_before;
         log_bytes_since += new_log_bytes;
 
-        if let Some(mut builder) = machine.try_create_snapshot_builder(false).await {
+        if let Some(mut builder) = machine.try_create_snapshot_builder(force).await {
             last_snapshot_bytes = builder.build_snapshot().await.unwrap().snapshot.length;
             total_snapshot_bytes += last_snapshot_bytes;
             snapshots += 1;

@@ -70,6 +70,7 @@ impl Site {
                 }
 
                 let name = path.strip_prefix(&root).unwrap().to_str().unwrap();
+                // Keep keyspace 0 as a kind of its own, although its number is removed.
                 let kind = name
                     .replace("keyspaces/0", "names")
                     .replace(|letter: char| letter.is_ascii_digit(), "");
@@ -156,6 +157,7 @@ async fn any_damaged_file_of_the_store_is_restored_from_snapshot_and_log() {
         }
     }
 
+    // Some damage must have shown only after the store had opened.
     assert!(site.late_failures > 0, "no damage was found late");
 }
 
@@ -201,6 +203,7 @@ async fn damage_that_shows_late_ends_the_node_and_is_restored_at_the_next_start(
     let mut machine = open().await.unwrap();
     apply_all(&mut machine, vec![entry(1, Tick)]).await;
 
+    // Fail a single read. The state machine stays failed although the store then works again.
     let store = stores.store("raft-state-0");
     *store.failure.lock() = Some(|| KeyValueError::Damaged("on purpose".into()));
     assert!(machine.current().unwrap().store.get(b"key").is_err());

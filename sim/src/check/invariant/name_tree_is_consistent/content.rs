@@ -17,6 +17,8 @@ pub fn check_versions(tables: &StateTables) -> Result<u64, String> {
     let mut versions = 0;
     let mut uses = 0;
     let mut extent_versions = BTreeSet::new();
+    // A version is either one whole blob or a list of extents. For the latter, `shares` lists the
+    // blobs in use.
     for version in tables.versions() {
         let created = version.id.created;
         if let VersionLayout::Whole(blob) = version.record.layout {
@@ -78,6 +80,8 @@ fn check_extents(tables: &StateTables, version: StoredVersion<'_>) -> Result<(),
     let StoredVersion { id, record, .. } = version;
     let blob_length = |blob| tables.blobs.get(&blob).and_then(BlobRecord::length);
 
+    // Recompute the sums: the totals, the extent count per range of the file, and the bytes used of
+    // each blob (`shares`).
     let mut totals = ExtentTotals::default();
     let mut end = 0;
     let mut ranges = BTreeMap::<_, u64>::new();
@@ -169,6 +173,7 @@ fn check_changes(tables: &StateTables) -> Result<(), String> {
         return Err("the changes of versions differ from their items in the trash".to_owned());
     }
 
+    // The edit that overwrote an extent must list the extent's version and its range of the file.
     let changes: BTreeMap<_, _> =
         tables.changes.iter().map(|(id, change)| (id.commit.0, change)).collect();
     for (key @ &(version, range, commit, _), extent) in &tables.displaced {
@@ -198,7 +203,7 @@ pub fn check_blobs(tables: &StateTables) -> Result<u64, String> {
             BlobState::Stored { length, .. } => {
                 check_stored(tables, *blob, record.chunk_size, *length)?
             }
-            BlobState::Open(open) => check_open(tables, *blob, open)?,
+            BlobState::Open(open) => check_open_upload(tables, *blob, open)?,
             BlobState::Freed { .. } if tables.is_in_snapshot(*blob) => {
                 return Err(format!("blob {blob} is freed, and a snapshot has it"));
             }
@@ -275,8 +280,13 @@ fn check_stored(
 }
 
 /// Checks that an open upload's record agrees with the chunks reported so far.
-fn check_open(tables: &StateTables, blob: BlobNumber, open: &OpenBlob) -> Result<(), String> {
+fn check_open_upload(
+    tables: &StateTables,
+    blob: BlobNumber,
+    open: &OpenBlob,
+) -> Result<(), String> {
     let BlobChunks { chunks, groups } = chunks_of(tables, blob)?;
+    // `open.short` is the chunk that is smaller than the chunk size, if one was reported.
     let matches_record = chunks.len() as u64 == open.reported
         && chunks.last() == open.highest.as_ref()
         && groups == open.groups

@@ -20,6 +20,7 @@ fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
 /// The invariant fails unless directory entries and the names recorded in inodes match.
 #[test]
 fn each_name_leads_to_a_file_that_lists_it() {
+    // Adds an entry `b` that the inode does not list, and returns whether the invariant fails.
     let fails_with_entry = |inode| {
         fails(|state| {
             state.file_entries.insert((DIRECTORY, "b".into()), inode);
@@ -106,6 +107,7 @@ fn each_directory_has_one_entry_and_is_kept_or_not_empty() {
 
 #[test]
 fn a_directory_counts_its_entries() {
+    // `fails` checks the invariant after a change. In truth, `DIRECTORY` contains just one file.
     assert!(fails(|state| state.directory_mut(DIRECTORY).entries = 2));
     assert!(fails(|state| state.directory_mut(DIRECTORY).subdirectories = 1));
 }
@@ -137,6 +139,8 @@ fn what_has_no_name_has_its_item_of_the_trash() {
     );
     assert!(fails(|state| state.inode_mut(DELETED).place = InodePlace::Root));
     assert!(fails(|state| state.old_versions.clear()));
+
+    // A trash item without its inode does not violate this invariant.
     assert!(!fails(|state| state.inodes.remove(&DELETED)));
 }
 

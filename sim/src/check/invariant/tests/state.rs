@@ -76,10 +76,12 @@ pub fn consistent() -> StateTables {
 
 /// Adds the root, [`DIRECTORY`] and [`FILE`].
 fn add_tree(state: &mut StateTables) {
+    // `longest` is an upper bound on the length of the paths below a directory.
     let one_entry = DirectoryState { entries: 1, longest: 4, ..DirectoryState::default() };
     let root = DirectoryState { subdirectories: 1, longest: 9, is_kept: true, ..one_entry };
     state.inodes.insert(InodeId::ROOT, directory(InodePlace::Root, root));
     state.inodes.insert(DIRECTORY, directory(linked(InodeId::ROOT, "d"), one_entry));
+    // Commit 3 gave the file the 100 bytes of blob 1.
     state.inodes.insert(FILE, file(linked(DIRECTORY, "a"), blob_version(3, 1, 100)));
 
     let file_usage = TreeUsage { files: 1, bytes: 100, stored_bytes: 100, ..TreeUsage::default() };
@@ -113,6 +115,7 @@ fn add_blobs(state: &mut StateTables) {
     let first_user = Some(VersionId { inode: FILE, created: CommitNumber(3) });
     state.blobs.insert(BlobNumber(1), blob(BlobState::Stored { length: 100, first_user }));
 
+    // Blob 1 has one chunk. It is placed on nodes 1 to 3, but node 3 lacks it, so it needs repair.
     let mut group = GroupRecord::new(Epoch(1), placed(&[1, 2, 3]));
     group.put_chunk(0, digest(7));
     group.add_holders(0, &placed(&[1, 2]));
@@ -254,6 +257,7 @@ impl StateTables {
             },
         );
 
+        // Keep the overwritten extents, and count their bytes against their blobs.
         for extent in displaced {
             self.displaced.insert((created, 0, commit, extent.span.offset), *extent);
             self.shares.entry((created, extent.blob)).or_default().displaced += extent.span.length;

@@ -108,6 +108,7 @@ impl RevisionHistory {
                         .map_err(describe)?;
                 }
             }
+            // A version that has been replaced must never change.
             Some(known) => return Err(format!("{id:?} was {:?}, and is {record:?}", known.record)),
             None if !new_commits.contains(&id.created) => {
                 return Err(format!("{id:?} is new, but new commits are {new_commits:?}"));
@@ -144,6 +145,7 @@ impl RevisionHistory {
         };
 
         for (id, known) in self.versions.extract_if(.., |id, _| !exists(id)) {
+            // `named_at` is the time of the last check at which the version had a name.
             if let Some(at) =
                 known.named_at.filter(|at| tables.counters.time.0 < at.0 + PURGE_DELAY_MS)
             {
@@ -166,6 +168,7 @@ fn check_edits(
     extents: &[ExtentRecord],
     first_new: CommitNumber,
 ) -> Result<(), String> {
+    // A new commit may change anything except the chunk size.
     if record.commit >= first_new && record.chunk_size == known.record.chunk_size {
         return Ok(());
     }
@@ -214,7 +217,8 @@ fn check_undone(
         return Err("the extents of an earlier revision overlap".to_owned());
     }
 
-    compare(&known.extents, &old_extents, |_| false)
+    let may_move = |_: ByteSource| false;
+    compare(&known.extents, &old_extents, may_move)
 }
 
 /// Checks that both extent lists store each byte of the file at the same blob position.

@@ -10,6 +10,7 @@ use dfs_core::time::ClusterTime;
 fn fails<R>(change: impl FnOnce(&mut NewestState) -> R) -> bool {
     let mut invariant = VersionsAreImmutable::default();
     let mut test = TestEvidence::consistent();
+    // The first check records the state, and must cover over ten items. The second sees no change.
     assert!(invariant.check(&test.evidence()).unwrap() > 10);
     assert!(invariant.check(&test.evidence()).is_ok());
 
@@ -47,6 +48,7 @@ fn edit(state: &mut StateTables, extents: &[ExtentRecord], displaced: &[ExtentRe
 
 #[test]
 fn counters_never_fall() {
+    // `fails_after` checks the invariant after a change to a state whose time is 1,000 ms.
     assert!(!fails_after(|state| state.counters.time = ClusterTime(5_000)));
     assert!(fails_after(|state| state.counters.time = ClusterTime(500)));
     assert!(fails_after(|state| state.counters.next_blob.0 -= 1));
@@ -67,6 +69,8 @@ fn blob_numbers_are_never_reused() {
 
     assert!(!fails_with_new_blob(5, 6));
     assert!(fails_with_new_blob(5, 5) && fails_with_new_blob(4, 6));
+
+    // A deleted blob must not reappear.
     assert!(fails_after_both(
         |state| state.blobs.remove(&BlobNumber(1)),
         |state| state.blobs.insert(BlobNumber(1), stored_blob())

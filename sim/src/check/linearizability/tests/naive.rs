@@ -32,6 +32,7 @@ fn is_known(call: &Call) -> bool {
     !matches!(call.outcome, Outcome::Unknown | Outcome::Failed)
 }
 
+/// Returns whether `one` must be ordered before `other`. Only a known outcome fixes a call's end.
 fn ended_before(one: &Call, other: &Call) -> bool {
     is_known(one) && one.responded.is_some_and(|end| end < other.invoked)
 }
@@ -44,6 +45,7 @@ pub(super) fn step(state: NameContent, call: &Call) -> Option<NameContent> {
         (Operation::Create { .. }, Outcome::Exists) => state.is_some().then_some(state),
         (Operation::Create { content }, Outcome::Unknown) => Some(state.or(Some(content))),
         (Operation::Overwrite { content }, Outcome::Done | Outcome::Unknown) => Some(Some(content)),
+        // The model allows an overwrite to be refused if the name exists.
         (Operation::Overwrite { .. }, Outcome::Exists) => state.is_some().then_some(state),
         (Operation::Delete, Outcome::Done) => state.is_some().then_some(None),
         (Operation::Delete, Outcome::NotFound) => state.is_none().then_some(None),

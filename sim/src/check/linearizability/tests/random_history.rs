@@ -34,6 +34,7 @@ enum CallFate {
     Failed,
 }
 
+/// Generates a call with a random operation, fate and timing. The numbers before `=>` are weights.
 fn planned() -> impl Strategy<Value = PlannedCall> {
     let operation = prop_oneof![
         3 => (0..3_u64).prop_map(|content| Operation::Create { content }),
@@ -70,6 +71,7 @@ pub(super) fn with_one_change(calls_max: usize) -> impl Strategy<Value = Vec<Tes
         |(mut calls, call, outcome)| {
             let call = call.get_mut(&mut calls);
             call.outcome = *outcome.get(&outcomes(call.operation));
+            // A call with an outcome needs a response time.
             call.responded.get_or_insert(call.invoked);
             calls
         },

@@ -59,6 +59,8 @@ impl<'o> Operator<'o> {
     }
 
     /// Runs a command, and repeats it after each power cut.
+    ///
+    /// `line` is the command line, for the trace.
     async fn run<T>(
         &self,
         host: &Host,
@@ -73,11 +75,14 @@ impl<'o> Operator<'o> {
             host.system.state.lock().cut_after =
                 if self.chance(CUT_PPM) { Some(self.up_to(steps)) } else { None };
 
+            // Disturb the command in the background. Only the command's own end finishes the
+            // `select!`.
             let disturbance = async {
                 self.disturb(host).await;
                 pending().await
             };
 
+            // Let the user write files while the command runs.
             self.is_busy.set(true);
             let outcome = tokio::select! {
                 biased;
@@ -137,11 +142,12 @@ impl<'o> Operator<'o> {
     /// Joins a new machine with two or three disks, and enables its service.
     pub async fn join(&self) -> Verdict {
         let host = self.unused_host();
+        let uses = 1;
         let invitation = self
             .user
             .client()
             .joining()
-            .invite(InvitedRole::Storage, 1, Duration::from_secs(3600))
+            .invite(InvitedRole::Storage, uses, Duration::from_secs(3600))
             .await?;
 
         let joining = Joining {
@@ -203,7 +209,8 @@ impl<'o> Operator<'o> {
     /// Runs `leave`, and records the disks that it declares safe to wipe. A refusal is allowed.
     pub(super) async fn leave(&self, host: &'o Host) -> Verdict {
         let command = async |world: &World| {
-            leave(world, &host.directory, host.directory.read()?, false).await
+            let force = false;
+            leave(world, &host.directory, host.directory.read()?, force).await
         };
         let outcome = self.run(host, "leave", command).await;
 

@@ -103,6 +103,7 @@ impl DocumentEdit {
                 }
                 bytes.resize(commit.size as usize, 0);
 
+                // At most one range is not a hole, so that range gets all uploaded bytes.
                 for range @ EditedRange { span, .. } in &commit.ranges {
                     let part = &mut bytes[span.offset as usize..span.end() as usize];
                     if range.is_hole() {
@@ -158,7 +159,8 @@ impl CheckedUser<'_> {
             composed.documents.borrow_mut().insert(document.clone(), vec![initial_bytes]);
         }
 
-        let Some((file, bytes)) = self.read_composed(document, false).await? else {
+        let must_succeed = false;
+        let Some((file, bytes)) = self.read_composed(document, must_succeed).await? else {
             // Always create the document with the same content, because an earlier attempt may have
             // succeeded.
             let initial_bytes = composed.documents.borrow()[document][0].clone();
@@ -196,6 +198,8 @@ impl CheckedUser<'_> {
             .run_with_timeout(verb, document, edit.send(self.user.client(), &file))
             .await?
         {
+            // Every edit must keep the inode. Unless it is a merge, it must also yield the expected
+            // size.
             Ok(new_file)
                 if new_file.inode != file.inode
                     || !is_merge && new_file.size != expected_bytes.len() as u64 =>

@@ -94,6 +94,7 @@ impl<'w> Program<'w> {
             .make_directory(root.clone(), FileAttributes::from(FileTime(0)))
             .await?;
 
+        // `spawn` gives the first program on each mount its process id.
         let start = async |machine: CheckedUser<'w>| -> Result<Program<'w>, AnyError> {
             Ok(Program {
                 machine,
@@ -170,6 +171,7 @@ impl<'w> Program<'w> {
         let execute = async {
             let request =
                 self.kernel.files.lock(handle, LockRequest { kind, owner, mode, range, waits });
+            // The timeout simulates a signal that interrupts the call.
             let result = timeout(alarm.unwrap_or(Duration::MAX), request).await;
             result.unwrap_or(Err(Errno::INTR)).map(|()| Reply::Done)
         };

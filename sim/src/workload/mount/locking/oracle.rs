@@ -76,6 +76,7 @@ impl CounterOracle {
         let Some(value) = CounterValue::decode(bytes).filter(is_known) else {
             return Err(format!("no turn wrote {bytes:?}"));
         };
+        // Reading a value proves that it was stored, even if its writer never got a reply.
         self.handle_stored(value)?;
 
         let next = CounterValue { count: value.count + 1, turn };
@@ -151,6 +152,8 @@ mod tests {
         assert!(oracle.handle_read(3, &[]).is_err());
     }
 
+    /// Once one lock holder has made a change, another may only finish a change that it began
+    /// earlier.
     #[test]
     fn a_turn_changes_nothing_after_another_one_has_taken_over() {
         let mut oracle = CounterOracle::default();
@@ -163,6 +166,8 @@ mod tests {
         assert!(oracle.handle_changed(early_change).is_ok(), "its reply may be late");
     }
 
+    /// A change that began before a second holder took the lock does not prove that the second has
+    /// lost it.
     #[test]
     fn a_late_reply_does_not_count_against_the_next_turn() {
         let mut oracle = CounterOracle::default();

@@ -26,37 +26,43 @@ impl LockedCounters<'_> {
     /// Creates, unlinks and uses one file after another until `gate` stops the work.
     pub(super) async fn use_unlinked_files(&self, mut random: Random, gate: &WorkGate) -> Verdict {
         for number in (0..).take_while(|_| !gate.is_over.get()) {
-            let mut user = self.mounts[random.index(2)].spawn();
+            let mut writer = self.mounts[random.index(2)].spawn();
             let mut remover = self.mounts[random.index(2)].spawn();
             gate.rest(PAUSE).await;
 
-            let result =
-                use_file(&format!("unlinked-{number}"), &mut user, &mut remover, &mut random, gate)
-                    .await;
-            user.close_all().await;
+            let result = use_file(
+                &format!("unlinked-{number}"),
+                &mut writer,
+                &mut remover,
+                &mut random,
+                gate,
+            )
+            .await;
+            writer.close_all().await;
             self.judge(OPEN_FILES_STAY, result)?;
         }
         Ok(())
     }
 }
 
-/// Lets `user` append to a new file and read it back. `remover` unlinks and purges the file after
+/// Lets `writer` append to a new file and read it back. `remover` unlinks and purges the file after
 /// the first write.
 async fn use_file(
     name: &str,
-    user: &mut Program<'_>,
+    writer: &mut Program<'_>,
     remover: &mut Program<'_>,
     random: &mut Random,
     gate: &WorkGate,
 ) -> Result<(), TaskError> {
     let mut content = Vec::new();
-    user.call(Call::Open(1, name.to_owned(), Access::CREATE)).await?;
+    // The file stays open as descriptor 1.
+    writer.call(Call::Open(1, name.to_owned(), Access::CREATE)).await?;
 
     for number in (0..=WRITES).take_while(|_| !gate.is_over.get()) {
         let mut bytes = vec![0; random.within(1..=2_000) as usize];
         random.fill(&mut bytes);
-        user.call(Call::Write(1, content.len() as u64, bytes.clone().into())).await?;
-        user.call(Call::Sync(1)).await?;
+        writer.call(Call::Write(1, content.len() as u64, bytes.clone().into())).await?;
+        writer.call(Call::Sync(1)).await?;
         content.extend(bytes);
 
         if number == 0 {
@@ -69,8 +75,9 @@ async fn use_file(
 
         gate.rest(PAUSE).await;
         if number % WRITES_PER_READ == 0 {
-            user.drop_pages(1);
-            let reply = user.call(Call::Read(1, 0..u64::MAX)).await?;
+            // Drop the cached pages, so that the read has to reach the mount.
+            writer.drop_pages(1);
+            let reply = writer.call(Call::Read(1, 0..u64::MAX)).await?;
             if reply != Reply::Bytes(content.clone().into()) {
                 return Err(
                     format!("{name} has {reply:?} instead of its {} bytes", content.len()).into()

@@ -30,6 +30,7 @@ fn readable(model: &mut Model, interface: Interface) -> Vec<&'static str> {
 /// Other mounts and clients must see synced writes, and may or may not see unsynced ones.
 #[test]
 fn other_interfaces_see_at_least_what_was_synced() {
+    // Mount A appends "a", syncs, appends "b" and closes, all through handle 0.
     let calls = [
         Call::Open(0, "/f".into(), Access::APPEND),
         Call::Write(0, 0, "a".into()),
@@ -39,6 +40,7 @@ fn other_interfaces_see_at_least_what_was_synced() {
     ]
     .map(|call| (MountA, call));
 
+    // `readable` lists the contents that a reader may see after a prefix of these calls.
     assert_eq!(readable(&mut after(&calls[..2]), MountA), ["a"]);
     assert_eq!(readable(&mut after(&calls[..2]), MountB), ["missing", "", "a"]);
     assert_eq!(readable(&mut after(&calls[..4]), Client), ["a", "ab"]);
@@ -47,6 +49,7 @@ fn other_interfaces_see_at_least_what_was_synced() {
 
 #[test]
 fn other_interfaces_see_what_an_idle_writer_has_written() {
+    // Mount A writes through handle 0 and goes idle without syncing. Mount B must then read "a".
     let calls =
         [Call::Open(0, "/f".into(), Access::APPEND), Call::Write(0, 0, "a".into()), Call::Idle];
     assert_eq!(readable(&mut after(&calls.map(|call| (MountA, call))), MountB), ["a"]);
@@ -79,6 +82,8 @@ fn a_working_directory_follows_its_renames() {
         (MountB, Call::Rename("/d1".into(), "/d2".into())),
         (MountB, Call::MakeDirectory("/d1".into())),
     ]);
+
+    // Mount A is still in the original directory, now `/d2`, and not in the new, empty `/d1`.
     let mut may_list = |names: &[&str]| {
         let names = Reply::Names(names.iter().map(ToString::to_string).collect());
         model.check(MountA, &Call::List(".".into()), &Ok(names)).is_ok()
@@ -95,6 +100,7 @@ fn the_names_of_a_file_have_one_inode_number_until_an_upload_replaces_one() {
         (MountA, Call::Link("/f".into(), "/g".into())),
         (MountB, Call::AppendFile("/g".into(), "b".into())),
     ]);
+    // The model accepts any unused inode number at first, and then holds the file to it.
     let may_have_inode = |model: &mut Model, path: &str, number| {
         model.check(MountA, &Call::Identify(path.into()), &Ok(Reply::Inode(number))).is_ok()
     };

@@ -133,6 +133,7 @@ impl LocalDisk {
 
     /// Returns all possible states after neither, one or both mounts write back, in either order.
     fn after_any_flushes(&self) -> impl Iterator<Item = Contents> {
+        // Each order lists the mounts that write back, by their index.
         const ORDERS: [&[usize]; 5] = [&[], &[0], &[1], &[0, 1], &[1, 0]];
         let store_in_order = |contents: &Contents, order: &[usize]| {
             order.iter().copied().fold(contents.clone(), Contents::flushed_by)

@@ -252,7 +252,7 @@ fn check_signed_headers(headers: &HeaderMap, list: &str) -> S3Result<()> {
 fn framing(headers: &HeaderMap, is_signed_in_header: bool) -> S3Result<Framing> {
     // Three headers can indicate a chunked body. Without any of them, it is plain.
     let streaming_mode = text(headers, CONTENT_SHA256)
-        .and_then(|streaming_mode| streaming_mode.strip_prefix("STREAMING-"));
+        .and_then(|content_hash| content_hash.strip_prefix("STREAMING-"));
     if streaming_mode.is_none()
         && !headers.contains_key(DECODED_LENGTH)
         && !headers.contains_key("x-amz-trailer")

@@ -54,8 +54,8 @@ impl HeldLock {
 }
 
 impl Drop for HeldLock {
-    #[inline]
     /// Removes the lock from this thread's list of held locks, which only debug builds keep.
+    #[inline]
     fn drop(&mut self) {
         if cfg!(debug_assertions) {
             let _ = HELD.try_with(|held| {

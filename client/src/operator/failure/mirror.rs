@@ -8,8 +8,8 @@ use dfs_core::wire::metadata::{MirrorFailure, MirrorRefusal};
 
 /// The advice when the source and the target have no identical snapshot to continue from.
 const RESYNC: &str =
-    /// The advice when the source cluster no longer accepts the mirror's key.
     "`dfs-cli mirror resync DIRECTORY` compares both trees, and keeps the last snapshot";
+/// The advice when the source cluster no longer accepts the mirror's key.
 const NEW_KEY: &str = "if that is not intended, run `dfs-cli mirror allow` at the source, and \
                        `dfs-cli mirror add` here with its invitation";
 

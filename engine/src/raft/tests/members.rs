@@ -37,7 +37,7 @@ async fn all_disks_can_be_replaced_one_after_the_other() {
 
         // The wiped node first loses its vote, and regains it after catching up.
         wait_until("the leader notices the new log", || {
-            let leader = cluster.nodes.values().find(|storage_node| storage_node.raft.is_leader());
+            let leader = cluster.nodes.values().find(|node| node.raft.is_leader());
             leader.is_some_and(|leader| {
                 leader.raft.member_progress().get(&id).is_some_and(|member| !member.votes)
             })

@@ -1,8 +1,8 @@
 //! The list of all background tasks and worker threads.
 //!
 //! A background task cannot be spawned without a name from this list. The names appear in the log,
-//! in `status` and in the metrics. The simulator walks the list, and makes each task panic. Tasks
-//! that serve one request have no name.
+//! in `status` and in the metrics. Each task is made to panic, by the simulator or by another test.
+//! Tasks that serve one request have no name.
 
 use std::fmt;
 

@@ -33,7 +33,7 @@ pub struct VerificationReport {
     pub gone: u64,
     /// Number of verified chunks. A chunk that several files share counts once.
     pub chunks: u64,
-    /// Number of chunks without an intact replica. Their files are damaged.
+    /// Number of chunks that can be neither read nor decoded. Their files are damaged.
     pub lost_chunks: u64,
     /// Number of lost chunks of abandoned references. They do not count in `lost_chunks`.
     pub given_up_chunks: u64,
@@ -88,7 +88,7 @@ pub struct CopyProblems {
     pub missing: u64,
     /// Number of replicas that were not checked.
     pub unchecked: u64,
-    /// Number of chunks without an intact replica.
+    /// Number of chunks that can be neither read nor decoded.
     pub lost_chunks: u64,
 }
 

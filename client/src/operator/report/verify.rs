@@ -27,7 +27,7 @@ pub struct VerifyReport {
     pub file_bytes: u64,
     /// Number of chunks in the checked files.
     pub chunks: u64,
-    /// Number of chunks without an intact replica.
+    /// Number of chunks that can be neither read nor decoded.
     pub lost_chunks: u64,
     /// Number of lost chunks whose references were abandoned. `lost_chunks` excludes them.
     pub given_up_chunks: u64,
@@ -136,7 +136,7 @@ pub struct AffectedFileReport {
     pub missing: u64,
     /// Number of replicas that were not checked.
     pub not_checked: u64,
-    /// Number of chunks without an intact replica.
+    /// Number of chunks that can be neither read nor decoded.
     pub lost_chunks: u64,
 }
 

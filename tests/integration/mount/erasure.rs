@@ -11,6 +11,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 const BUCKET: &str = "coded";
 /// The storage nodes of the first host.
@@ -129,7 +130,16 @@ impl CodedCluster {
     /// Waits until the chunks take `factor` times the files' size, and no conversion to or from
     /// erasure coding is running.
     fn wait_for_space(&self, factor: Range<f64>) {
+        let mut next_report = Instant::now() + TIMEOUT;
         wait_within(6 * TIMEOUT, &format!("the files take {factor:?} times their size"), || {
+            // Record what holds up a long wait. The output is shown only if the test fails.
+            if Instant::now() >= next_report {
+                next_report += TIMEOUT;
+                for command in ["status", "nodes", "events"] {
+                    println!("{}", self.cluster().run(&[command]).stdout);
+                }
+            }
+
             let nodes = self.cluster().json(&["nodes"]);
             let storage_nodes = nodes["storage"].as_array().unwrap();
             let used_bytes: f64 =

@@ -327,9 +327,12 @@ fn check(
         let more_used = change.used.of(kind);
         let more_reserved = change.reserved.of(kind);
 
-        // Check the real usage in full. An upload may have reserved its space on the assumption
+        // Check the usage without `credit`. An upload may reserve its space on the assumption
         // that it replaces a file, and then not replace it.
         let usage_exceeds_limit = more_used > 0 && used + more_used > limit.into();
+
+        // Check usage and reservations together. A directory that is already over its limit may
+        // still replace a file, as long as the total does not rise above its present usage.
         let total = used + more_used + reserved + more_reserved - credit.of(kind);
         let total_exceeds_limit = more_used + more_reserved > 0 && total > used.max(limit.into());
 

@@ -260,8 +260,11 @@ fn add_replica(
         _ => return Ok(Some(AddedReplica { replaced: None })),
     };
 
-    // Remove a still valid old replica only if enough others remain. Keep it if the order assumed
-    // that its disk was lost, because then the node has received the chunk again since.
+    // An old replica that no longer counts can always go. One that still counts is surplus only if
+    // the chunk keeps as many replicas as before without it, or as many as it needs.
+    //
+    // The exception is an order that replaces a replica on a lost disk. If `replaced` holds the
+    // chunk nevertheless, that is a newer replica on its new disk, which must stay.
     let replicas_after = count_replicas(tx, group, slot)?;
     let still_counts = tx.node(replaced)?.is_some_and(|node| holds(group, slot, &node));
     let has_enough_others =

@@ -101,7 +101,8 @@ async fn overtake_promotion(direction: &Direction<'_>, steps: u32) -> Result<boo
     let outcome = match early_outcome {
         Some(outcome) => outcome,
         None => {
-            // Let the promotion's last request arrive first.
+            // The stalled promotion may have a request in flight. Let the cluster execute it, so
+            // that the competing round runs exactly between two steps of the promotion.
             sleep(Duration::from_millis(300)).await;
             run_round(direction, service_machine, RoundLimits::default()).await?;
             promotion.await

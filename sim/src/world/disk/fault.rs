@@ -256,7 +256,10 @@ mod tests {
                 (0..count).map(|_| file.read_at(0, &mut [0; 9]).is_ok()).collect::<Vec<_>>()
             };
             read(quiet_reads);
+            // Copying the disk must not draw random numbers either.
             drop(disk.live_copy());
+
+            // Fail half of the reads. The unit is parts per million.
             disk.fail_reads(500_000);
             read(50)
         };

@@ -531,7 +531,8 @@ fn giving_up_one_reference_does_not_silence_another() {
         Vec::from_iter(fixture.count(None).files.iter().map(ToString::to_string))
     };
 
-    // Each call, made with no node alive, deletes one name of the original inode.
+    // `give_up` takes the live nodes, so with none the file is lost. Each call deletes one of its
+    // hard links: first `pics/d/a`, then `pics/link`. `copy` is another inode, and stays.
     fixture.give_up(&[]).unwrap();
     assert_eq!(names_at_risk(&fixture), ["pics/link", "copy"]);
 

@@ -1,5 +1,7 @@
 //! The checks that decide whether a run has passed: invariants, the oracle and linearizability.
 
+pub(crate) mod claims;
+pub(crate) mod data_layout;
 pub(crate) mod final_checks;
 pub(crate) mod history;
 pub(crate) mod invariant;

@@ -1,12 +1,16 @@
 //! The checks at the end of a run: replication is complete, every file can be read, and the history
 //! is linearizable.
 
+use crate::check::claims::{
+    ADVICE_IS_SAFE, CLAIMED_LOSSES_ARE_SURVIVED, FREE_SPACE_IS_REAL, REPAIR_LEAVES_SPACE,
+};
 use crate::check::history::Outcome;
 use crate::check::linearizability;
 use crate::check::references::TOOLS_COVER_REFERENCES;
 use crate::check::verdict::{Failure, Verdict};
 use crate::cluster::operator::{
-    DRAINS_END, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED,
+    CODED_FILES_ARE_RECOVERED, DRAINS_END, FILES_GET_CODED, METADATA_IS_RECOVERED, MOVES_END,
+    OLD_METADATA_IS_STOPPED,
 };
 use crate::cluster::test_cluster::{
     ACTORS_STAY, NODES_STAY, ONE_PROCESS_PER_LOG, RECOVERS, STATUS_IS_HONEST, STOPS, TestCluster,
@@ -160,6 +164,18 @@ pub const GUARANTEES: &[(&str, &str)] = &[
         STATUS_IS_HONEST,
         "`status` is unhealthy if a chunk's replicas are all known to be bad, or a Raft log is \
          stuck.",
+    ),
+    (
+        CLAIMED_LOSSES_ARE_SURVIVED,
+        "Files survive every loss that `status`, `erasure status` or `maintenance` allows.",
+    ),
+    (FREE_SPACE_IS_REAL, "The bytes that `df` shows as free can be written."),
+    (REPAIR_LEAVES_SPACE, "Temporary replicas leave space for writes."),
+    (ADVICE_IS_SAFE, "A command that `status` advises loses no data."),
+    (FILES_GET_CODED, "Large files are erasure coded, even if they have filled the disks."),
+    (
+        CODED_FILES_ARE_RECOVERED,
+        "Files survive a recovery from before they were coded, with two dead disks or a dead host.",
     ),
     (NODES_STAY, "A node exits by itself only if its disk or its store has failed."),
     (ACTORS_STAY, "An actor fails only because of a fault."),

@@ -24,6 +24,7 @@ mod locks_exclude_each_other;
 mod log_matching;
 mod name_tree_is_consistent;
 mod one_content_per_record;
+mod parity_is_backed_up;
 mod quarantined_chunks_are_kept;
 mod repair_keeps_copies;
 mod requests_take_effect_once;
@@ -42,7 +43,9 @@ pub use stripes_keep_their_margin::check_stripes;
 
 use crate::check::oracle::AcknowledgedFile;
 use crate::check::verdict::{Failure, Tally};
-use crate::cluster::inspect::{ClusterView, InspectedNode, InspectionDepth, Inspector};
+use crate::cluster::inspect::{
+    ClusterView, FIRST_PARITY_CHUNK, InspectedNode, InspectionDepth, Inspector,
+};
 use destroyed_copies::DestroyedCopies;
 use dfs_core::id::{NodeId, NodeName};
 use dfs_engine::chunk_store::inspect::{RecordCondition, RecordKey};
@@ -119,6 +122,7 @@ fn rules() -> Vec<Rule> {
         rule::<acknowledged_data_is_kept::AcknowledgedDataIsKept>(),
         rule::<acknowledged_data_spans_hosts::AcknowledgedDataSpansHosts>(),
         rule::<stripes_keep_their_margin::StripesKeepTheirMargin>(),
+        rule::<parity_is_backed_up::ParityIsBackedUp>(),
         rule::<quarantined_chunks_are_kept::QuarantinedChunksAreKept>(),
         rule::<bounded_queues::BoundedQueues>(),
     ]
@@ -176,6 +180,13 @@ impl Invariants {
             })
         };
 
+        // Nodes keep the files and the parity that a recovery has lost, until they are discarded.
+        let is_unknown = |key: &RecordKey| {
+            let is_parity = key.chunk.index.0 >= FIRST_PARITY_CHUNK;
+            state.tables.is_quarantined(key.chunk.blob.number)
+                || (is_parity && !state.tables.skipped.is_empty())
+        };
+
         let mut garbage = Vec::new();
         for (id, node) in &view.storage {
             let cannot_punch_holes = nodes
@@ -189,7 +200,7 @@ impl Invariants {
             for record in node.records.values() {
                 let is_garbage = !awaits_compaction(record.condition)
                     && !is_used(id, &record.key)
-                    && !state.tables.is_quarantined(record.key.chunk.blob.number)
+                    && !is_unknown(&record.key)
                     && !destroyed.contains(*id, &record.key);
                 if is_garbage {
                     garbage

@@ -12,8 +12,10 @@ mod metadata_node;
 mod object_tables;
 mod state_tables;
 mod store_reader;
+mod stored_backup;
 
 pub use state_tables::{StateTables, StoredVersion};
+pub use stored_backup::StoredBackup;
 
 use crate::check::verdict::Failure;
 use crate::cluster::Member;
@@ -138,6 +140,8 @@ pub struct StorageNodeView {
     ///
     /// `None` unless the node is running and the depth is [`InspectionDepth::Everything`].
     pub indexed: Option<BTreeSet<RecordKey>>,
+    /// The node's newest backup of the metadata.
+    pub backup: Option<StoredBackup>,
 }
 
 /// The decoded state of the metadata node that has applied the most log entries.
@@ -304,6 +308,7 @@ impl Inspector {
     ) -> Result<(), Failure> {
         let view = self.view.storage.entry(node.name.id).or_default();
         self.stores.entry(node.name.id).or_default().read(node, view)?;
+        view.backup = StoredBackup::newest(&node.disk);
 
         let reads_index = node.runs && depth == InspectionDepth::Everything;
         view.indexed = match node.stores.peek(INDEX_STORE) {

@@ -1,6 +1,17 @@
 //! Operator tasks on a simulated cluster, such as recovering the metadata and retiring storage
 //! nodes.
 
+mod coded_recovery;
+mod redundancy;
+mod settings_override;
+
+pub use coded_recovery::{CODED_FILES_ARE_RECOVERED, recover_after_coding};
+pub use redundancy::{
+    CODED_FILE_BYTES, FILES_GET_CODED, can_code, can_code_without, restore_redundancy, until_coded,
+    write_coded_file,
+};
+pub use settings_override::{NEVER_MS, override_settings};
+
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::fault::{Fault, FaultKind};
 use crate::cluster::inspect::IntactRecords;
@@ -179,6 +190,17 @@ pub async fn replace_metadata(
     backup: Option<&[u8]>,
     stored_chunks: &[IntactRecords],
 ) -> Verdict {
+    start_recovery(cluster, judge, survivor, backup).await?;
+    finish_recovery(cluster, judge, stored_chunks).await
+}
+
+/// Wipes the metadata nodes, and runs `meta recover` on `survivor`. Starts no node.
+async fn start_recovery(
+    cluster: &mut TestCluster,
+    judge: CheckedUser<'_>,
+    survivor: NodeName,
+    backup: Option<&[u8]>,
+) -> Verdict {
     let nodes: Vec<NodeName> = cluster.cluster.metadata.iter().map(Member::name).collect();
     for node in nodes.into_iter().filter(|node| backup.is_some() || *node != survivor) {
         cluster.inject(Fault::new(FaultKind::EmptyDisk, node)).await?;
@@ -188,14 +210,27 @@ pub async fn replace_metadata(
         Some(backup) => backup_file(cluster, survivor, backup)?,
         None => RecoverySource::Own,
     };
-    cluster.recover_metadata(survivor, source, judge.user).await?;
+    cluster.recover_metadata(survivor, source, judge.user).await
+}
 
+/// Starts all nodes after a recovery, and admits the clients again.
+async fn finish_recovery(
+    cluster: &mut TestCluster,
+    judge: CheckedUser<'_>,
+    stored_chunks: &[IntactRecords],
+) -> Verdict {
     cluster.recover_all().await?;
     cluster.until_healthy(judge.user).await?;
     cluster.admit_clients(judge.user).await?;
 
     // The metadata has gone back in time, so the invariants must forget the newer state.
-    cluster.forget_history(stored_chunks)
+    cluster.forget_history(stored_chunks)?;
+
+    // A conversion may have deleted replicas or parity that the recovered metadata still counts.
+    if judge.user.client().admin().status().await?.coding.is_some() {
+        Box::pin(restore_redundancy(cluster, judge)).await?;
+    }
+    Ok(())
 }
 
 /// Discards the chunks of the files that were lost in metadata recoveries.

@@ -4,6 +4,8 @@
 //! disk failed. Any other failure ends the run.
 
 mod damage;
+mod failure_domains;
+mod free_space;
 mod honest_status;
 mod metadata_copy;
 mod partition;
@@ -11,6 +13,8 @@ mod parts;
 mod recovery;
 mod speed;
 
+pub use failure_domains::{Disks, FailureDomains};
+pub use free_space::FULL_DISK_BYTES;
 pub use honest_status::{KnownDefects, STATUS_IS_HONEST};
 pub use metadata_copy::ONE_PROCESS_PER_LOG;
 
@@ -19,7 +23,9 @@ use crate::check::invariant::{GroundTruth, Invariants, NodeLoad};
 use crate::check::oracle::Oracle;
 use crate::check::verdict::{AnyError, Failure, Tally, Verdict};
 use crate::cluster::fault::{Fault, FaultKind};
-use crate::cluster::inspect::{ByteLocation, InspectedNode, InspectionDepth, read_intact_records};
+use crate::cluster::inspect::{
+    ByteLocation, InspectedNode, InspectionDepth, StoredBackup, read_intact_records,
+};
 use crate::cluster::task_panic::tasks_of;
 use crate::cluster::{Cluster, Member, NodeName, SETTLE_TIMEOUT, Shutdown, User};
 use crate::scenario::NO_TASK_IS_LEFT;
@@ -57,6 +63,9 @@ const STOP_WITHIN: Duration = Duration::from_secs(60);
 
 /// Time between two checks while waiting for the cluster to settle.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Time between two checks of the invariants in [`TestCluster::check_for`].
+const CHECK_INTERVAL: Duration = Duration::from_secs(8);
 
 /// A probability of one half, in parts per million.
 const HALF_PPM: u32 = 500_000;
@@ -158,6 +167,16 @@ impl TestCluster {
         let truth = GroundTruth { acknowledged: &files, destroyed: &self.losses, loads: &loads };
         self.invariants.check(&nodes, depth, truth, &self.tally)?;
         self.find_defects()
+    }
+
+    /// Waits for `time`, and checks the invariants at regular intervals and at the end.
+    pub async fn check_for(&mut self, oracle: &Oracle, time: Duration) -> Verdict {
+        let end = Instant::now() + time;
+        while Instant::now() < end {
+            tokio::time::sleep_until(end.min(Instant::now() + CHECK_INTERVAL)).await;
+            self.check_invariants(oracle, InspectionDepth::Changes)?;
+        }
+        Ok(())
     }
 
     /// Returns the data that the last invariant check read.
@@ -514,6 +533,7 @@ impl TestCluster {
         self.cluster.member_mut(node)?.crash(Crash::Power);
         let machine = self.machine(node)?;
         let old_records = read_intact_records(&machine.disk().durable())?;
+        let old_backup = StoredBackup::newest(machine.disk());
 
         match self.snapshots.get(&node) {
             Some(image) if kind == FaultKind::OlderDisk => machine.restore(image),
@@ -522,6 +542,9 @@ impl TestCluster {
 
         let new_records = read_intact_records(&machine.disk().durable())?;
         let lost_count = self.losses.record(node.id, &old_records, &new_records);
+        if let Some(backup) = old_backup {
+            self.losses.record_backup(node.id, backup);
+        }
         self.trace.record("destroyed", format_args!("{node} loses {lost_count} chunks"));
 
         // The old image has older votes, which the invariants must not report as a violation.

@@ -54,6 +54,8 @@ struct DiskState {
     /// True while a process holds the data directory's lock.
     locked: bool,
     capacity_bytes: u64,
+    /// The space that other programs use on the same file system.
+    foreign_bytes: u64,
     /// True if the file system cannot punch holes. It then keeps the space of deallocated ranges.
     keeps_holes: bool,
     faults: FaultInjector,
@@ -72,6 +74,7 @@ impl SimDisk {
             incarnation: 0,
             locked: false,
             capacity_bytes,
+            foreign_bytes: 0,
             keeps_holes: false,
             faults,
             names,
@@ -120,6 +123,16 @@ impl SimDisk {
         state.capacity_bytes = state.capacity_bytes - state.available_bytes() + bytes;
     }
 
+    /// Lets another program take this many more bytes of the file system.
+    pub fn add_foreign_data(&self, bytes: u64) {
+        self.state().foreign_bytes += bytes;
+    }
+
+    /// Frees the space that other programs have taken.
+    pub fn remove_foreign_data(&self) {
+        self.state().foreign_bytes = 0;
+    }
+
     fn state(&self) -> MutexGuard<'_, DiskState> {
         self.0.lock()
     }
@@ -143,7 +156,7 @@ impl DiskState {
             .files()
             .map(|(_, content)| content.lock().allocated_pages() * PAGE_BYTES)
             .sum();
-        self.capacity_bytes.saturating_sub(used_bytes)
+        self.capacity_bytes.saturating_sub(used_bytes + self.foreign_bytes)
     }
 }
 

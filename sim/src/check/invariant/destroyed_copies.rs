@@ -4,14 +4,19 @@
 //! The simulator compares the node's data before and after each of these faults, so the invariants
 //! excuse only the replicas that it really destroyed.
 
-use crate::cluster::inspect::IntactRecords;
+use crate::cluster::inspect::{IntactRecords, StoredBackup};
 use dfs_core::id::NodeId;
 use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// For each chunk and epoch, the nodes whose replica a fault destroyed.
+/// The replicas and backups that faults have destroyed.
 #[derive(Clone, Debug, Default)]
-pub struct DestroyedCopies(BTreeMap<RecordKey, BTreeSet<NodeId>>);
+pub struct DestroyedCopies {
+    /// For each chunk and epoch, the nodes whose replica a fault destroyed.
+    replicas: BTreeMap<RecordKey, BTreeSet<NodeId>>,
+    /// The newest backup of the metadata that each node has lost.
+    backups: BTreeMap<NodeId, StoredBackup>,
+}
 
 impl DestroyedCopies {
     /// Records the replicas that were intact on `node` before a fault, but not after it.
@@ -21,7 +26,7 @@ impl DestroyedCopies {
         let mut count = 0;
         for (key, checksum) in before {
             if after.get(key) != Some(checksum) {
-                let is_new = self.0.entry(*key).or_default().insert(node);
+                let is_new = self.replicas.entry(*key).or_default().insert(node);
                 count += u64::from(is_new);
             }
         }
@@ -29,14 +34,25 @@ impl DestroyedCopies {
         count
     }
 
+    /// Records the newest backup that `node` had before its disk was replaced.
+    pub fn record_backup(&mut self, node: NodeId, backup: StoredBackup) {
+        let newest = self.backups.entry(node).or_insert(backup);
+        *newest = backup.max(*newest);
+    }
+
+    /// Returns the newest backup that the simulator destroyed on `node`.
+    pub fn backup(&self, node: NodeId) -> Option<StoredBackup> {
+        self.backups.get(&node).copied()
+    }
+
     /// True if the simulator destroyed the replica on `node`.
     pub fn contains(&self, node: NodeId, key: &RecordKey) -> bool {
-        self.0.get(key).is_some_and(|nodes| nodes.contains(&node))
+        self.replicas.get(key).is_some_and(|nodes| nodes.contains(&node))
     }
 
     /// Returns the number of nodes on which the simulator destroyed the replica.
     pub fn count(&self, key: &RecordKey) -> usize {
-        self.0.get(key).map_or(0, BTreeSet::len)
+        self.replicas.get(key).map_or(0, BTreeSet::len)
     }
 }
 

@@ -6,16 +6,12 @@
 //! repair is responsible for replacing them.
 
 use super::{Evidence, Invariant};
+use crate::check::data_layout::{CHUNKS_PER_GROUP, DATA_SHARDS, PARITY_SHARDS};
 use crate::cluster::inspect::{ClusterView, FIRST_PARITY_CHUNK, FIRST_PARITY_GROUP, NewestState};
 use dfs_core::erasure::CodingStage;
 use dfs_core::id::{ChunkIndex, NodeId};
 use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::{BTreeMap, BTreeSet};
-
-// The stripe layout, repeated here so that the check does not depend on the production code.
-const CHUNKS_PER_GROUP: u32 = 16;
-const DATA_SHARDS: u32 = 4;
-const PARITY_SHARDS: u32 = 2;
 
 #[derive(Default)]
 pub(super) struct StripesKeepTheirMargin;

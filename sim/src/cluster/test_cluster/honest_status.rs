@@ -7,15 +7,15 @@
 
 use super::TestCluster;
 use crate::check::verdict::{AnyError, Failure, Verdict};
-use crate::cluster::inspect::{ClusterView, read_intact_records};
+use crate::cluster::inspect::{ClusterView, FIRST_PARITY_CHUNK, read_intact_records};
 use dfs_client::Client;
+use dfs_core::erasure::CodingStage;
 use dfs_core::health::Problem;
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::meta::Command;
 use dfs_core::wire::membership::OrderOutcome;
 use dfs_core::wire::metadata::{ClusterSummary, Health, NodeMode};
 use dfs_engine::chunk_store::inspect::RecordKey;
-use dfs_engine::disk::Disk;
 use dfs_engine::raft::inspect::command_entries;
 use std::cell::{LazyCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -200,7 +200,7 @@ impl TestCluster {
         defects.extend(self.lost_chunks(view)?);
         defects.extend(TestCluster::chunks_on_one_host(view));
         defects.extend(self.full_disks());
-        defects.extend(self.backup_behind(view));
+        defects.extend(TestCluster::backup_behind(view));
 
         // Forget the fixed defects, and start the grace period of each new one.
         tracked_defects.retain(|defect, _| defects.contains(defect));
@@ -231,6 +231,11 @@ impl TestCluster {
 
         let mut defects = Vec::new();
         for chunk_info in state.chunks.values() {
+            // The shards of a stripe protect each other, wherever one shard's replicas are.
+            if state.stage(chunk_info.chunk).is_some() {
+                continue;
+            }
+
             let mut locations =
                 chunk_info.holders.iter().filter_map(|node| Some(&nodes.get(node)?.location));
             let Some(location) = locations.next() else { continue };
@@ -276,17 +281,10 @@ impl TestCluster {
     }
 
     /// Returns a defect if the newest backup on any storage node lacks committed entries.
-    fn backup_behind(&self, view: &ClusterView) -> Option<Defect> {
+    fn backup_behind(view: &ClusterView) -> Option<Defect> {
         let state = view.newest_state.as_ref()?;
-        let listings = self
-            .cluster
-            .storage
-            .iter()
-            .filter_map(|member| member.machine().disk().durable().list("backups").ok());
-
-        // A backup's name consists of its history number and the index of its last log entry.
-        let newest_name = listings.flatten().filter(|name| name.ends_with(".backup")).max();
-        let last = newest_name.and_then(|name| name.split(['-', '.']).nth(1)?.parse().ok());
+        let newest_backup = view.storage.values().filter_map(|node| node.backup).max();
+        let last = newest_backup.map(|backup| backup.last);
 
         let interval = Duration::from_millis(state.tables.backup_interval_ms?);
         (last < Some(state.applied.index)).then_some(Defect::BackupBehind { last, interval })
@@ -302,6 +300,12 @@ impl TestCluster {
 
         let mut defects = Vec::new();
         for chunk_info in state.chunks.values() {
+            // Parity is not needed while it is being built or removed.
+            let is_parity = chunk_info.chunk.index.0 >= FIRST_PARITY_CHUNK;
+            if is_parity && state.stage(chunk_info.chunk) != Some(CodingStage::Coded) {
+                continue;
+            }
+
             let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
             let mut is_lost =
                 chunk_info.holders.iter().all(|node| self.losses.contains(*node, &key))

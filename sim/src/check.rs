@@ -7,5 +7,6 @@ pub(crate) mod history;
 pub(crate) mod invariant;
 pub(crate) mod linearizability;
 pub(crate) mod oracle;
+pub(crate) mod parity;
 pub(crate) mod references;
 pub(crate) mod verdict;

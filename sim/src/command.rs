@@ -14,6 +14,9 @@ pub(crate) mod runner;
 mod scenarios;
 mod sweep;
 pub mod sweeper;
+mod variant;
+
+pub use variant::Variant;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use std::ffi::OsString;
@@ -22,9 +25,10 @@ use std::process::ExitCode;
 const AFTER_HELP: &str = "\
 Examples:
   dfs-sim run --seed 7                      run one random cluster with faults
+  dfs-sim run --with coding,mounts          choose the features of that run
   dfs-sim sweep --seeds 0..500              run many, each in its own process
   dfs-sim replay --seed 7 --only storage-1  run one again, and show the events of one node
-  dfs-sim list                              list scenarios, faults and invariants
+  dfs-sim list                              list scenarios, features, faults and invariants
 
 Exit codes:
     0  no guarantee was violated
@@ -57,28 +61,24 @@ enum Command {
     /// Run every scenario once
     #[command(alias = "stories")]
     Scenarios(scenarios::ScenariosArgs),
-    /// List scenarios, faults and invariants
+    /// List scenarios, features, faults and invariants
     List(list::ListArgs),
 }
 
 impl CommandLine {
-    /// Parses the arguments, and rejects `--hours` for a scenario of fixed length.
+    /// Parses the arguments, and rejects options that the scenario does not have.
     fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<CommandLine, clap::Error> {
         let line = CommandLine::try_parse_from(arguments)?;
-        let (scenario, hours) = match &line.command {
-            Command::Run(run) => (run.scenario(), run.hours()),
-            Command::Replay(replay) => (replay.scenario(), replay.hours()),
-            Command::Sweep(sweep) => (sweep.scenario(), sweep.hours()),
+        let (scenario, variant) = match &line.command {
+            Command::Run(run) => (run.scenario(), run.variant()),
+            Command::Replay(replay) => (replay.scenario(), replay.variant()),
+            Command::Sweep(sweep) => (sweep.scenario(), sweep.variant()),
             Command::Scenarios(_) | Command::List(_) => return Ok(line),
         };
 
-        if hours.is_some() && !scenario.accepts_hours() {
-            let message =
-                format!("--hours cannot be used with {}, whose length is fixed", scenario.name());
-            return Err(
-                CommandLine::command().error(clap::error::ErrorKind::ArgumentConflict, message)
-            );
-        }
+        variant.check(scenario).map_err(|message| {
+            CommandLine::command().error(clap::error::ErrorKind::ArgumentConflict, message)
+        })?;
         Ok(line)
     }
 }
@@ -152,6 +152,7 @@ mod tests {
             "dfs-sim sweep --seeds 0..500",
             "dfs-sim sweep --seeds 5..=9 --scenario random --jobs 2 --log log --twice 20 --json",
             "dfs-sim sweep --minutes 30",
+            "dfs-sim sweep --minutes 30 --with coding,mounts",
             "dfs-sim sweep --seeds 100.. --minutes 0.5",
             "dfs-sim scenarios --seed 7 --jobs 2",
             "dfs-sim list --json",
@@ -179,6 +180,9 @@ mod tests {
                 "dfs-sim sweep --seeds 0..9 --scenario sizes --hours 2",
                 "--hours cannot be used with sizes",
             ),
+            ("dfs-sim run --with magic", "there are: files, mounts, "),
+            ("dfs-sim run --with recoveries,certificates", "cannot be combined"),
+            ("dfs-sim run idle --with coding", "--with cannot be used with idle"),
             ("dfs-sim replay", "--seed <SEED>"),
             ("dfs-sim replay --seed 1 --until soon", "is not a duration"),
             ("dfs-sim sweep", "--seeds"),

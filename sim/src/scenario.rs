@@ -1,7 +1,6 @@
 //! Scenarios: the simulations that `dfs-sim` can run.
 
 mod calls;
-pub(crate) mod erasure;
 mod failing;
 mod idle;
 mod leak;
@@ -12,10 +11,10 @@ mod reports;
 pub mod scripted;
 mod seams;
 pub(crate) mod stage;
-pub(crate) mod swarm;
 
 pub use failing::Failing;
 pub use leak::Leak;
+pub use random_run::{Feature, FeatureSet, InvalidFeatures};
 
 use crate::check::verdict::{Failure, Verdict};
 use crate::scenario::scripted::ScriptedScenario;
@@ -25,14 +24,12 @@ use crate::world::{SimWorld, WorldSettings};
 /// A simulation that `dfs-sim` can run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
-    /// Random users work on a random cluster with random faults.
+    /// Random features work on a random cluster with random faults.
     RandomRun,
     /// Machines join, change their disks and leave, with power cuts at any step.
     Machines,
     /// A cluster without user operations.
     Idle,
-    /// One cluster mirrors another, through faults and role switches.
-    Mirrors,
     /// A mirror over a long distance.
     MirrorSpeed,
     /// Two processes compete to run the rounds of one mirror.
@@ -41,8 +38,6 @@ pub enum Scenario {
     MirrorHeldSnapshots,
     /// A mirror's source loses the last snapshot that both sites had in common.
     MirrorLostBase,
-    /// Erasure coding is turned on and off, with faults.
-    Erasure,
     /// The scripted scenario with this name.
     Scripted(&'static str),
     /// A client reports replicas that cannot exist, and the metadata nodes must refuse them.
@@ -79,12 +74,10 @@ impl Scenario {
             Scenario::RandomRun,
             Scenario::Machines,
             Scenario::Idle,
-            Scenario::Mirrors,
             Scenario::MirrorSpeed,
             Scenario::MirrorLateRun,
             Scenario::MirrorHeldSnapshots,
             Scenario::MirrorLostBase,
-            Scenario::Erasure,
         ];
 
         cluster_tests.into_iter().chain(scripted_tests).chain(component_tests).collect()
@@ -97,12 +90,10 @@ impl Scenario {
             Scenario::RandomRun => "random",
             Scenario::Machines => "machines",
             Scenario::Idle => "idle",
-            Scenario::Mirrors => "mirrors",
             Scenario::MirrorSpeed => "mirror-speed",
             Scenario::MirrorLateRun => "mirror-late-run",
             Scenario::MirrorHeldSnapshots => "mirror-held-snapshots",
             Scenario::MirrorLostBase => "mirror-lost-base",
-            Scenario::Erasure => "erasure",
             Scenario::Scripted(name) => name,
             Scenario::Reports => "reports",
             Scenario::Calls => "calls",
@@ -126,9 +117,6 @@ impl Scenario {
             Scenario::Idle => {
                 "A cluster without work keeps its leader and its nodes, for an hour or for --hours."
             }
-            Scenario::Mirrors => {
-                "A mirror equals its source through faults, switches, failbacks and recoveries."
-            }
             Scenario::MirrorSpeed => {
                 "A mirror copies 100 MiB or 500 small files a second over a round trip of 80 ms."
             }
@@ -141,10 +129,6 @@ impl Scenario {
             }
             Scenario::MirrorLostBase => {
                 "A mirror whose source lacks the common snapshot says so, and can be resynced."
-            }
-            Scenario::Erasure => {
-                "Erasure coding goes on and off through faults, drains and recoveries, and loses \
-                 nothing."
             }
             Scenario::Scripted(name) => {
                 ScriptedScenario::named(name).map_or("", |scripted| scripted.sentence())
@@ -192,35 +176,31 @@ impl Scenario {
             | Scenario::Calls
             | Scenario::Seams => WorldSettings { link: Link::lossy(), ..WorldSettings::default() },
             Scenario::Idle
-            | Scenario::Mirrors
             | Scenario::MirrorSpeed
             | Scenario::MirrorLateRun
             | Scenario::MirrorHeldSnapshots
             | Scenario::MirrorLostBase
-            | Scenario::Erasure
             | Scenario::Reports
             | Scenario::Failing(_)
             | Scenario::Leak(_) => WorldSettings::default(),
         }
     }
 
-    /// Runs the scenario.
+    /// Runs the scenario. `features` replaces the features that a random run would draw.
     ///
     /// # Errors
     /// A guarantee of the system does not hold.
-    pub async fn play(self, world: &mut SimWorld) -> Verdict {
+    pub async fn play(self, world: &mut SimWorld, features: Option<FeatureSet>) -> Verdict {
         match self {
-            Scenario::RandomRun => crate::scenario::random_run::play(world).await,
+            Scenario::RandomRun => crate::scenario::random_run::play(world, features).await,
             Scenario::Machines => crate::scenario::machines::play(world).await,
             Scenario::Idle => idle::play(world).await,
-            Scenario::Mirrors => crate::scenario::mirrors::play(world).await,
             Scenario::MirrorSpeed => crate::scenario::mirrors::speed::play(world).await,
             Scenario::MirrorLateRun => crate::scenario::mirrors::late_run::play(world).await,
             Scenario::MirrorHeldSnapshots => {
                 crate::scenario::mirrors::held_snapshots::play(world).await
             }
             Scenario::MirrorLostBase => crate::scenario::mirrors::lost_base::play(world).await,
-            Scenario::Erasure => crate::scenario::erasure::play(world).await,
             Scenario::Scripted(name) => match ScriptedScenario::named(name) {
                 Some(scripted) => scripted.play(world).await,
                 None => Err(UnknownScenario(name.to_owned()).into()),

@@ -66,7 +66,7 @@ async fn sweep_twice(scenario: &str) -> SweepTotal {
         program: PROGRAM.into(),
         directory: directory.path().into(),
         scenario: scenario.to_owned(),
-        hours: None,
+        variant: Default::default(),
         wall_limit: Duration::from_secs(60),
     };
 
@@ -168,7 +168,7 @@ fn a_deterministic_scenario_is_not_reported() {
         program: PROGRAM.into(),
         directory: directory.path().into(),
         scenario: "seams".to_owned(),
-        hours: None,
+        variant: Default::default(),
         wall_limit: Duration::from_secs(60),
     };
 

@@ -6,6 +6,7 @@ use crate::check::claims::{
 };
 use crate::check::history::Outcome;
 use crate::check::linearizability;
+use crate::check::parity::PARITY_EQUALS_FORMULA;
 use crate::check::references::TOOLS_COVER_REFERENCES;
 use crate::check::verdict::{Failure, Verdict};
 use crate::cluster::operator::{
@@ -19,11 +20,18 @@ use crate::scenario::NO_TASK_IS_LEFT;
 use crate::scenario::machines::{
     CLONES_CHANGE_NOTHING, COMMANDS_CAN_BE_REPEATED, RELEASED_DISKS_ARE_SPARE,
 };
-use crate::scenario::random_run::{SPACE_RETURNS, WORKS_AFTER_FAULTS};
+use crate::scenario::mirrors::{
+    CATCHES_UP, EQUALS_SOURCE, KEEPS_WRITES, ONE_SITE_WRITES, SHOWS_FAULTS,
+};
+use crate::scenario::random_run::{
+    CONVERSIONS_END, GETS_TEMPORARY_REPLICAS, JUDGED_BY_MARGIN, SPACE_RETURNS, STRIPES_ARE_SPREAD,
+    WORKS_AFTER_FAULTS,
+};
 use crate::workload::checked_user::{
     BYTES_ARE_CORRECT, CheckedUser, LISTINGS_ARE_ORDERED, ONLY_WRITTEN_DATA_IS_SEEN,
     OPERATIONS_END, SETTINGS_ARE_ATOMIC, TOKENS_ARE_CHECKED, VERSIONS_ARE_NOT_MIXED,
 };
+use crate::workload::common_files::INTERFACES_AGREE;
 use crate::workload::held_upload::UPLOADS_OUTLIVE_NODES;
 use crate::workload::mount::{
     LOCKS_END, ONE_HOLDER_COMMITS, OPEN_FILES_STAY, TREE_ACTS_LIKE_A_FILE_SYSTEM,
@@ -41,6 +49,7 @@ use crate::workload::tenants::{
     REVOKED_USERS_STAY_OUT, STOLEN_IDS_ARE_USELESS, USAGE_MATCHES_LISTINGS,
 };
 use dfs_client::ClientError;
+use dfs_core::erasure::CodingStage;
 use dfs_core::id::{ChunkId, GroupIndex};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::name::FileName;
@@ -65,6 +74,17 @@ pub const GUARANTEES: &[(&str, &str)] = &[
         ONE_HOLDER_COMMITS,
         "Two holders of one lock never both commit, and no increment under a lock is lost.",
     ),
+    (INTERFACES_AGREE, "The client, mounts, gateways and snapshots read what any of them wrote."),
+    (CONVERSIONS_END, "Conversions to and from erasure coding finish, and leave no extra replica."),
+    (PARITY_EQUALS_FORMULA, "Stored parity equals an independent computation."),
+    (STRIPES_ARE_SPREAD, "Settled stripes survive the loss of two disks or one host; of six, two."),
+    (JUDGED_BY_MARGIN, "`status`, `fsck` and `verify` never call a decodable stripe lost."),
+    (GETS_TEMPORARY_REPLICAS, "The shards of a lost host are rebuilt on the other hosts."),
+    (EQUALS_SOURCE, "Each fully mirrored snapshot equals its original."),
+    (CATCHES_UP, "A mirror catches up after the faults."),
+    (KEEPS_WRITES, "A switch of sites keeps each acknowledged write in the tree or in a snapshot."),
+    (ONE_SITE_WRITES, "A mirrored directory is read-only after a demotion or a recovery."),
+    (SHOWS_FAULTS, "`status` reports a mirror that cannot make progress."),
     (LOCKS_END, "After the faults each mount can take every lock."),
     (OPEN_FILES_STAY, "An open file keeps its bytes after its last name was removed."),
     (BYTES_ARE_CORRECT, "Users read exactly the bytes that were written."),
@@ -265,10 +285,14 @@ async fn find_under_replicated_chunk(
         let page =
             client.tree().locate_page(info.inode, blob, GroupIndex(next_group)).await?.groups;
         for group in &page {
+            let is_coded =
+                group.parity.as_ref().is_some_and(|parity| parity.stage == CodingStage::Coded);
+            let wanted_replicas = if is_coded { 1 } else { usize::from(info.replication) };
+
             for slot in 0..u32::try_from(group.chunks.len()).unwrap_or(0) {
                 let id = ChunkId { blob: group.blob, index: group.group.chunk(slot) };
                 let replicas = group.holders.iter().filter(|holder| holder.held.has(slot)).count();
-                if replicas < usize::from(info.replication) {
+                if replicas < wanted_replicas {
                     return Ok(Some(format!("chunk {id} of {name} has {replicas} replicas")));
                 }
             }

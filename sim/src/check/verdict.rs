@@ -98,6 +98,8 @@ pub struct Counts {
     pub recoveries: BTreeMap<&'static str, Vec<Duration>>,
     /// Number of checks, by invariant.
     pub invariants: BTreeMap<&'static str, u64>,
+    /// Number of completed rounds of a random run, by feature that took part.
+    pub features: BTreeMap<&'static str, u64>,
 }
 
 impl Tally {
@@ -116,6 +118,11 @@ impl Tally {
     /// Adds `times` checks of an invariant to the counts.
     pub fn checked(&self, invariant: &'static str, times: u64) {
         *self.lock().invariants.entry(invariant).or_default() += times;
+    }
+
+    /// Counts a round of faults that `feature` has completed.
+    pub fn round_with(&self, feature: &'static str) {
+        *self.lock().features.entry(feature).or_default() += 1;
     }
 
     pub fn counts(&self) -> Counts {

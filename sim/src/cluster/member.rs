@@ -226,9 +226,20 @@ impl Member {
         &self.settings.location.host
     }
 
+    /// Returns the name of a storage node's zone, or "" if it has none.
+    pub fn zone(&self) -> &str {
+        &self.settings.location.zone
+    }
+
     /// Moves a storage node to a host. Takes effect at its next start.
     pub fn set_host(&mut self, host: usize) {
         self.settings.location.host = host.to_string();
+    }
+
+    /// Gives a node the location and the build of `other`. Takes effect at its next start.
+    pub fn install_like(&mut self, other: &Member) {
+        self.settings.location = other.settings.location.clone();
+        self.build = other.build;
     }
 
     /// Moves a storage node to a zone. Takes effect at its next start.

@@ -381,15 +381,14 @@ pub async fn until_balanced(judge: CheckedUser<'_>) -> Verdict {
     }
 }
 
-/// Rotates the cluster's certificate issuer after `pause`. Does nothing if that is `None`.
+/// Rotates the cluster's certificate issuer after `pause`.
 ///
 /// Faults may interrupt the rotation at any step.
 pub async fn rotate_issuer(
     judge: CheckedUser<'_>,
     root: Rc<Authority>,
-    pause: Option<Duration>,
+    pause: Duration,
 ) -> Verdict {
-    let Some(pause) = pause else { return Ok(()) };
     sleep(pause).await;
 
     // Use the initial metadata history number. Only a recovery changes it, and runs that rotate the

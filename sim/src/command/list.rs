@@ -4,7 +4,7 @@ use super::print;
 use crate::check::final_checks::GUARANTEES;
 use crate::check::invariant::Invariants;
 use crate::cluster::fault::FaultKind;
-use crate::scenario::Scenario;
+use crate::scenario::{Feature, Scenario};
 use clap::Args;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ Examples:
   dfs-sim list
   dfs-sim list --json";
 
-/// List scenarios, faults and invariants
+/// List scenarios, features, faults and invariants
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct ListArgs {
@@ -24,8 +24,12 @@ pub(super) struct ListArgs {
     json: bool,
 }
 
-/// The name and the description of a scenario, a fault or an invariant.
+/// The name and the description of a scenario, a feature, a fault or an invariant.
 type Entry = (&'static str, &'static str);
+
+fn features() -> Vec<Entry> {
+    Feature::ALL.map(|feature| (feature.name(), feature.description())).to_vec()
+}
 
 fn faults() -> Vec<Entry> {
     FaultKind::all().map(|kind| (kind.name(), kind.sentence())).collect()
@@ -39,6 +43,7 @@ fn invariants() -> Vec<Entry> {
 #[derive(Serialize)]
 struct Listing {
     scenarios: BTreeMap<&'static str, &'static str>,
+    features: BTreeMap<&'static str, &'static str>,
     faults: BTreeMap<&'static str, &'static str>,
     invariants: BTreeMap<&'static str, &'static str>,
 }
@@ -53,14 +58,19 @@ impl ListArgs {
             let sorted = |entries: &[Entry]| entries.iter().copied().collect();
             let listing = Listing {
                 scenarios: sorted(&scenarios),
+                features: sorted(&features()),
                 faults: sorted(&faults()),
                 invariants: sorted(&invariants()),
             };
             let line = serde_json::to_string(&listing).expect("a listing is made of text");
             print(format_args!("{line}\n"));
         } else {
-            let sections =
-                [("scenarios", scenarios), ("faults", faults()), ("invariants", invariants())];
+            let sections = [
+                ("scenarios", scenarios),
+                ("features", features()),
+                ("faults", faults()),
+                ("invariants", invariants()),
+            ];
             let tables: Vec<String> = sections
                 .into_iter()
                 .filter(|(_, entries)| !entries.is_empty())

@@ -2,6 +2,7 @@
 
 use super::{USAGE, duration, print_error};
 use crate::check::verdict::{FailureKind, Verdict};
+use crate::command::Variant;
 use crate::command::report::{RunSpec, RunSummary};
 use crate::command::runner::{self, Progress, RunReport, RunSettings};
 use crate::scenario::Scenario;
@@ -32,9 +33,8 @@ const LAST_LINES: usize = 20;
 /// Options of the commands `run` and `replay`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct RunOptions {
-    /// Virtual hours that the run lasts (only for the scenarios random and idle)
-    #[arg(long, value_name = "H", value_parser = duration::parse_hours)]
-    pub(super) hours: Option<f64>,
+    #[command(flatten)]
+    pub(super) variant: Variant,
     /// Real time after which the run is aborted
     #[arg(long, value_name = "T", value_parser = duration::parse, default_value = "10m")]
     pub(super) wall_limit: Duration,
@@ -67,7 +67,7 @@ impl PreparedRun {
         let PreparedRun { scenario, seed, options, until, reader, level, progress } = self;
         start_logging(options.log.as_deref(), level);
 
-        let length = options.hours.map(|hours| Duration::from_secs_f64(hours * 3600.0));
+        let length = options.variant.hours.map(|hours| Duration::from_secs_f64(hours * 3600.0));
         let settings = RunSettings {
             seed,
             world: WorldSettings { length, ..scenario.world() },
@@ -79,12 +79,13 @@ impl PreparedRun {
             seed_thread,
         };
 
-        let report = runner::run(settings, async move |world| scenario.play(world).await);
+        let features = options.variant.with.clone();
+        let report = runner::run(settings, async move |world| scenario.play(world, features).await);
         if progress {
             clear_line();
         }
 
-        let spec = RunSpec { scenario: scenario.name().to_owned(), seed, hours: options.hours };
+        let spec = RunSpec { scenario: scenario.name().to_owned(), seed, variant: options.variant };
         (RunSummary::new(spec, &report), report)
     }
 }

@@ -4,6 +4,7 @@ use super::prepared_run::{
     PreparedRun, RunOptions, create_trace_file, exit_code, on_terminal, print_failure,
 };
 use super::{duration, print_error};
+use crate::command::Variant;
 use crate::command::build;
 use crate::scenario::Scenario;
 use crate::world::trace::{LineFilter, TraceReader};
@@ -60,8 +61,8 @@ impl ReplayArgs {
         self.scenario
     }
 
-    pub(super) fn hours(&self) -> Option<f64> {
-        self.options.hours
+    pub(super) fn variant(&self) -> &Variant {
+        &self.options.variant
     }
 
     /// Replays the seed, and writes its trace to a file or standard output.

@@ -5,6 +5,7 @@ mod page;
 pub(crate) use page::{GroupedNumber, ReadableMillis};
 
 use crate::check::verdict::{Counts, Failure, Verdict};
+use crate::command::Variant;
 use crate::command::build;
 use crate::command::runner::{RunError, RunReport};
 use dfs_core::time::whole_milliseconds;
@@ -23,9 +24,8 @@ pub const ENDS_IN_REAL_TIME: &str = "run-ends-in-real-time";
 pub struct RunSpec {
     pub scenario: String,
     pub seed: u64,
-    /// Duration of the run in virtual hours, if it was specified.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hours: Option<f64>,
+    #[serde(flatten)]
+    pub variant: Variant,
 }
 
 /// The result of a run. Programs read it as JSON, so the field names must not change.
@@ -63,6 +63,9 @@ pub struct RunSummary {
     pub recoveries: BTreeMap<String, RecoveryTimes>,
     /// Number of checks, by invariant.
     pub invariants: BTreeMap<String, u64>,
+    /// Number of completed rounds of a random run, by feature that took part.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub features: BTreeMap<String, u64>,
     pub failure: Option<FailureSummary>,
 }
 
@@ -108,9 +111,11 @@ pub fn failure(report: &RunReport<Verdict>) -> Option<Failure> {
 impl RunSpec {
     /// Returns the command that repeats the run and shows its events.
     pub fn replay(&self, build: &str) -> String {
-        let RunSpec { scenario, seed, hours } = self;
-        let hours = hours.map(|hours| format!(" --hours {hours}")).unwrap_or_default();
-        format!("dfs-sim replay --scenario {scenario} --seed {seed}{hours} --build {build}")
+        let RunSpec { scenario, seed, variant } = self;
+        let mut words = vec![format!("dfs-sim replay --scenario {scenario} --seed {seed}")];
+        words.extend(variant.arguments());
+        words.push(format!("--build {build}"));
+        words.join(" ")
     }
 }
 
@@ -122,7 +127,7 @@ impl RunSummary {
 
     /// Summarizes the report of a finished run. `held` is true if no guarantee was broken.
     pub fn new(spec: RunSpec, report: &RunReport<Verdict>) -> RunSummary {
-        let Counts { operations, faults, recoveries, invariants } = &report.counts;
+        let Counts { operations, faults, recoveries, invariants, features } = &report.counts;
 
         let mut outcomes_by_operation: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
         for ((operation, outcome), count) in operations {
@@ -158,6 +163,7 @@ impl RunSummary {
                 .map(|(disruption, times)| ((*disruption).to_owned(), RecoveryTimes::new(times)))
                 .collect(),
             invariants: with_owned_keys(invariants),
+            features: with_owned_keys(features),
             failure,
             spec,
         }
@@ -212,16 +218,17 @@ mod tests {
 
     #[test]
     fn the_replay_command_has_all_arguments() {
-        let spec = RunSpec { scenario: "random".to_owned(), seed: 7, hours: None };
+        let spec = RunSpec { scenario: "random".to_owned(), seed: 7, variant: Default::default() };
         assert_eq!(
             spec.replay("0.1.0+ab"),
             "dfs-sim replay --scenario random --seed 7 --build 0.1.0+ab"
         );
 
-        let spec = RunSpec { hours: Some(2.5), ..spec };
+        let spec =
+            RunSpec { variant: Variant { hours: Some(2.5), with: "coding".parse().ok() }, ..spec };
         assert_eq!(
             spec.replay("0.1.0"),
-            "dfs-sim replay --scenario random --seed 7 --hours 2.5 --build 0.1.0"
+            "dfs-sim replay --scenario random --seed 7 --hours 2.5 --with coding --build 0.1.0"
         );
     }
 

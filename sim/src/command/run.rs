@@ -5,6 +5,7 @@ use super::prepared_run::{
 };
 use super::{print, print_error};
 use crate::check::verdict::Verdict;
+use crate::command::Variant;
 use crate::command::report::RunSummary;
 use crate::command::runner::RunReport;
 use crate::scenario::Scenario;
@@ -21,6 +22,7 @@ Examples:
   dfs-sim run --seed 7
   dfs-sim run random --seed 7
   dfs-sim run --seed 7 --hours 2
+  dfs-sim run --seed 7 --with coding,mounts
   dfs-sim run --seed 7 --json
 
 If the run fails, its trace is written to the file of --trace, or else to \
@@ -55,8 +57,8 @@ impl RunArgs {
         self.named.unwrap_or(self.scenario)
     }
 
-    pub(super) fn hours(&self) -> Option<f64> {
-        self.options.hours
+    pub(super) fn variant(&self) -> &Variant {
+        &self.options.variant
     }
 
     /// Runs the seed and prints its summary. If the run fails, also saves its trace.

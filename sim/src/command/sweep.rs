@@ -2,6 +2,7 @@
 
 use super::prepared_run::{clear_line, on_terminal};
 use super::{USAGE, duration, print, print_error};
+use crate::command::Variant;
 use crate::command::report::{GroupedNumber, ReadableMillis};
 use crate::command::sweeper::{
     self, ProcessLauncher, SeedRange, SweepEntry, SweepLog, SweepObserver, SweepSettings,
@@ -23,6 +24,7 @@ Examples:
   dfs-sim sweep --minutes 60 --log sweep.jsonl        run for an hour, from seed 0 or the end of \
                         the log
   dfs-sim sweep --seeds 0..100 --twice 100            run every seed twice
+  dfs-sim sweep --seeds 0..100 --with coding,mirror   use these features in every run
 
 Failed seeds are printed at once and again at the end, with the command that replays them. The log \
                         has one line of JSON for each seed.";
@@ -43,9 +45,8 @@ pub(super) struct SweepArgs {
     /// Scenario to run
     #[arg(long, value_name = "S", value_parser = Scenario::named, default_value = Scenario::DEFAULT.name())]
     scenario: Scenario,
-    /// Virtual hours that each run lasts (only for the scenarios random and idle)
-    #[arg(long, value_name = "H", value_parser = duration::parse_hours)]
-    hours: Option<f64>,
+    #[command(flatten)]
+    variant: Variant,
     /// Number of parallel processes [default: one per core]
     #[arg(short, long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
@@ -73,8 +74,8 @@ impl SweepArgs {
         self.scenario
     }
 
-    pub(super) fn hours(&self) -> Option<f64> {
-        self.hours
+    pub(super) fn variant(&self) -> &Variant {
+        &self.variant
     }
 
     pub(super) fn run(self) -> ExitCode {
@@ -117,7 +118,7 @@ impl SweepArgs {
                 directory: PathBuf::from("."),
                 program: std::env::current_exe()?,
                 scenario: self.scenario.name().to_owned(),
-                hours: self.hours,
+                variant: self.variant.clone(),
                 wall_limit: self.wall_limit,
             },
             seeds,

@@ -6,11 +6,13 @@
 
 pub mod divergence;
 mod log;
+mod pairs;
 mod process;
 mod seeds;
 mod total;
 
 pub use log::{SecondRun, SweepEntry, SweepLog};
+pub use pairs::FeaturePairs;
 pub use process::ProcessLauncher;
 pub use seeds::{SeedRange, is_repeated};
 pub use total::SweepTotal;
@@ -167,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_second_run_that_timed_out_is_not_compared() {
-        let spec = RunSpec { scenario: "random".to_owned(), seed: 1, hours: None };
+        let spec = RunSpec { scenario: "random".to_owned(), seed: 1, variant: Default::default() };
         let first = RunSummary::empty(spec);
         let mut second = RunSummary { trace: "other".to_owned(), ..first.clone() };
         assert_eq!(compare(&first, &first), Some(SecondRun::Same));

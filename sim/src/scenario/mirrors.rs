@@ -1,8 +1,8 @@
-//! Simulates a mirror between two clusters.
+//! Simulates a mirror between two clusters: as a feature of random runs, and in fixed scenarios.
 //!
-//! A run consists of periods of work and faults, each followed by a random operation. A period can
-//! end at any point of a mirror round. A second machine competes with the mirror service: it runs
-//! rounds without asking the leader, and abandons them at random.
+//! In a random run, the work during faults can end at any point of a mirror round. A second machine
+//! competes with the mirror service: it runs rounds without asking the leader, and abandons them at
+//! random.
 
 pub mod held_snapshots;
 pub mod late_run;
@@ -13,16 +13,19 @@ mod site;
 pub mod speed;
 mod tree;
 
+pub use operator::ONE_SITE_WRITES;
+pub use site::Site;
+
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::fault::{Fault, FaultKind};
-use crate::scenario::alive_tasks;
+use crate::cluster::test_cluster::TestCluster;
 use crate::world::SimWorld;
 use crate::world::network::Link;
 use crate::world::random::Random;
 use dfs_client::{ClientSettings, FileName, RoundLimits, RoundProgress, TargetOptions};
 use dfs_core::id::SnapshotId;
-use dfs_core::wire::metadata::{LATEST_SNAPSHOT, MirrorPace, SnapshotAuthor};
-use site::{Direction, ROOT, Site, SiteClusters};
+use dfs_core::wire::metadata::{LATEST_SNAPSHOT, MirrorPace, SnapshotAction, SnapshotAuthor};
+use site::{Direction, MirrorKeys, ROOT, SiteClusters};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,25 +33,23 @@ use tokio::time::{Instant, sleep, timeout};
 use tree::Contents;
 
 /// Name of the guarantee that each fully mirrored snapshot equals its original at the source.
-const EQUALS_SOURCE: &str = "mirrors-equal-sources";
+pub const EQUALS_SOURCE: &str = "mirrors-equal-sources";
 /// Name of the guarantee that a mirror catches up when the faults are over.
-const CATCHES_UP: &str = "mirrors-catch-up";
+pub const CATCHES_UP: &str = "mirrors-catch-up";
 /// Name of the guarantee that role switches lose no acknowledged write.
 ///
 /// Each write stays in the live tree or in a snapshot.
-const KEEPS_WRITES: &str = "switches-keep-writes";
+pub const KEEPS_WRITES: &str = "switches-keep-writes";
 /// Name of the guarantee that `status` reports a mirror that cannot make progress.
-const SHOWS_FAULTS: &str = "mirror-faults-are-shown";
+pub const SHOWS_FAULTS: &str = "mirror-faults-are-shown";
 
-/// The number of periods in a run.
-const PERIODS: usize = 8;
 /// Maximum time for a mirror to catch up.
 ///
 /// It includes the timeout before a new runner takes over, and the longest backoff after a failure.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(180);
 /// The time between two verifications by the service.
-const VERIFICATION_INTERVAL: Duration = Duration::from_secs(40);
-/// The node faults to inject. Only single-cluster scenarios inject faults that destroy data.
+const VERIFICATION_INTERVAL: Duration = Duration::from_secs(60);
+/// The faults of the second site's nodes. Only the first site gets faults that destroy data.
 const FAULTS: [FaultKind; 10] = [
     FaultKind::Crash,
     FaultKind::PowerCut,
@@ -62,10 +63,14 @@ const FAULTS: [FaultKind; 10] = [
     FaultKind::ClockJump,
 ];
 
-/// The state of a run: two sites, their mirror, and the data that they must keep.
-struct MirrorRun<'s> {
-    direction: Direction<'s>,
-    clusters: SiteClusters,
+/// A mirror from the cluster of a random run to a second site.
+///
+/// The first site is the source whenever no method is running.
+pub struct MirroredSites {
+    first: Site,
+    second: Site,
+    second_cluster: TestCluster,
+    keys: MirrorKeys,
     /// The network link between the sites.
     link: Link,
     limits: RoundLimits,
@@ -77,79 +82,78 @@ struct MirrorRun<'s> {
     scheduled: BTreeSet<SnapshotId>,
 }
 
-/// Runs the `mirrors` scenario: one cluster mirrors another through faults and role switches.
-pub async fn play(world: &mut SimWorld) -> Verdict {
-    let tasks_before = alive_tasks();
-    let mut random = world.random("mirrors");
-
-    // Each site has one or three nodes of each role.
-    let (first, mut first_cluster) =
-        Site::start(world, "a.", [1, 3][random.index(2)], [1, 3][random.index(2)]).await?;
-    let (second, mut second_cluster) =
-        Site::start(world, "b.", [1, 3][random.index(2)], [1, 3][random.index(2)]).await?;
-
-    let link = Link {
-        delay: Duration::from_millis(random.within(5..=60)),
-        loss_ppm: [0, 10_000][random.index(2)],
-        ..Link::slow()
-    };
-    let limits = RoundLimits {
-        piece_bytes: 30_000,
-        differences_bytes: [0, 2000, usize::MAX, usize::MAX][random.index(4)],
-    };
-    let pace = MirrorPace {
-        interval: Duration::from_secs(random.within(1..=8)),
-        bytes_per_second_max: None,
-    };
-    world.trace().record("plan", format_args!("{link:?}, {limits:?}, {pace:?}"));
-
-    site::connect(&first, &second, &first_cluster, link);
-    let options = TargetOptions { pace, ..TargetOptions::default() };
-    let direction =
-        Direction::add(&first, &second, &mut first_cluster, &mut second_cluster, &options).await?;
-    let mut run = MirrorRun {
-        direction,
-        clusters: SiteClusters { source: first_cluster, target: second_cluster },
-        link,
-        limits,
-        options,
-        random,
-        journal: RefCell::default(),
-        scheduled: BTreeSet::new(),
-    };
-
-    for _ in 0..PERIODS {
-        Box::pin(run.work_with_faults()).await?;
-        run.check_checkpoint().await?;
-        run.check_schedules().await?;
-        Box::pin(run.operate()).await?;
-    }
-
-    run.catch_up().await?;
-    Box::pin(run.survive_panics()).await?;
-    run.check_journal().await?;
-
-    // The sites may have switched roles. Pair each site with its own cluster again.
-    let MirrorRun { mut clusters, direction, .. } = run;
-    if !std::ptr::eq(direction.source, &first) {
-        clusters.swap();
-    }
-    site::end(first, second, clusters.source, clusters.target, tasks_before).await
+/// An operator who controls both of the [`MirroredSites`], and can switch their roles.
+struct MirrorOperator<'s> {
+    direction: Direction<'s>,
+    clusters: SiteClusters<'s>,
+    link: Link,
+    limits: RoundLimits,
+    options: &'s TargetOptions,
+    random: Random,
+    journal: &'s RefCell<Vec<String>>,
+    scheduled: &'s mut BTreeSet<SnapshotId>,
 }
 
-impl MirrorRun<'_> {
-    /// Writes, mirrors and compares files while injecting random faults.
+impl MirroredSites {
+    /// Starts a second site, and makes it the target of `first`. Nothing is copied yet.
+    pub async fn start(
+        world: &mut SimWorld,
+        first: Site,
+        first_cluster: &mut TestCluster,
+        mut random: Random,
+    ) -> Result<MirroredSites, AnyError> {
+        let metadata_nodes = [1, 1, 3][random.index(3)];
+        let storage_nodes = [1, 1, 3][random.index(3)];
+        let (second, mut second_cluster) =
+            Site::start(world, "b.", metadata_nodes, storage_nodes).await?;
+
+        let link = Link {
+            delay: Duration::from_millis(random.within(5..=60)),
+            loss_ppm: [0, 10_000][random.index(2)],
+            ..Link::slow()
+        };
+        let limits = RoundLimits {
+            piece_bytes: [30_000, 400_000][random.index(2)],
+            differences_bytes: [0, 2000, usize::MAX, usize::MAX][random.index(4)],
+        };
+        let pace = MirrorPace {
+            interval: Duration::from_secs(random.within(1..=8)),
+            bytes_per_second_max: None,
+        };
+        world.trace().record("plan", format_args!("{link:?}, {limits:?}, {pace:?}"));
+
+        let options = TargetOptions { pace, ..TargetOptions::default() };
+        let Direction { keys, .. } =
+            Direction::add(&first, &second, first_cluster, &mut second_cluster, &options).await?;
+
+        Ok(MirroredSites {
+            first,
+            second,
+            second_cluster,
+            keys,
+            link,
+            limits,
+            options,
+            random,
+            journal: RefCell::default(),
+            scheduled: BTreeSet::new(),
+        })
+    }
+
+    /// Writes, mirrors and compares files, with faults at the second site and between the sites.
     ///
-    /// Both clusters are healthy when it returns.
-    async fn work_with_faults(&mut self) -> Verdict {
-        let MirrorRun { direction, clusters, random, journal, limits, link, .. } = self;
+    /// Continues at least until `first_site_healed` resolves. The second site is healthy afterwards.
+    pub async fn work_with_faults(&mut self, first_site_healed: impl Future) -> Verdict {
+        let MirroredSites { first, second, second_cluster, random, journal, limits, link, .. } =
+            self;
+        let direction = &Direction { source: first, target: second, keys: self.keys.clone() };
         let mut write_random = random.fork();
         let mut round_random = random.fork();
 
         let writer = async {
             loop {
                 write_once(direction.source, journal, &mut write_random).await;
-                sleep(Duration::from_millis(write_random.within(0..=300))).await;
+                sleep(Duration::from_millis(write_random.within(0..=600))).await;
             }
         };
 
@@ -164,10 +168,18 @@ impl MirrorRun<'_> {
             }
         };
 
-        // Everything else runs until `inject_faults` returns, or a check fails.
+        let faults = async {
+            inject_faults(direction, second_cluster, *link, random).await?;
+            first_site_healed.await;
+            second_cluster.recover_all().await?;
+            sleep(Duration::from_millis(random.within(0..=10_000))).await;
+            Verdict::Ok(())
+        };
+
+        // Everything else runs until the faults are over, or a check fails.
         tokio::select! {
             biased;
-            outcome = inject_faults(direction, clusters, *link, random) => outcome?,
+            outcome = faults => outcome?,
             failure = Box::pin(serve(direction, *limits)) => failure?,
             failure = Box::pin(compare_checkpoints(direction)) => failure?,
             () = Box::pin(writer) => {}
@@ -176,11 +188,68 @@ impl MirrorRun<'_> {
 
         // Wait for abandoned requests that are still in flight.
         sleep(Duration::from_secs(2)).await;
-        clusters.source.until_healthy(&direction.source.users[0]).await?;
-        clusters.target.until_healthy(&direction.target.users[0]).await?;
+        second_cluster.until_healthy(&second.users[0]).await.map(drop)
+    }
+
+    /// Checks the mirror, and runs one random operation. Other users must be idle.
+    ///
+    /// The operation may replace a site's metadata with a backup if `may_recover` is set.
+    pub async fn operate(&mut self, first_cluster: &mut TestCluster, may_recover: bool) -> Verdict {
+        let mut operator = self.operator(first_cluster);
+        operator.confirm_recovered_source().await?;
+        operator.check_checkpoint().await?;
+        operator.check_schedules().await?;
+        Box::pin(operator.operate(may_recover)).await?;
+
+        // A switch of sites replaces the mirror's keys.
+        let MirrorOperator { direction: Direction { keys, .. }, .. } = operator;
+        self.keys = keys;
         Ok(())
     }
 
+    /// Runs the final checks, removes the mirror from the first site, and stops the second site.
+    pub async fn end(mut self, first_cluster: &mut TestCluster) -> Verdict {
+        let mut operator = self.operator(first_cluster);
+        operator.catch_up().await?;
+        if operator.random.chance(400_000) {
+            Box::pin(operator.survive_panics()).await?;
+        }
+        operator.check_journal().await?;
+
+        // The first site has a schedule and held snapshots if it has been the target.
+        let snapshots = self.first.snapshots();
+        snapshots.set_schedule(Default::default()).await?;
+        for info in snapshots.list().await?.iter().filter(|info| info.is_held) {
+            snapshots.change(&info.name, SnapshotAction::Release).await?;
+        }
+        self.first.mirrors().remove().await?;
+
+        // Skip the check for leaked tasks, because the first site's tasks still run.
+        site::end_site(self.second, self.second_cluster, usize::MAX).await
+    }
+
+    fn operator<'s>(&'s mut self, first_cluster: &'s mut TestCluster) -> MirrorOperator<'s> {
+        // Healing a cluster resets all links, including those between the sites.
+        site::connect(&self.first, &self.second, first_cluster, self.link);
+
+        MirrorOperator {
+            direction: Direction {
+                source: &self.first,
+                target: &self.second,
+                keys: self.keys.clone(),
+            },
+            clusters: SiteClusters { source: first_cluster, target: &mut self.second_cluster },
+            link: self.link,
+            limits: self.limits,
+            options: &self.options,
+            random: self.random.fork(),
+            journal: &self.journal,
+            scheduled: &mut self.scheduled,
+        }
+    }
+}
+
+impl MirrorOperator<'_> {
     /// Compares the target's last fully copied snapshot (its checkpoint) with the original.
     async fn check_checkpoint(&self) -> Verdict {
         let role = self.direction.target.role().await?;
@@ -256,12 +325,12 @@ impl MirrorRun<'_> {
             .map(|info| info.id)
             .collect();
 
-        if !current_ids.is_superset(&self.scheduled) {
+        if !current_ids.is_superset(self.scheduled) {
             return Err(
                 Failure::correctness(KEEPS_WRITES, "a snapshot of a schedule is gone").into()
             );
         }
-        self.scheduled = current_ids;
+        *self.scheduled = current_ids;
         Ok(())
     }
 
@@ -355,7 +424,7 @@ async fn read_pair(
     tokio::try_join!(biased; read(direction.target), read(direction.source))
 }
 
-/// Compares each snapshot that the target finishes copying with its original at the source.
+/// Compares the snapshots that the target finishes copying with their originals at the source.
 ///
 /// Returns only on a mismatch. Skips a snapshot if the mirror deletes it before it can be read.
 async fn compare_checkpoints(direction: &Direction<'_>) -> Verdict {
@@ -377,52 +446,55 @@ async fn compare_checkpoints(direction: &Direction<'_>) -> Verdict {
             copy.require(&original, EQUALS_SOURCE)?;
             direction.source.shared.tally.checked(EQUALS_SOURCE, 1);
             last_compared_id = Some(id);
+
+            // A comparison reads all files at both sites, so leave some checkpoints out.
+            sleep(Duration::from_secs(5)).await;
         }
     }
 }
 
-/// Injects faults into both sites and their link, undoes them, and waits a random time.
+/// Injects faults into the target and into the link between the sites. Some may remain active.
 async fn inject_faults(
     direction: &Direction<'_>,
-    clusters: &mut SiteClusters,
+    target_cluster: &mut TestCluster,
     link: Link,
     random: &mut Random,
 ) -> Verdict {
     let Direction { source, target, .. } = *direction;
-    for _ in 0..random.within(0..=4) {
-        sleep(Duration::from_millis(random.within(0..=12_000))).await;
+    site::connect(source, target, target_cluster, link);
 
-        let cluster =
-            if random.index(2) == 0 { &mut clusters.source } else { &mut clusters.target };
-        if random.chance(300_000) {
-            let is_one_way = random.chance(300_000);
+    for _ in 0..random.within(0..=3) {
+        sleep(Duration::from_millis(random.within(0..=12_000))).await;
+        let duration = Duration::from_millis(random.within(0..=20_000));
+
+        if random.chance(400_000) {
             source.shared.trace.record("fault", format_args!("the link between the sites is cut"));
             source.shared.tally.fault("sites-cut");
+
+            // Drop all packets instead of cutting the paths, because the end of a partition at the
+            // source would reconnect them.
+            let dead_link = Some(Link { loss_ppm: 1_000_000, ..link });
+            let is_one_way = random.chance(300_000);
             for (machine, node) in target.paths_to(source) {
-                cluster.network.cut(node, machine);
+                target_cluster.network.set_link(node, machine, dead_link);
                 if !is_one_way {
-                    cluster.network.cut(machine, node);
+                    target_cluster.network.set_link(machine, node, dead_link);
                 }
             }
+
+            sleep(duration).await;
+            site::connect(source, target, target_cluster, link);
         } else {
-            let nodes = cluster.cluster.names();
-            let kind = FAULTS[random.index(FAULTS.len())];
-            let node = nodes[random.index(nodes.len())];
-            cluster.inject(Fault::new(kind, node)).await?;
-        }
+            let nodes = target_cluster.cluster.names();
+            let fault =
+                Fault::new(FAULTS[random.index(FAULTS.len())], nodes[random.index(nodes.len())]);
+            target_cluster.inject(fault).await?;
 
-        if random.chance(600_000) {
-            sleep(Duration::from_millis(random.within(0..=20_000))).await;
-            cluster.recover_all().await?;
-            site::connect(source, target, cluster, link);
+            if random.chance(700_000) {
+                sleep(duration).await;
+                target_cluster.undo(fault).await?;
+            }
         }
     }
-
-    for cluster in [&mut clusters.source, &mut clusters.target] {
-        cluster.recover_all().await?;
-        site::connect(source, target, cluster, link);
-    }
-
-    sleep(Duration::from_millis(random.within(0..=25_000))).await;
     Ok(())
 }

@@ -15,8 +15,10 @@ mod multipart;
 mod vault;
 mod version;
 
+pub use contents::digests;
 use dfs_core::limit::RETENTION_DAYS_MAX;
 use dfs_core::wire::metadata::ChangeUser;
+pub use key::all_keys;
 pub use multipart::Ending;
 pub use vault::Attack;
 

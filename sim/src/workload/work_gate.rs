@@ -24,6 +24,14 @@ impl WorkGate {
         result
     }
 
+    /// Stops new operations, and waits until the running ones have ended.
+    pub async fn close(&self) {
+        self.is_closed.set(true);
+        while self.busy.get() > 0 {
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
     /// Sleeps for `time` and then until the gate is open, without counting as busy.
     pub async fn rest(&self, time: Duration) {
         self.busy.update(|busy| busy - 1);

@@ -64,6 +64,7 @@ impl fmt::Display for RunSummary {
         )?;
         writeln!(f, "trace         {}", self.trace)?;
 
+        write_counts(f, "features (number of rounds)", &self.features)?;
         self.write_operations(f)?;
         write_counts(f, "faults", &self.faults)?;
         self.write_recoveries(f)?;

@@ -99,7 +99,8 @@ mod tests {
     fn incomplete_lines_and_other_builds_are_ignored() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("log");
-        let spec = |seed| RunSpec { scenario: "random".to_owned(), seed, hours: None };
+        let spec =
+            |seed| RunSpec { scenario: "random".to_owned(), seed, variant: Default::default() };
         let entry = |seed| SweepEntry {
             summary: RunSummary::empty(spec(seed)),
             repetition: Some(SecondRun::Same),
@@ -120,7 +121,10 @@ mod tests {
         let mut log = SweepLog::open(&path).unwrap();
         assert_eq!(log.entries().cloned().collect::<Vec<_>>(), [entry(1), entry(u64::MAX)]);
         assert!(log.has(&spec(1)) && !log.has(&spec(2)) && !log.has(&spec(3)));
-        assert!(!log.has(&RunSpec { hours: Some(2.0), ..spec(1) }));
+        assert!(!log.has(&RunSpec {
+            variant: crate::command::Variant { hours: Some(2.0), with: None },
+            ..spec(1)
+        }));
 
         log.append(&entry(4)).unwrap();
         drop(log);

@@ -1,6 +1,7 @@
 //! Runs one seed in its own process, which executes this program again.
 
 use crate::check::verdict::Failure;
+use crate::command::Variant;
 use crate::command::report::{FailureSummary, RunSpec, RunSummary};
 use std::ffi::OsStr;
 use std::io;
@@ -19,8 +20,8 @@ pub struct ProcessLauncher {
     pub directory: PathBuf,
     /// The name of the scenario that the processes run.
     pub scenario: String,
-    /// Duration of each run in virtual hours, if it was specified.
-    pub hours: Option<f64>,
+    /// The variant of that scenario.
+    pub variant: Variant,
     /// Real time after which a run is stopped as failed.
     pub wall_limit: Duration,
 }
@@ -28,7 +29,7 @@ pub struct ProcessLauncher {
 impl ProcessLauncher {
     /// Returns the description of the run that a process executes for `seed`.
     pub fn spec(&self, seed: u64) -> RunSpec {
-        RunSpec { scenario: self.scenario.clone(), seed, hours: self.hours }
+        RunSpec { scenario: self.scenario.clone(), seed, variant: self.variant.clone() }
     }
 
     /// Runs `seed` in a new process. Returns `None` if Ctrl-C or SIGTERM killed the process.
@@ -58,9 +59,7 @@ impl ProcessLauncher {
         let mut process = Command::new(&self.program);
         process.args([command, "--scenario", &self.scenario, "--seed", &seed.to_string()]);
         process.args(["--wall-limit", &format!("{}s", self.wall_limit.as_secs_f64())]);
-        if let Some(hours) = self.hours {
-            process.args(["--hours", &hours.to_string()]);
-        }
+        process.args(self.variant.arguments());
 
         process
             .args(arguments)

@@ -1,6 +1,6 @@
 //! The total result of a sweep, which runs many seeds.
 
-use super::{DETERMINISM, SweepEntry};
+use super::{DETERMINISM, FeaturePairs, SweepEntry};
 use crate::check::verdict::FailureKind;
 use crate::command::report::{FailureSummary, GroupedNumber, ReadableMillis};
 use dfs_core::time::whole_milliseconds;
@@ -31,6 +31,8 @@ pub struct SweepTotal {
     pub operations: u64,
     /// Number of injected faults in all runs.
     pub faults: u64,
+    /// How often each pair of features has met.
+    pub pairs: FeaturePairs,
     /// Real time that this sweep has taken.
     pub wall_time: Duration,
     /// The failure of each failed seed.
@@ -50,6 +52,7 @@ struct SweepReport<'a> {
     virtual_ms: u64,
     operations: u64,
     faults: u64,
+    pairs: &'a FeaturePairs,
     wall_ms: u64,
     interrupted: bool,
     failures: Vec<FailedSeed<'a>>,
@@ -70,6 +73,7 @@ impl SweepTotal {
         self.virtual_ms += summary.virtual_ms;
         self.operations += summary.operation_count();
         self.faults += summary.fault_count();
+        self.pairs.add(summary);
 
         match &summary.failure {
             None => self.held += 1,
@@ -108,6 +112,7 @@ impl SweepTotal {
             virtual_ms: self.virtual_ms,
             operations: self.operations,
             faults: self.faults,
+            pairs: &self.pairs,
             wall_ms: whole_milliseconds(self.wall_time),
             interrupted: self.interrupted,
             failures: self
@@ -141,6 +146,7 @@ impl fmt::Display for SweepTotal {
         writeln!(f, "operations    {}", GroupedNumber(self.operations))?;
         writeln!(f, "faults        {}", GroupedNumber(self.faults))?;
         writeln!(f, "wall time     {}", ReadableMillis(whole_milliseconds(self.wall_time)))?;
+        write!(f, "{}", self.pairs)?;
 
         for (seed, failure) in &self.failures {
             writeln!(f, "\nseed {seed}: {failure}\n  replay   {}", failure.replay)?;
@@ -161,7 +167,7 @@ mod tests {
 
     /// Returns the result of a seed that ran twice. `failure` is its kind of failure, if any.
     fn entry(seed: u64, failure: Option<&str>) -> SweepEntry {
-        let spec = RunSpec { scenario: "random".to_owned(), seed, hours: None };
+        let spec = RunSpec { scenario: "random".to_owned(), seed, variant: Default::default() };
         let failure = failure.map(|kind| {
             let failure =
                 FailureSummary::new(&Failure::crash("a promise", "was broken"), &spec, "b");

@@ -1,9 +1,9 @@
-//! The operations that run between the periods of the `mirrors` scenario, and their checks.
+//! The operations on a mirror between the rounds of a random run, and their checks.
 
 use super::site::{self, Direction, ROOT, Site, SiteClusters};
 use super::tree::{self, Contents};
 use super::{
-    CATCH_UP_WITHIN, EQUALS_SOURCE, KEEPS_WRITES, MirrorRun, SHOWS_FAULTS, run_round, serve,
+    CATCH_UP_WITHIN, EQUALS_SOURCE, KEEPS_WRITES, MirrorOperator, SHOWS_FAULTS, run_round, serve,
     write_once,
 };
 use crate::check::verdict::{AnyError, Failure, Verdict};
@@ -24,20 +24,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// Name of the guarantee that a site refuses writes after a demotion or a recovery.
-const ONE_SITE_WRITES: &str = "one-site-writes";
-/// The operator actions that can follow a period of faults. Duplicates make an action more likely.
-const OPERATIONS: [&str; 10] = [
-    "switch",
-    "switch",
-    "disaster",
-    "disaster",
-    "lost-goal",
-    "lost-base",
-    "unreadable",
-    "recovery",
-    "old-role",
-    "verify",
-];
+pub const ONE_SITE_WRITES: &str = "one-site-writes";
 
 /// One of the two sites, identified by its current role.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,33 +33,82 @@ enum Side {
     Target,
 }
 
-impl MirrorRun<'_> {
-    /// Runs one random operation. The mirror service is not running when it begins.
-    pub(super) async fn operate(&mut self) -> Verdict {
-        let operation = OPERATIONS[self.random.index(OPERATIONS.len())];
-        self.direction.source.shared.trace.record("operator", format_args!("{operation}"));
-        self.direction.source.shared.tally.operation(operation, "done");
+impl MirrorOperator<'_> {
+    /// Runs one random operation, after which the sites have their former roles.
+    ///
+    /// The mirror service is not running when it begins.
+    pub(super) async fn operate(&mut self, may_recover: bool) -> Verdict {
+        let shared = &self.direction.source.shared;
+        let record = |operation| {
+            shared.trace.record("operator", format_args!("{operation}"));
+            shared.tally.operation(operation, "done");
+        };
 
-        match operation {
-            "switch" => {
-                self.switch().await?;
-                let may_differ = false;
-                self.fail_back(may_differ).await
+        match self.random.index(if may_recover { 11 } else { 8 }) {
+            0 => {
+                record("mirror-switch");
+                self.reverse().await?;
+                self.reverse().await
             }
-            "disaster" => self.survive_disaster().await,
-            "lost-goal" => self.lose_goal().await,
-            "lost-base" => self.lose_base().await,
-            "unreadable" => self.fail_one_file().await,
-            "recovery" => self.recover_site().await,
-            "old-role" => self.recover_old_role().await,
-            _ => self.verify().await,
+            1 | 2 => {
+                record("mirror-disaster");
+                self.survive_disaster().await?;
+                self.reverse().await
+            }
+            3 => {
+                record("mirror-lost-goal");
+                self.lose_goal().await
+            }
+            4 => {
+                record("mirror-lost-base");
+                self.lose_base().await
+            }
+            5 => {
+                record("mirror-unreadable");
+                self.fail_one_file().await
+            }
+            6 => {
+                record("mirror-verify");
+                self.verify().await
+            }
+            // Leave an interrupted round to the next faults.
+            7 => Ok(()),
+            8 | 9 => {
+                record("mirror-recovery");
+                self.recover_site().await
+            }
+            _ => {
+                record("mirror-old-role");
+                self.recover_old_role().await?;
+                self.reverse().await
+            }
         }
+    }
+
+    /// Confirms the source's role if its metadata was recovered. It must be read-only until then.
+    pub(super) async fn confirm_recovered_source(&mut self) -> Verdict {
+        let source = self.direction.source;
+        if !source.admin().admin().status().await?.has(ProblemKind::MirrorUnconfirmed) {
+            return Ok(());
+        }
+
+        // Forget the scheduled snapshots, because the backup can lack the latest ones.
+        self.scheduled.clear();
+        require_read_only(source).await?;
+        Ok(source.mirrors().change(MirrorChange::Confirm).await?)
+    }
+
+    /// Switches the sites as planned, and lets the old source follow the new one.
+    async fn reverse(&mut self) -> Verdict {
+        Box::pin(self.switch()).await?;
+        let may_differ = false;
+        Box::pin(self.fail_back(may_differ)).await
     }
 
     /// Makes a random number of random changes at `site`.
     async fn write_some(&mut self, site: &Site) {
         for _ in 0..self.random.within(0..=30) {
-            write_once(site, &self.journal, &mut self.random).await;
+            write_once(site, self.journal, &mut self.random).await;
         }
     }
 
@@ -114,10 +150,8 @@ impl MirrorRun<'_> {
     /// Promotes the target by force in mid-sync, writes at both sites, and reverses the mirror.
     async fn survive_disaster(&mut self) -> Verdict {
         let Direction { source, target, .. } = self.direction;
-        // Even a forced promotion needs one fully copied snapshot.
-        if target.role().await?.base().is_none() {
-            return Ok(());
-        }
+        // Copy the writes of the other features first, because their users expect to keep them.
+        self.catch_up().await?;
 
         self.begin_round().await;
         let delay = self.link.delay * self.random.within(0..=40) as u32;
@@ -159,7 +193,7 @@ impl MirrorRun<'_> {
             new_target,
             source_cluster,
             target_cluster,
-            &self.options,
+            self.options,
         )
         .await
         {
@@ -244,7 +278,7 @@ impl MirrorRun<'_> {
 
         let Direction { source, target, .. } = &self.direction;
         let cluster = &self.clusters.source;
-        for user in &target.users {
+        for user in target.users.iter() {
             for node in &cluster.cluster.storage {
                 cluster.network.cut(user.address(), node.machine().address());
             }
@@ -266,7 +300,7 @@ impl MirrorRun<'_> {
         }
 
         self.clusters.source.recover_all().await?;
-        site::connect(source, target, &self.clusters.source, self.link);
+        site::connect(source, target, self.clusters.source, self.link);
         self.catch_up().await
     }
 

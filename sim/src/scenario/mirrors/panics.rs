@@ -1,7 +1,7 @@
 //! Makes the runner of a mirror panic, at any point of a round.
 
 use super::site::{self, Direction, Site};
-use super::{CATCH_UP_WITHIN, CATCHES_UP, MirrorRun, SHOWS_FAULTS, serve, write_once};
+use super::{CATCH_UP_WITHIN, CATCHES_UP, MirrorOperator, SHOWS_FAULTS, serve, write_once};
 use crate::check::verdict::{Failure, Verdict};
 use dfs_core::limit::MIRROR_SILENCE_MS;
 use dfs_core::task::TaskName;
@@ -9,7 +9,7 @@ use dfs_core::wire::metadata::MirrorStatus;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The tasks that panic in each run of the scenario `mirrors`.
+/// The tasks that panic in random runs with a mirror.
 pub const MIRROR_TASKS: &[TaskName] = &[TaskName::MirrorRunner];
 
 /// Maximum time until `status` shows a panic.
@@ -24,10 +24,10 @@ const CHANGES: usize = 10;
 /// The maximum number of steps that the runner takes before it panics.
 const STEPS_MAX: u64 = 60;
 
-impl MirrorRun<'_> {
+impl MirrorOperator<'_> {
     /// Makes the mirror's task panic, and checks that `status` shows it and the mirror recovers.
     pub(super) async fn survive_panics(&mut self) -> Verdict {
-        let MirrorRun { direction, clusters, random, journal, limits, link, .. } = self;
+        let MirrorOperator { direction, clusters, random, journal, limits, link, .. } = self;
         let cluster = &clusters.source;
         let Direction { source, target, .. } = *direction;
         let scope = &direction.service_world().scope;

@@ -13,20 +13,21 @@ use dfs_client::{
 };
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::TargetRole;
+use dfs_core::wire::metadata::{ListEntry, TargetRole};
 use dfs_machine::mirror::{Connector, SupervisedMirror};
 use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
 
-/// The mirrored directory at both sites.
-pub const ROOT: &str = "projects";
+pub use crate::workload::common_files::ROOT;
+
 /// The user name under which each site connects to the other.
 const REMOTE_USER: &str = "other-site";
 
 /// One site of a mirror, as its clients see it.
 pub struct Site {
-    /// The client machines: one for the administrator, and two that can run the mirror.
-    pub users: Vec<User>,
-    pub shared: SharedRecords,
+    /// The client machines: first the administrator's, and then two that can run the mirror.
+    pub users: Rc<Vec<User>>,
+    pub shared: Rc<SharedRecords>,
     /// The inode of [`ROOT`].
     pub root: InodeId,
     /// The addresses of the metadata nodes.
@@ -39,19 +40,23 @@ pub struct Site {
 pub struct Direction<'s> {
     pub source: &'s Site,
     pub target: &'s Site,
-    /// The key with which the mirror connects to the source.
-    source_key: Identity,
-    /// The key with which the mirror connects to the target.
-    target_key: Identity,
+    pub keys: MirrorKeys,
+}
+
+/// The keys with which a mirror connects to each site.
+#[derive(Clone)]
+pub struct MirrorKeys {
+    source: Identity,
+    target: Identity,
 }
 
 /// The clusters of both sites, by their current role.
-pub struct SiteClusters {
-    pub source: TestCluster,
-    pub target: TestCluster,
+pub struct SiteClusters<'c> {
+    pub source: &'c mut TestCluster,
+    pub target: &'c mut TestCluster,
 }
 
-impl SiteClusters {
+impl SiteClusters<'_> {
     /// Exchanges the roles of the two clusters.
     pub fn swap(&mut self) {
         std::mem::swap(&mut self.source, &mut self.target);
@@ -79,15 +84,28 @@ impl Site {
         cluster.start().await?;
         cluster.initialise(0, settings).await?;
 
-        let seeds = cluster.metadata.iter().map(|member| member.destination().address).collect();
-        let nodes = cluster.members().map(|member| member.machine().address()).collect();
         let cluster = TestCluster::new(world, cluster, &users);
         cluster.until_healthy(&users[0]).await?;
 
-        let root =
-            users[0].client().tree().make_directory(FileName::new(ROOT)?, FileTime(1)).await?.inode;
         let shared = SharedRecords::new(world.tally().clone(), world.trace().clone());
-        Ok((Site { users, shared, root, seeds, nodes }, cluster))
+        users[0].client().tree().make_directory(FileName::new(ROOT)?, FileTime(1)).await?;
+        Ok((Site::of(&cluster.cluster, users.into(), shared.into()).await?, cluster))
+    }
+
+    /// Describes a running cluster that has the directory [`ROOT`].
+    pub async fn of(
+        cluster: &Cluster,
+        users: Rc<Vec<User>>,
+        shared: Rc<SharedRecords>,
+    ) -> Result<Site, AnyError> {
+        let entry = users[0].client().tree().find(FileName::new(ROOT)?).await?;
+        let Some(ListEntry::Directory(directory)) = entry else {
+            return Err(format!("{ROOT} is not a directory").into());
+        };
+
+        let seeds = cluster.metadata.iter().map(|member| member.destination().address).collect();
+        let nodes = cluster.members().map(|member| member.machine().address()).collect();
+        Ok(Site { users, shared, root: directory.inode, seeds, nodes })
     }
 
     pub fn admin(&self) -> &Client {
@@ -167,9 +185,10 @@ pub async fn end(
 }
 
 /// Checks the invariants of one cluster and stops it. At most `tasks_max` tasks may remain.
-async fn end_site(site: Site, mut cluster: TestCluster, tasks_max: usize) -> Verdict {
+pub async fn end_site(site: Site, mut cluster: TestCluster, tasks_max: usize) -> Verdict {
     cluster.check_invariants(&site.shared.oracle, InspectionDepth::Everything)?;
-    cluster.end(site.users, tasks_max, Shutdown::PowerCut).await
+    let users = Rc::into_inner(site.users).ok_or("the site's users are still in use")?;
+    cluster.end(users, tasks_max, Shutdown::PowerCut).await
 }
 
 impl<'s> Direction<'s> {
@@ -193,7 +212,11 @@ impl<'s> Direction<'s> {
         source_client.close().await;
 
         let target_key = target.issue(target_cluster, &mirror_user?).await?;
-        Ok(Direction { source, target, source_key, target_key })
+        Ok(Direction {
+            source,
+            target,
+            keys: MirrorKeys { source: source_key, target: target_key },
+        })
     }
 
     /// Returns the simulated environment of the machine that runs the mirror service.
@@ -206,8 +229,8 @@ impl<'s> Direction<'s> {
         SupervisedMirror {
             root: self.target.root,
             host: "first".to_owned(),
-            connect_source: self.source.connector(&self.source_key),
-            connect_target: self.target.connector(&self.target_key),
+            connect_source: self.source.connector(&self.keys.source),
+            connect_target: self.target.connector(&self.keys.target),
             limits,
             verification_interval: Some(super::VERIFICATION_INTERVAL),
         }
@@ -219,11 +242,15 @@ impl<'s> Direction<'s> {
         machine: usize,
         settings: ClientSettings,
     ) -> Result<Client, ClientError> {
-        self.source.client(&self.target.users[machine], &self.source_key, settings)
+        self.source.client(&self.target.users[machine], &self.keys.source, settings)
     }
 
     /// Returns a client that connects to the target with the mirror's key.
     pub fn target_client(&self, machine: usize) -> Result<Client, ClientError> {
-        self.target.client(&self.target.users[machine], &self.target_key, ClientSettings::default())
+        self.target.client(
+            &self.target.users[machine],
+            &self.keys.target,
+            ClientSettings::default(),
+        )
     }
 }

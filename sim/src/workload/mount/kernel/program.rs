@@ -94,16 +94,17 @@ impl<'w> Program<'w> {
             .make_directory(root.clone(), FileAttributes::from(FileTime(0)))
             .await?;
 
-        // `spawn` gives the first program on each mount its process id.
-        let start = async |machine: CheckedUser<'w>| -> Result<Program<'w>, AnyError> {
-            Ok(Program {
-                machine,
-                kernel: mount(machine.user, &root).await?,
-                last_process: Rc::default(),
-            }
-            .spawn())
-        };
-        Ok([start(users[0]).await?, start(users[1]).await?])
+        Ok([Program::mount(users[0], &root).await?, Program::mount(users[1], &root).await?])
+    }
+
+    /// Mounts the existing directory `root`, and returns the first program on that mount.
+    ///
+    /// # Errors
+    /// The cluster does not respond.
+    pub async fn mount(machine: CheckedUser<'w>, root: &FileName) -> Result<Program<'w>, AnyError> {
+        let kernel = mount(machine.user, root).await?;
+        // `spawn` gives the program its process id.
+        Ok(Program { machine, kernel, last_process: Rc::default() }.spawn())
     }
 
     /// Starts another process on the same mount. It has no open files.

@@ -3,13 +3,15 @@
 //! Each run enables only some kinds of faults, with random weights (swarm testing: Groce et al.,
 //! ISSTA 2012). With all kinds at once, the effects of single faults would be hidden.
 
+use super::feature::{Feature, FeatureSet, Needs};
 use crate::cluster::fault::{Fault, FaultKind};
 use crate::cluster::{ClusterShape, NodeName};
-use crate::workload::objects::GATEWAYS;
+use crate::workload::common_files::COLLEAGUE;
 use crate::workload::tenants::TENANTS;
 use crate::world::network::Link;
 use crate::world::random::Random;
 use dfs_core::id::{NodeId, Role};
+use dfs_core::settings::ClusterSettings;
 use dfs_nodes::settings::SNAPSHOT_ENTRIES_DEFAULT;
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -27,11 +29,31 @@ const FREQUENT_SNAPSHOTS: RangeInclusive<u64> = 100..=800;
 /// Probability in parts per million that a fault which can affect a whole host does so.
 const HOST_FAULT_PPM: u32 = 700_000;
 
-/// The shortest session lease, which many faults outlast.
-const SHORT_LEASE: Duration = Duration::from_secs(5);
+/// The shortest session lease in milliseconds, which many faults outlast.
+const SHORT_LEASE_MS: u64 = 5_000;
 
-/// The default session lease.
-const DEFAULT_LEASE: Duration = Duration::from_secs(25);
+/// The users without an administrator's rights, in runs with the feature `users`.
+const COLLEAGUE_AND_TENANTS: [&str; 4] = [COLLEAGUE, TENANTS[0], TENANTS[1], TENANTS[2]];
+
+/// Layouts that can hold a stripe. Each lists the number of disks on each host.
+///
+/// The one with five hosts gets its sixth if the cluster grows.
+const STRIPE_LAYOUTS: [&[u64]; 6] =
+    [&[2, 2, 2], &[2, 2, 2], &[3, 2, 2], &[2, 2, 2, 1], &[2, 1, 1, 1, 1], &[2, 1, 1, 1, 1, 1, 1]];
+
+/// Layouts for clusters without erasure coding.
+const REPLICA_LAYOUTS: [&[u64]; 10] = [
+    &[1, 1, 1],
+    &[1, 1, 1],
+    &[1, 1, 1, 1],
+    &[1, 1, 1, 1],
+    &[1, 1, 1, 1, 1],
+    &[2, 1],
+    &[2, 2],
+    &[3, 2],
+    &[3, 1, 1],
+    &[2, 2, 2],
+];
 
 /// A fault with the times at which it begins and ends, relative to the start of its round.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +66,18 @@ pub struct ScheduledFault {
 /// The parameters of a random run.
 #[derive(Clone, Debug)]
 pub struct RunPlan {
+    pub features: FeatureSet,
+    /// Number of rounds, unless the command line sets a duration. There are at least two.
+    pub rounds: u64,
     pub shape: ClusterShape,
+    /// The storage nodes of each host. There are at least two hosts.
+    pub hosts: Vec<Vec<NodeName>>,
+    /// Number of storage nodes that may join during the run.
+    pub spare_disks: u64,
+    /// True if the disks sometimes have little free space, and unequal amounts of it.
+    pub is_nearly_full: bool,
+    /// The settings with which the cluster is initialised.
+    pub settings: ClusterSettings,
     /// Settings of all network links that no fault affects.
     pub link: Link,
     /// Maximum pause of a user between two operations.
@@ -55,20 +88,8 @@ pub struct RunPlan {
     pub changes_settings: bool,
     /// True if the storage nodes' file systems cannot punch holes.
     pub keeps_holes: bool,
-    /// True if the metadata cluster is sometimes lost and recovered between two rounds.
-    pub recovers_metadata: bool,
-    /// True if storage nodes are sometimes draining or in maintenance during a round.
-    pub changes_modes: bool,
-    /// True if zones and replication factors change, and even small imbalances are rebalanced.
-    pub moves_copies: bool,
-    /// Number of consecutive storage nodes on each host. There are at least two hosts.
-    pub nodes_per_host: u64,
-    /// True if storage nodes are sometimes drained and replaced while an upload is open.
-    pub holds_uploads: bool,
     /// True if a client is suspended with unanswered requests while deleted files are freed.
     pub has_sleeper: bool,
-    /// The session lease, in runs where programs lock files. Faults often pause a mount for longer.
-    pub session_lease: Option<Duration>,
     /// The kinds of faults that this run injects, each with its relative probability.
     kinds: Vec<(FaultKind, u64)>,
     /// The only storage node that may lose data permanently, alone or with its whole host.
@@ -84,21 +105,15 @@ pub struct RunPlan {
 }
 
 impl RunPlan {
-    /// Draws a plan for a cluster of the given shape, in which only one storage disk may lose data.
-    pub fn draw_for(shape: ClusterShape, random: &mut Random) -> RunPlan {
-        let plan = RunPlan { shape, nodes_per_host: 1, ..RunPlan::draw(random) };
-        let metadata_victim =
-            if shape.metadata > 1 { Some(plan.metadata_node(random)) } else { None };
-        RunPlan { victim: plan.storage_node(random), metadata_victim, ..plan }
-    }
-
-    /// Draws a plan, including the shape of the cluster.
+    /// Draws a plan whose cluster has what `features` need.
     ///
     /// Probabilities are in parts per million.
-    pub fn draw(random: &mut Random) -> RunPlan {
-        let metadata = if random.chance(850_000) { 3 } else { 1 };
-        let storage = random.within(3..=6);
-        let users = random.within(2..=4);
+    pub fn draw(features: FeatureSet, random: &mut Random) -> RunPlan {
+        let needs = features.needs();
+        let metadata = if random.chance(800_000) { 3 } else { 1 };
+        let hosts = draw_hosts(needs, random);
+        let storage = hosts.iter().map(|disks| disks.len() as u64).sum();
+        let users = random.within(needs.admins.max(2)..=4);
 
         let mut link = match random.within(0..=9) {
             0..=2 => Link::lossy(),
@@ -130,41 +145,50 @@ impl RunPlan {
             SNAPSHOT_ENTRIES_DEFAULT
         };
 
-        let changes_settings = random.chance(300_000);
-        let keeps_holes = random.chance(200_000);
-        let changes_modes = random.chance(300_000);
+        let tenants: &[&str] =
+            if features.has(Feature::Users) { &COLLEAGUE_AND_TENANTS } else { &[COLLEAGUE] };
 
         RunPlan {
+            rounds: random.within(2..=4),
             shape: ClusterShape {
                 site: "",
                 metadata,
                 storage,
                 users,
-                tenants: &TENANTS,
-                gateways: GATEWAYS,
+                tenants,
+                gateways: needs.gateways,
                 snapshot_entries,
-                has_root: false,
+                has_root: needs.root_authority,
             },
+            hosts,
+            spare_disks: if random.chance(350_000) { random.within(1..=2) } else { 0 },
+            is_nearly_full: random.chance(350_000),
+            settings: draw_settings(&features, random),
+            features,
             link,
             thinking,
             has_reader,
-            changes_settings,
-            keeps_holes,
-            recovers_metadata: random.chance(300_000),
-            changes_modes,
-            moves_copies: random.chance(400_000),
-            nodes_per_host: if random.chance(400_000) {
-                random.within(2..=3).min(storage - 1)
-            } else {
-                1
-            },
-            holds_uploads: changes_modes && storage > 3 && random.chance(700_000),
+            changes_settings: random.chance(300_000),
+            keeps_holes: random.chance(200_000),
             has_sleeper: random.chance(600_000),
-            session_lease: draw_session_lease(random),
             kinds,
             victim,
             metadata_victim,
             faults_max,
+        }
+    }
+
+    /// Returns the sizes of the common files. Only blobs of more than 1 MiB are erasure coded.
+    pub fn common_file_bytes(&self) -> RangeInclusive<u64> {
+        if self.features.has(Feature::Coding) { (1 << 20) + 1..=1_300_000 } else { 1_000..=200_000 }
+    }
+
+    /// Adds a storage node, so that faults hit it too. A new host has the next free index.
+    pub fn add_disk(&mut self, node: NodeName, host: usize) {
+        self.shape.storage += 1;
+        match self.hosts.get_mut(host) {
+            Some(disks) => disks.push(node),
+            None => self.hosts.push(vec![node]),
         }
     }
 
@@ -191,10 +215,7 @@ impl RunPlan {
 
         // Extend some faults to all other nodes on the same host.
         for ScheduledFault { begins, ends, fault } in schedule.clone() {
-            if self.nodes_per_host > 1
-                && fault.kind.strikes_hosts()
-                && random.chance(HOST_FAULT_PPM)
-            {
+            if fault.kind.strikes_hosts() && random.chance(HOST_FAULT_PPM) {
                 for node in self.others_on_host(fault.node) {
                     schedule.push(ScheduledFault {
                         begins,
@@ -206,9 +227,8 @@ impl RunPlan {
         }
 
         // Pause a mount until its lease has expired. The mounts belong to users 1 and 2.
-        if let Some(lease) = self.session_lease
-            && random.chance(600_000)
-        {
+        if self.features.has(Feature::Locks) && random.chance(600_000) {
+            let lease = Duration::from_millis(self.settings.session_lease_ms);
             let node = NodeName { role: Role::Client, id: NodeId(random.within(1..=2)) };
             let begins = Duration::from_millis(random.within(0..=period_ms));
             let ends = begins + lease + Duration::from_millis(random.within(0..=15_000));
@@ -222,13 +242,12 @@ impl RunPlan {
 
     /// Returns the other storage nodes on the host of a node.
     fn others_on_host(&self, node: NodeName) -> impl Iterator<Item = NodeName> {
-        let host = move |node: NodeName| (node.role, node.id.0.div_ceil(self.nodes_per_host));
-        let storage_nodes = (1..=self.shape.storage).map(|id| NodeName::storage(NodeId(id)));
-        storage_nodes.filter(move |other| *other != node && host(*other) == host(node))
+        let host = self.hosts.iter().find(|disks| disks.contains(&node));
+        host.into_iter().flatten().copied().filter(move |other| *other != node)
     }
 
     /// Draws a fault that the cluster can survive, and the nodes that it affects.
-    pub fn fault(&self, random: &mut Random) -> Fault {
+    fn fault(&self, random: &mut Random) -> Fault {
         let kind = self.survivable_kind(self.draw_kind(random));
         let node = self.draw_target(kind, random);
 
@@ -330,37 +349,57 @@ fn draw_fault_kinds(random: &mut Random) -> Vec<(FaultKind, u64)> {
     kinds
 }
 
-/// Draws the session lease of a run, or `None` for a run without file locks.
-fn draw_session_lease(random: &mut Random) -> Option<Duration> {
-    let uses_locks = random.chance(500_000);
-    if !uses_locks {
-        return None;
+/// Draws the storage nodes of each host.
+fn draw_hosts(needs: Needs, random: &mut Random) -> Vec<Vec<NodeName>> {
+    let mut layouts =
+        if needs.stripes { STRIPE_LAYOUTS.to_vec() } else { REPLICA_LAYOUTS.to_vec() };
+    layouts.retain(|layout| layout.iter().sum::<u64>() >= needs.disks);
+    let layout = layouts[random.index(layouts.len())];
+
+    let mut names = (1..).map(|id| NodeName::storage(NodeId(id)));
+    layout.iter().map(|disks| names.by_ref().take(*disks as usize).collect()).collect()
+}
+
+/// Draws cluster settings under which the features get something done within a few minutes.
+fn draw_settings(features: &FeatureSet, random: &mut Random) -> ClusterSettings {
+    let mut settings = ClusterSettings::default();
+
+    if features.has(Feature::Zones) || random.chance(300_000) {
+        settings.rebalance_min_mib = 0;
+    }
+    if features.has(Feature::Locks) && random.chance(750_000) {
+        settings.session_lease_ms = SHORT_LEASE_MS;
+    }
+    // Replicas give way to parity only after a backup.
+    if features.has(Feature::Coding) {
+        settings.backup_interval_ms = random.within(5_000..=20_000);
+    }
+    // These features count the disks that can take data, and an automatic drain would remove one.
+    let counts_disks = [Feature::Drains, Feature::Zones, Feature::Coding];
+    if counts_disks.into_iter().any(|feature| features.has(feature)) {
+        settings.drain_after_errors = 0;
     }
 
-    Some(if random.chance(250_000) { DEFAULT_LEASE } else { SHORT_LEASE })
+    settings
 }
 
 impl fmt::Display for RunPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let RunPlan { shape, link, thinking, has_reader, changes_settings, keeps_holes, .. } = self;
         let RunPlan { kinds, victim, metadata_victim, faults_max, .. } = self;
-        let ClusterShape { metadata, storage, users, snapshot_entries, .. } = shape;
+        let ClusterShape { metadata, users, snapshot_entries, .. } = shape;
+        let layout: Vec<_> = self.hosts.iter().map(Vec::len).collect();
 
-        write!(f, "{metadata} metadata and {storage} storage nodes, ")?;
+        write!(f, "{} rounds with {}; {metadata} metadata nodes, ", self.rounds, self.features)?;
+        write!(f, "hosts with {layout:?} disks and {} spare ones, ", self.spare_disks)?;
         write!(f, "{users} users with pauses of up to {} ms", thinking.as_millis())?;
         write!(f, "{}", if *has_reader { " (the first only reads), " } else { ", " })?;
 
         write!(f, "{}", if *changes_settings { "changing settings, " } else { "" })?;
         write!(f, "{}", if *keeps_holes { "disks that keep holes, " } else { "" })?;
-        write!(f, "{}", if self.recovers_metadata { "recoveries of the metadata, " } else { "" })?;
-        write!(f, "{}", if self.changes_modes { "drains and maintenance, " } else { "" })?;
-        write!(f, "{}", if self.moves_copies { "moving copies, " } else { "" })?;
-        write!(f, "{} storage nodes per host, ", self.nodes_per_host)?;
-        write!(f, "{}", if self.holds_uploads { "drains during uploads, " } else { "" })?;
+        write!(f, "{}", if self.is_nearly_full { "nearly full disks, " } else { "" })?;
         write!(f, "{}", if self.has_sleeper { "a client that stands still, " } else { "" })?;
-        if let Some(lease) = self.session_lease {
-            write!(f, "locks with a lease of {lease:?}, ")?;
-        }
+        write!(f, "a session lease of {} ms, ", self.settings.session_lease_ms)?;
 
         write!(f, "a snapshot after {snapshot_entries} entries, ")?;
         write!(f, "loss {} ppm, packets up to {} bytes, ", link.loss_ppm, link.udp_payload_max)?;
@@ -384,13 +423,17 @@ mod tests {
     use crate::world::random::Seed;
     use std::collections::BTreeSet;
 
+    fn draw(random: &mut Random) -> RunPlan {
+        RunPlan::draw(FeatureSet::draw(random), random)
+    }
+
     /// Across 200 seeds, every kind of fault occurs, and only the designated nodes lose data.
     #[test]
     fn runs_differ_and_only_the_victim_loses_data() {
         let mut kinds = BTreeSet::new();
         for seed in 0..200 {
             let mut random = Seed::new(seed).random();
-            let plan = RunPlan::draw(&mut random);
+            let plan = draw(&mut random);
 
             for ScheduledFault { begins, ends, fault } in
                 (0..5).flat_map(|_| plan.round(&mut random))
@@ -421,7 +464,7 @@ mod tests {
     #[test]
     fn half_of_all_runs_take_frequent_snapshots() {
         let plans: Vec<RunPlan> =
-            (0..200).map(|seed| RunPlan::draw(&mut Seed::new(seed).random())).collect();
+            (0..200).map(|seed| draw(&mut Seed::new(seed).random())).collect();
         let frequent_plans =
             plans.iter().filter(|plan| plan.shape.snapshot_entries != SNAPSHOT_ENTRIES_DEFAULT);
 

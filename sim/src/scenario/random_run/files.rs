@@ -1,13 +1,16 @@
-//! The operations of one user in a random run.
+//! The feature `files`: administrators use the plain client, as the command line does.
 
+use super::participant::{Run, Workload};
+use super::plan::RunPlan;
 use crate::check::history::Outcome;
 use crate::check::verdict::Verdict;
-use crate::scenario::swarm::RunPlan;
 use crate::workload::checked_user::{CHUNK_BYTES, CheckedUser, DetectionWindows, UploadMode};
+use crate::workload::common_files::ClientUser;
 use crate::workload::work_gate::WorkGate;
 use crate::world::random::Random;
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::name::FileName;
+use futures_util::future::try_join_all;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -25,8 +28,20 @@ const ATTACK_PPM: u32 = 10_000;
 
 const GROUP_BYTES: u64 = CHUNK_BYTES as u64 * CHUNKS_PER_GROUP as u64;
 
+pub(super) fn start<'w>(run: &Run<'w>, mut random: Random) -> Workload<'w> {
+    let admins = run.admins();
+    let files = run.files;
+    let plan = run.plan.clone();
+
+    Workload::new(async move |gate| {
+        let common_work = files.run(ClientUser::new(admins[1].user), random.fork(), gate);
+        let own_work = admins.iter().map(|user| run_user(*user, random.fork(), gate, &plan));
+        tokio::try_join!(biased; common_work, try_join_all(own_work)).map(drop)
+    })
+}
+
 /// Runs the operations of one user until `gate` ends the work.
-pub(super) async fn run_user(
+async fn run_user(
     user: CheckedUser<'_>,
     mut random: Random,
     gate: &WorkGate,

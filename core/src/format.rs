@@ -24,8 +24,10 @@ impl FormatLevel {
     pub const FIRST: FormatLevel = FormatLevel(1);
     /// The level of release 0.2.0.
     pub const SECOND: FormatLevel = FormatLevel(2);
+    /// The level of release 0.3.0.
+    pub const THIRD: FormatLevel = FormatLevel(3);
     /// The highest level that programs of this source tree support.
-    pub const NEWEST: FormatLevel = FormatLevel::SECOND;
+    pub const NEWEST: FormatLevel = FormatLevel::THIRD;
     /// The level of a fictional next release, used to test that formats can be extended.
     ///
     /// No released program supports it. It adds a command, a field and a setting: see

@@ -418,7 +418,7 @@ impl fmt::Display for CodingObstacle {
             }
             CodingObstacle::Space => "too few disks are in service and have room for a stripe",
             CodingObstacle::OldClients => {
-                "clients of 0.1.0, which cannot decode, were seen in the last week"
+                "clients of 0.1.0 were seen in the last week, and the upgrade is not finalized"
             }
             CodingObstacle::NoBudget => "the setting rebalance_mib_per_s is 0",
         })

@@ -260,16 +260,12 @@ impl Problem {
         self.kind().severity()
     }
 
-    /// Translates the problem into one that a 0.1.0 client can decode.
+    /// Translates the problem into one that a 0.2.0 client can decode.
     ///
-    /// The health verdict stays the same, except for problems that such a client detects itself. A
-    /// problem with no close equivalent becomes `CopiesUnchecked`. Returns `None` for newer
-    /// notices, and for problems that the client detects itself.
-    fn for_first_level(self) -> Option<Problem> {
+    /// A newer problem becomes a released one with the same health verdict. Returns `None` for
+    /// newer notices.
+    fn for_second_level(self) -> Option<Problem> {
         match self {
-            Problem::UploadsRefused(Refusal::DisksFullWithSnapshots { full, nodes, .. }) => {
-                Some(Problem::UploadsRefused(Refusal::DisksFull { full, nodes }))
-            }
             Problem::MetadataOutdated(_)
             | Problem::HistoryRefused(_)
             | Problem::UnknownChunks(_)
@@ -289,15 +285,13 @@ impl Problem {
             | Problem::Incomplete { .. }
             | Problem::IssuerExposed(_)
             | Problem::IssuerLost
-            | Problem::KeysUnknown(_) => Some(self),
-            Problem::ChunksOnOneHost(chunks) => Some(Problem::ChunksUnderReplicated(chunks)),
-            Problem::StorageDisksFull(nodes) => {
-                Some(Problem::StorageNodesDegraded(nodes.len() as u64))
-            }
-            Problem::HostDown(outage) => Some(Problem::StorageNodesDegraded(outage.disks)),
-            Problem::DiskFailed(_) => Some(Problem::StorageNodesDegraded(1)),
-            Problem::RevocationsAwaited(_) => Some(Problem::UploadsRefused(Refusal::Unavailable)),
-            Problem::MajorityOnOneHost(_)
+            | Problem::KeysUnknown(_)
+            | Problem::ChunksOnOneHost(_)
+            | Problem::StorageDisksFull(_)
+            | Problem::HostDown(_)
+            | Problem::DiskFailed(_)
+            | Problem::RevocationsAwaited(_)
+            | Problem::MajorityOnOneHost(_)
             | Problem::KeysWaiting(_)
             | Problem::NoRecentBackup
             | Problem::MetadataDisksFull(_)
@@ -308,8 +302,8 @@ impl Problem {
             | Problem::SnapshotsLate(_)
             | Problem::MirrorFaulty(..)
             | Problem::SessionsNearlyFull(_)
-            | Problem::AccessSecretLost => Some(Problem::CopiesUnchecked),
-            Problem::NoLeader
+            | Problem::AccessSecretLost
+            | Problem::NoLeader
             | Problem::GatewaysDown(_)
             | Problem::WastefulFiles(..)
             | Problem::Unreachable
@@ -324,7 +318,7 @@ impl Problem {
             | Problem::StorageDiskErrors(_)
             | Problem::CodingHeldBack(_)
             | Problem::ParityDisputed(_)
-            | Problem::UpgradeNotFinalized(_) => None,
+            | Problem::UpgradeNotFinalized(_) => Some(self),
         }
     }
 }
@@ -371,19 +365,18 @@ impl ClusterSummary {
     /// Translates the summary for a client that supports formats only up to `level`.
     #[must_use]
     pub fn limited_to(mut self, level: FormatLevel) -> ClusterSummary {
-        // Only clients of the first level (release 0.1.0) need a translation.
-        if level != FormatLevel::FIRST {
+        if level > FormatLevel::SECOND {
             return self;
         }
 
-        // Replace each problem that a 0.1.0 client cannot decode, unless its substitute is already
+        // Replace each problem that a 0.2.0 client cannot decode, unless its substitute is already
         // listed.
         let is_decodable =
-            |problem: &Problem| problem.clone().for_first_level().as_ref() == Some(problem);
+            |problem: &Problem| problem.clone().for_second_level().as_ref() == Some(problem);
         let (old_problems, new_problems): (Vec<_>, Vec<_>) =
             self.problems.into_iter().partition(is_decodable);
         self.problems = old_problems;
-        for substitute in new_problems.into_iter().filter_map(Problem::for_first_level) {
+        for substitute in new_problems.into_iter().filter_map(Problem::for_second_level) {
             if !self.has(substitute.kind()) {
                 self.problems.push(substitute);
             }

@@ -294,7 +294,6 @@ impl RoleOpener<'_> {
             full_quotas: Default::default(),
             contacts: Default::default(),
             mirrors: Default::default(),
-            old_clients: Default::default(),
             events: EventLog::new(world.wall_clock.clone()),
         }))
     }

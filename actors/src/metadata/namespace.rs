@@ -25,7 +25,6 @@ mod joining;
 mod location;
 mod mirror;
 mod object;
-mod old_client;
 mod operation;
 mod overview;
 mod problem;
@@ -126,8 +125,6 @@ pub struct NamespaceServer {
     pub contacts: host::HostContacts,
     /// The latest report from each process that runs a mirror.
     pub mirrors: mirror::MirrorReports,
-    /// The clients that were recorded as unable to decode stripes.
-    pub old_clients: old_client::OldClientTimes,
     /// Records decisions for operators.
     pub events: EventLog,
 }
@@ -215,7 +212,6 @@ impl NamespaceServer {
             return Box::pin(self.forward(inbound)).await;
         }
 
-        self.note_old_client(&inbound);
         let reply = match self.start_reply(&inbound, client) {
             Ok(reply) => {
                 inbound.exchange.keep_alive_while(timeout_at(inbound.deadline, reply)).await

@@ -53,6 +53,8 @@ pub enum Behaviour {
     UserSettings,
     /// A session that expires leaves a record of its locks, from which it can be resumed.
     ResumesSessions,
+    /// Erasure coding no longer waits for the 0.1.0 clients that a 0.2.0 leader recorded.
+    IgnoresOldClients,
 }
 
 impl Behaviour {
@@ -71,6 +73,7 @@ impl Behaviour {
             Behaviour::CredentialOrigins
             | Behaviour::KeyAdmission
             | Behaviour::AllCredentialsRevoked => FormatLevel::SECOND,
+            Behaviour::IgnoresOldClients => FormatLevel::THIRD,
         }
     }
 }

@@ -192,10 +192,11 @@ fn every_alarm_belongs_to_a_problem_and_every_problem_raises_an_alarm() {
 }
 
 #[test]
-fn a_client_of_the_first_release_can_decode_all_problems_and_gets_the_same_verdict() {
-    let catalog_path =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../formats/releases/0.1.0/core.txt");
-    let catalog = std::fs::read_to_string(catalog_path).unwrap();
+fn a_client_of_the_previous_release_can_decode_all_problems_and_gets_the_same_verdict() {
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../formats/releases");
+    let catalog = ["0.1.0", "0.2.0"]
+        .map(|release| std::fs::read_to_string(releases.join(release).join("core.txt")).unwrap())
+        .concat();
     let released_variants =
         catalog.lines().filter(|line| line.starts_with("type Problem::")).count();
 
@@ -204,7 +205,7 @@ fn a_client_of_the_first_release_can_decode_all_problems_and_gets_the_same_verdi
         assert_eq!(summary.clone().limited_to(FormatLevel::NEWEST), summary);
 
         // The first encoded byte is the index of the variant.
-        let old_summary = summary.clone().limited_to(FormatLevel::FIRST);
+        let old_summary = summary.clone().limited_to(FormatLevel::SECOND);
         assert!(
             old_summary
                 .problems
@@ -213,16 +214,10 @@ fn a_client_of_the_first_release_can_decode_all_problems_and_gets_the_same_verdi
             "{problem:?}"
         );
 
-        // Both clients must agree on whether the cluster is critical, except for problems that
-        // clients detect themselves.
-        let is_found_by_client = problem.kind().finder() == Finder::Client
-            || matches!(problem, Problem::CertificateExpires(..) | Problem::AuthorityExpires(_));
+        // Both clients must agree on whether the cluster is healthy, and whether it is critical.
         let is_critical =
             |summary: &ClusterSummary| summary.severity().map(|worst| worst == Severity::Critical);
-        assert!(
-            is_found_by_client || is_critical(&old_summary) == is_critical(&summary),
-            "{problem:?}"
-        );
+        assert_eq!(is_critical(&old_summary), is_critical(&summary), "{problem:?}");
     }
 }
 

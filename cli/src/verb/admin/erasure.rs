@@ -54,9 +54,8 @@ struct OnArgs {
     /// Do not ask
     #[arg(short, long)]
     yes: bool,
-    /// Also if clients of 0.1.0 were seen in the last week; they cannot read a coded file while one
-    /// of its disks is offline
-    #[arg(long)]
+    /// At format level 2, do not wait for the 0.1.0 clients that release 0.2.0 recorded
+    #[arg(long, hide = true)]
     force: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
@@ -222,16 +221,6 @@ impl OnArgs {
             ));
         }
 
-        if !report.old_clients.is_empty() && !self.force {
-            let message = format!(
-                "clients of 0.1.0 were seen in the last week: {}",
-                report.old_clients.join(", ")
-            );
-            return Err(Failure::new(FailureKind::Refused, message).hint(
-                "they cannot read a coded file while one of its disks is away; upgrade them, and \
-                 use --force",
-            ));
-        }
         if self.dry_run {
             return Ok(());
         }

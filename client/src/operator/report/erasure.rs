@@ -40,7 +40,7 @@ pub struct ErasureReport {
     pub saving_bytes: u64,
     /// The estimated time to code the waiting data; null if rebalancing is off.
     pub eta_ms: Option<u64>,
-    /// The clients running release 0.1.0 that were seen in the last week.
+    /// The 0.1.0 clients that release 0.2.0 saw in the last week. Empty from format level 3 on.
     pub old_clients: Vec<String>,
     /// Number of times that two hosts computed different bytes for the same stripe.
     ///
@@ -121,18 +121,8 @@ impl ErasureReport {
         nodes: &[StorageNodeInfo],
         obstacle: Option<CodingObstacle>,
     ) -> ErasureReport {
-        let old_clients: Vec<String> =
-            survey.old_clients.iter().map(|(name, _)| name.clone()).collect();
-        let waits_for_old_clients =
-            !old_clients.is_empty() && settings.erasure_despite_old_clients == 0;
-        // `held_back` is the first reason that blocks coding: too few nodes, old clients, or the
-        // leader's obstacle.
         let held_back = match coding_shortage(nodes) {
             Some(shortage) => Some(shortage.to_string()),
-            None if waits_for_old_clients => Some(format!(
-                "clients of 0.1.0 cannot decode, and these were seen in the last week: {}",
-                old_clients.join(", ")
-            )),
             None => obstacle.map(|obstacle| obstacle.to_string()),
         };
 
@@ -163,7 +153,7 @@ impl ErasureReport {
             saved_bytes: survey.saved_bytes,
             saving_bytes: survey.saving_bytes,
             eta_ms: bytes_to_send.checked_div(bytes_per_ms),
-            old_clients,
+            old_clients: survey.old_clients.iter().map(|(name, _)| name.clone()).collect(),
             disagreements: survey.totals.disagreements,
         }
     }

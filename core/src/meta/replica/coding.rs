@@ -14,11 +14,12 @@ use crate::erasure::{
     Coding, CodingStage, GroupShape, Holder, SpreadLimit, SpreadShortage, can_replace_stripe,
     coded_bytes, parity_epoch,
 };
+use crate::format::Behaviour;
 use crate::id::{BlobNumber, ChunkIndex, NodeId};
 use crate::limit::{CODING_STEPS_MAX, OLD_CLIENT_KEPT_MS, OLD_CLIENTS_MAX, SURVEYED_BLOBS_MAX};
 use crate::mask::ChunkMask;
 use crate::meta::blob::generation::StoreGenerations;
-use crate::meta::cluster::query;
+use crate::meta::cluster::{query, upgrade};
 use crate::meta::inode::need::BlobNeeds;
 use crate::meta::record::{BlobRecord, GroupRecord, OldClients};
 use crate::meta::state::{BLOBS, GROUPS, OLD_CLIENTS, Transaction};
@@ -59,6 +60,8 @@ pub enum CodingStep {
 }
 
 /// Records the sighting of a client that is too old to read erasure-coded data.
+///
+/// Only a leader of release 0.2.0 proposes it. Later releases refuse such clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordOldClient {
     /// The client's user or gateway name.
@@ -286,6 +289,10 @@ fn old_clients(
     view: &dyn StateReader,
     now: ClusterTime,
 ) -> Result<BTreeMap<String, ClusterTime>, StateError> {
+    if upgrade::format_level(view)?.has(Behaviour::IgnoresOldClients) {
+        return Ok(BTreeMap::new());
+    }
+
     let OldClients(mut clients) = OLD_CLIENTS.get(view, ())?.unwrap_or_default();
     clients.retain(|_, time| now.0.saturating_sub(time.0) < OLD_CLIENT_KEPT_MS);
     Ok(clients)

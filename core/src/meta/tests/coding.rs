@@ -2,7 +2,7 @@
 //!
 //! The storage nodes are simulated, and complete each order at once.
 
-use super::domains::{join_at, on_hosts};
+use super::domains::{at_level_on_hosts, join_at, on_hosts};
 use super::group_index::{known_nodes, scan};
 use super::receipts::record;
 use super::*;
@@ -722,16 +722,19 @@ fn parity_goes_with_its_blob() {
 
 #[test]
 fn an_old_client_holds_coding_back_for_a_week_unless_it_is_forced() {
-    let mut leader = Leader::on(on_hosts(&THREE_HOSTS));
+    let mut leader = Leader::on(at_level_on_hosts(FormatLevel::SECOND, &THREE_HOSTS));
     leader.machine.apply(RecordOldClient { name: "alice".to_owned() }).unwrap();
     leader.run();
     assert_eq!(leader.stages(), [None; 2]);
+    assert_eq!(leader.converter.problems(), [Problem::CodingHeldBack(CodingObstacle::OldClients)]);
 
+    let mut finalized = leader.clone();
+    finalized.machine.once(crate::model::RaiseLevel { level: FormatLevel::THIRD }).unwrap();
     let mut forced = leader.clone();
     forced.set("erasure_despite_old_clients=1");
     leader.machine.wait(OLD_CLIENT_KEPT_MS);
 
-    for mut leader in [forced, leader] {
+    for mut leader in [finalized, forced, leader] {
         // Coding completes, which leaves only the file's 30 shards.
         leader.run();
         assert_eq!(leader.replica_count(), 30);
@@ -755,7 +758,7 @@ fn whatever_holds_coding_back_is_a_problem() {
         (
             &THREE_HOSTS,
             |leader| leader.machine.apply(RecordOldClient { name: "alice".to_owned() }).unwrap(),
-            Some(CodingObstacle::OldClients),
+            None,
         ),
     ];
 

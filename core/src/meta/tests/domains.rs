@@ -29,7 +29,12 @@ pub fn join_at(machine: &mut Machine, node: u64, location: Location) {
 
 /// Returns a cluster whose storage nodes 1, 2 and so on are on these hosts.
 pub fn on_hosts(hosts: &[&str]) -> Machine {
-    let mut machine = Machine::with_nodes(0);
+    at_level_on_hosts(FormatLevel::NEWEST, hosts)
+}
+
+/// Like [`on_hosts`], at the given format level.
+pub fn at_level_on_hosts(level: FormatLevel, hosts: &[&str]) -> Machine {
+    let mut machine = Machine::at_level(level, 0);
     for (node, host) in (1..).zip(hosts) {
         join(&mut machine, node, host);
     }

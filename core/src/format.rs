@@ -26,6 +26,10 @@ impl FormatLevel {
     pub const SECOND: FormatLevel = FormatLevel(2);
     /// The level of release 0.3.0.
     pub const THIRD: FormatLevel = FormatLevel(3);
+    /// The lowest level at which programs of this source tree run: that of the release before.
+    ///
+    /// They still read and apply all lower levels. See ADR 0071.
+    pub const OLDEST: FormatLevel = FormatLevel::SECOND;
     /// The highest level that programs of this source tree support.
     pub const NEWEST: FormatLevel = FormatLevel::THIRD;
     /// The level of a fictional next release, used to test that formats can be extended.
@@ -93,7 +97,7 @@ impl LevelRange {
 
 impl Default for LevelRange {
     fn default() -> LevelRange {
-        LevelRange { oldest: FormatLevel::FIRST, newest: FormatLevel::NEWEST }
+        LevelRange { oldest: FormatLevel::OLDEST, newest: FormatLevel::NEWEST }
     }
 }
 
@@ -124,6 +128,8 @@ impl UnsupportedLevel {
     pub fn fix(&self) -> &'static str {
         if self.level > self.supported.newest {
             "install a newer release"
+        } else if self.level == FormatLevel::FIRST {
+            "install release 0.2.0, and run `dfs-cli upgrade finalize` with it first"
         } else {
             "install an earlier release, and run `dfs-cli upgrade finalize` with it first"
         }

@@ -86,9 +86,7 @@ pub use cluster::query::{
 };
 pub use cluster::request::{RecordRequest, was_executed};
 pub use cluster::returned_lists::{RecordListReport, check_lists_returned, is_replaced_signer};
-pub use cluster::revocation::{
-    CheckedRevokeKey, RecordRevocations, is_revoked, revocations, revocations_up_to,
-};
+pub use cluster::revocation::{CheckedRevokeKey, RecordRevocations, is_revoked, revocations};
 pub use cluster::storage_nodes::StorageNodes;
 pub use cluster::upgrade::{check_build, format_level};
 pub use commit::checked::{CheckedCommit, CheckedUpload};
@@ -96,7 +94,6 @@ pub use commit::resume::{OpenGroup, TakeOverUpload};
 pub use commit::small_file::{ReserveIds, SmallBlob, confirm_small_file, small_file_placement};
 pub use commit::upload::{CreateUpload, CreatedUpload};
 pub use log::command::{Command, LogCommand, Outcome, Proposal, Tick};
-pub use log::decision::PendingEvents;
 pub use log::digest::extend_digest;
 pub use log::entry::{AppliedEntry, Entry, apply};
 pub use record::{Caller, CopyChange, HistoryProgress, NodeRecord, ReceiptRecord, ReservedIds};

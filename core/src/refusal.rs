@@ -47,8 +47,10 @@ pub enum Refusal {
     /// The role or the id in the sender's certificate does not allow this request.
     #[error("the certificate's role does not allow this request")]
     NotPermitted,
-    /// The sender and the receiver have no protocol version in common.
-    #[error("the peers have no protocol version in common")]
+    /// The sender and the receiver have no protocol version or no format level in common.
+    #[error(
+        "the peers have no protocol version in common; upgrade the older one, one release at a time"
+    )]
     UnsupportedVersion,
     /// The node does not know the service, the request or the request's version.
     #[error("the node does not support this request")]

@@ -47,6 +47,18 @@ impl DirectoryLevel {
         FormatLevel(self.stored.load(Ordering::Acquire))
     }
 
+    /// Returns true if the directory has the file `FORMAT`, even a damaged one. Blocks the thread.
+    ///
+    /// # Errors
+    /// The errors of the disk.
+    pub fn is_recorded(&self) -> io::Result<bool> {
+        let create = false;
+        match self.disk.open(PATH, create) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            file => file.map(|_| true),
+        }
+    }
+
     /// Returns the levels that this build supports.
     pub fn supported(&self) -> LevelRange {
         self.supported

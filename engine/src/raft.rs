@@ -40,6 +40,7 @@ mod snapshot;
 mod space;
 mod state;
 mod state_machine;
+mod stored_level;
 mod types;
 mod view;
 mod wire;
@@ -135,6 +136,9 @@ pub enum RaftOpenError {
     /// A recovery of this node's metadata was interrupted.
     #[error("a recovery of this node's metadata was interrupted; run `dfs-cli meta recover` again")]
     RecoveryInterrupted,
+    /// The cluster's format level is below those at which this build runs.
+    #[error("{0}")]
+    NotFinalized(UnsupportedLevel),
     /// The data directory belongs to another metadata node.
     #[error(
         "the data directory belongs to metadata node {found}; start it under that id, or use \
@@ -194,16 +198,17 @@ impl RaftEngine {
     /// # Errors
     /// [`RaftOpenError`] says what the operator has to do.
     pub async fn open(open: OpenRaft<'_>) -> Result<RaftHandle, RaftOpenError> {
-        let OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries, levels } =
-            open;
-        let scope = world.scope.clone();
+        let scope = open.world.scope.clone();
 
-        let job_disk = disk.clone();
+        let job_disk = open.disk.clone();
         let is_interrupted = scope.blocking(move || recovery::is_interrupted(&*job_disk)).await;
         if is_interrupted.map_err(io::Error::from).flatten().map_err(RaftOpenError::Storage)? {
             return Err(RaftOpenError::RecoveryInterrupted);
         }
+        stored_level::check(&open).await?;
 
+        let OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries, levels } =
+            open;
         let machine = StateMachine::open(&scope, disk.clone(), stores, levels)
             .await
             .map_err(RaftOpenError::Storage)?;

@@ -153,14 +153,10 @@ impl Recovery {
             directory.write(&file)?;
         }
 
-        // The metadata is recovered, so later errors are only reported, in `unfinished`. Write the
-        // new administrator's client file if the cluster's format level restricts keys after a
-        // recovery (`guards_keys`).
+        // The metadata is recovered, so later errors are only reported, in `unfinished`.
         let save_result = match &report.admin {
-            Some(admin) if report.state.guards_keys => {
-                directory.privileges.as_caller(|| admin.save(&file))
-            }
-            _ => Ok(()),
+            Some(admin) => directory.privileges.as_caller(|| admin.save(&file)),
+            None => Ok(()),
         };
         let issuer_result = self.set_issuer(world, &report, directory.program).await;
 

@@ -22,6 +22,7 @@ use dfs_actors::storage::storage_node::{
     ClientActivity, LastClusterTime, MeasuredLatencies, StorageNode,
 };
 use dfs_core::build::Build;
+use dfs_core::format::UnsupportedLevel;
 use dfs_core::id::{BootId, ClusterId, NodeId, Role};
 use dfs_core::location::Location;
 use dfs_core::settings::ClusterSettings;
@@ -39,6 +40,7 @@ use dfs_engine::report_outbox::ReportOutbox;
 use dfs_supervision::supervisor::{GaveUp, Supervisor, TreeStatus};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{BindError, Endpoint, EndpointSettings};
+use dfs_transport::leader::{MetadataLeader, Patience};
 use dfs_transport::renewal::Renewer;
 use dfs_transport::world::{Killed, OwnedTask, World};
 use futures_util::future::BoxFuture;
@@ -47,8 +49,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
+/// How long a storage node whose directory has no format level waits for a metadata node.
+const FIND_CLUSTER_WITHIN: Duration = Duration::from_secs(10);
+/// The timeout of each attempt to find that metadata node, and the pause after it.
+const FIND_CLUSTER_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a stopping storage node tries to report its shutdown to the metadata leader.
 const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 /// How long transfers may continue on a stopping storage node before they are cancelled.
@@ -70,6 +76,14 @@ pub enum StartError {
     /// The data directory cannot be used.
     #[error("cannot use the data directory: {0}")]
     Data(#[from] io::Error),
+    /// A storage node's directory is too old for this build, and the cluster may be too.
+    #[error(
+        "the data directory has format level {}, and no metadata node responds; if the cluster \
+         has that level too, {}",
+        .0.level,
+        .0.fix()
+    )]
+    LevelUnconfirmed(UnsupportedLevel),
     /// The key-value store that contains the index of chunks cannot be opened.
     #[error("cannot open the node's own records: {0}")]
     Records(#[from] KeyValueError),
@@ -180,6 +194,8 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
             opener.open_metadata(stores.clone(), metadata, snapshot_entries).await?
         }
         RoleSettings::Storage { metadata, reserve } => {
+            opener.check_storage_level(&metadata).await?;
+
             // Release the lock, because the chunk store locks the directory itself.
             lock = None;
             opener
@@ -296,6 +312,37 @@ impl RoleOpener<'_> {
             mirrors: Default::default(),
             events: EventLog::new(world.wall_clock.clone()),
         }))
+    }
+
+    /// Keeps a storage node from opening a store of format level 1 until its cluster responds.
+    ///
+    /// The cluster may have been finalized or recovered since, so the directory alone does not
+    /// decide. A metadata node of this build does not run at level 1, and one of 0.2.0 then refuses
+    /// the registration. A new directory gets its level here, so it is never taken for an old one.
+    async fn check_storage_level(&self, seeds: &[HostAddress]) -> Result<(), StartError> {
+        let levels = self.level.supported();
+        let Err(unsupported) = levels.check(self.level.get()) else { return Ok(()) };
+
+        let scope = &self.world.scope;
+        let directory = self.level.clone();
+        if is_empty(self.world, Role::Storage, self.disk.clone()).await? {
+            return Ok(scope.blocking(move || directory.raise(levels.oldest)).await??);
+        }
+        if scope.blocking(move || directory.is_recorded()).await?? {
+            return Ok(());
+        }
+
+        let patience = Patience::only(FIND_CLUSTER_INTERVAL);
+        let leader = MetadataLeader::new(self.endpoint.clone(), seeds.to_vec(), patience);
+        let deadline = Instant::now() + FIND_CLUSTER_WITHIN;
+        while Instant::now() < deadline {
+            let reply = leader.who_leads(&|_| FIND_CLUSTER_INTERVAL).await;
+            if reply.is_ok_and(|leadership| leadership.cluster.is_some()) {
+                return Ok(());
+            }
+            sleep(FIND_CLUSTER_INTERVAL).await;
+        }
+        Err(StartError::LevelUnconfirmed(unsupported))
     }
 
     /// Opens the chunk store, and creates the state that a storage node's actors share.

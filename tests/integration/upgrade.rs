@@ -80,11 +80,11 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
 
     restart(new, "metadata-1");
     assert!(
-        cluster.run(&["upgrade", "status"]).succeeds().stdout.contains("All nodes support level 3")
+        cluster.run(&["upgrade", "status"]).succeeds().stdout.contains("All nodes support level 4")
     );
     finalize().succeeds();
     assert!(backup.exists() && cluster.data("metadata-1").join("raft/snapshot").exists());
-    assert_eq!(cluster.json(&["upgrade", "status"])["level"], 3);
+    assert_eq!(cluster.json(&["upgrade", "status"])["level"], 4);
     assert_eq!(cluster.get("a"), b"content", "a client of the release before keeps working");
     // The older client can save a backup, but cannot check its newer format.
     assert!(
@@ -99,7 +99,7 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
     for node in ["storage-1", "metadata-1"] {
         wait_until("the node has stored the level", || {
             std::fs::read_to_string(cluster.data(node).join("FORMAT"))
-                .is_ok_and(|text| text.starts_with("level 3 "))
+                .is_ok_and(|text| text.starts_with("level 4 "))
         });
         cluster.launcher(&["kill", node]).succeeds();
         let mut command = executable();
@@ -107,6 +107,6 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
             .args(["node", node.trim_end_matches("-1"), "--config"])
             .arg(cluster.settings_file(node));
         CommandResult::run(command)
-            .fails(1, "it has format level 3, and this build supports levels 1 to 2");
+            .fails(1, "it has format level 4, and this build supports levels 2 to 3");
     }
 }

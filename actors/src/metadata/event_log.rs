@@ -1,7 +1,7 @@
 //! Collects the leader's decisions as events, and writes them to the metadata in batches.
 //!
 //! A decision takes effect before its event is written, so a leader that crashes can lose the last
-//! second of events. From format level 2 on, the state machine records the events of operator
+//! second of events. The state machine records the events of operator
 //! commands itself, and they bypass this log.
 
 use dfs_core::limit::{EVENTS_KEPT_MAX, EVENTS_PAGE_MAX};

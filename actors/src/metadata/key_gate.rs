@@ -4,7 +4,6 @@
 //! state machine decides whether to accept a key. The gate caches accepted keys. This is safe
 //! because only a recovery can reverse the decision, and a recovery restarts the process.
 
-use dfs_core::format::Behaviour;
 use dfs_core::id::{KeyId, NodeName, Role};
 use dfs_core::meta::{self, KeyVerdict, MetadataError, PresentedKey, RecordKeyUse};
 use dfs_core::model::KeyHolder;
@@ -132,7 +131,7 @@ impl KeyGate {
         if is_cached && !bypasses_cache {
             return Ok(KeyCheckOutcome::Listed);
         }
-        if !self.raft.state().level.has(Behaviour::KeyAdmission) {
+        if self.raft.state().cluster.is_none() {
             return Ok(KeyCheckOutcome::Unchecked);
         }
 
@@ -206,9 +205,7 @@ impl KeyGate {
         let mut listed_key = None;
 
         loop {
-            let ready = states.wait_for(|state| {
-                state.level.has(Behaviour::KeyAdmission) && state.leader.is_some()
-            });
+            let ready = states.wait_for(|state| state.cluster.is_some() && state.leader.is_some());
             let Ok(leader) = ready.await.map(|state| state.leader) else {
                 // The Raft engine has stopped, so the node is about to exit.
                 return std::future::pending().await;

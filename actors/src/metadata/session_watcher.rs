@@ -8,7 +8,6 @@
 //! one message per running request.
 
 use crate::metadata::event_log::EventLog;
-use dfs_core::format::Behaviour;
 use dfs_core::id::{InodeId, SessionId};
 use dfs_core::lease::{CHECK_INTERVAL, LeaseTable};
 use dfs_core::limit::{FORGOTTEN_SESSIONS_MAX, LOCK_WAITERS_MAX};
@@ -93,9 +92,7 @@ impl SessionHandle {
         caller: &Caller,
     ) -> Result<(), Refusal> {
         let label = match caller {
-            Caller::Cluster if raft.state().level.has(Behaviour::ResumesSessions) => {
-                raft.write(ExpireSession { session }).await?
-            }
+            Caller::Cluster => raft.write(ExpireSession { session }).await?,
             _ => raft.write_for(caller, EndSession { session }).await?,
         };
 

@@ -11,7 +11,6 @@
 //! The `HeartbeatActor` runs the [`RevocationKeeper`], and passes it the length of the leader's
 //! list. Heartbeats never wait for a fetch.
 
-use dfs_core::format::{Behaviour, FormatLevel};
 use dfs_core::id::Incarnation;
 use dfs_core::limit::REVOCATIONS_PAGE_MAX;
 use dfs_core::refusal::Refusal;
@@ -55,8 +54,6 @@ struct LocalList {
     fetched: Vec<SignedRevocations>,
     /// The number of entries in the leader's list.
     leader_entries: u64,
-    /// The format level of the cluster.
-    level: FormatLevel,
     /// True if the pages changed since they were last saved.
     is_unsaved: bool,
 }
@@ -130,12 +127,7 @@ impl RevocationKeeper {
             .validator()
             .set_members(reply.members.iter().map(|member| member.node).collect());
 
-        {
-            let mut list = self.list.lock();
-            list.leader_entries = reply.revocations;
-            list.level = reply.level;
-        }
-
+        self.list.lock().leader_entries = reply.revocations;
         self.heartbeat.notify_one();
     }
 
@@ -192,8 +184,6 @@ impl RevocationKeeper {
         last_report: &mut Option<u64>,
     ) -> Result<(), CallError> {
         let saved_entries = match &*self.list.lock() {
-            // Older format levels do not have this report.
-            list if !list.level.has(Behaviour::KeyAdmission) => return Ok(()),
             // Report zero if the list could not be saved. After a recovery, clients wait for this
             // report, and a full disk must not block them.
             list if list.is_unsaved => 0,

@@ -43,12 +43,8 @@ impl Users<'_> {
 
     /// Adds a user with `settings`, and with all rights on the directory `home`.
     ///
-    /// A cluster at format level 1 has no user settings, so there the quota applies to the home
-    /// directory.
-    ///
     /// # Errors
-    /// The user exists or was removed, or a file has the name of `home`. At format level 1, any
-    /// setting other than the home's quota is refused.
+    /// The user exists or was removed, or a file has the name of `home`.
     pub async fn set_up(
         self,
         name: &str,
@@ -57,29 +53,17 @@ impl Users<'_> {
     ) -> Result<(), ClientError> {
         let path = home.clone().map(Into::into);
         let subject = path.as_ref().map_or(Subject::Cluster, Subject::NewName);
-        let home_with = |quota| home.clone().map(|directory| Home { directory, quota });
 
-        // The only setting that a cluster at format level 1 can store is the home's quota.
-        let level_1_settings = UserSettings {
-            quota: if home.is_some() { settings.quota } else { Quota::default() },
-            ..UserSettings::default()
-        };
-
-        // Try the request with full settings first, where the quota belongs to the user. Fall back
-        // to the older request only if that drops no setting.
-        let user = AddUser { name: name.to_owned(), home: home_with(Quota::default()) };
-        match self.0.ask_once(&SetUpUser { user, settings }, subject).await {
-            Err(error) if error.needs_upgrade() && settings == level_1_settings => {
-                self.add(name, home_with(settings.quota)).await
-            }
-            result => result,
-        }
+        // The quota in `settings` belongs to the user, so the home directory gets none.
+        let home = home.map(|directory| Home { directory, quota: Quota::default() });
+        let user = AddUser { name: name.to_owned(), home };
+        self.0.ask_once(&SetUpUser { user, settings }, subject).await
     }
 
     /// Changes settings of a user, and returns all of them.
     ///
     /// # Errors
-    /// The user was never added, or the cluster has format level 1.
+    /// The user was never added.
     pub async fn change(self, change: &ChangeUser) -> Result<UserSettings, ClientError> {
         Ok(self.0.ask_once(change, Subject::Cluster).await?.after)
     }

@@ -30,7 +30,6 @@ pub struct ReferenceListing {
     ///
     /// The set stays small: such references exist only for the changes of the last few minutes.
     displaced: BTreeSet<ReferenceId>,
-    is_unsupported: bool,
 }
 
 impl ReferenceListing {
@@ -54,11 +53,7 @@ impl ReferenceListing {
             let request =
                 ListReferences { kind, names: self.names.clone(), after: self.after.clone() };
             let mut page = match self.tree.client.leader.ask(&request, Subject::Cluster).await {
-                // End the listing if the leader is too old for this request, or denies access.
-                Err(ClientError::Refused(
-                    refusal @ (Refusal::UnknownMethod | Refusal::AccessDenied { .. }),
-                )) => {
-                    self.is_unsupported = refusal == Refusal::UnknownMethod;
+                Err(ClientError::Refused(Refusal::AccessDenied { .. })) => {
                     self.kinds.clear();
                     break;
                 }
@@ -84,12 +79,6 @@ impl ReferenceListing {
 
         Ok(self.page.pop_front())
     }
-
-    /// Returns true if the leader runs release 0.1.0, which cannot list references.
-    #[must_use]
-    pub fn is_unsupported(&self) -> bool {
-        self.is_unsupported
-    }
 }
 
 /// Why a reference's replica count was not changed.
@@ -97,8 +86,6 @@ impl ReferenceListing {
 pub enum KeptCopies {
     /// The reference is a locked version, whose replica count never decreases.
     Locked,
-    /// The cluster is at format level 1.
-    LevelTooLow,
     /// The caller lacks the `manage` right at the reference's original path.
     Denied,
     /// The reference is an open upload, or a deleted file that is still open.
@@ -114,8 +101,6 @@ pub struct AppliedReplication {
     pub changed: BTreeMap<ReferenceKind, u64>,
     /// Number of references that still have a different replica count, by kind and reason.
     pub unchanged: BTreeMap<(ReferenceKind, KeptCopies), u64>,
-    /// True if only named files were changed. See [`ReferenceListing::is_unsupported`].
-    pub is_partial: bool,
 }
 
 impl AppliedReplication {
@@ -138,9 +123,6 @@ impl AppliedReplication {
             }
             Err(ClientError::Refused(Refusal::Bucket(BucketRefusal::Locked))) => {
                 Some(KeptCopies::Locked)
-            }
-            Err(ClientError::Refused(Refusal::LevelTooLow { .. })) => {
-                differs.then_some(KeptCopies::LevelTooLow)
             }
             Err(ClientError::Refused(Refusal::AccessDenied { .. }))
                 if kind != ReferenceKind::File =>
@@ -175,7 +157,6 @@ impl Tree {
             after: None,
             page: VecDeque::new(),
             displaced: BTreeSet::new(),
-            is_unsupported: false,
         }
     }
 
@@ -297,6 +278,6 @@ impl Tree {
         };
 
         references.try_for_each_concurrent(CHANGES_IN_FLIGHT_MAX, set_copies).await?;
-        Ok(AppliedReplication { is_partial: listing.is_unsupported(), ..totals.lock().clone() })
+        Ok(totals.lock().clone())
     }
 }

@@ -195,10 +195,6 @@ impl<'a> VerificationRun<'a> {
             result?;
         }
 
-        // An older leader cannot list references, so the report covers only named files.
-        if listing.is_unsupported() {
-            self.results.set_partial();
-        }
         Ok(has_any)
     }
 

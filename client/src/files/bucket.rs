@@ -62,7 +62,7 @@ impl Buckets<'_> {
     /// Gives a bucket to another user. Only an administrator may do that.
     ///
     /// # Errors
-    /// The bucket or the user does not exist, or the cluster has format level 1.
+    /// The bucket or the user does not exist.
     pub async fn set_owner(self, bucket: InodeId, owner: &str) -> Result<BucketInfo, ClientError> {
         self.0.ask_once(&SetBucketOwner { bucket, owner: owner.to_owned() }, Subject::Cluster).await
     }

@@ -7,7 +7,7 @@ use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{AttributeChange, DirectoryInfo, FileInfo, FileTarget, ListEntry};
-use dfs_core::wire::metadata::{ExtendedAttributes, ExtendedChange, is_acl};
+use dfs_core::wire::metadata::{ExtendedAttributes, ExtendedChange};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 /// What [`Tree::copy_directory`] has copied.
@@ -158,16 +158,7 @@ impl Tree {
             removals.chain(updates.map(|(name, value)| (name, Some(value.clone()))))
         {
             let change = ExtendedChange { name: name.clone(), value };
-            match self
-                .set_attributes(target.clone(), AttributeChange::default(), Some(change))
-                .await
-            {
-                Ok(_) => {}
-                // Skip an ACL that the format level cannot store. The mode alone never grants more
-                // than the ACL would.
-                Err(ClientError::Refused(Refusal::LevelTooLow { .. })) if is_acl(name) => {}
-                Err(error) => return Err(error),
-            }
+            self.set_attributes(target.clone(), AttributeChange::default(), Some(change)).await?;
         }
 
         Ok(())

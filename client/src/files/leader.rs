@@ -1,7 +1,6 @@
 //! Sends requests to the metadata leader, retries them, and converts failures into errors for the
 //! user.
 
-use crate::files::error::ErrorKind;
 use crate::files::error::{ClientError, Subject};
 use crate::files::settings::ClientSettings;
 use crate::files::waiter::{Waiter, while_waiting};
@@ -187,11 +186,6 @@ impl LeaderClient {
                     request.seen = now;
                     *self.time.leader_time.lock() = now;
                 }
-                // A leader of release 0.1.0 does not know `ServeAwaited`, so send the plain signed
-                // request.
-                Err(CallError::Refused(Refusal::UnknownMethod)) => {
-                    return self.call(EncodedRequest::new(&request.signed)).await;
-                }
                 reply => return reply,
             }
         }
@@ -245,9 +239,6 @@ impl LeaderClient {
     }
 
     /// Returns true if erasure coding is on.
-    ///
-    /// A leader of release 0.1.0 refuses a gateway's request for the settings. A refusal counts as
-    /// off.
     pub(crate) async fn is_coding(&self) -> Result<bool, ClientError> {
         let cache_entry = *self.coding.lock();
         if let Some((is_on, cached_at)) = cache_entry
@@ -258,10 +249,7 @@ impl LeaderClient {
 
         // Ask in this client's own name, not on behalf of an S3 user.
         let unsigned_client = LeaderClient { signer: None, waiter: None, ..self.clone() };
-        let is_on = match unsigned_client.ask(&ShowSettings {}, Subject::Cluster).await {
-            Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
-            settings => settings.is_ok_and(|settings| settings.is_coding()),
-        };
+        let is_on = unsigned_client.ask(&ShowSettings {}, Subject::Cluster).await?.is_coding();
 
         *self.coding.lock() = Some((is_on, Instant::now()));
         Ok(is_on)

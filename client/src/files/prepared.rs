@@ -188,40 +188,23 @@ impl ClientContext {
 
         let subject = Subject::Upload(&request.target);
         match supply {
-            Supply::Stocked(blob) => return Ok((blob, UploadedBytes::Ahead)),
-            Supply::Single => {}
+            Supply::Stocked(blob) => Ok((blob, UploadedBytes::Ahead)),
+            Supply::Single => Ok((self.leader.ask(&request, subject).await?, UploadedBytes::Small)),
             Supply::Refill(spare_count, _refilling) => {
-                match self
-                    .leader
-                    .ask(&PrepareBlobs { first: request.clone(), more: spare_count }, subject)
-                    .await
+                let refill = PrepareBlobs { first: request.clone(), more: spare_count };
+                let mut blobs = self.leader.ask(&refill, subject).await?;
+
+                // The last blob is for this file. Cache the others as spares for similar files.
+                let own_blob = blobs.pop().ok_or(ClientError::InvalidReply("it has no blob"))?;
+                let spares = blobs.into_iter().take(spare_count.into());
+                if let Some(run) =
+                    self.prepared.0.lock().runs.iter_mut().find(|run| run.kind == kind)
                 {
-                    // A leader of release 0.1.0 cannot prepare spare blobs. Request a single blob
-                    // below.
-                    Err(ClientError::Refused(Refusal::UnknownMethod)) => self.prepared.pause(),
-                    Err(error) => return Err(error),
-                    Ok(mut blobs) => {
-                        // The last blob is for this file. Cache the others as spares for similar
-                        // files.
-                        let own_blob =
-                            blobs.pop().ok_or(ClientError::InvalidReply("it has no blob"))?;
-                        if let Some(run) =
-                            self.prepared.0.lock().runs.iter_mut().find(|run| run.kind == kind)
-                        {
-                            run.blobs.extend(
-                                blobs
-                                    .into_iter()
-                                    .take(spare_count.into())
-                                    .map(|blob| (blob, requested_at)),
-                            );
-                        }
-                        return Ok((own_blob, UploadedBytes::Small));
-                    }
+                    run.blobs.extend(spares.map(|blob| (blob, requested_at)));
                 }
+                Ok((own_blob, UploadedBytes::Small))
             }
         }
-
-        Ok((self.leader.ask(&request, subject).await?, UploadedBytes::Small))
     }
 }
 

@@ -154,9 +154,6 @@ impl Sessions<'_> {
     }
 
     /// Returns the files that still have these revisions, and can be read.
-    ///
-    /// # Errors
-    /// [`Refusal::UnknownMethod`] from a leader of release 0.1.0.
     pub async fn find_unchanged(self, revisions: &[Revision]) -> Result<Vec<InodeId>, ClientError> {
         let mut unchanged = Vec::new();
         for revisions in revisions.chunks(CHECKED_INODES_MAX) {

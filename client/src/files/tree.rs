@@ -385,22 +385,10 @@ impl Tree {
 
     /// Changes the owning user or group, and leaves the other of the two unchanged.
     ///
-    /// Before format level 2 this takes a read and a write, and can overwrite another client's
-    /// change between them.
-    ///
     /// # Errors
     /// The target does not exist.
     pub async fn change_owner(&self, request: ChangeOwner) -> Result<ListEntry, ClientError> {
-        match self.ask_once(request.clone(), Subject::File(&request.target)).await {
-            Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => {}
-            outcome => return outcome,
-        }
-
-        // The cluster is too old for `ChangeOwner`. Read the current owner, and set both the user
-        // and the group.
-        let current_owner =
-            self.find(request.target.clone()).await?.and_then(|entry| entry.attributes().owner);
-        self.set_attributes(request.target.clone(), request.completed(current_owner), None).await
+        self.ask_once(request.clone(), Subject::File(&request.target)).await
     }
 
     /// Reserves ids for files that this client creates later. See

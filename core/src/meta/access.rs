@@ -35,7 +35,6 @@ mod way;
 
 pub use permit::Permit;
 
-use crate::format::FormatLevel;
 use crate::id::{InodeId, Revision, Role};
 use crate::meta::cluster::{access_key, revocation};
 use crate::meta::inode::past_file::PastFile;
@@ -54,8 +53,6 @@ use crate::refusal::Refusal;
 pub struct Access<'v> {
     pub(super) view: &'v dyn StateReader,
     requester: Requester,
-    /// False for a client that predates snapshots, and could not list them completely.
-    supports_snapshots: bool,
 }
 
 /// Returns the user whose rights a caller has. Fails if its access key is revoked.
@@ -107,16 +104,7 @@ impl<'v> Access<'v> {
     }
 
     fn with(view: &'v dyn StateReader, requester: Requester) -> Access<'v> {
-        Access { view, requester, supports_snapshots: true }
-    }
-
-    /// Returns this access for a client whose build supports format levels only up to `level`.
-    #[must_use]
-    pub fn up_to(&self, level: FormatLevel) -> Access<'v> {
-        Access {
-            supports_snapshots: level >= FormatLevel::SECOND,
-            ..Access::with(self.view, self.requester.clone())
-        }
+        Access { view, requester }
     }
 
     /// Returns the name of the user whose rights the caller has.

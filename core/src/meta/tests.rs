@@ -345,8 +345,12 @@ impl Machine {
     /// Registers a storage node. `boot` identifies its process start, and `store` its data on disk.
     pub fn register(&mut self, node: u64, boot: u128, store: u128) -> Result<Incarnation, Refusal> {
         let address = SocketAddr::from(([10, 0, 0, 1], 7000));
+        // Claim all released levels, so that the node can also register at the first one.
+        let mut build = crate::build::Build::default();
+        build.levels.oldest = FormatLevel::FIRST;
+
         self.apply(RegisterNode {
-            build: Default::default(),
+            build,
             location: Default::default(),
             node: NodeId(node),
             boot: BootId(boot),

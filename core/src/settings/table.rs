@@ -306,7 +306,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 0,
         max: 1,
         relation: None,
-        about: "1 if data is erasure coded although clients of 0.1.0 were seen in the last week",
+        about: "1 if coding at format level 2 ignores the 0.1.0 clients that 0.2.0 recorded",
         level: FormatLevel::SECOND,
     },
     ClusterSetting {

@@ -116,7 +116,7 @@ impl RaftHandle {
     ///
     /// # Errors
     /// The errors of [`RaftHandle::write`].
-    pub fn write_proposal(
+    fn write_proposal(
         &self,
         caller: &Caller,
         proposal: Proposal,

@@ -210,10 +210,13 @@ impl Introductions {
     ///
     /// `own` is the introduction that this node sends in the same exchange.
     fn learn(&self, own: &Introduction, other: &Introduction) {
-        // Stop if this build does not support the cluster's format level: it could not decode the
-        // leader's entries.
-        if let Err(unsupported) =
-            self.local.network.machine.level().supported().check_readable(other.level)
+        // Stop if this build does not support the cluster's format level. A level that is too low
+        // counts only if a leader reports it to a new node, because other members may be behind.
+        let levels = self.local.network.machine.level().supported();
+        let is_joining = own.cluster.is_none() && other.cluster.is_some() && other.leads;
+        let level_check =
+            if is_joining { levels.check(other.level) } else { levels.check_readable(other.level) };
+        if let Err(unsupported) = level_check
             && own.cluster.is_none_or(|cluster| Some(cluster) == other.cluster)
         {
             return self

@@ -17,7 +17,7 @@ use super::wire::Introduction;
 use super::{RaftOpenError, introductions, open_directory};
 use crate::disk::{Disk, DiskFile};
 use crate::key_value::KeyValueStores;
-use dfs_core::format::{Behaviour, LevelRange};
+use dfs_core::format::{FormatLevel, LevelRange};
 use dfs_core::id::{ClusterId, History, NodeId, NodeName, Role};
 use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
 use dfs_core::meta::{self, NodeRecord};
@@ -114,11 +114,8 @@ pub struct RecoveredState {
     /// Such a node refuses the recovered metadata if it saw an earlier recovery on a machine whose
     /// clock was ahead.
     pub silent_storage: usize,
-    /// True if the recovered cluster guards against revoked keys, which needs format level 2.
-    ///
-    /// Clients then wait until the storage nodes have sent their revocation lists, and unknown keys
-    /// must be admitted.
-    pub guards_keys: bool,
+    /// The format level to which the recovery raises metadata that is too old for this build.
+    pub raised_level: Option<FormatLevel>,
     /// The cluster's latest issuer certificate in DER, or `None` if it does not sign certificates.
     pub issuer: Option<Vec<u8>>,
     /// The names of the hosts that have joined.
@@ -251,8 +248,7 @@ impl RecoverRaft<'_> {
         };
         let counters = meta::counters(&view).map_err(io::Error::other)?;
         let storage_nodes = meta::all_nodes(&view).map_err(io::Error::other)?;
-        let guards_keys =
-            meta::format_level(&view).map_err(io::Error::other)?.has(Behaviour::KeyAdmission);
+        let level = meta::format_level(&view).map_err(io::Error::other)?;
         let issuer = meta::issuer_certificate(&view).map_err(io::Error::other)?;
         let hosts = meta::host_names(&view).map_err(io::Error::other)?;
         drop(view);
@@ -282,7 +278,7 @@ impl RecoverRaft<'_> {
             others: addresses.collect(),
             log_damaged,
             silent_storage: 0,
-            guards_keys,
+            raised_level: (level < self.levels.oldest).then_some(self.levels.oldest),
             issuer,
             hosts,
         };
@@ -300,6 +296,9 @@ impl RecoverRaft<'_> {
                 self.world.wall_clock.now(),
                 self.world.entropy.number(),
             );
+            if let Some(level) = summary.raised_level {
+                machine.raise_level(level).await?;
+            }
             self.begin_history(&machine, history, last, others).await?;
         }
 

@@ -102,13 +102,7 @@ async fn add_dev_user(client: &Client) -> Result<Credentials, ClientError> {
             lock_days: Some(RETENTION_DAYS_MAX as u32),
             ..ChangeUser::default()
         };
-        // Fail on any error but `needs_upgrade`: a cluster that is too old for object locks works
-        // without them.
-        if let Err(error) = client.users().change(&locks).await
-            && !error.needs_upgrade()
-        {
-            return Err(error);
-        }
+        client.users().change(&locks).await?;
         client.buckets().set_limit(DEV_USER, DEV_BUCKETS).await?;
     }
 

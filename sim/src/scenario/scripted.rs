@@ -200,9 +200,9 @@ impl ScriptedScenario {
         ScriptedScenario { large_chunks: true, ..self }
     }
 
-    /// Keeps the cluster at the format level of 0.1.0, as before `upgrade finalize`.
-    fn at_first_level(self) -> ScriptedScenario {
-        ScriptedScenario { level: FormatLevel::FIRST, ..self }
+    /// Keeps the cluster at the format level of the last release, as before `upgrade finalize`.
+    fn at_previous_level(self) -> ScriptedScenario {
+        ScriptedScenario { level: FormatLevel::OLDEST, ..self }
     }
 
     /// Puts this many consecutive storage nodes on each host.

@@ -110,12 +110,7 @@ impl<'w> ObjectUsers<'w> {
             lock_days: Some(RETENTION_DAYS_MAX as u32),
             ..ChangeUser::default()
         };
-        match client.users().change(&allow_locking).await {
-            // Format level 1 refuses this with "needs upgrade". That is fine, because every user
-            // may lock objects there.
-            Err(error) if !error.needs_upgrade() => return Err(error.into()),
-            _ => {}
-        }
+        client.users().change(&allow_locking).await?;
 
         let signer = client.access_keys().create(Some(OWNER)).await?.info.signer();
         let owner_client = gateways[0].signed_by(&signer);

@@ -12,6 +12,7 @@ mod recording;
 
 use dfs_client::cluster::ClusterFile;
 use dfs_client::{Invitation, World};
+use dfs_core::format::FormatLevel;
 use dfs_core::limit::CERTIFICATE_VALIDITY_MS;
 use dfs_core::time::DAY_MS;
 use dfs_formats::Catalog;
@@ -20,6 +21,7 @@ use dfs_tests::site::Site;
 use dfs_tests::site::stored::{OTHER_MACHINE, RECORDED_NETWORK, read_json};
 use dfs_transport::address::HostAddress;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -96,6 +98,15 @@ fn for_each_release(test: impl Fn(&StoredCluster)) {
 
         test(&StoredCluster { site, release, metadata, disks });
     }
+}
+
+/// Calls `test` with the cluster of each release at whose format level this build runs.
+fn for_each_supported_release(test: impl Fn(&StoredCluster)) {
+    for_each_release(|stored| {
+        if stored.has_level_2() {
+            test(stored);
+        }
+    });
 }
 
 impl StoredCluster {
@@ -273,7 +284,7 @@ fn check_objects(site: &Site) {
 #[tokio::test]
 async fn the_directories_of_each_release_are_read_and_written() {
     let now = World::production("test").wall_clock.now();
-    for_each_release(|stored| {
+    for_each_supported_release(|stored| {
         let site = &stored.site;
         stored.start();
         stored.read_and_write();
@@ -287,20 +298,13 @@ async fn the_directories_of_each_release_are_read_and_written() {
             site.admin(&format!("join {} --client-file bob.toml", site.invite("user bob")))
                 .succeeds();
             site.admin("ls home/bob --cluster bob.toml").succeeds();
-            if stored.has_level_2() {
-                stored.continue_mirrors();
-            }
+            stored.continue_mirrors();
         }
 
-        if stored.has_level_2() {
-            // Stop one host, so that reads must rebuild its chunks from the stored parity.
-            assert_eq!(site.stop(SERVERS[2]), Some(0));
-            for directory in DIRECTORIES {
-                site.assert_content(
-                    &format!("{directory}/large"),
-                    &content(directory, LARGE_BYTES),
-                );
-            }
+        // Stop one host, so that reads must rebuild its chunks from the stored parity.
+        assert_eq!(site.stop(SERVERS[2]), Some(0));
+        for directory in DIRECTORIES {
+            site.assert_content(&format!("{directory}/large"), &content(directory, LARGE_BYTES));
         }
     });
 }
@@ -308,7 +312,7 @@ async fn the_directories_of_each_release_are_read_and_written() {
 /// Nodes rebuild deleted key-value stores from each release's Raft snapshot, log and chunk files.
 #[test]
 fn the_snapshot_the_log_and_the_chunks_of_each_release_rebuild_the_key_value_stores() {
-    for_each_release(|stored| {
+    for_each_supported_release(|stored| {
         let metadata_directories = stored.metadata.iter().map(|node| node.directory.as_str());
         for directory in metadata_directories.chain(stored.disks.iter().copied()) {
             fs::remove_dir_all(stored.site.path(directory).join("stores")).unwrap();
@@ -327,6 +331,9 @@ fn the_backup_of_each_release_is_recovered() {
         for node in &stored.metadata {
             fs::remove_dir_all(site.path(&node.directory)).unwrap();
         }
+
+        // One disk must also rebuild its index from the release's chunk files.
+        fs::remove_dir_all(site.path("b1/stores")).unwrap();
 
         // Recover on machine 1, and reset the other metadata nodes so that they rejoin empty.
         let lost_option = if other_nodes.is_empty() { "" } else { "--lost metadata-2,metadata-3" };
@@ -361,7 +368,44 @@ fn the_backup_of_each_release_is_recovered() {
         }
 
         stored.read_and_write();
+
+        assert_eq!(site.json("upgrade status")["level"], FormatLevel::OLDEST.0);
+        site.admin("upgrade finalize --backup finalized.backup").succeeds();
+        assert_eq!(site.json("upgrade status")["level"], FormatLevel::NEWEST.0);
     });
+}
+
+#[test]
+fn a_cluster_at_level_1_is_told_to_finalize_with_0_2_0_and_is_left_unchanged() {
+    let release = dfs_formats::releases().into_iter().find(|release| release.ends_with("0.1.0"));
+    let site = Site::extracted(&release.unwrap().join(ARCHIVE));
+    let directories = ["m1/metadata-1", "a1", "b1"];
+    let read_all = || directories.map(|directory| read_files(&site.path(directory)));
+    let files_before = read_all();
+
+    site.start(1);
+    wait_until("the metadata node and a storage node name the release", || {
+        let log = site.log(1);
+        log.contains("levels 2 to 3; install release 0.2.0")
+            && log.contains("has that level too, install release 0.2.0")
+    });
+    site.stop(1);
+
+    assert!(read_all() == files_before, "a data directory has changed");
+}
+
+/// Returns the contents of all files below `directory`.
+fn read_files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut files = BTreeMap::new();
+    for entry in fs::read_dir(directory).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            files.extend(read_files(&path));
+        } else {
+            files.insert(path.clone(), fs::read(path).unwrap());
+        }
+    }
+    files
 }
 
 /// The encoding of invitations still matches the samples that each release recorded.

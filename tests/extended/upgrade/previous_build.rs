@@ -42,8 +42,6 @@ fn previous_build() -> String {
 struct MixedCluster {
     /// The path of the previous build's executable.
     previous: String,
-    /// Whether the previous build is 0.1.0, which has no snapshots, mirrors or erasure coding.
-    is_from_level_1: bool,
     /// The first half belongs to the previous build, and the second half to this build.
     interfaces: Vec<Interface>,
     /// The access key of the user `dev`.
@@ -56,7 +54,6 @@ impl MixedCluster {
     fn start() -> MixedCluster {
         let mut mixed = MixedCluster {
             previous: previous_build(),
-            is_from_level_1: false,
             interfaces: Vec::new(),
             key: Value::Null,
             site: Site::new(),
@@ -111,7 +108,6 @@ impl MixedCluster {
         }
 
         let gateway = format!("{}:7900", site.address(4));
-        mixed.is_from_level_1 = site.json("upgrade status")["level"] == FormatLevel::FIRST.0;
         mixed.key = key;
         mixed.interfaces = interfaces;
 
@@ -315,11 +311,7 @@ impl MixedCluster {
             let [first, link] =
                 ["plain/0-0", LINK].map(|name| fs::metadata(root.join(name)).unwrap().ino());
             assert_eq!(first, link);
-            assert_eq!(
-                root.join("plain/.snapshots").exists(),
-                !self.is_from_level_1,
-                "only 0.1.0 sees no snapshots"
-            );
+            assert!(root.join("plain/.snapshots").exists());
         }
     }
 
@@ -364,15 +356,6 @@ impl MixedCluster {
                 .sum::<u64>()
         };
 
-        // While a client of release 0.1.0 is in use, erasure coding needs `--force`.
-        if self.is_from_level_1 {
-            wait_until("the old client is recorded", || {
-                self.run(&self.previous, "ls");
-                site.json("erasure status")["old_clients"] != serde_json::json!([])
-            });
-            site.admin("erasure on --yes").fails(6, "clients of 0.1.0");
-        }
-
         let bytes_before = used_bytes();
         let size = (self.old_interfaces().len() * LARGE_BYTES) as u64;
         site.admin("settings set erasure_after_ms=0s backup_interval_ms=3s").succeeds();
@@ -399,8 +382,8 @@ impl MixedCluster {
 
     /// Gives the metadata nodes time to compare their state digests, and checks that none diverged.
     fn assert_states_agree(&self) {
-        // Keep adding log entries: the leader asks for the digests every ten seconds, and 0.1.0
-        // computes one only every 64 entries.
+        // Keep adding log entries: the leader asks for the digests every ten seconds, and compares
+        // those of recent entries.
         let start = tokio::time::Instant::now();
         while start.elapsed() < Duration::from_secs(12) {
             self.run(&self.previous, "mkdir --parents plain/directory");
@@ -452,17 +435,7 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
         }
     }
 
-    // New features are refused until the upgrade is finalized.
-    if mixed.is_from_level_1 {
-        for line in [
-            "erasure on --yes",
-            "snapshot create plain early",
-            "mirror allow plain early",
-            "csi setup k8s",
-        ] {
-            mixed.site.admin(line).fails(6, "level 2");
-        }
-    }
+    assert_eq!(mixed.site.json("upgrade status")["level"], FormatLevel::OLDEST.0);
     mixed.run(this_build(), "upgrade finalize --backup backup");
     assert_eq!(mixed.site.json("upgrade status")["level"], FormatLevel::NEWEST.0);
     mixed.run(this_build(), "replication versioned --copies 2");

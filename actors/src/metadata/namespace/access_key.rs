@@ -24,7 +24,7 @@ impl NamespaceServer {
 
         let command =
             self.read(client, move |access| access.seal_access_key(request, salt)).await?;
-        let AccessKeyInfo { id, salt, .. } = self.record(client, key.of(command)).await?;
+        let AccessKeyInfo { id, salt, .. } = self.raft.write_for(client, key.of(command)).await?;
 
         let access_key = self.raft.look_up(move |view| meta::access_key(view, &id)).await?;
         // Compare the salts before returning the secret. A retry gets the first attempt's result,

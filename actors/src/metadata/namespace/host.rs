@@ -2,7 +2,6 @@
 
 use super::NamespaceServer;
 use super::joining::Sender;
-use dfs_core::format::FormatLevel;
 use dfs_core::host::{DescribedNode, DescribedNodes};
 use dfs_core::id::{NodeId, Role};
 use dfs_core::limit::{DESCRIBED_NODES_MAX, HOST_SILENCE_MS};
@@ -106,9 +105,7 @@ impl NamespaceServer {
             }
         });
 
-        if stored_description.as_ref() != Some(&description)
-            && self.raft.state().level >= FormatLevel::SECOND
-        {
+        if stored_description.as_ref() != Some(&description) {
             self.raft.write(DescribeHost { name, description }).await?;
         }
 

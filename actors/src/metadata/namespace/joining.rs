@@ -1,14 +1,13 @@
 //! Lets machines and users join, renew their certificates and leave. See ADR 0048.
 
 use super::NamespaceServer;
-use dfs_core::format::Behaviour;
 use dfs_core::id::{KeyId, NodeName, Role};
 use dfs_core::limit::{
     CERTIFICATE_VALIDITY_MS, INVITATION_VALIDITY_MAX_MS, JOIN_CLOCK_DIFFERENCE_MAX_MS,
     JOINED_NODES_MAX,
 };
 use dfs_core::meta::{
-    self, AddInvitation, Caller, Enrol, MetadataError, PresentedKey, RecordHolder, RecordRootKey,
+    self, AddInvitation, Caller, Enrol, MetadataError, PresentedKey, RecordRootKey,
 };
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{WallTime, whole_milliseconds};
@@ -50,7 +49,7 @@ impl NamespaceServer {
         let is_retirement = matches!(mode, NodeMode::Draining | NodeMode::Removed);
         let caller =
             self.caller_for_node(sender, client, NodeName::storage(node), is_retirement).await?;
-        self.record(&caller, request).await
+        self.raft.write_for(&caller, request).await
     }
 
     /// Adds a node to the Raft cluster, for an admin or for the node's host.
@@ -150,7 +149,7 @@ impl NamespaceServer {
             by_key: sender.key,
             is_revoked: false,
         };
-        self.record(client, AddInvitation { info, now }).await.map(|_| chain)
+        self.raft.write_for(client, AddInvitation { info, now }).await.map(|_| chain)
     }
 
     /// Returns the invitations that have not expired.
@@ -191,7 +190,7 @@ impl NamespaceServer {
         let key = holder.key.id();
         let node_keys = nodes.iter().map(|(role, key)| (*role, key.key.id())).collect();
         let command = Enrol { sender: sender.key, holder: key, name, nodes: node_keys, now };
-        let holders = self.record(&Caller::Cluster, command).await?.holders;
+        let holders = self.raft.write_for(&Caller::Cluster, command).await?.holders;
 
         let mut certificates = Vec::new();
         for (holder, key) in holders.into_iter().zip(keys()) {
@@ -318,12 +317,6 @@ impl NamespaceServer {
     /// Adds a key to the cluster's list, for a certificate that the root authority signed directly.
     async fn record_root_key(&self, presented: PresentedKey) -> Result<(), Refusal> {
         let key = presented.key;
-        if !self.raft.state().level.has(Behaviour::KeyAdmission) {
-            return self
-                .record(&Caller::Cluster, RecordHolder { key, holder: presented.holder })
-                .await;
-        }
-
         if self.raft.write(RecordRootKey { presented }).await? {
             return Ok(());
         }
@@ -343,7 +336,7 @@ impl NamespaceServer {
         // After a recovery, refuse until the storage nodes have returned their revocation lists.
         // Verifying those lists needs the earlier issuers.
         self.raft.read(|view| meta::check_lists_returned(view, None)).await?;
-        self.record(client, request).await
+        self.raft.write_for(client, request).await
     }
 
     /// Installs a new issuer, after checking that it belongs to this cluster.
@@ -378,7 +371,7 @@ impl NamespaceServer {
             return Err(JoinRefusal::ForeignIssuer.into());
         }
 
-        self.record(client, request).await
+        self.raft.write_for(client, request).await
     }
 
     /// Removes a host, unless one of its metadata nodes is still a Raft member.
@@ -407,7 +400,7 @@ impl NamespaceServer {
         }
 
         let caller = if sender.role == Role::Host { host_caller(&host) } else { client.clone() };
-        self.record(&caller, request).await
+        self.raft.write_for(&caller, request).await
     }
 }
 

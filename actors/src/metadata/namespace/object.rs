@@ -39,9 +39,6 @@ impl NamespaceServer {
         client: &Caller,
     ) -> Result<BucketInfo, Refusal> {
         self.check_space_for(request.key).await?;
-        let new_bucket = request.clone();
-        self.look_up(client, move |access| access.check_bucket_name(&new_bucket)).await?;
-
-        self.record(client, request).await
+        self.raft.write_for(client, request).await
     }
 }

@@ -45,6 +45,6 @@ impl NamespaceServer {
             request: once.request,
             present: present_nodes.map(|(node, _)| node.node).collect(),
         };
-        Ok(self.record(client, once.key.of(command)).await?.fate)
+        Ok(self.raft.write_for(client, once.key.of(command)).await?.fate)
     }
 }

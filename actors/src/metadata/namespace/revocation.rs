@@ -17,7 +17,7 @@ impl NamespaceServer {
         sender: KeyId,
     ) -> Result<bool, Refusal> {
         let key = request.request.key;
-        self.record(client, request.key.of(CheckedRevokeKey { key, sender })).await
+        self.raft.write_for(client, request.key.of(CheckedRevokeKey { key, sender })).await
     }
 
     /// Revokes a metadata node's id, and removes the node from the Raft cluster.

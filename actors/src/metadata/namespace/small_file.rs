@@ -2,7 +2,6 @@
 
 use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
-use dfs_core::format::FormatLevel;
 use dfs_core::id::{BlobId, BlobNumber};
 use dfs_core::limit::SMALL_FILE_MS;
 use dfs_core::meta::{
@@ -86,14 +85,7 @@ impl NamespaceServer {
             .await?;
         self.raft.check_space().await?;
 
-        // Prepare no spare blobs (for future files) until the upgrade is finalised. A leader of the
-        // old release would commit one without checking that it has the file's replica count.
-        let spares_max = if self.raft.state().level >= FormatLevel::SECOND {
-            self.ids.prepared.lock().space_ahead(&accounting_name(client))
-        } else {
-            0
-        };
-
+        let spares_max = self.ids.prepared.lock().space_ahead(&accounting_name(client));
         let mut blobs = Vec::new();
         for _ in 0..=spares_max.min(more.into()) {
             let nodes =

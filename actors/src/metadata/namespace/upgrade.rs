@@ -43,7 +43,7 @@ impl NamespaceServer {
             .await?;
         }
 
-        self.record(client, request).await
+        self.raft.write_for(client, request).await
     }
 
     /// Checks that a metadata node responds, and that its build supports `level`.

@@ -112,13 +112,7 @@ impl GiveUpArgs {
                     .is_none_or(|version| reference.role == ReferenceRole::OlderVersion(version));
                 matches_path && matches_version && !handled_references.contains(reference)
             };
-            let losses =
-                client.admin().lost_references(SEARCH_RESULTS_MAX, is_selected).await?.ok_or_else(
-                    || {
-                        Failure::new(FailureKind::Refused, "this command needs format level 2")
-                            .hint("see `dfs-cli upgrade`")
-                    },
-                )?;
+            let losses = client.admin().lost_references(SEARCH_RESULTS_MAX, is_selected).await?;
 
             if losses.is_empty() {
                 break;

@@ -10,7 +10,6 @@ use clap::Args;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, FileName, Principal, Right, World};
-use dfs_core::format::FormatLevel;
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{InvitedRole, SNAPSHOTTERS};
@@ -62,13 +61,6 @@ impl SetupArgs {
         run_with_client(
             |world| self.cluster.client(world),
             async |world, client| {
-                // The driver needs the features of format level 2.
-                let needed = FormatLevel::SECOND;
-                let level = client.admin().status().await?.level;
-                if level < needed {
-                    return Err(ClientError::Refused(Refusal::LevelTooLow { needed, level }).into());
-                }
-
                 self.add_users(world, client, &controller, &mounter).await?;
 
                 let key_directory = tempfile::tempdir().map_err(|cause| {

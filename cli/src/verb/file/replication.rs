@@ -157,12 +157,6 @@ fn report(outcome: &AppliedReplication) -> Result<(), Failure> {
             counts.join(", ")
         ));
     }
-    if outcome.is_partial {
-        note(
-            "not applied to older versions, parts and the trash: the metadata leader runs an \
-             earlier release",
-        );
-    }
 
     let mut failure = None;
     for (&(kind, reason), &number) in &outcome.unchanged {

@@ -13,9 +13,9 @@ use dfs_core::id::{KeyId, NodeId, NodeName};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::{
-    AdmissionWaits, AdmitKey, BucketRefusal, Credential, CredentialId, CredentialInfo,
-    CredentialState, FileTarget, Health, JoinRefusal, KeyHolder, ListCredentials, Maker, Revoked,
-    SetKeyHost, ShowAdmission, SkipRevocationLists,
+    AdmissionWaits, AdmitKey, BucketRefusal, Credential, CredentialId, CredentialInfo, FileTarget,
+    Health, JoinRefusal, KeyHolder, ListCredentials, SetKeyHost, ShowAdmission,
+    SkipRevocationLists,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,33 +47,12 @@ impl PreparedDescent {
 }
 
 impl Admin<'_> {
-    /// Lists all credentials. A leader of release 0.1.0 lists only the keys that it has certified.
+    /// Lists all credentials.
     pub async fn credentials(self) -> Result<Vec<CredentialInfo>, ClientError> {
         let next_request = |all: &[CredentialInfo]| ListCredentials {
             after: all.last().map(|last| last.credential.id()),
         };
-        match all_pages(self.0, Subject::Cluster, next_request).await {
-            Err(ClientError::Refused(Refusal::UnknownMethod)) => self.certified_keys().await,
-            result => result,
-        }
-    }
-
-    /// Builds the credential list from the key holders, for a leader of release 0.1.0.
-    async fn certified_keys(self) -> Result<Vec<CredentialInfo>, ClientError> {
-        let revocations = self.revocations().await?;
-        let describe = |(key, holder): (KeyId, KeyHolder)| {
-            // A key without a host belongs to a user, so revoking the user revokes it too.
-            let is_revoked = revocations.contains(&Revoked::Key(key))
-                || (holder.host.is_none()
-                    && revocations.contains(&Revoked::User(holder.name.clone())));
-            let state = if is_revoked { CredentialState::Revoked } else { CredentialState::Valid };
-
-            let host = holder.host.clone();
-            let credential = Credential::of_key(key, holder);
-            CredentialInfo { credential, state, maker: Maker::Unknown, made: None, host }
-        };
-
-        Ok(Joining(self.0).holders().await?.into_iter().map(describe).collect())
+        all_pages(self.0, Subject::Cluster, next_request).await
     }
 
     /// Collects the data needed to find the credentials that `ancestor` created, directly or not.
@@ -185,17 +164,13 @@ impl Admin<'_> {
 
     /// Returns the revocation lists and key admissions that are still pending after a recovery.
     pub async fn admission_waits(self) -> Result<AdmissionWaits, ClientError> {
-        match self.0.leader.ask(&ShowAdmission {}, Subject::Cluster).await {
-            // An older leader lacks this request, and has nothing pending.
-            Err(ClientError::Refused(Refusal::UnknownMethod)) => Ok(AdmissionWaits::default()),
-            waits => waits,
-        }
+        self.0.leader.ask(&ShowAdmission {}, Subject::Cluster).await
     }
 
     /// Makes the cluster accept an unknown key.
     ///
     /// `holder` is required unless the key is waiting for admission. Returns false if the cluster
-    /// already accepts the key. Before format level 2, it accepts every key.
+    /// already accepts the key.
     ///
     /// # Errors
     /// The key is revoked, or `holder` is required but missing.
@@ -204,12 +179,7 @@ impl Admin<'_> {
         key: KeyId,
         holder: Option<KeyHolder>,
     ) -> Result<bool, ClientError> {
-        match self.0.ask_once(&AdmitKey { key, holder }, Subject::Cluster).await {
-            Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => {
-                Ok(false)
-            }
-            result => result,
-        }
+        self.0.ask_once(&AdmitKey { key, holder }, Subject::Cluster).await
     }
 
     /// After a recovery, stops waiting for the revocation lists of these storage nodes.
@@ -221,13 +191,8 @@ impl Admin<'_> {
 
     /// Binds this client's key to a host, so that removing the host revokes the key.
     ///
-    /// Any user can do this, once. Does nothing before format level 2.
+    /// Any user can do this, once.
     pub async fn set_key_host(self, host: &str) -> Result<(), ClientError> {
-        match self.0.leader.ask(&SetKeyHost { host: host.to_owned() }, Subject::Cluster).await {
-            Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => {
-                Ok(())
-            }
-            result => result,
-        }
+        self.0.leader.ask(&SetKeyHost { host: host.to_owned() }, Subject::Cluster).await
     }
 }

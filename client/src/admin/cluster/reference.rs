@@ -24,33 +24,24 @@ pub struct LostReference {
 }
 
 impl Admin<'_> {
-    /// Returns a limited number of a blob's references. A leader of release 0.1.0 returns none.
+    /// Returns a limited number of a blob's references.
     pub async fn references_of(self, blob: BlobNumber) -> Result<Vec<BlobReference>, ClientError> {
-        match self.0.leader.ask(&FindReferences { blob }, Subject::Cluster).await {
-            Err(ClientError::Refused(Refusal::UnknownMethod)) => Ok(Vec::new()),
-            references => references,
-        }
+        self.0.leader.ask(&FindReferences { blob }, Subject::Cluster).await
     }
 
     /// Returns up to `limit` references that have a chunk without a live replica.
     ///
     /// Skips references that are already abandoned or that `is_wanted` rejects. If several
     /// references share a blob, only the most important ones are found.
-    ///
-    /// Returns `None` if chunks are lost, but the cluster is at format level 1 and cannot identify
-    /// their references.
     pub async fn lost_references(
         self,
         limit: usize,
         is_wanted: impl Fn(&BlobReference) -> bool,
-    ) -> Result<Option<Vec<LostReference>>, ClientError> {
+    ) -> Result<Vec<LostReference>, ClientError> {
         let mut references = BTreeMap::<BlobReference, LostReference>::new();
-        let mut are_all_identified = true;
 
-        // Sum the lost chunks of each reference. `found` is empty if the cluster cannot identify
-        // the reference.
+        // Sum the lost chunks of each reference.
         let add = |FileAtRisk { found, totals, .. }, _| match found.0 {
-            None => are_all_identified &= totals.unavailable == 0,
             Some(ReferenceAtRisk { reference, lost: Some(group), is_given_up: false })
                 if is_wanted(&reference) =>
             {
@@ -64,11 +55,11 @@ impl Admin<'_> {
                 }
             }
             // The reference has no lost chunk, is already abandoned, or is not wanted.
-            Some(_) => {}
+            _ => {}
         };
         self.count_all_copies(None, add).await?;
 
-        if are_all_identified { Ok(Some(references.into_values().collect())) } else { Ok(None) }
+        Ok(references.into_values().collect())
     }
 
     /// Accepts the loss of a file or other reference, unless its chunk has a live replica again.

@@ -356,7 +356,7 @@ impl Admin<'_> {
 
     /// Puts metadata nodes into maintenance until the given time, without any check.
     ///
-    /// Returns all metadata nodes in maintenance. Before format level 2, the cluster records none.
+    /// Returns all metadata nodes in maintenance.
     pub async fn excuse_members(
         self,
         nodes: impl IntoIterator<Item = NodeId>,
@@ -389,7 +389,7 @@ impl Admin<'_> {
         Ok(gateways)
     }
 
-    /// Records a maintenance of metadata nodes or gateways. Does nothing before format level 2.
+    /// Records a maintenance of metadata nodes or gateways.
     ///
     /// Returns all metadata nodes that are in maintenance.
     async fn excuse(
@@ -397,12 +397,7 @@ impl Admin<'_> {
         nodes: Vec<NodeName>,
         until: ClusterTime,
     ) -> Result<Vec<NodeId>, ClientError> {
-        match self.0.leader.ask(&ExcuseMembers { nodes, until }, Subject::Cluster).await {
-            Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => {
-                Ok(Vec::new())
-            }
-            result => result,
-        }
+        self.0.leader.ask(&ExcuseMembers { nodes, until }, Subject::Cluster).await
     }
 
     /// Checks that the cluster can do without the `leaving` metadata nodes.

@@ -25,8 +25,6 @@ pub struct VerificationReport {
     pub files: u64,
     /// Number of other references that were verified, by their kind.
     pub others: BTreeMap<ReferenceKind, u64>,
-    /// True if the leader's release cannot list references other than files.
-    pub is_partial: bool,
     /// Number of references that the caller may not read.
     pub denied: u64,
     /// Number of files that were permanently deleted during the verification.
@@ -159,11 +157,6 @@ impl Verification {
     /// Counts a reference that was skipped because the caller may not read it.
     pub(super) fn add_denied(&self) {
         self.0.lock().denied += 1;
-    }
-
-    /// Records that only named files were checked, because the leader cannot list other references.
-    pub(super) fn set_partial(&self) {
-        self.0.lock().is_partial = true;
     }
 
     /// Counts a verified reference, and lists it if it has damaged or missing replicas.

@@ -73,7 +73,7 @@ pub struct FileAtRiskReport {
     /// The name of the file.
     #[schemars(with = "String")]
     pub name: FileName,
-    /// The kind of reference. All its fields are null at format level 1.
+    /// The kind of reference.
     #[serde(flatten)]
     pub reference: ReferenceReport,
     /// True if an administrator abandoned the file with `give-up`.
@@ -86,8 +86,7 @@ pub struct FileAtRiskReport {
 impl From<&FileAtRisk> for FileAtRiskReport {
     fn from(file: &FileAtRisk) -> FileAtRiskReport {
         FileAtRiskReport {
-            // The reference says what owns the data, such as a file or an older version. It is
-            // absent at format level 1.
+            // The reference says what owns the data, such as a file or an older version.
             name: file.reference().map_or(&file.name, |reference| &reference.name).clone(),
             reference: file.reference().map(|reference| reference.role.into()).unwrap_or_default(),
             given_up: file.is_given_up(),

@@ -2,7 +2,7 @@
 
 use crate::files::client::Client;
 use crate::files::tree::Tree;
-use crate::operator::failure::{Failure, FailureKind};
+use crate::operator::failure::Failure;
 use dfs_core::name::NameBytes;
 use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{ClusterSummary, QuotaEffect, ReferenceKind, ReferenceNames, Usage};
@@ -66,13 +66,6 @@ pub async fn reference_usage(
         }
     }
 
-    if listing.is_unsupported() {
-        return Err(Failure::new(
-            FailureKind::Refused,
-            "the metadata leader runs a release that cannot list keepers",
-        )
-        .hint("see `dfs-cli upgrade`"));
-    }
     Ok(sums.into())
 }
 

@@ -15,9 +15,8 @@ pub struct VerifyReport {
     /// Number of other references that were verified.
     ///
     /// These are older versions, parts, held files, the trash, displaced bytes and open uploads.
-    /// Null if the metadata leader runs release 0.1.0, which cannot list them.
     #[serde(rename = "other_keepers")]
-    pub other_references: Option<u64>,
+    pub other_references: u64,
     /// Number of references that were skipped, because the caller may not read them.
     #[serde(rename = "denied_keepers")]
     pub denied_references: u64,
@@ -59,12 +58,7 @@ impl VerifyReport {
 
         VerifyReport {
             files: results.files,
-            // A result is partial if the leader's release can list only ordinary files.
-            other_references: if results.is_partial {
-                None
-            } else {
-                Some(results.others.values().sum())
-            },
+            other_references: results.others.values().sum(),
             denied_references: results.denied,
             given_up_chunks: results.given_up_chunks,
             deleted_files: results.gone,

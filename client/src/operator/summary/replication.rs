@@ -11,9 +11,6 @@ impl KeptCopies {
                 "a locked version never gets fewer copies",
                 "run this again when the locks have ended",
             ),
-            KeptCopies::LevelTooLow => {
-                ("that needs format level 2", "run this again after `dfs-cli upgrade finalize`")
-            }
             KeptCopies::Denied => ("that needs the right manage", "ask a manager of the directory"),
             KeptCopies::InUse => {
                 ("they are in use", "run this again when the uploads have finished")

@@ -22,10 +22,6 @@ impl VerificationReport {
         let references = count(*files, "file", "files") + &others.collect::<String>();
         text += &format!("in {references} ({}) in {}\n", ByteCount(*bytes), span(duration));
 
-        if self.is_partial {
-            text += "checked only files with a name: the metadata leader runs a release that \
-                     cannot list older versions\n";
-        }
         if self.denied > 0 {
             text +=
                 &format!("skipped {} that you may not read\n", count(self.denied, "file", "files"));

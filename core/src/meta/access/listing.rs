@@ -25,9 +25,7 @@ impl Access<'_> {
     /// The caller may not list the directory, and has no grant below it.
     pub fn list_level(&self, request: &ListLevel) -> Result<EntryPage, MetadataError> {
         let is_prefix = true;
-        if self.supports_snapshots
-            && let Some(path) = self.snapshot_path(request.start, &request.prefix, is_prefix)?
-        {
+        if let Some(path) = self.snapshot_path(request.start, &request.prefix, is_prefix)? {
             return self.list_level_in_snapshots(&path, request.after.as_ref(), request.limit);
         }
 
@@ -72,9 +70,7 @@ impl Access<'_> {
     /// The caller may not list the directory of the prefix, and has no grant below it.
     pub fn list(&self, request: &ListFiles) -> Result<EntryPage, MetadataError> {
         let is_prefix = true;
-        if self.supports_snapshots
-            && let Some(path) = self.snapshot_path(InodeId::ROOT, &request.prefix, is_prefix)?
-        {
+        if let Some(path) = self.snapshot_path(InodeId::ROOT, &request.prefix, is_prefix)? {
             return self.list_in_snapshots(&path, request);
         }
 

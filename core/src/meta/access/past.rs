@@ -231,14 +231,6 @@ impl Access<'_> {
         path: &SnapshotPath<'_>,
         name: &FileName,
     ) -> Result<FoundEntry, MetadataError> {
-        // Snapshots do not exist for a client whose build predates them.
-        if !self.supports_snapshots {
-            return Ok(FoundEntry {
-                rights: self.requester.in_directory(self.view, path.directory)?,
-                ..NOT_FOUND
-            });
-        }
-
         // Split the path into a snapshot, a directory in it, and the `inner` path below that
         // directory.
         let location = if path.rest.is_empty() {

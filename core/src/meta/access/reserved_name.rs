@@ -3,22 +3,18 @@
 //! This could happen by creating a bucket with that name, or through a grant above a new user's
 //! home.
 //!
-//! `apply` makes these checks with [`Behaviour::ReservedNames`](crate::format::Behaviour). The
-//! leader makes them before it proposes the command, so that they also hold in a cluster whose
-//! upgrade is not finalized.
+//! `apply` makes these checks with [`Behaviour::ReservedNames`](crate::format::Behaviour).
 
-use super::Access;
 use crate::id::InodeId;
-use crate::meta::cluster::{request, revocation};
+use crate::meta::cluster::revocation;
 use crate::meta::inode::{description, grants, inodes, mark};
 use crate::meta::record::EntryTarget;
-use crate::meta::state::{GRANTED_TO, USERS};
+use crate::meta::state::GRANTED_TO;
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::former_name;
 use crate::meta::tree::path::{self, NameLookup};
 use crate::model::{AddUser, BucketRefusal, CreateBucket, Principal, Revoked, SharedHome};
 use crate::refusal::Refusal;
-use crate::wire::metadata::Once;
 
 /// Refuses a new bucket whose name is reserved. Not called for administrators.
 pub(super) fn check_bucket(
@@ -82,38 +78,4 @@ fn is_foreign(
             !GRANTED_TO.referred(view, (holder.clone(), directory))?.author.is_empty()
         }
     })
-}
-
-impl Access<'_> {
-    /// Checks the name of a new bucket, unless the request is a retry of an executed one.
-    ///
-    /// # Errors
-    /// The caller may not create a bucket, or [`BucketRefusal::NameReserved`].
-    pub fn check_bucket_name(
-        &self,
-        Once { key, request }: &Once<CreateBucket>,
-    ) -> Result<(), MetadataError> {
-        if self.requester.is_privileged || request::was_executed(self.view, *key)? {
-            return Ok(());
-        }
-
-        self.may_create_bucket(request)?;
-        check_bucket(self.view, request, self.user())
-    }
-
-    /// Checks that a new user's home directory is not shared with others.
-    ///
-    /// Skips the check if the user exists: the command then refuses the request, or recognises a
-    /// retry.
-    ///
-    /// # Errors
-    /// The caller is not an administrator, or [`Refusal::HomeShared`].
-    pub fn check_home(&self, add: &AddUser) -> Result<(), MetadataError> {
-        self.require_admin()?;
-        if USERS.contains(self.view, add.name.clone())? {
-            Ok(())
-        } else {
-            check_home(self.view, add)
-        }
-    }
 }

@@ -8,7 +8,7 @@
 //! bar them.
 
 use super::{issuer, origin};
-use crate::format::{Behaviour, FormatLevel};
+use crate::format::Behaviour;
 use crate::id::KeyId;
 use crate::limit::{REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX, USER_REVOCATIONS_MAX};
 use crate::meta::state::{REVOCATIONS, REVOKED, Transaction, WAITING_KEYS};
@@ -128,41 +128,4 @@ pub fn is_revoked(view: &dyn StateReader, revoked: &Revoked) -> Result<bool, Sta
 pub fn revocations(view: &dyn StateReader, first: u64) -> Result<Vec<Revoked>, StateError> {
     let rows = REVOCATIONS.range(first..).rows(view, REVOCATIONS_PAGE_MAX)?;
     Ok(rows.into_iter().map(|(_, revoked)| revoked).collect())
-}
-
-/// Returns one page of the revocation list, without entries that format level `level` lacks.
-///
-/// Ignored entries do not count towards the position `first`.
-///
-/// # Errors
-/// Fails if the state cannot be read.
-pub fn revocations_up_to(
-    view: &dyn StateReader,
-    level: FormatLevel,
-    first: u64,
-) -> Result<Vec<Revoked>, StateError> {
-    // A reader at this level knows every kind of entry, so nothing needs filtering.
-    if level.has(Behaviour::AllCredentialsRevoked) {
-        return revocations(view, first);
-    }
-
-    let mut rows = REVOCATIONS.range(..).scan();
-    let mut skipped = 0;
-    let mut page = Vec::new();
-
-    while page.len() < REVOCATIONS_PAGE_MAX
-        && let Some((_, revoked)) = rows.next(view)?
-    {
-        if revoked.level() > level {
-            continue;
-        }
-
-        if skipped < first {
-            skipped += 1;
-        } else {
-            page.push(revoked);
-        }
-    }
-
-    Ok(page)
 }

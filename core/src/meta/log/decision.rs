@@ -1,10 +1,9 @@
 //! The events that each command causes.
 //!
 //! With [`Behaviour::EventsInApply`](crate::format::Behaviour::EventsInApply), a change and its
-//! events are written atomically. At a lower format level, the leader records the same events
-//! afterwards.
+//! events are written atomically. A log of format level 1 has separate entries for them.
 
-use super::command::{Command, Outcome, Proposal};
+use super::command::{Command, Outcome};
 use crate::id::InodeId;
 use crate::meta::access;
 use crate::meta::cluster::host::Enrolment;
@@ -25,20 +24,6 @@ pub struct PendingEvents {
     by: String,
     /// The bucket that the command removes.
     bucket: Option<BucketInfo>,
-}
-
-impl Proposal {
-    /// Prepares the command's events. Returns `None` if this type of command causes none.
-    ///
-    /// # Errors
-    /// The state cannot be read, or the caller's access key does not exist.
-    pub fn pending_events(
-        &self,
-        state_before: &dyn StateReader,
-        caller: &Caller,
-    ) -> Result<Option<PendingEvents>, MetadataError> {
-        self.command.pending_events(state_before, caller)
-    }
 }
 
 impl Command {

@@ -446,7 +446,7 @@ fn a_key_is_listed_at_its_first_use_but_is_not_renewed_and_keeps_its_name() {
 }
 
 #[test]
-fn users_cannot_fill_the_revocation_list_and_an_old_client_gets_the_entries_that_it_knows() {
+fn users_cannot_fill_the_revocation_list() {
     let mut machine = founded();
     // Creates and revokes an access key, and returns the length of the revocation list.
     let revoke_new_key = |machine: &mut Machine| {
@@ -459,11 +459,6 @@ fn users_cannot_fill_the_revocation_list_and_an_old_client_gets_the_entries_that
     for number in [7, 8] {
         machine.revoke_with(ROOT, number);
     }
-    // A level-1 client does not see the access key's entry, so its entry 1 is key 8.
-    assert_eq!(
-        revocations_up_to(&machine.state, FormatLevel::FIRST, 1).unwrap(),
-        [Revoked::Key(key(8))]
-    );
 
     // At the users' limit, revoked access keys are no longer listed, but other keys can still be
     // revoked.

@@ -268,28 +268,6 @@ fn a_write_during_a_deletion_does_not_hide_the_older_value() {
     );
 }
 
-/// Clients that support only format level 1 do not see the `.snapshots` directory.
-#[test]
-fn a_client_of_level_1_sees_no_snapshots() {
-    let (machine, ..) = with_snapshot();
-    // Returns whether a lookup finds `.snapshots`, and whether a listing shows anything in it.
-    let visibility_at = |level| {
-        let access = machine.access().up_to(level);
-        let page = access
-            .list(&ListFiles { prefix: "r/.snapshots/".into(), after: None, limit: 9 })
-            .unwrap();
-        (
-            access.find_entry(&by_name("r/.snapshots")).unwrap().entry.is_some(),
-            !page.entries.is_empty(),
-        )
-    };
-
-    assert_eq!(
-        [FormatLevel::FIRST, FormatLevel::SECOND].map(visibility_at),
-        [(false, false), (true, true)]
-    );
-}
-
 #[test]
 fn a_listing_of_a_snapshot_needs_no_scan_for_each_name() {
     let (mut machine, ..) = with_snapshot();

@@ -1,6 +1,6 @@
 //! Requests with which operators find out which files lack replicas, or depend on a storage node.
 
-use super::{BlobReference, ReferenceKind, ReferenceRole};
+use super::{BlobReference, ReferenceKind};
 use crate::format::Added;
 use crate::id::NodeId;
 use crate::limit::REPLICATION_MAX;
@@ -46,7 +46,7 @@ pub struct FileAtRisk {
     pub copies: u8,
     /// The chunks that were checked.
     pub totals: ChunkTotals,
-    /// Exactly which file, version or upload is at risk; absent at format level 1.
+    /// Exactly which file, version or upload is at risk. Every supported leader sends it.
     pub found: Added<2, Option<ReferenceAtRisk>>,
 }
 
@@ -77,16 +77,9 @@ impl FileAtRisk {
 
 impl fmt::Display for FileAtRisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // An older leader sends no `reference`. Build the same text from the name and kind instead.
-        match (self.reference(), self.kind) {
-            (Some(reference), _) => reference.fmt(f),
-            (None, FileKind::Named) => self.name.fmt(f),
-            (None, FileKind::Upload) => {
-                f.pad(&format!("{}{}", self.name, ReferenceRole::Upload.suffix()))
-            }
-            (None, FileKind::Removed) => {
-                f.pad(&format!("{}{}", self.name, ReferenceRole::Trash.suffix()))
-            }
+        match self.reference() {
+            Some(reference) => reference.fmt(f),
+            None => self.name.fmt(f),
         }
     }
 }
@@ -116,7 +109,7 @@ pub struct DegradedFile {
     pub copies: u8,
     /// The file's under-replicated chunks.
     pub lacking: LackingChunks,
-    /// Exactly which file, version or upload is degraded; absent at format level 1.
+    /// Exactly which file, version or upload is degraded. Every supported leader sends it.
     pub reference: Added<2, Option<BlobReference>>,
 }
 
@@ -161,7 +154,7 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// Describes a file, version or upload for old clients, which know only three kinds.
+    /// Describes a file, version or upload for the fields that have only three kinds.
     ///
     /// Older versions, parts and deleted open files appear as named files, with a suffix that
     /// distinguishes them from the current file.

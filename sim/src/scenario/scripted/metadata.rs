@@ -8,13 +8,6 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("files", 3, 3, files)
             .shows("Files can be read within two seconds after the leader loses power."),
-        scripted("state-directory-at-level-1", 3, 3, state_directory)
-            .shows(
-                "A follower keeps a snapshot even if no new format level has synced its directory \
-                 (33, 54).",
-            )
-            .at_first_level()
-            .snapshots_every(200),
         scripted("state-directory", 3, 3, state_directory)
             .shows(
                 "A follower that has received a snapshot keeps it through its first power cut \

@@ -25,12 +25,9 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
                  nodes (120, 142).",
             )
             .with_tenants(),
-        scripted("key-revoked-at-level-1", 3, 3, key_revoked)
-            .shows(
-                "A new leader refuses a revoked key, even at a format level where `apply` does \
-                 not check it (120).",
-            )
-            .at_first_level()
+        scripted("recovered-before-finalize", 1, 3, rights_recovered)
+            .shows("A cluster at the format level of the last release serves and recovers (101).")
+            .at_previous_level()
             .with_tenants(),
         scripted("key-revoked", 3, 3, key_revoked)
             .shows(

@@ -390,7 +390,7 @@ impl Stage<'_> {
     pub async fn expect_fsck_to_name(&self, lost: &[MadeReference]) {
         let are_named = async || {
             let reported_losses =
-                self.observer().admin().lost_references(usize::MAX, |_| true).await.ok()??;
+                self.observer().admin().lost_references(usize::MAX, |_| true).await.ok()?;
             require_same(
                 reported_losses.iter().map(|lost| lost.reference.to_string()).collect(),
                 lost,
@@ -424,8 +424,7 @@ impl Stage<'_> {
             // Find the reference by its name among the losses that `fsck` lists.
             let matches = admin
                 .lost_references(1, |candidate| candidate.to_string() == reference.text)
-                .await?
-                .unwrap_or_default();
+                .await?;
             let result = admin.give_up(matches.first().ok_or("fsck does not list it")?).await?;
             require(result == Some(fate), || format!("the result is {result:?}"))
         };

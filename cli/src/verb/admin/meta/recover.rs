@@ -147,6 +147,12 @@ impl RecoverArgs {
         }
 
         report_recovery(&outcome.state);
+        if let Some(level) = outcome.state.raised_level {
+            note(format_args!(
+                "raised the format level to {level}; install this release on all machines and \
+                 clients"
+            ));
+        }
         report_administrator(&outcome);
         report_next_steps(&outcome, self.config.is_none());
         if self.from.is_some() {
@@ -167,14 +173,9 @@ impl RecoverArgs {
 
 /// Prints which administrator can use the recovered cluster at once.
 ///
-/// Warns instead if none was named, or if the metadata's format is too old to reject unknown and
-/// revoked keys (`guards_keys` is false).
+/// Warns instead if none was named.
 fn report_administrator(outcome: &Recovered) {
     match &outcome.admin {
-        _ if !outcome.state.guards_keys => note(
-            "warning: this metadata has format level 1, so it accepts keys that it does not know, \
-             and revoked access keys work again",
-        ),
         None => note(
             "warning: no administrator was named, so all clients wait for every storage node; if \
              one is lost, recover again with --admin FILE",

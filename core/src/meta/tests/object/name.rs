@@ -124,29 +124,9 @@ fn a_home_is_not_put_where_another_user_has_rights() {
     machine.once(with_home("heir", "home/alice")).unwrap();
 }
 
-/// The leader refuses a bucket named `home`, even at format level 1.
-///
-/// At that level the state machine must behave like release 0.1.0, which accepted the name. So the
-/// leader checks each request before it proposes it.
+/// Logs of release 0.1.0, which accepted a bucket named `home`, must replay to the same state.
 #[test]
-fn before_the_upgrade_is_finalized_the_leader_protects_homes() {
+fn level_1_reserves_no_bucket_names() {
     let mut machine = cluster_with_s3_user_eve(FormatLevel::FIRST);
-    let request_id = 1;
-    let create = machine.key(request_id).of(new_bucket("home"));
-    assert_eq!(
-        query(machine.access().check_bucket_name(&create)),
-        refused(BucketRefusal::NameReserved)
-    );
-
-    // Apply the request anyway, as an old leader would. The check then lets a retry through,
-    // because the bucket has already been created.
-    machine.apply(create.clone()).expect("release 0.1.0 has allowed this");
-    assert_eq!(query(machine.access().check_bucket_name(&create)), Ok(()));
-
-    // Eve now owns `home`, so the leader does not let the administrator put bob's home there.
-    machine.signer = None;
-    assert!(matches!(
-        query(machine.access().check_home(&with_home("bob", "home/bob"))),
-        Err(Refusal::HomeShared(_))
-    ));
+    machine.once(new_bucket("home")).unwrap();
 }

@@ -229,12 +229,6 @@ fn why_and_fsck_name_every_reference() {
         let list = if raises_alarm { files } else { others.0 };
         let [file] = &list[..] else { panic!("{kind:?} is listed once") };
         assert_eq!(file.reference(), Some(&fixture.reference));
-        // Without the `found` field, which format level 1 lacks, the report prints the same text.
-        let at_level_1 = FileAtRisk { found: None.into(), ..file.clone() }.to_string();
-        assert!(
-            kind == ReferenceKind::Displaced || at_level_1 == fixture.reference.to_string(),
-            "{at_level_1}"
-        );
         assert_eq!(
             fixture.count(Some(NodeId(1))).files[0].reference(),
             Some(&fixture.reference),
@@ -632,4 +626,23 @@ fn versions_and_parts_from_level_1_are_listed_in_pages_and_get_their_keys_after_
         (fixture.set_copies(Some(1)), fixture.references()),
         (Ok(()), vec![fixture.reference.clone()])
     );
+}
+
+#[test]
+fn a_recovery_raises_level_1_and_indexes_its_older_versions() {
+    let mut machine = Machine::at_level(FormatLevel::FIRST, 3);
+    machine.signer = machine.add_signer("alice");
+    let mut bucket = Bucket { id: machine.once(new_bucket("pics")).unwrap().directory, machine };
+    bucket.change(BucketChange::Versioning(Versioning::Enabled)).unwrap();
+    bucket.machine.signer = None;
+    bucket.put("a", 1);
+    bucket.put("a", 1);
+
+    let mut machine = bucket.machine;
+    let changes = crate::meta::recovery::raise_level(&machine.state, FormatLevel::SECOND).unwrap();
+    machine.state.write(changes);
+    machine.reclaim_all();
+
+    assert_eq!(format_level(&machine.state).unwrap(), FormatLevel::SECOND);
+    assert_eq!(machine.row_count(KEPT_AS.number()), 1);
 }

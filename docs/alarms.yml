@@ -160,6 +160,13 @@ groups:
         annotations:
           problems: space_low storage_disks_full
           summary: "less than 15 % of the cluster's space is free"
+      - alert: DfsNoSpaceForRepair
+        expr: max(dfs_problems{kind="no_space_for_repair"}) > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          problems: no_space_for_repair
+          summary: "the data of a failed host, rack or zone would not fit on the others"
       - alert: DfsActorRestarts
         # The series of a task appears with its first restart, which `increase` does not see.
         expr: increase(dfs_actor_restarts_total[15m]) > 0 or (dfs_actor_restarts_total > 0 unless dfs_actor_restarts_total offset 15m)

@@ -46,6 +46,7 @@ fn nodes() -> KnownNodes {
         available_bytes: (1_u64 << 40) + (node << 30),
         writes: 0,
         takes_chunks: true,
+        working_bytes: 0,
     };
 
     (1..=NODES).map(|node| (NodeId(node), facts(node))).collect()

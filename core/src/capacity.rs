@@ -4,13 +4,15 @@
 //! host, rack or zone must leave at least one replica for each of the others. So small disks limit
 //! the use of large ones.
 //!
-//! Only live nodes that stay in the cluster count. If there are fewer nodes than replicas, the
-//! result assumes one replica per node.
+//! Only live nodes that stay in the cluster count, and a disk that has failed or hangs counts like
+//! a dead one. If there are fewer nodes than replicas, the result assumes one replica per node.
 
-use crate::erasure::CodingTotals;
+use crate::erasure::{CodingTotals, PARITY_SHARDS, SHARDS, SpreadLimit};
+use crate::health::Problem;
 use crate::id::NodeId;
-use crate::limit::LIMITING_NODES_MAX;
+use crate::limit::{CHUNK_BYTES_DEFAULT, LIMITING_NODES_MAX, TEMPORARY_FILL_PERCENT_MAX};
 use crate::location::{DomainKind, Domains};
+use crate::quorum::WriteQuorum;
 use crate::unit::ByteCount;
 use crate::wire::metadata::StorageLoad;
 use serde::{Deserialize, Serialize};
@@ -18,6 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The limiting nodes are reported if more than 1/N of the free space is unusable.
 const STRANDED_PART: u64 = 10;
+/// Headers, checksums and alignment take less than 1/N of the space of chunks from 256 KiB on.
+const OVERHEAD_PART: u64 = 50;
 
 /// The space for files with the cluster's default number of copies. Sizes are in bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,9 +41,9 @@ pub struct UsableSpace {
 impl UsableSpace {
     /// Adjusts the sizes for erasure-coded data, which takes less space than replicas.
     ///
-    /// If coding `is_on`, assumes that future files will save the same fraction as the stored ones.
+    /// The free space stays the same, because new files are written with all their replicas.
     #[must_use]
-    pub fn with_coding(self, totals: CodingTotals, replication: u8, is_on: bool) -> UsableSpace {
+    pub fn with_coding(self, totals: CodingTotals, replication: u8) -> UsableSpace {
         // So far, the sizes treat every byte on disk as part of a replica. Replace the coded data's
         // share with its real size. `used` is then the size of the stored files.
         let coded_as_replicas =
@@ -48,16 +52,7 @@ impl UsableSpace {
         let used =
             used_as_replicas + totals.coded_bytes - coded_as_replicas.min(totals.coded_bytes);
 
-        let free_bytes = if is_on {
-            // Scale the free space by `used / used_as_replicas`, the gain from coding so far.
-            let divisor = u128::from(used_as_replicas.max(coded_as_replicas));
-            let estimate = (u128::from(self.free_bytes) * u128::from(used)).checked_div(divisor);
-            estimate.and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(self.free_bytes)
-        } else {
-            self.free_bytes
-        };
-
-        UsableSpace { free_bytes, total_bytes: free_bytes.saturating_add(used), ..self }
+        UsableSpace { total_bytes: self.free_bytes.saturating_add(used), ..self }
     }
 }
 
@@ -88,11 +83,34 @@ pub fn divide_shared(nodes: &mut [NodeSpace]) {
     }
 }
 
-/// Returns the space for files with `replication` replicas on these nodes.
+/// Returns the space that uploads with `replication` replicas can use now.
 ///
-/// Call [`divide_shared`] first.
+/// Nothing is free unless the nodes meet `quorum`. Call [`divide_shared`] first.
 #[must_use]
-pub fn usable(nodes: &[NodeSpace], replication: u8) -> UsableSpace {
+pub fn for_uploads(nodes: &[NodeSpace], replication: u8, quorum: WriteQuorum) -> UsableSpace {
+    let mut nodes = nodes.to_vec();
+    nodes.retain(|node| !node.load.is_faulty());
+    let domains: Vec<Domains> = nodes.iter().map(|node| node.domains).collect();
+    let has_quorum = quorum.is_met(&domains);
+
+    // A node refuses uploads once less than a chunk fits.
+    for NodeSpace { load, .. } in &mut nodes {
+        let bytes = load.available_bytes.saturating_sub(CHUNK_BYTES_DEFAULT.into());
+        load.available_bytes = if has_quorum { bytes - bytes / OVERHEAD_PART } else { 0 };
+    }
+    usable(&nodes, replication)
+}
+
+/// Returns the total length of one shard of each stripe, if stripes fill these nodes.
+pub(crate) fn shard_bytes(nodes: &[NodeSpace], limit: SpreadLimit) -> u64 {
+    let replicas_max = DomainKind::ALL.map(|kind| limit.shards_per(kind).into());
+    let mut nodes: Vec<&NodeSpace> = nodes.iter().collect();
+    nodes.sort_by_key(|node| node.domains.0);
+    ReplicaSpread { replicas_max }.largest_size(&nodes, SHARDS as u64)
+}
+
+/// Returns the space for chunks with `replication` replicas on these nodes.
+fn usable(nodes: &[NodeSpace], replication: u8) -> UsableSpace {
     let replicas = usize::from(replication).min(nodes.len()).max(1);
     let domain_counts = Domains::count(&nodes.iter().map(|node| node.domains).collect::<Vec<_>>());
     // A failure domain must leave one replica for each other domain of its kind.
@@ -107,20 +125,7 @@ pub fn usable(nodes: &[NodeSpace], replication: u8) -> UsableSpace {
         nodes.iter().map(|node| bytes(node)).fold(0, u64::saturating_add)
     };
     let available_bytes = sum(free_space);
-
-    // Binary search for the largest size of which all replicas fit.
-    let mut free_bytes = 0;
-    let mut upper_bound = available_bytes / replicas;
-    while free_bytes < upper_bound {
-        let size = upper_bound - (upper_bound - free_bytes) / 2;
-        if layout.storable_bytes(&nodes, &DomainKind::ALL, size, &mut BTreeSet::new())
-            >= size * replicas
-        {
-            free_bytes = size;
-        } else {
-            upper_bound = size - 1;
-        }
-    }
+    let free_bytes = layout.largest_size(&nodes, replicas);
 
     // If much space is stranded, try one byte more to see which nodes are the limit.
     let stranded_bytes = available_bytes - free_bytes * replicas;
@@ -153,6 +158,26 @@ struct ReplicaSpread {
 }
 
 impl ReplicaSpread {
+    /// Finds the largest size of which `replicas` replicas fit, by binary search.
+    ///
+    /// `nodes` must be sorted by failure domain.
+    fn largest_size(&self, nodes: &[&NodeSpace], replicas: u64) -> u64 {
+        let free_bytes = nodes.iter().map(|node| free_space(node)).fold(0, u64::saturating_add);
+        let mut lower_bound = 0;
+        let mut upper_bound = free_bytes / replicas;
+
+        while lower_bound < upper_bound {
+            let size = upper_bound - (upper_bound - lower_bound) / 2;
+            let bytes = self.storable_bytes(nodes, &DomainKind::ALL, size, &mut BTreeSet::new());
+            if bytes >= size * replicas {
+                lower_bound = size;
+            } else {
+                upper_bound = size - 1;
+            }
+        }
+        lower_bound
+    }
+
     /// Returns how many bytes of replicas `nodes` can store for `size` bytes of files.
     ///
     /// `nodes` must be sorted by failure domain. The function recurses through `kinds`, largest
@@ -212,7 +237,7 @@ pub fn lacking_space(
 
     nodes.retain(|node| !is_leaving(node));
     divide_shared(&mut nodes);
-    let free_bytes: u64 = nodes.iter().map(|node| node.load.available_bytes).sum();
+    let free_bytes: u64 = nodes.iter().map(free_space).sum();
     let usable_bytes = usable(&nodes, replication).total_bytes.saturating_mul(replication.into());
 
     // Two limits apply: the moving chunks must fit into the raw free space, and all chunks must fit
@@ -221,6 +246,45 @@ pub fn lacking_space(
     let usable_shortfall = stored_bytes.saturating_sub(usable_bytes);
     let shortfall = free_shortfall.max(usable_shortfall).min(moving_bytes);
     (shortfall > 0).then_some(ByteCount(shortfall))
+}
+
+/// Returns a problem if repair would run out of space after the loss of a host, zone or rack.
+///
+/// Call [`divide_shared`] first.
+#[must_use]
+pub fn repair_problem(nodes: &[NodeSpace], replication: u8, has_stripes: bool) -> Option<Problem> {
+    let stripe_domains = if has_stripes { SHARDS / PARITY_SHARDS } else { 0 };
+    let domains_needed = stripe_domains.max(replication.into());
+
+    // Zones come before racks, because a zone without named racks counts as one rack.
+    [DomainKind::Host, DomainKind::Zone, DomainKind::Rack].into_iter().find_map(|kind| {
+        let mut domains = BTreeMap::<u64, Vec<&NodeSpace>>::new();
+        for node in nodes {
+            domains.entry(kind.of(node.domains)).or_default().push(node);
+        }
+
+        // Without a spare domain, the new replicas are temporary, and may not fill a disk.
+        let fill_percent =
+            if domains.len() > domains_needed { 100 } else { TEMPORARY_FILL_PERCENT_MAX };
+        let spare_bytes = |node: &NodeSpace| {
+            let capacity = u128::from(node.load.chunk_bytes) + u128::from(free_space(node));
+            (capacity * u128::from(fill_percent) / 100).saturating_sub(node.load.chunk_bytes.into())
+        };
+        let all_spare_bytes: u128 = nodes.iter().map(spare_bytes).sum();
+
+        // A failed domain loses both its chunks and its spare space. Skip it if too few disks
+        // remain, because space would not help then.
+        let lost_bytes = |node: &&NodeSpace| u128::from(node.load.chunk_bytes) + spare_bytes(node);
+        let largest_loss: u128 = domains
+            .values()
+            .filter(|domain| nodes.len() - domain.len() >= domains_needed)
+            .map(|domain| domain.iter().map(lost_bytes).sum::<u128>())
+            .max()?;
+
+        let shortfall = u64::try_from(largest_loss.checked_sub(all_spare_bytes)?).ok()?;
+        (domains_needed > 1 && shortfall > 0)
+            .then_some(Problem::NoSpaceForRepair(kind, ByteCount(shortfall)))
+    })
 }
 
 #[cfg(test)]
@@ -283,6 +347,49 @@ mod tests {
         assert_eq!(free(&[(0, 1, 900), (0, 1, 900), (0, 2, 900), (0, 2, 900)], 3), (1200, vec![]));
         assert_eq!(free(&[(0, 1, 900), (0, 2, 900)], 3), (900, vec![]), "the third node is down");
         assert_eq!(free(&[], 3), (0, vec![]));
+    }
+
+    #[test]
+    fn a_hung_or_failed_disk_counts_like_a_dead_one() {
+        let space = |nodes: &[NodeSpace]| for_uploads(nodes, 3, WriteQuorum::within(3, [1, 1, 3]));
+        let mut nodes = nodes(&[(0, 1, 1 << 30), (0, 2, 1 << 30), (0, 3, 1 << 30)]);
+        let with_dead_disk = space(&nodes[..2]);
+        assert_eq!(with_dead_disk.free_bytes >> 20, 999);
+
+        nodes[2].load.refuses_chunks = true;
+        assert_eq!(space(&nodes), with_dead_disk);
+        nodes[2].load.available_bytes = 0;
+        assert_eq!(space(&nodes).free_bytes, 0, "a full disk does limit the space");
+        nodes[2].load.disk_hangs = true;
+        assert_eq!(space(&nodes), with_dead_disk);
+
+        assert_eq!(space(&nodes[1..]).free_bytes, 0, "one disk is no write quorum");
+    }
+
+    #[test]
+    fn coding_adds_no_free_space_before_it_has_happened() {
+        let totals = CodingTotals { coded_bytes: 200, parity_bytes: 100, ..Default::default() };
+        let space =
+            usable(&nodes(&[(0, 1, 900), (0, 2, 900), (0, 3, 900)]), 3).with_coding(totals, 3);
+        assert_eq!((space.free_bytes, space.total_bytes), (900, 1100));
+    }
+
+    #[test]
+    fn too_little_space_to_repair_a_host_or_a_zone_is_a_problem() {
+        // Each host has two disks, and each disk stores 100 bytes.
+        let problem = |zones: u64, hosts: u64, free_bytes| {
+            let disks: Vec<_> =
+                (0..2 * hosts).map(|disk| (disk / 2 % zones, disk / 2, free_bytes)).collect();
+            repair_problem(&nodes(&disks), 3, true)
+        };
+        let lacks = |kind, bytes| Some(Problem::NoSpaceForRepair(kind, ByteCount(bytes)));
+
+        assert_eq!(problem(1, 3, 100), None);
+        assert_eq!(problem(1, 3, 60), lacks(DomainKind::Host, 120));
+        assert_eq!(problem(1, 4, 60), None);
+        assert_eq!(problem(1, 4, 30), lacks(DomainKind::Host, 20));
+        assert_eq!(problem(3, 6, 60), lacks(DomainKind::Zone, 240));
+        assert_eq!(problem(1, 1, 0), None);
     }
 
     #[test]

@@ -1,7 +1,10 @@
 //! Decides when to drain a storage node because its disk keeps reporting errors.
 
+use crate::capacity::lacking_space;
+use crate::erasure::SpreadShortage;
 use crate::id::NodeId;
 use crate::location::Domains;
+use crate::maintenance::check_left;
 use crate::quorum::{Topology, WriteQuorum};
 use crate::repair::KnownNodes;
 use crate::settings::ClusterSettings;
@@ -26,6 +29,18 @@ struct NodeErrors {
     since: Duration,
 }
 
+/// A storage node that should be drained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FailingDisk {
+    /// The id of the node.
+    pub node: NodeId,
+    /// The number of its recent errors.
+    pub errors: u64,
+    /// False if the other nodes cannot hold a stripe. The drain may then begin only if the cluster
+    /// has no coded data.
+    pub do_stripes_fit: bool,
+}
+
 impl DiskErrors {
     /// Records the total number of errors that a node has had since it started.
     pub fn record(&mut self, node: NodeId, reported: u64, now: Duration) {
@@ -42,34 +57,58 @@ impl DiskErrors {
         errors.reported = reported;
     }
 
-    /// Returns a node to drain now, and its number of recent errors.
+    /// Returns the node with the most errors that the cluster can do without, if it has too many.
     ///
-    /// The candidate is the node with the most errors. Returns `None` while another node is
-    /// draining, or if the other nodes are too few for the write quorum and the replication factor,
-    /// or lack free space for twice the candidate's chunks.
+    /// Returns `None` while another node is draining.
     pub fn node_to_drain(
         &mut self,
         nodes: &KnownNodes,
         settings: &ClusterSettings,
-    ) -> Option<(NodeId, u64)> {
+    ) -> Option<FailingDisk> {
         // Forget nodes that are not active, so that old errors do not restart a drain that an
         // operator cancelled.
         self.0.retain(|node, _| nodes.get(node).is_some_and(|node| node.mode == NodeMode::Active));
-        let (errors, node) = self.0.iter().map(|(node, errors)| (errors.recent, *node)).max()?;
-
-        let others = nodes.iter().filter(|(other, facts)| **other != node && facts.takes_moves());
-        let free_bytes: u128 =
-            others.clone().map(|(_, facts)| u128::from(facts.available_bytes)).sum();
-        let all_domains: Vec<Domains> = nodes.values().map(|facts| facts.domains).collect();
-        let other_domains: Vec<Domains> = others.map(|(_, facts)| facts.domains).collect();
-        let can_drain = nodes.values().all(|facts| facts.mode.stays())
-            && WriteQuorum::new(settings.replication, Topology::of(&all_domains), settings)
-                .is_met(&other_domains)
-            && other_domains.len() >= usize::from(settings.replication)
-            && free_bytes >= 2 * u128::from(nodes.get(&node)?.chunk_bytes);
+        if nodes.values().any(|facts| !facts.mode.stays()) {
+            return None;
+        }
 
         // A threshold of 0 disables automatic draining.
-        let has_too_many_errors = (1..=errors).contains(&settings.drain_after_errors);
-        (can_drain && has_too_many_errors).then_some((node, errors))
+        self.0
+            .iter()
+            .filter(|(_, errors)| (1..=errors.recent).contains(&settings.drain_after_errors))
+            .filter_map(|(node, errors)| plan_drain(*node, errors.recent, nodes, settings))
+            .max_by_key(|disk| (disk.do_stripes_fit, disk.errors))
     }
+}
+
+/// Returns the drain of `node`, or `None` if the cluster needs the node.
+///
+/// This makes the checks of an operator's drain. Since nobody watches this one, only healthy nodes
+/// count, they need free space for twice the chunks, and erasure coding must be able to continue.
+fn plan_drain(
+    node: NodeId,
+    errors: u64,
+    nodes: &KnownNodes,
+    settings: &ClusterSettings,
+) -> Option<FailingDisk> {
+    let failing_node = nodes.get(&node)?;
+    let others = || nodes.iter().filter(|(other, facts)| **other != node && facts.takes_moves());
+
+    let all_domains: Vec<Domains> = nodes.values().map(|facts| facts.domains).collect();
+    let other_domains: Vec<Domains> = others().map(|(_, facts)| facts.domains).collect();
+    let quorum = WriteQuorum::new(settings.replication, Topology::of(&all_domains), settings);
+    check_left(settings.replication, quorum, &other_domains, NodeMode::Draining).ok()?;
+
+    let free_bytes: u128 = others().map(|(_, facts)| u128::from(facts.available_bytes)).sum();
+    let spaces =
+        others().map(|(other, facts)| facts.space(*other)).chain([failing_node.space(node)]);
+    let has_space = free_bytes >= 2 * u128::from(failing_node.chunk_bytes)
+        && lacking_space(spaces.collect(), &[node], settings.replication).is_none();
+
+    let stops_coding = settings.is_coding()
+        && SpreadShortage::of(&all_domains).is_none()
+        && SpreadShortage::of(&other_domains).is_some();
+    let do_stripes_fit = SpreadShortage::for_existing_stripes(&other_domains).is_none();
+
+    (has_space && !stops_coding).then_some(FailingDisk { node, errors, do_stripes_fit })
 }

@@ -33,6 +33,7 @@ pub use mirror::MirrorFault;
 use crate::erasure::CodingObstacle;
 use crate::format::FormatLevel;
 use crate::id::{InodeId, NodeId, NodeName};
+use crate::location::DomainKind;
 use crate::refusal::Refusal;
 use crate::repair::WaitReason;
 use crate::time::WallTime;
@@ -163,6 +164,8 @@ pub enum Problem {
     CodingHeldBack(CodingObstacle),
     /// These storage nodes computed different bytes for the same shard in the last day.
     ParityDisputed(Vec<NodeId>),
+    /// If one failure domain of this kind failed, repair would lack this much disk space.
+    NoSpaceForRepair(DomainKind, ByteCount),
 }
 
 impl Problem {
@@ -227,6 +230,7 @@ impl Problem {
             Problem::AccessSecretLost => ProblemKind::AccessSecretLost,
             Problem::FewMetadataNodes(_) => ProblemKind::FewMetadataNodes,
             Problem::SingleCopies => ProblemKind::SingleCopies,
+            Problem::NoSpaceForRepair(..) => ProblemKind::NoSpaceForRepair,
             Problem::SpaceLow => ProblemKind::SpaceLow,
             Problem::QuotasNearlyFull(_) => ProblemKind::QuotasNearlyFull,
             Problem::StorageNodesDraining(_) => ProblemKind::StorageNodesDraining,
@@ -266,6 +270,7 @@ impl Problem {
     /// newer notices.
     fn for_second_level(self) -> Option<Problem> {
         match self {
+            Problem::NoSpaceForRepair(..) => None,
             Problem::MetadataOutdated(_)
             | Problem::HistoryRefused(_)
             | Problem::UnknownChunks(_)

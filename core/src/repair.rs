@@ -43,6 +43,7 @@ mod spread;
 mod stripe;
 mod stripe_plan;
 mod temporary_replica;
+mod working_space;
 
 #[cfg(test)]
 mod tests;
@@ -59,12 +60,13 @@ pub use scan_schedule::{GroupScan, RecordedNeed, ScanCursor, ScanRange, ScanSche
 pub use spread::{HostLayout, SpreadSummary};
 pub use stripe::{ChunkRedundancy, CodingFacts, ParityFacts, StripeFacts, needs_six_hosts};
 
+use crate::capacity::NodeSpace;
 use crate::checksum::Digest;
 use crate::erasure::CodingStage;
 use crate::id::{BlobNumber, ChunkId, Epoch, GroupIndex, Incarnation, NodeId};
 use crate::location::Domains;
 use crate::time::ClusterTime;
-use crate::wire::metadata::{Health, LackingChunks, NodeMode};
+use crate::wire::metadata::{Health, LackingChunks, NodeMode, StorageLoad};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -95,6 +97,8 @@ pub struct NodeFacts {
     pub mode: NodeMode,
     /// Bytes on the node's disk that are free for chunks.
     pub available_bytes: u64,
+    /// Further free bytes, in the disk's reserve, that only conversions to erasure coding may use.
+    pub working_bytes: u64,
     /// Number of chunk writes in progress on the node.
     pub writes: u32,
     /// True if the node accepts new chunks.
@@ -114,6 +118,17 @@ impl NodeFacts {
     #[must_use]
     pub fn is_in_service(&self) -> bool {
         self.health == Health::Alive && self.mode == NodeMode::Active
+    }
+
+    /// Describes the node, whose id is `node`, for the functions of [`crate::capacity`].
+    pub(crate) fn space(&self, node: NodeId) -> NodeSpace {
+        let load = StorageLoad {
+            available_bytes: self.available_bytes,
+            chunk_bytes: self.chunk_bytes,
+            refuses_chunks: !self.takes_chunks,
+            ..StorageLoad::default()
+        };
+        NodeSpace { node, domains: self.domains, load }
     }
 
     /// Returns true if replicas can be moved to the node.

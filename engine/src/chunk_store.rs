@@ -71,6 +71,7 @@ pub use maintenance::{CheckCounts, StoredChunk};
 pub use reader::ChunkReader;
 pub use record::{Position, RecordKey};
 pub use segment::DIRECTORY;
+pub use space::WritePurpose;
 pub use writer::ChunkWriter;
 
 use crate::disk::Disk;
@@ -349,6 +350,19 @@ impl ChunkStore {
         })
     }
 
+    /// Starts to write a chunk of an upload.
+    ///
+    /// # Errors
+    /// See [`ChunkStore::begin_write_for`].
+    pub async fn begin_write(
+        &self,
+        chunk: ChunkId,
+        epoch: Epoch,
+        length: u32,
+    ) -> Result<BeginWrite, StoreError> {
+        self.begin_write_for(WritePurpose::Upload, chunk, epoch, length).await
+    }
+
     /// Starts to write a chunk of `length` bytes, unless the chunk is already stored.
     ///
     /// `epoch` is the version of the chunk's placement. It increases when the chunk is assigned to
@@ -357,8 +371,9 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::WriteInProgress`], [`StoreError::Full`], [`StoreError::Hangs`],
     /// [`StoreError::WrongLength`] if a chunk cannot have this length.
-    pub async fn begin_write(
+    pub async fn begin_write_for(
         &self,
+        purpose: WritePurpose,
         chunk: ChunkId,
         epoch: Epoch,
         length: u32,
@@ -379,11 +394,11 @@ impl ChunkStore {
 
         // Most writes can begin without disk access. Otherwise `try_begin` hands the claim back,
         // and the write begins on a blocking thread.
-        match ChunkWriter::try_begin(&workers, claim, length, now) {
+        match ChunkWriter::try_begin(&workers, claim, length, purpose, now) {
             Ok(writer) => writer.map(BeginWrite::Write),
             Err(claim) => {
                 let begin = scope_blocking(&self.stored.scope, move || {
-                    ChunkWriter::begin(&workers, claim, length, now)
+                    ChunkWriter::begin(&workers, claim, length, purpose, now)
                 });
                 self.stored.health.unless_hanging(begin).await?
             }
@@ -532,6 +547,15 @@ impl ChunkStore {
     #[must_use]
     pub fn load(&self) -> StorageLoad {
         self.stored.load()
+    }
+
+    /// Returns the free bytes that only [ordered](WritePurpose::Order) replicas may use.
+    ///
+    /// A disk that has failed or hangs has none.
+    #[must_use]
+    pub fn working_bytes(&self) -> u64 {
+        let is_writable = self.stored.health.check().is_ok() && !self.stored.health.is_hanging();
+        if is_writable { self.stored.allocator.space.working_bytes() } else { 0 }
     }
 
     /// Returns true if the disk has failed. The chunk store then accepts no more work.

@@ -24,7 +24,7 @@ use crate::metadata::event_log::EventLog;
 use crate::metadata::key_gate::KeyGate;
 use crate::metadata::repair_scheduler::{Observation, RepairHandle};
 use crate::runtime::listener::{AdmittedRequest, Route};
-use dfs_core::disk_errors::DiskErrors;
+use dfs_core::disk_errors::{DiskErrors, FailingDisk};
 use dfs_core::id::{Incarnation, NodeId, NodeName, OperationId, RequestId};
 use dfs_core::liveness::{HealthChange, HealthTracker, NodeStatus};
 use dfs_core::location::Domains;
@@ -44,6 +44,7 @@ use dfs_transport::endpoint::Endpoint;
 use dfs_transport::world::{Entropy, OwnedTask, Scope};
 use futures_util::FutureExt;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,6 +92,8 @@ pub struct ReceivedHeartbeat {
     pub incarnation: Incarnation,
     /// The disk space and current work of the sender.
     pub load: StorageLoad,
+    /// Free bytes of the sender's reserve that conversions to erasure coding may use.
+    pub working_bytes: u64,
     /// True if the sender is about to stop and should get no new chunks.
     pub leaving: bool,
     /// Other storage nodes that are slow to store replicas from the sender.
@@ -191,6 +194,8 @@ struct Leadership {
     _recording: OwnedTask<()>,
     settings: ClusterSettings,
     disk_errors: DiskErrors,
+    /// The working space that each storage node last reported, in bytes.
+    working_bytes: BTreeMap<NodeId, u64>,
     /// The task that starts draining a node with a failing disk.
     draining: Option<OwnedTask<()>>,
 }
@@ -225,6 +230,7 @@ impl WatcherState {
             ),
             settings,
             disk_errors: DiskErrors::default(),
+            working_bytes: BTreeMap::new(),
             draining: None,
             _recording: recording,
             _polling: polling,
@@ -265,7 +271,7 @@ impl WatcherState {
 
     /// Sends all nodes' health to the `RepairScheduler`, and drains a node with a failing disk.
     fn report(&mut self, nodes: &StorageNodes) {
-        let Some(Leadership { tracker, settings, disk_errors, draining, .. }) =
+        let Some(Leadership { tracker, settings, disk_errors, working_bytes, draining, .. }) =
             &mut self.leadership
         else {
             return;
@@ -295,6 +301,7 @@ impl WatcherState {
                 health: tracker.health(record.node, now),
                 mode: record.mode.at(time),
                 available_bytes: load.available_bytes,
+                working_bytes: working_bytes.get(&record.node).copied().unwrap_or(0),
                 writes: load.writes,
                 chunk_bytes: load.chunk_bytes,
                 domains: nodes.domains(record.node),
@@ -309,9 +316,9 @@ impl WatcherState {
         // Start a drain only after the previous drain task has finished.
         draining.take_if(|task| task.now_or_never().is_some());
         if draining.is_none()
-            && let Some((node, errors)) = disk_errors.node_to_drain(&nodes, settings)
+            && let Some(disk) = disk_errors.node_to_drain(&nodes, settings)
         {
-            let task = drain(self.arguments.clone(), node, errors);
+            let task = drain(self.arguments.clone(), disk);
             *draining =
                 Some(self.arguments.scope.spawn_transient(TaskName::AutomaticDrain, task).owned());
         }
@@ -386,14 +393,22 @@ impl Actor for NodeWatcher {
                 }
             }
             (WatcherMessage::Heartbeat(heartbeat), Some(tracker)) => {
-                let ReceivedHeartbeat { node, incarnation, load, leaving, slow, unreached } =
-                    heartbeat;
+                let ReceivedHeartbeat {
+                    node,
+                    incarnation,
+                    load,
+                    working_bytes,
+                    leaving,
+                    slow,
+                    unreached,
+                } = heartbeat;
                 tracker.record_heartbeat(node, incarnation, load, leaving, now);
                 tracker.record_slow_peers(node, slow, now);
                 tracker.record_unreached(node, &unreached, now);
 
                 if let Some(leadership) = &mut state.leadership {
                     leadership.traffic.record(node, incarnation, load.traffic);
+                    leadership.working_bytes.insert(node, working_bytes);
                 }
                 state.update([node]);
             }
@@ -427,9 +442,18 @@ impl Actor for NodeWatcher {
     }
 }
 
-/// Starts draining a node because of its disk errors.
-async fn drain(arguments: WatcherArguments, node: NodeId, errors: u64) {
+/// Starts draining a node because of its disk errors, unless coded data needs the node.
+async fn drain(arguments: WatcherArguments, disk: FailingDisk) {
+    let FailingDisk { node, errors, do_stripes_fit } = disk;
     let WatcherArguments { raft, events, entropy, .. } = arguments;
+
+    // Stripes remain for a while after erasure coding is turned off.
+    let counters = raft.read_local(|view| meta::counters(view)).await;
+    let has_no_stripes = counters.is_ok_and(|counters| counters.coding.coded_bytes == 0);
+    if !do_stripes_fit && !has_no_stripes {
+        return;
+    }
+
     // `time` and `operation` are placeholders: only commands that change or remove files use them.
     let time = FileTime::default();
     let operation = OperationId(0);

@@ -35,7 +35,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::task::TaskName;
 use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::membership::{
-    Heartbeat, HeartbeatReply, OrderMark, Register, Registered, Report,
+    ExtendedHeartbeat, Heartbeat, HeartbeatReply, OrderMark, Register, Registered, Report,
 };
 use dfs_core::wire::metadata::StorageLoad;
 use dfs_engine::chunk_store::{StoreError, StoreMembership};
@@ -252,7 +252,12 @@ impl HeartbeatArguments {
         loop {
             let sent_at = Instant::now();
             let heartbeat = self.heartbeat(registration, position, is_leaving, &deletion, &probes);
-            let outcome = leader.call(&heartbeat, |_| CALL_WITHIN).await;
+            let outcome = if self.level.get() >= FormatLevel::THIRD {
+                let working_bytes = self.node.store.working_bytes();
+                leader.call(&ExtendedHeartbeat { heartbeat, working_bytes }, |_| CALL_WITHIN).await
+            } else {
+                leader.call(&heartbeat, |_| CALL_WITHIN).await
+            };
             // A recovery changes the cluster's identity, which ends this registration.
             if !is_leaving && self.endpoint.cluster() != Some(registration.cluster) {
                 return Ok(());

@@ -134,6 +134,12 @@ impl SpreadLimit {
         }))
     }
 
+    /// Returns the maximum number of shards in one domain of this kind.
+    #[must_use]
+    pub fn shards_per(self, kind: DomainKind) -> u32 {
+        self.0[kind as usize]
+    }
+
     /// Keeps the limits per zone and per rack, but allows only one shard per host.
     #[must_use]
     pub fn one_per_host(self) -> SpreadLimit {
@@ -255,6 +261,15 @@ impl AssignmentSearch<'_> {
 }
 
 impl SpreadShortage {
+    /// Returns why a drain cannot move stripes to these nodes, or `None` if it can.
+    ///
+    /// Existing stripes accept too few zones or racks; see [`SpreadLimit::of`].
+    #[must_use]
+    pub fn for_existing_stripes(nodes: &[Domains]) -> Option<SpreadShortage> {
+        let shards_max = SpreadLimit::of(nodes.iter().copied()).shards_on(nodes.iter().copied());
+        if shards_max < SHARDS { SpreadShortage::of(nodes) } else { None }
+    }
+
     /// Returns why these nodes cannot hold a stripe, or `None` if they can.
     #[must_use]
     pub fn of(nodes: &[Domains]) -> Option<SpreadShortage> {

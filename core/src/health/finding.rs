@@ -361,8 +361,10 @@ impl ClusterSummary {
 
         let free_bytes = u128::from(self.usable.free_bytes);
         let total_bytes = u128::from(self.usable.total_bytes);
+        // Without a write quorum nothing fits, but deleting files would not help.
         let is_low = free_bytes * 100 < total_bytes * u128::from(SPACE_LOW_PERCENT)
-            && !self.has(ProblemKind::StorageDisksFull);
+            && !self.has(ProblemKind::StorageDisksFull)
+            && !self.has(ProblemKind::UploadsRefused);
 
         let problems = [
             lacks_backup.then_some(Problem::NoRecentBackup),

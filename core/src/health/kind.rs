@@ -82,6 +82,7 @@ problem_kinds! {
     FewMetadataNodes       "few_metadata_nodes"        Notice      Leader;
     SingleCopies           "single_copies"             Notice      Leader;
     SpaceLow               "space_low"                 Notice      Leader;
+    NoSpaceForRepair       "no_space_for_repair"       Notice      Leader;
     QuotasNearlyFull       "quotas_nearly_full"        Notice      Leader;
     WastefulFiles          "wasteful_files"            Notice      Leader;
     UnknownChunks          "unknown_chunks"            Notice      Leader;

@@ -73,6 +73,10 @@ pub const PENDING_COPY_LEASE_MS: u64 = 30_000;
 ///
 /// A temporary ("stand-in") replica shares a host with another. The delay is longer than a reboot.
 pub const STAND_IN_DELAY_MS: u64 = 30 * 60 * 1000;
+/// A temporary replica that can wait goes only to a disk that is at most this full, in percent.
+pub const TEMPORARY_FILL_PERCENT: u64 = 50;
+/// No temporary replica fills a disk beyond this percentage. The rest is left for uploads.
+pub const TEMPORARY_FILL_PERCENT_MAX: u64 = 75;
 /// Time without progress after which repair completes an open upload's replicas.
 ///
 /// Replicas that existed and were lost are repaired without this delay.
@@ -96,6 +100,10 @@ pub const HEALTH_HISTORY_MAX: usize = 16;
 
 /// Maximum number of groups whose stage of erasure coding one log entry changes.
 pub const CODING_STEPS_MAX: usize = 64;
+/// Maximum size of the shards of unfinished conversions to erasure coding, in bytes per disk.
+pub const CONVERSION_BYTES_PER_DISK_MAX: u64 = 32 << 30;
+/// Time after which a conversion whose shards do not fit is abandoned, in seconds.
+pub const CONVERSION_STALL_S: u32 = 10 * 60;
 /// Maximum number of groups whose parity one storage node is ordered to compute at once.
 pub const ENCODINGS_PER_NODE_MAX: usize = 2;
 /// Time after which an order to compute parity no longer counts as in progress, in milliseconds.

@@ -7,20 +7,22 @@
 //! From then on, the group is in the repair index, and [`plan`](super::plan()) distributes its
 //! shards. So a new leader finishes the conversions of the previous one.
 
-use super::stripe::{StripeFacts, least_limit, strictest_limit, with_space};
+use super::stripe::{StripeFacts, strictest_limit};
 use super::stripe_plan::sources;
+use super::working_space::{ConversionBudget, can_begin, can_finish, has_nodes_for_stripe};
 use super::{
     Balancer, ClusterView, CodingFacts, FileStatus, GroupFacts, GroupId, GroupScan, KnownNodes,
     OrderLeases, ParityFacts, ScanCursor, ScanRange,
 };
 use crate::checksum::Digest;
 use crate::erasure::{
-    CodingObstacle, CodingStage, CodingTotals, GroupShape, SHARDS, SpreadShortage, Stripe,
-    parity_epoch,
+    CodingObstacle, CodingStage, CodingTotals, GroupShape, SpreadShortage, Stripe, parity_epoch,
 };
 use crate::health::Problem;
 use crate::id::{BlobNumber, ChunkId, Epoch, NodeId};
-use crate::limit::{CODING_STEPS_MAX, ENCODINGS_PER_NODE_MAX, TROUBLED_NODES_MAX};
+use crate::limit::{
+    CODING_STEPS_MAX, CONVERSION_STALL_S, ENCODINGS_PER_NODE_MAX, TROUBLED_NODES_MAX,
+};
 use crate::meta::{AdvanceCoding, CodingStep};
 use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
@@ -74,6 +76,8 @@ struct Search {
     after: Option<ScanCursor>,
     /// True if the search has found a group to convert.
     has_found: bool,
+    /// True if the search has skipped a group whose shards do not fit.
+    has_skipped: bool,
 }
 
 /// Takes groups from one stage of erasure coding to the next. Only the metadata leader has one.
@@ -90,8 +94,11 @@ pub struct Converter {
     newest_parity: Option<Epoch>,
     /// True if the cluster has enough disks for a stripe, not counting draining ones.
     has_disks: bool,
-    /// True if the nodes that have free space now can hold a stripe.
-    has_space: bool,
+    /// True if the nodes that are in service now can hold a stripe.
+    has_nodes: bool,
+    /// True if the last search found groups to convert, and none of them fit.
+    lacks_space: bool,
+    budget: ConversionBudget,
     search: Option<Search>,
     next_search: Duration,
     /// How many more pages may be searched before the next call of [`Converter::observe`].
@@ -132,13 +139,13 @@ impl Converter {
             self.samples.iter().rfind(has_backup).map(|sample| parity_epoch(sample.time));
         self.backed_up_before = self.backed_up_before.max(backup_epoch);
 
-        // Check whether the cluster has enough disks for a stripe, and enough with free space.
+        // Check whether the cluster has enough disks for a stripe, and enough in service.
         if settings.is_coding() {
             let domains: Vec<_> =
                 nodes.values().filter(|node| node.mode.stays()).map(|node| node.domains).collect();
             self.has_disks = SpreadShortage::of(&domains).is_none();
-            self.has_space =
-                self.has_disks && least_limit(nodes).shards_on(with_space(nodes)) == SHARDS;
+            self.has_nodes = self.has_disks && has_nodes_for_stripe(nodes);
+            self.budget.observe(nodes);
         }
 
         self.pages_left = PAGES_MAX;
@@ -174,10 +181,10 @@ impl Converter {
         self.latest = state;
     }
 
-    /// Returns true if erasure coding is on, no old client prevents it (`may_code`), and disks have
-    /// space.
+    /// Returns true if erasure coding is on, no old client prevents it (`may_code`), and enough
+    /// nodes are in service.
     fn may_begin(&self) -> bool {
-        self.settings.is_coding() && self.latest.may_code && self.has_space
+        self.settings.is_coding() && self.latest.may_code && self.has_nodes
     }
 
     /// Returns true if any chunk group may have parity.
@@ -209,7 +216,7 @@ impl Converter {
             (CodingObstacle::Disks, is_on && !self.has_disks),
             (CodingObstacle::OldClients, is_on && !self.latest.may_code),
             (CodingObstacle::NoBudget, has_work && self.settings.rebalance_mib_per_s == 0),
-            (CodingObstacle::Space, is_on && !self.has_space),
+            (CodingObstacle::Space, is_on && (!self.has_nodes || self.lacks_space)),
         ];
 
         let mut problems = Vec::new();
@@ -268,11 +275,17 @@ impl Converter {
         let first_young_blob =
             self.samples.iter().chain([&self.latest]).rfind(is_old).map(|sample| sample.next_blob);
 
+        let encodings: BTreeSet<GroupId> = leases.encodings().map(|(group, _)| group).collect();
+        self.budget.expire(
+            |group| encodings.contains(&group) || self.steps.contains_key(&group),
+            view.now,
+        );
+
         let mut orders = Vec::new();
         let mut must_wait = false;
         for group in groups.iter().filter(|group| group.is_stored() && !group.group.is_parity()) {
             let id = (group.blob, group.group);
-            if self.steps.contains_key(&id) || leases.encodings().any(|(other, _)| other == id) {
+            if self.steps.contains_key(&id) || encodings.contains(&id) {
                 continue;
             }
 
@@ -283,9 +296,20 @@ impl Converter {
                         && Some(group.blob) < first_young_blob
                         && is_healthy(group, view) =>
                 {
-                    match order_encoding(group, *shape, view, leases, balancer) {
-                        Some(order) => orders.push(order),
-                        None => must_wait = true,
+                    // Skip a group that does not fit. Converting others may free the space for it.
+                    if !can_begin(group, *shape, view.nodes) {
+                        search.has_skipped = true;
+                        continue;
+                    }
+
+                    self.lacks_space = false;
+                    if self.budget.allows(shape.bytes(), self.latest.totals.building_bytes)
+                        && let Some(order) = order_encoding(group, *shape, view, leases, balancer)
+                    {
+                        self.budget.admit(id, shape.bytes(), view.now);
+                        orders.push(order);
+                    } else {
+                        must_wait = true;
                     }
                 }
                 ParityFacts::Present(facts) if group.is_coded() && !self.settings.is_coding() => {
@@ -313,6 +337,7 @@ impl Converter {
                 view.now.saturating_sub(search.began)
             };
             self.next_search = view.now + SEARCH_PAUSE.max(elapsed * PAUSE_SHARE);
+            self.lacks_space = search.has_skipped && !search.has_found;
         }
         orders
     }
@@ -355,6 +380,11 @@ impl Converter {
         let is_backed_up = Some(coding.epoch) < self.backed_up_before;
         let may_complete = is_backed_up && self.latest.may_code && coding.is_agreed();
 
+        let age_s = parity_epoch(self.latest.time).0.saturating_sub(coding.epoch.0);
+        let is_stalled = || {
+            age_s >= CONVERSION_STALL_S && !stripes.iter().all(|stripe| can_finish(stripe, nodes))
+        };
+
         let step = match coding.stage {
             // Abandon the conversion if coding was turned off or too few disks remain.
             CodingStage::Building if !self.settings.is_coding() || !self.has_disks => {
@@ -363,6 +393,8 @@ impl Converter {
             CodingStage::Building if may_complete && stripes.iter().all(is_spread) => {
                 CodingStep::Complete
             }
+            // Give the space and the budget to conversions that can finish.
+            CodingStage::Building if is_stalled() => CodingStep::Leave,
             CodingStage::Leaving if stripes.iter().all(is_replicated) => CodingStep::Finish,
             CodingStage::Building | CodingStage::Coded | CodingStage::Leaving => return,
         };

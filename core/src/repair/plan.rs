@@ -3,7 +3,7 @@
 use super::lease::{NodeProcess, NodeWorkload, data_group};
 use super::spread::CONFINED_LIKE_LIVE;
 use super::stripe_plan::{StripeNeed, order_rebuild, verify_stripes};
-use super::temporary_replica::{TemporaryReplicaRule, has_plenty_of_space};
+use super::temporary_replica::{TemporaryReplicaRule, leaves_space_for_uploads};
 use super::{
     BadCopy, ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId, KnownNodes, NodeFacts,
     OrderLeases,
@@ -13,7 +13,8 @@ use crate::format::FormatLevel;
 use crate::id::{ChunkId, NodeId};
 use crate::limit::{
     PENDING_COPY_LEASE_MS, REPAIR_BYTES_PER_NODE_MAX, REPAIR_COPIES_MAX,
-    REPAIR_COPIES_PER_NODE_MAX, REPAIR_VERIFIES_PER_NODE_MIN, UPLOAD_QUIET_MS,
+    REPAIR_COPIES_PER_NODE_MAX, REPAIR_VERIFIES_PER_NODE_MIN, TEMPORARY_FILL_PERCENT,
+    TEMPORARY_FILL_PERCENT_MAX, UPLOAD_QUIET_MS,
 };
 use crate::location::DomainKind;
 use crate::placement::{self, PlacementCandidate};
@@ -623,6 +624,12 @@ fn choose_target(
     let is_urgent = chunk.live(view.nodes) < 2;
     let temporary_replicas_wait = temporary_replicas.wait(chunk, &used_domains, view.nodes);
 
+    let dead_replicas = chunk.copies.iter().filter(|copy| copy.counts && !copy.is_live(view.nodes));
+    let best_dead_overlap = dead_replicas
+        .filter_map(|copy| view.nodes.get(&copy.node).filter(|holder| holder.mode.stays()))
+        .map(|holder| holder.domains.overlap(&used_domains))
+        .min();
+
     // `best_rank` is the lowest rank so far, and `candidates` has the nodes of that rank that are
     // not busy. `wait_reason` is the error to return if no node qualifies at all.
     let mut best_rank = None;
@@ -640,14 +647,23 @@ fn choose_target(
                 wait_reason = reason;
                 continue;
             }
-            if !has_plenty_of_space(facts, workload.incoming_bytes + u64::from(chunk.length)) {
+            if !leaves_space_for_uploads(facts, workload, chunk.length, TEMPORARY_FILL_PERCENT) {
                 wait_reason = WaitReason::HostsTooFull;
                 continue;
             }
         }
 
-        let is_busy = !has_capacity(workload.takes, workload.incoming_bytes, chunk.length);
+        // A replica in a worse zone or rack than a dead one is temporary too.
         let overlap = facts.domains.overlap(&used_domains);
+        if best_dead_overlap.is_some_and(|dead_overlap| dead_overlap < overlap)
+            && used_domains.len() >= 2
+            && !leaves_space_for_uploads(facts, workload, chunk.length, TEMPORARY_FILL_PERCENT_MAX)
+        {
+            wait_reason = WaitReason::HostsTooFull;
+            continue;
+        }
+
+        let is_busy = !has_capacity(workload.takes, workload.incoming_bytes, chunk.length);
         let rank = (!facts.is_reachable, is_temporary_replica, is_urgent && is_busy, overlap);
         if best_rank.is_none_or(|best| rank < best) {
             best_rank = Some(rank);

@@ -11,14 +11,17 @@ use super::plan::{
     readable_replicas, replica_to_replace, seed, verify,
 };
 use super::stripe::{StripeFacts, in_service, least_limit, live, needs_six_hosts, strictest_limit};
-use super::temporary_replica::has_plenty_of_space;
+use super::temporary_replica::leaves_space_for_uploads;
+use super::working_space::conversion_bytes;
 use super::{
     ChunkFacts, ClusterView, CopyFacts, GroupFacts, NodeFacts, OrderLeases, RepairPlan, WaitReason,
     WaitingChunk,
 };
 use crate::erasure::{Coding, CodingStage, Holder, SpreadLimit, margin};
 use crate::id::NodeId;
-use crate::limit::{REPAIR_COPIES_MAX, STAND_IN_DELAY_MS};
+use crate::limit::{
+    REPAIR_COPIES_MAX, STAND_IN_DELAY_MS, TEMPORARY_FILL_PERCENT, TEMPORARY_FILL_PERCENT_MAX,
+};
 use crate::location::{DomainKind, Domains};
 use crate::placement;
 use crate::wire::NodeAddress;
@@ -199,7 +202,9 @@ impl StripeNeed<'_> {
         let mut candidates: Vec<_> = leases
             .with_workloads(view.nodes)
             .filter(|(node, facts, workload)| {
-                can_store(facts, *workload, shard.length)
+                let fits_working_space = self.coding.stage == CodingStage::Building
+                    && conversion_bytes(facts) >= workload.incoming_bytes + u64::from(shard.length);
+                (can_store(facts, *workload, shard.length) || fits_working_space)
                     && !shard.is_on(*node)
                     && !unfit_nodes.contains(node)
             })
@@ -231,30 +236,35 @@ impl StripeNeed<'_> {
         } else {
             used_domains = layout.holders.iter().flatten().map(|holder| holder.domains).collect();
 
-            // Delay the temporary replica and leave free space for uploads, unless one more disk
-            // failure would lose data.
-            if margin(&self.stripe.holders(&live(view.nodes)), index)
-                .is_some_and(|margin| margin.disks > 0)
-            {
-                if self.waited < Duration::from_millis(STAND_IN_DELAY_MS) {
-                    return Err(WaitReason::HostAwaited);
-                }
-                let length = u64::from(shard.length);
-                candidates.retain(|(_, facts, workload)| {
-                    has_plenty_of_space(facts, workload.incoming_bytes + length)
-                });
+            // Delay the temporary replica, unless one more disk failure would lose data.
+            let can_wait = margin(&self.stripe.holders(&live(view.nodes)), index)
+                .is_some_and(|margin| margin.disks > 0);
+            if can_wait && self.waited < Duration::from_millis(STAND_IN_DELAY_MS) {
+                return Err(WaitReason::HostAwaited);
             }
+
+            let fill_percent =
+                if can_wait { TEMPORARY_FILL_PERCENT } else { TEMPORARY_FILL_PERCENT_MAX };
+            candidates.retain(|(_, facts, workload)| {
+                leaves_space_for_uploads(facts, *workload, shard.length, fill_percent)
+            });
         }
 
-        // Prefer reachable nodes, then disks with the fewest shards of this stripe, then the fewest
-        // shared failure domains. Draw among the best nodes that are not too busy.
+        // Prefer reachable nodes, then disks that are not full, then those with the fewest shards
+        // of this stripe, then the fewest shared failure domains. Draw among the best nodes that
+        // are not too busy.
         let rank = |node: NodeId, facts: &NodeFacts| {
             let shards_on_disk = if is_temporary {
                 layout.holders.iter().flatten().filter(|holder| holder.node == node).count()
             } else {
                 0
             };
-            (!facts.is_reachable, shards_on_disk, facts.domains.overlap(&used_domains))
+            (
+                !facts.is_reachable,
+                !facts.takes_chunks,
+                shards_on_disk,
+                facts.domains.overlap(&used_domains),
+            )
         };
         let best_rank = candidates
             .iter()

@@ -5,13 +5,24 @@
 //! host is back. If all chunks got one at once, the remaining hosts would fill up and refuse
 //! uploads. So temporary replicas are made after a delay, and only on nodes that are less than half
 //! full. A chunk with a single replica does not wait.
+//!
+//! The shards of a stripe that cannot lose another disk do not wait either, nor do the replicas of
+//! a dead zone or rack. They may fill three quarters of a disk. See ADR 0073.
 
 use super::fill::Fill;
+use super::lease::NodeWorkload;
 use super::{ChunkFacts, KnownNodes, NodeFacts, WaitReason};
-use crate::limit::STAND_IN_DELAY_MS;
+use crate::limit::{CHUNK_BYTES_DEFAULT, STAND_IN_DELAY_MS};
 use crate::location::{DomainKind, Domains, is_temporary_replica};
 use crate::settings::write_quorum;
 use std::time::Duration;
+
+/// Replicas on their way to a node count this many times against its limit.
+///
+/// A node reports its free space some heartbeats late, so repair approaches the limit in steps.
+const INCOMING_WEIGHT: u64 = 4;
+/// Temporary replicas leave at least this many bytes free, so that a small disk accepts uploads.
+const FREE_BYTES_MIN: u64 = 2 * CHUNK_BYTES_DEFAULT as u64;
 
 /// Decides whether one chunk may get a temporary replica.
 #[derive(Clone, Copy, Debug)]
@@ -67,8 +78,14 @@ impl TemporaryReplicaRule {
     }
 }
 
-/// Returns true if a node is at most half full after it has received `bytes` more.
-pub(super) fn has_plenty_of_space(node: &NodeFacts, bytes: u64) -> bool {
+/// Returns true if a temporary replica of `length` bytes leaves a node at most `fill_percent` full.
+pub(super) fn leaves_space_for_uploads(
+    node: &NodeFacts,
+    workload: NodeWorkload,
+    length: u32,
+    fill_percent: u64,
+) -> bool {
     let Fill { used, capacity } = Fill::of(node);
-    used.saturating_add(bytes) <= capacity / 2
+    let used_max = (capacity / 100 * fill_percent).min(capacity.saturating_sub(FREE_BYTES_MIN));
+    used.saturating_add(INCOMING_WEIGHT * workload.incoming_bytes + u64::from(length)) <= used_max
 }

@@ -33,6 +33,7 @@ fn alive() -> NodeFacts {
         available_bytes: 1 << 40,
         writes: 0,
         takes_chunks: true,
+        working_bytes: 0,
     }
 }
 

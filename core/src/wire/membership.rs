@@ -98,6 +98,15 @@ pub struct Heartbeat {
     pub backup: Option<u64>,
 }
 
+/// A [`Heartbeat`] with the fields of format level 3. Storage nodes send it from that level on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExtendedHeartbeat {
+    /// The fields that all levels have.
+    pub heartbeat: Heartbeat,
+    /// Free bytes of the disk's reserve that conversions to erasure coding may use.
+    pub working_bytes: u64,
+}
+
 /// A change that the leader has to record in the metadata.
 ///
 /// A storage node repeats the report until the leader accepts it.

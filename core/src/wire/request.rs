@@ -190,6 +190,7 @@ crate::requests! {
         6  return_revocations ReturnRevocations => ()                [Storage] Role;
         7  check_writes       CheckWrites       => CheckedWrites     [Storage] Role;
         8  report_revocations ReportRevocations => ()                [Storage] Role;
+        9  extended_heartbeat ExtendedHeartbeat => HeartbeatReply    [Storage] Role;
     }
 
     /// Requests to read, write, list and check chunks. Storage nodes serve them.

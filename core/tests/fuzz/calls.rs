@@ -7,7 +7,7 @@ calls! {
     ListDeleted, Once<DeleteFiles>, PrepareBlob, PrepareBlobs, Once<ReserveInodes>, Once<SetNodeMode>, CountCopies, OpenEntry,
     Once<SetReplication>, ShowReplication, ListEvents, FindReceipts, ExplainChunks, FindEntry, Once<SetAttributes>,
     DiscardUnknown, Once<Purge>, Once<ExchangeNames>, Once<OpenSession>, RenewSession, EndSession, SetClaim,
-    FindConflict, FindUnlinked, ListSessions, ListClaims, Register, Heartbeat, CheckInventory, DropCopies,
+    FindConflict, FindUnlinked, ListSessions, ListClaims, Register, Heartbeat, ExtendedHeartbeat, CheckInventory, DropCopies,
     Once<SetQuota>, ShowUsage, ListUsage, ListQuotas, ShowSpace, AbortUpload, CheckUsage,
     Once<RevokeKey>, ListRevocations, FetchRevocations, ReturnRevocations,
     ListReferences, ListKeptBlobs, LocateOpenBlob, FindReferences, Once<SetReferenceCopies>, Once<GiveUp>,

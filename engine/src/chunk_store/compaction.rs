@@ -11,7 +11,7 @@ use super::record::Position;
 use super::records::StoredRecords;
 use super::scan::{Scan, ScanItem};
 use super::writer::ChunkWriter;
-use super::{StoreError, scope_blocking};
+use super::{StoreError, WritePurpose, scope_blocking};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::pending;
@@ -101,8 +101,7 @@ pub async fn compact_next(
     }
 
     // All records must fit at once, because the old file is removed only after the last has moved.
-    let is_move = true;
-    if !stored.allocator.space.has_space(movable_bytes, is_move) {
+    if !stored.allocator.space.has_space(movable_bytes, WritePurpose::Compaction) {
         stuck.remove(&number);
         return Err(StoreError::Full);
     }
@@ -159,8 +158,14 @@ async fn move_record(
         }
 
         let length = location.layout.payload_length;
-        let is_move = true;
-        let writer = ChunkWriter::reserve(&workers, claim, length, current_location, is_move, now)?;
+        let writer = ChunkWriter::reserve(
+            &workers,
+            claim,
+            length,
+            current_location,
+            WritePurpose::Compaction,
+            now,
+        )?;
         Ok((reader, writer))
     };
     let (reader, mut writer) = scope_blocking(&stored.scope, open).await?;

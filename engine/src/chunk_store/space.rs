@@ -23,6 +23,19 @@ const COMPACTION_HEADROOM_BYTES: u64 = 256 * 1024 * 1024;
 /// Minimum time between two queries of the file system for its free space.
 const FRESH_FOR: Duration = Duration::from_secs(1);
 
+/// Why a record is written. This decides how much of the reserve it may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WritePurpose {
+    /// A client uploads the chunk. It must leave the whole reserve free.
+    Upload,
+    /// The metadata leader ordered the replica. It may use the *working space*, which is half of
+    /// the reserve. The leader plans with that space only for conversions to erasure coding.
+    Order,
+    /// Compaction moves the record. It may use most of the reserve, because removing its old
+    /// segment gives the space back.
+    Compaction,
+}
+
 /// Tracks how many bytes of the file system are free for chunks.
 pub struct Space {
     reserve_bytes: Option<u64>,
@@ -86,51 +99,51 @@ impl Space {
     }
 
     /// Reserves `bytes` for a record. Returns false if there is not enough free space.
-    ///
-    /// A record that compaction moves (`is_move`) may use a part of the reserve, because removing
-    /// its old segment gives the space back.
     #[must_use]
-    pub fn take(&self, bytes: u64, is_move: bool) -> bool {
+    pub fn take(&self, bytes: u64, purpose: WritePurpose) -> bool {
         let mut reading = self.reading.lock();
-        let has_space = self.has_space_in(&reading, bytes, is_move);
+        let has_space = bytes <= self.free_for(&reading, purpose);
         if has_space {
             reading.free -= bytes;
         }
         has_space
     }
 
-    /// Returns true if a record of `bytes` fits. Compaction (`is_move`) may use part of the
-    /// reserve.
+    /// Returns true if a record of `bytes` fits.
     #[must_use]
-    pub fn has_space(&self, bytes: u64, is_move: bool) -> bool {
-        self.has_space_in(&self.reading.lock(), bytes, is_move)
+    pub fn has_space(&self, bytes: u64, purpose: WritePurpose) -> bool {
+        bytes <= self.free_for(&self.reading.lock(), purpose)
     }
 
-    /// Returns true if a record of `bytes` fits into the free space of `reading`.
-    ///
-    /// A new record must leave the whole reserve free. A record that compaction moves (`is_move`)
-    /// may use part of it.
-    fn has_space_in(&self, reading: &Reading, bytes: u64, is_move: bool) -> bool {
-        let reserve = self.reserve(reading.capacity);
-        let headroom = if is_move { (reserve / 2).min(COMPACTION_HEADROOM_BYTES) } else { reserve };
-        bytes.saturating_add(headroom) <= reading.free
+    /// Returns how many bytes of the working space are free. See [`WritePurpose::Order`].
+    #[must_use]
+    pub fn working_bytes(&self) -> u64 {
+        let reading = *self.reading.lock();
+        let upload_bytes = self.free_for(&reading, WritePurpose::Upload);
+        self.free_for(&reading, WritePurpose::Order).saturating_sub(upload_bytes)
     }
 
     /// Returns the size of the file system and the space that is free for chunks, both in bytes.
     #[must_use]
     pub fn for_chunks(&self) -> DiskSpace {
         let reading = *self.reading.lock();
-        let available_bytes = reading.free.saturating_sub(self.reserve(reading.capacity));
+        let available_bytes = self.free_for(&reading, WritePurpose::Upload);
         DiskSpace { capacity_bytes: reading.capacity, available_bytes }
     }
 
-    /// Returns how many bytes new chunks must leave free on a file system of this `capacity`.
-    ///
-    /// This is the configured or default reserve, plus `spare_shortfall`: the bytes by which the
-    /// emergency space file still has to grow.
-    fn reserve(&self, capacity: u64) -> u64 {
-        let reserve =
-            self.reserve_bytes.unwrap_or_else(|| RESERVE_BYTES_MIN.max(capacity / RESERVE_PART));
-        reserve.saturating_add(self.spare_shortfall.load(Ordering::Relaxed))
+    /// Returns how many of the free bytes in `reading` may be used for `purpose`.
+    fn free_for(&self, reading: &Reading, purpose: WritePurpose) -> u64 {
+        let default_reserve = RESERVE_BYTES_MIN.max(reading.capacity / RESERVE_PART);
+        let reserve = self.reserve_bytes.unwrap_or(default_reserve);
+        let working_bytes = (reserve / 2).min(reserve.saturating_sub(INDEX_SPACE_BYTES));
+
+        // Also leave the bytes by which the emergency space file still has to grow.
+        let upload_headroom = reserve.saturating_add(self.spare_shortfall.load(Ordering::Relaxed));
+        let headroom = match purpose {
+            WritePurpose::Upload => upload_headroom,
+            WritePurpose::Order => upload_headroom - working_bytes,
+            WritePurpose::Compaction => (upload_headroom / 2).min(COMPACTION_HEADROOM_BYTES),
+        };
+        reading.free.saturating_sub(headroom)
     }
 }

@@ -13,7 +13,7 @@ use super::piece::Piece;
 use super::record::{Header, Layout, State, Trailer};
 use super::tail::Tail;
 use super::write_claims::WriteClaim;
-use super::{BeginWrite, StoreError};
+use super::{BeginWrite, StoreError, WritePurpose};
 use bytes::Bytes;
 use dfs_core::checksum::{ChunkSums, PAIR_BYTES};
 use dfs_transport::lock::MutexGuard;
@@ -54,6 +54,7 @@ impl ChunkWriter {
         workers: &Arc<WriteWorkers>,
         claim: WriteClaim,
         length: u32,
+        purpose: WritePurpose,
         now: Instant,
     ) -> Result<BeginWrite, StoreError> {
         let stored = &workers.stored;
@@ -76,27 +77,26 @@ impl ChunkWriter {
             }
         }
 
-        let is_move = false;
-        ChunkWriter::reserve(workers, claim, length, old_location, is_move, now)
+        ChunkWriter::reserve(workers, claim, length, old_location, purpose, now)
             .map(BeginWrite::Write)
     }
 
     /// Reserves a region of a segment, and returns a writer for it.
     ///
     /// If `replaces` is set, the new record replaces that record, and must have the same content.
-    /// `is_move` is true if compaction is moving the record. Blocks the thread.
+    /// Blocks the thread.
     pub(super) fn reserve(
         workers: &Arc<WriteWorkers>,
         claim: WriteClaim,
         length: u32,
         replaces: Option<Location>,
-        is_move: bool,
+        purpose: WritePurpose,
         now: Instant,
     ) -> Result<ChunkWriter, StoreError> {
         let stored = &workers.stored;
         let tail = stored.allocator.tail.lock();
         stored.allocator.space.refresh(now, &*stored.disk, tail.unused_bytes());
-        ChunkWriter::reserve_in(workers, tail, claim, length, replaces, is_move)
+        ChunkWriter::reserve_in(workers, tail, claim, length, replaces, purpose)
     }
 
     /// Tries to create a writer for a chunk without blocking the thread.
@@ -108,6 +108,7 @@ impl ChunkWriter {
         workers: &Arc<WriteWorkers>,
         claim: WriteClaim,
         length: u32,
+        purpose: WritePurpose,
         now: Instant,
     ) -> Result<Result<ChunkWriter, StoreError>, WriteClaim> {
         let stored = &workers.stored;
@@ -122,26 +123,25 @@ impl ChunkWriter {
         }
 
         let replaces = None;
-        let is_move = false;
-        Ok(ChunkWriter::reserve_in(workers, tail, claim, length, replaces, is_move))
+        Ok(ChunkWriter::reserve_in(workers, tail, claim, length, replaces, purpose))
     }
 
     /// Reserves a region at the end of the last segment (`tail`), and returns a writer for it.
     ///
-    /// `replaces` is the old record that the new one replaces, and `is_move` is true if compaction
-    /// is moving it. Blocks the thread if the segment file has to grow.
+    /// `replaces` is the old record that the new one replaces. Blocks the thread if the segment
+    /// file has to grow.
     fn reserve_in(
         workers: &Arc<WriteWorkers>,
         mut tail: MutexGuard<'_, Tail>,
         mut claim: WriteClaim,
         length: u32,
         replaces: Option<Location>,
-        is_move: bool,
+        purpose: WritePurpose,
     ) -> Result<ChunkWriter, StoreError> {
         let stored = &workers.stored;
         let key = claim.key();
         let layout = Layout::of(length);
-        if !stored.allocator.space.take(layout.record_length, is_move) {
+        if !stored.allocator.space.take(layout.record_length, purpose) {
             return Err(StoreError::Full);
         }
 

@@ -12,6 +12,7 @@ use dfs_core::limit::{NODES_PAGE_MAX, TROUBLED_NODES_MAX};
 use dfs_core::liveness::NodeStatus;
 use dfs_core::location::Domains;
 use dfs_core::meta::{self, Access, Caller, NodeRecord, StateError, StorageNodes};
+use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::repair::HostLayout;
 use dfs_core::settings::ClusterSettings;
@@ -268,8 +269,19 @@ impl NamespaceServer {
             }),
         );
 
-        let ClusterSpace { capacity_bytes, available_bytes, usable } =
-            space(&registry, records.iter().zip(&storage), &settings, *totals.coding);
+        let space = ClusterSpace::new(&registry, records.iter().zip(&storage));
+        let ClusterSpace { capacity_bytes, available_bytes, .. } = space;
+        let quorum = WriteQuorum::new(settings.replication, totals.topology, &settings);
+        let usable = space.usable(settings.replication, quorum, *totals.coding);
+        // Look ahead to a failure only while all nodes are there.
+        if space.targets.len() == domains.len() {
+            let has_stripes = totals.coding.coded_bytes > 0;
+            problems.extend(capacity::repair_problem(
+                &space.targets,
+                settings.replication,
+                has_stripes,
+            ));
+        }
 
         let summary = ClusterSummary {
             problems,
@@ -354,34 +366,37 @@ pub(super) struct ClusterSpace {
     pub capacity_bytes: u64,
     /// The free space in their file systems.
     pub available_bytes: u64,
-    /// The space for file data, after allowing for redundancy.
-    pub usable: UsableSpace,
+    /// The nodes that get new chunks while they have free space.
+    targets: Vec<NodeSpace>,
 }
 
-/// Adds up the disk space of all live storage nodes.
-pub(super) fn space<'n>(
-    registry: &StorageNodes,
-    nodes: impl Iterator<Item = (&'n NodeRecord, &'n NodeStatus)>,
-    settings: &ClusterSettings,
-    coding: CodingTotals,
-) -> ClusterSpace {
-    let live_nodes = nodes.filter(|(_, status)| status.health == Health::Alive);
-    let describe = |(&NodeRecord { node, .. }, status): (&NodeRecord, &NodeStatus)| {
-        Some(NodeSpace { node, domains: registry.domains(node), load: status.load? })
-    };
-    let mut nodes: Vec<NodeSpace> = live_nodes.filter_map(describe).collect();
+impl ClusterSpace {
+    /// Adds up the disk space of the live storage nodes whose disks work.
+    pub fn new<'n>(
+        registry: &StorageNodes,
+        nodes: impl Iterator<Item = (&'n NodeRecord, &'n NodeStatus)>,
+    ) -> ClusterSpace {
+        let live_nodes = nodes.filter(|(_, status)| status.health == Health::Alive);
+        let describe = |(&NodeRecord { node, .. }, status): (&NodeRecord, &NodeStatus)| {
+            let load = status.load.filter(|load| !load.is_faulty())?;
+            Some(NodeSpace { node, domains: registry.domains(node), load })
+        };
+        let mut nodes: Vec<NodeSpace> = live_nodes.filter_map(describe).collect();
 
-    // Count a file system only once if several nodes share it.
-    capacity::divide_shared(&mut nodes);
-    let capacity_bytes = nodes.iter().map(|node| node.load.capacity_bytes).sum();
-    let available_bytes = nodes.iter().map(|node| node.load.available_bytes).sum();
+        // Count a file system only once if several nodes share it.
+        capacity::divide_shared(&mut nodes);
+        let capacity_bytes = nodes.iter().map(|node| node.load.capacity_bytes).sum();
+        let available_bytes = nodes.iter().map(|node| node.load.available_bytes).sum();
 
-    // Draining nodes get no new chunks, so their space is not usable.
-    nodes.retain(|space| registry.get(space.node).is_some_and(|record| record.mode.stays()));
-    let replicated_space = capacity::usable(&nodes, settings.replication);
-    let usable = replicated_space.with_coding(coding, settings.replication, settings.is_coding());
+        // Draining nodes get no new chunks, so their space is not usable.
+        nodes.retain(|space| registry.get(space.node).is_some_and(|record| record.mode.stays()));
+        ClusterSpace { capacity_bytes, available_bytes, targets: nodes }
+    }
 
-    ClusterSpace { capacity_bytes, available_bytes, usable }
+    /// Returns the space for files with this number of `copies`, whose writes need `quorum`.
+    pub fn usable(&self, copies: u8, quorum: WriteQuorum, coding: CodingTotals) -> UsableSpace {
+        capacity::for_uploads(&self.targets, copies, quorum).with_coding(coding, copies)
+    }
 }
 
 /// Returns the storage nodes that are silent, slow, unreachable, inactive or refusing chunks.

@@ -5,9 +5,7 @@ use dfs_core::liveness::NodeStatus;
 use dfs_core::meta::{self, Access, Caller, MetadataError, NodeRecord, StateReader, WriteLimits};
 use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{
-    Health, ListQuotas, QuotaInfo, QuotaPage, ShowSpace, Space, StorageLoad,
-};
+use dfs_core::wire::metadata::{Health, ListQuotas, QuotaInfo, QuotaPage, ShowSpace, Space};
 use tokio::time::Instant;
 
 impl NamespaceServer {
@@ -40,12 +38,11 @@ impl NamespaceServer {
             return Err(Refusal::Unavailable);
         }
 
-        let usable =
-            overview::space(&registry, records.iter().zip(&status), &settings, *counters.coding)
-                .usable;
         let quorum = WriteQuorum::new(copies, counters.topology, &settings);
+        let space = overview::ClusterSpace::new(&registry, records.iter().zip(&status));
+        let usable = space.usable(copies, quorum, *counters.coding);
         let files = counters.files;
-        let are_nodes_full = !blocking_disks(&records, &status, quorum).is_empty();
+        let are_nodes_full = blocking_disks(&records, &status, quorum) > 0;
 
         let total_bytes = usable.total_bytes;
         let free_bytes = usable.free_bytes;
@@ -69,8 +66,7 @@ impl NamespaceServer {
             .collect();
         let Ok(status) = self.node_status(&records, deadline).await else { return refusal };
 
-        let full_count =
-            blocking_disks(&records, &status, quorum).iter().filter(|load| load.is_full()).count();
+        let full_count = blocking_disks(&records, &status, quorum);
         if full_count == 0 {
             return refusal;
         }
@@ -111,15 +107,11 @@ impl NamespaceServer {
     }
 }
 
-/// Returns the load reports of the nodes whose disks block uploads by refusing chunks.
+/// Returns the number of full disks that block uploads.
 ///
-/// The result is empty if the remaining nodes can still meet `quorum`.
-fn blocking_disks(
-    records: &[NodeRecord],
-    status: &[NodeStatus],
-    quorum: WriteQuorum,
-) -> Vec<StorageLoad> {
-    let mut refusing_loads = Vec::new();
+/// The result is zero if the remaining nodes can still meet `quorum`.
+fn blocking_disks(records: &[NodeRecord], status: &[NodeStatus], quorum: WriteQuorum) -> usize {
+    let mut full_disks = 0;
     let mut writable_domains = Vec::new();
 
     let nodes = records.iter().zip(status);
@@ -127,10 +119,10 @@ fn blocking_disks(
         nodes.filter(|(record, status)| record.mode.stays() && status.health != Health::Dead)
     {
         match status.load.filter(|load| load.refuses_chunks) {
-            Some(load) => refusing_loads.push(load),
+            Some(load) => full_disks += usize::from(load.is_full()),
             None => writable_domains.push(record.location.domains()),
         }
     }
 
-    if quorum.is_met(&writable_domains) { Vec::new() } else { refusing_loads }
+    if quorum.is_met(&writable_domains) { 0 } else { full_disks }
 }

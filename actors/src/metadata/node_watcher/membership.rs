@@ -22,8 +22,8 @@ use dfs_core::token::{CopyProof, Permission};
 use dfs_core::wire::Request;
 use dfs_core::wire::membership::{
     CheckInventory, CheckWrites, CheckedInventory, CheckedWrites, DropCopies, DroppedCopies,
-    FetchRevocations, FreedBlobs, Heartbeat, HeartbeatReply, LateReport, Order, OrderTask, Receipt,
-    Register, Registered, Report, ReportRevocations, ReturnRevocations,
+    ExtendedHeartbeat, FetchRevocations, FreedBlobs, Heartbeat, HeartbeatReply, LateReport, Order,
+    OrderTask, Receipt, Register, Registered, Report, ReportRevocations, ReturnRevocations,
 };
 use dfs_core::wire::metadata::{Decision, Health, NodeMode, StartKind};
 use dfs_engine::raft::StateView;
@@ -63,10 +63,12 @@ impl WatcherArguments {
                 Ok(reply) => drop(inbound.exchange.reply(&reply).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },
-            Heartbeat::METHOD => match self.heartbeat(node, &inbound, watcher).await {
-                Ok(reply) => drop(inbound.exchange.reply(&reply).await),
-                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
-            },
+            Heartbeat::METHOD | ExtendedHeartbeat::METHOD => {
+                match self.heartbeat(node, &inbound, watcher).await {
+                    Ok(reply) => drop(inbound.exchange.reply(&reply).await),
+                    Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
+                }
+            }
             CheckInventory::METHOD => match self.check_inventory(node, &inbound).await {
                 Ok(reply) => drop(inbound.exchange.reply(&reply).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
@@ -238,6 +240,7 @@ impl WatcherArguments {
             node,
             incarnation,
             load,
+            working_bytes: 0,
             leaving: false,
             slow: Vec::new(),
             unreached: Vec::new(),
@@ -362,7 +365,10 @@ impl WatcherArguments {
         inbound: &InboundRequest,
         watcher: &ActorRef<WatcherMessage>,
     ) -> Result<HeartbeatReply, Refusal> {
-        let heartbeat: Heartbeat = inbound.decode()?;
+        let ExtendedHeartbeat { heartbeat, working_bytes } = match inbound.method {
+            ExtendedHeartbeat::METHOD => inbound.decode()?,
+            _ => ExtendedHeartbeat { heartbeat: inbound.decode()?, working_bytes: 0 },
+        };
         if heartbeat.reports.is_empty() {
             self.wait_for_slot().await;
         }
@@ -398,7 +404,8 @@ impl WatcherArguments {
             self.raft.storage_nodes().domains(node),
             is_staying_in_cluster && !load.refuses_chunks,
         );
-        let health_report = ReceivedHeartbeat { node, incarnation, load, leaving, slow, unreached };
+        let health_report =
+            ReceivedHeartbeat { node, incarnation, load, working_bytes, leaving, slow, unreached };
         let _ = watcher.send_message(WatcherMessage::Heartbeat(health_report));
         self.freed.record_space(node, &load);
         let position = self.position().await?;

@@ -17,7 +17,7 @@ use dfs_core::limit::{CHUNK_BYTES_MAX, DISK_PIECE_BYTES};
 use dfs_core::refusal::Refusal;
 use dfs_core::token::Permission;
 use dfs_core::wire::chunk::{CopyPermit, ReplicaWritten, WriteAnswer, WriteReplica, WriteTrailer};
-use dfs_engine::chunk_store::{BeginWrite, ChunkWriter, RecordKey};
+use dfs_engine::chunk_store::{BeginWrite, ChunkWriter, RecordKey, WritePurpose};
 use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::exchange::{ReceiveHalf, SendHalf, TransferLimits};
 use std::pin::pin;
@@ -193,7 +193,12 @@ async fn store(
 ///
 /// For repair, an existing replica is verified first, and replaced if it is damaged.
 async fn begin(node: &StorageNode, request: &WriteReplica) -> Result<BeginWrite, Refusal> {
-    let begin = || node.store.begin_write(request.chunk, request.epoch, request.length);
+    let purpose = match request.permit {
+        CopyPermit::Upload { .. } => WritePurpose::Upload,
+        CopyPermit::Order { .. } => WritePurpose::Order,
+    };
+    let begin =
+        || node.store.begin_write_for(purpose, request.chunk, request.epoch, request.length);
     let outcome = begin().await?;
     // Continue only if the chunk is already stored (`Held`), and this is a repair, which has an
     // expected checksum.

@@ -24,7 +24,8 @@ Examples:
   dfs-cli df --keepers
   dfs-cli df --json | jq .usable.free_bytes
 
-The first row is the space for files with the default number of copies. The second row is the \
+The first row is the space for files with the default number of copies. Its free space is what \
+                        fits now; erasure coding frees more later. The second row is the \
                         disks, with everything else that is on them. Only storage nodes that are \
                         alive count; `dfs-cli nodes` shows each of them. The size of the files \
                         includes older versions and parts; --keepers tells them apart.

@@ -4,7 +4,7 @@ use super::{Admin, ClusterNodes, PrecautionError};
 use crate::admin::joining::Joining;
 use crate::files::error::{ClientError, Subject};
 use dfs_core::capacity::{self, NodeSpace};
-use dfs_core::erasure::{SHARDS, SpreadLimit, SpreadShortage};
+use dfs_core::erasure::SpreadShortage;
 use dfs_core::health::Problem;
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
@@ -117,12 +117,8 @@ impl Admin<'_> {
             .filter(|info| info.mode.stays() && !nodes.contains(&info.address.node))
             .map(|info| info.location.domains())
             .collect();
-        // Count how many shards of one stripe the remaining failure domains may hold.
-        let shards_max = SpreadLimit::of(remaining_domains.iter().copied())
-            .shards_on(remaining_domains.iter().copied());
 
-        if shards_max < SHARDS
-            && let Some(shortage) = SpreadShortage::of(&remaining_domains)
+        if let Some(shortage) = SpreadShortage::for_existing_stripes(&remaining_domains)
             && self.status().await?.coding.is_some_and(|totals| totals.coded_bytes > 0)
         {
             return Err(PrecautionError::StripesDoNotFit(shortage));

@@ -326,6 +326,13 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             format!("less than {SPACE_LOW_PERCENT} % of the space for files is free"),
             free_space(summary),
         ),
+        Reported::NoSpaceForRepair(kind, shortfall) => (
+            format!(
+                "if a {} fails, the others lack {shortfall} of space to repair all its data",
+                kind.word()
+            ),
+            advise("add disks or a host; see how full the disks are").run("nodes"),
+        ),
         Reported::QuotasNearlyFull(quotas) => (
             format!("{} full or nearly full", count(*quotas, "quota is", "quotas are")),
             advise("raise the limits, or have the users delete files; list the quotas")

@@ -2,6 +2,8 @@
 //!
 //! The storage nodes are simulated, and complete each order at once.
 
+mod space;
+
 use super::domains::{at_level_on_hosts, join_at, on_hosts};
 use super::group_index::{known_nodes, scan};
 use super::receipts::record;
@@ -38,6 +40,8 @@ struct Leader {
     dead: Vec<u64>,
     makes_backups: bool,
     rebalances: bool,
+    /// Sets the disk usage that each storage node reports.
+    fill: fn(NodeId, &mut crate::repair::NodeFacts),
     /// A faulty host, whose nodes all compute the same wrong parity.
     lying_host: Option<&'static str>,
     /// Recent read failures. The leader avoids each of these nodes for that chunk.
@@ -64,6 +68,7 @@ impl Leader {
             dead: Vec::new(),
             makes_backups: true,
             rebalances: false,
+            fill: |_, _| {},
             lying_host: None,
             unreadable: Vec::new(),
         };
@@ -91,6 +96,7 @@ impl Leader {
             let record = node(&self.machine.state, *id).unwrap().unwrap();
             facts.domains = record.location.domains();
             facts.mode = record.mode;
+            (self.fill)(*id, facts);
         }
         nodes
     }

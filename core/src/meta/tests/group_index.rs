@@ -188,6 +188,7 @@ pub fn known_nodes(machine: &Machine, dead: &[u64]) -> KnownNodes {
             available_bytes: 1 << 40,
             writes: 0,
             takes_chunks: true,
+            working_bytes: 0,
         };
         (node.node, facts)
     };

@@ -95,3 +95,19 @@ fn the_only_copy_on_a_second_host_is_not_surplus_even_if_it_is_unreachable() {
     balancer.choose_surplus(&group(1, vec![chunk(1, 0, &copies)]).0, &view);
     assert_eq!(copies.map(|copy| balancer.hand_out(copy.node).len()), [0, 0, 1, 0]);
 }
+
+#[test]
+fn the_replicas_of_a_dead_zone_leave_space_for_uploads() {
+    // Each node is a host of its own, and three nodes make a zone.
+    let zones = |percent: u64| {
+        hosts(|node, facts| NodeFacts {
+            domains: Domains([node.div_ceil(3), node.div_ceil(3), node]),
+            chunk_bytes: percent << 30,
+            available_bytes: (100 - percent) << 30,
+            ..facts
+        })
+    };
+
+    assert_eq!(plan_repair(&zones(70), &[1, 4, 7], Duration::ZERO).0.len(), 1);
+    assert_eq!(plan_repair(&zones(80), &[1, 4, 7], HOUR), (vec![], vec![WaitReason::HostsTooFull]));
+}

@@ -301,7 +301,13 @@ impl StorageLoad {
     /// needs.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.refuses_chunks && self.available_bytes < CHUNK_BYTES_DEFAULT.into()
+        self.refuses_chunks && !self.disk_hangs && self.available_bytes < CHUNK_BYTES_DEFAULT.into()
+    }
+
+    /// Returns true if the node's disk has failed or hangs, so that deleting files would not help.
+    #[must_use]
+    pub fn is_faulty(&self) -> bool {
+        self.refuses_chunks && !self.is_full()
     }
 }
 

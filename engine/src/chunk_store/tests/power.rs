@@ -235,3 +235,21 @@ async fn chunks_leave_the_reserve_free() {
     assert_eq!(put(&store, chunk(2), Epoch(1), &content(2, 3 << 20)).await, Err(StoreError::Full));
     assert!(store.load().available_bytes < 2 << 20);
 }
+
+#[tokio::test]
+async fn ordered_replicas_may_use_half_of_the_reserve() {
+    use crate::chunk_store::WritePurpose::{Order, Upload};
+
+    // The disk has 1 GiB, which is 6 MiB more than half of the reserve.
+    let world = World::production("test");
+    let machine = Machine::new();
+    let reserve = (2 << 30) - (12 << 20);
+    let settings = StoreSettings { reserve_bytes: Some(reserve), ..StoreSettings::default() };
+    let store = open_with(machine.place(&world), settings).await.unwrap();
+    assert!((5 << 20..=6 << 20).contains(&store.working_bytes()));
+
+    let begin = |purpose, length| store.begin_write_for(purpose, chunk(0), Epoch(1), length);
+    assert_eq!(begin(Upload, 1).await.err(), Some(StoreError::Full));
+    assert_eq!(begin(Order, 7 << 20).await.err(), Some(StoreError::Full));
+    assert_eq!(begin(Order, 1 << 20).await.err(), None);
+}

@@ -6,7 +6,9 @@ use crate::cluster::fault::FaultKind::{EmptyDisk, PowerCut, SlowLink, StallingDi
 use crate::scenario::stage::Nodes::{Host, Storage};
 use dfs_core::health::Severity;
 use dfs_core::repair::WaitReason;
-use dfs_core::settings::SettingKey::{BackupIntervalMs, HostRepairDelayMs, WriteDomainsMax};
+use dfs_core::settings::SettingKey::{
+    BackupIntervalMs, Erasure, ErasureAfterMs, HostRepairDelayMs, WriteDomainsMax,
+};
 use dfs_core::wire::metadata::{ClusterSummary, Health};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
@@ -41,6 +43,10 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             "A cluster grows from one disk to three hosts. No upload fails, and all files get \
              their replicas (160).",
         ),
+        scripted("full-before-coded", 1, 6, full_before_coded)
+            .nodes_per_host(2)
+            .large_chunks()
+            .shows("A cluster whose disks are full still converts its files to erasure coding."),
         scripted("unequal-disks", 1, 3, unequal_disks)
             .shows("The usable space is that of the smaller disks (110)."),
     ]
@@ -219,6 +225,28 @@ async fn unequal_disks(stage: &Stage<'_>) {
             && status.usable.limited_by.len() == 2
     };
     stage.expect_status("two disks limit the space", is_limited).await;
+}
+
+/// Erasure coding is turned on when no disk has space for another chunk.
+async fn full_before_coded(stage: &Stage<'_>) {
+    stage.upload("a", mib(8)).await;
+    for host in 1..=3 {
+        stage.leave_space(Host(host), 0).await;
+    }
+    stage.wait(seconds(10)).await;
+
+    stage.change_settings(&[(BackupIntervalMs, 20_000), (ErasureAfterMs, 0), (Erasure, 1)]).await;
+    stage.wait(minutes(2)).await;
+    let is_coded =
+        |status: &ClusterSummary| status.coding.is_some_and(|totals| totals.coded_bytes == mib(8));
+    stage.expect_status("the file is coded", is_coded).await;
+    stage.read_back("a").await;
+
+    for host in 1..=3 {
+        stage.leave_space(Host(host), mib(4096)).await;
+    }
+    stage.change_settings(&[(Erasure, 0)]).await;
+    stage.wait(minutes(2)).await;
 }
 
 /// A cluster grows from one disk to three hosts without failing an upload.

@@ -189,6 +189,10 @@ fn every_command_to_copy_is_valid() {
         Problem::MirrorFaulty(dfs_client::InodeId(2), dfs_core::health::MirrorFault::Differs),
         Problem::MirrorFaulty(dfs_client::InodeId(2), dfs_core::health::MirrorFault::Late),
         Problem::WastefulFiles(1, Vec::new()),
+        Problem::NoSpaceForRepair(
+            dfs_core::location::DomainKind::Host,
+            dfs_core::unit::ByteCount(1),
+        ),
         Problem::StorageNodesSlow(vec![node]),
         Problem::UpgradeNotFinalized(Default::default()),
     ];

@@ -5,6 +5,7 @@ pub mod build;
 pub mod client_file;
 pub mod confirmation;
 pub mod connect;
+pub mod deletion;
 pub mod descent;
 pub mod exit;
 pub mod machine_options;

@@ -7,7 +7,9 @@
 
 pub(crate) mod access;
 pub(crate) mod access_key;
+pub(crate) mod boundary;
 pub(crate) mod cluster;
+pub(crate) mod deletion;
 pub(crate) mod invitation;
 pub(crate) mod joining;
 pub(crate) mod mirror;

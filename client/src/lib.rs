@@ -55,11 +55,13 @@ pub use operator::{diagnosis, failure, local_file, naming, rate_limit, report, w
 
 pub use admin::access::{Grants, Users};
 pub use admin::access_key::AccessKeys;
+pub use admin::boundary::{BoundaryKind, CrossedBoundary, CrossingDirection, CrossingItem};
 pub use admin::cluster::{
     Admin, ClusterNodes, DrainProgress, InvalidNodeChoice, LastCopies, Leaderless, LostReference,
     MemberDescriptions, MetadataCheck, NodeChoice, NodeLookupError, NodeReport, PrecautionError,
     PreparedDescent, ReferencesAtRisk, UpgradeStatus,
 };
+pub use admin::deletion::{Deletion, Excerpt};
 pub use admin::invitation::{InvalidInvitation, Invitation};
 pub use admin::joining::Joining;
 pub use admin::mirror::{
@@ -86,6 +88,7 @@ pub use files::removal::Removal;
 pub use files::session::{Session, Sessions};
 pub use files::settings::{ClientSettings, PARALLEL_DEFAULT, PARALLEL_MAX};
 pub use files::snapshot::{SnapshotError, Snapshots};
+pub use files::snapshot_usage::SnapshotUsage;
 pub use files::source::{FileSource, PipeSource, ReaderSource, Source, SourceChanged};
 pub use files::sparse::{LocalCopy, SparseLayout};
 pub use files::threads::ThreadTraffic;

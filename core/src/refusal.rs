@@ -348,10 +348,14 @@ pub enum Refusal {
     /// The user's unfinished uploads have too many bytes allocated but not reported or committed.
     #[error("this user has too many unfinished uploads")]
     TooManyUploads,
-    /// The request would share a file's data across a bucket, grant, quota or snapshot boundary.
+    /// The request would move a directory across a snapshot boundary, or share a file's data across
+    /// a bucket, grant, quota or snapshot boundary.
     ///
-    /// Copy the bytes instead.
-    #[error("source and target have different grants or quotas, so they cannot share a file")]
+    /// Copy the files instead.
+    #[error(
+        "directories cannot enter or leave a directory with snapshots, and hard links cannot cross \
+         the boundary of snapshots, grants, a quota or a bucket"
+    )]
     CrossesMark,
     /// Only a directory can have a quota or grants.
     #[error("this is not a directory")]

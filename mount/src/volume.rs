@@ -46,7 +46,6 @@ use crate::limit::{CACHE_TIME, CACHED_EXTENTS_MAX, ROUND_PAUSE_PER_FILE};
 use crate::locations::RecentLocations;
 use crate::merge_queue::MergeQueue;
 use crate::ownership::Ownership;
-use crate::past_id::PastIds;
 use crate::position::RecentPositions;
 use crate::reserved_ids::ReservedIds;
 use crate::session::MountSession;
@@ -131,12 +130,9 @@ impl Volume {
             None
         };
 
-        // Cache the root inode with one kernel reference. A root inside a snapshot gets a synthetic
-        // id.
-        let mut past_ids = PastIds::default();
+        // Cache the root inode with one kernel reference.
         let mut inodes = InodeCache::new(settings.inode_cache_bytes);
-        let root_id = entry.in_snapshot().map_or(entry.inode(), |revision| past_ids.id(revision));
-        let live = LiveInodes::new(root_id, past_ids);
+        let live = LiveInodes::new(entry.inode(), entry.in_snapshot());
         let root = live.get_or_create(&entry, asked_at);
         root.state.lock().adopt_access(&FoundEntry {
             entry: None,

@@ -296,7 +296,7 @@ impl Tree {
 }
 
 /// Lists the trash by name, one page at a time. Items with the same name come latest first.
-struct TrashListing<'a> {
+pub(super) struct TrashListing<'a> {
     tree: &'a Tree,
     /// The request for the next page; absent after the last one.
     request: Option<ListDeleted>,
@@ -307,7 +307,7 @@ struct TrashListing<'a> {
 
 impl<'a> TrashListing<'a> {
     /// Lists the names that begin with `prefix`, or only that exact name if `whole_name` is true.
-    fn new(tree: &'a Tree, prefix: NameBytes, whole_name: bool) -> TrashListing<'a> {
+    pub(super) fn new(tree: &'a Tree, prefix: NameBytes, whole_name: bool) -> TrashListing<'a> {
         let limit = if whole_name {
             NAME_PAGE_ITEMS
         } else {
@@ -328,7 +328,7 @@ impl<'a> TrashListing<'a> {
         self.requested_at.saturating_duration_since(start)
     }
 
-    async fn next(&mut self) -> Result<Option<DeletedFile>, ClientError> {
+    pub(super) async fn next(&mut self) -> Result<Option<DeletedFile>, ClientError> {
         self.next_if(|_| true).await
     }
 

@@ -167,7 +167,24 @@ impl Snapshots {
             .await
     }
 
-    /// Replaces the schedule. Setting an empty schedule keeps the existing snapshots.
+    /// Describes the directory if it has snapshots, a schedule or a mirror.
+    pub(crate) async fn root(&self) -> Result<Option<RootInfo>, ClientError> {
+        let Some(entry) = self.tree.find(self.target()).await? else { return Ok(None) };
+
+        // Roots are listed by id, so this one begins the page that follows the previous id.
+        let request = ListRoots { after: entry.inode().0.checked_sub(1).map(InodeId) };
+        let page = self.tree.client.leader.ask(&request, Subject::Cluster).await?;
+        Ok(page.roots.into_iter().find(|root| root.inode == entry.inode()))
+    }
+
+    /// Returns the schedule, which is empty if the directory has none.
+    pub async fn schedule(&self) -> Result<SnapshotSchedule, ClientError> {
+        Ok(self.root().await?.map(|root| root.schedule).unwrap_or_default())
+    }
+
+    /// Replaces the whole schedule, and so deletes the scheduled snapshots that it does not keep.
+    ///
+    /// Setting an empty schedule keeps the existing snapshots.
     ///
     /// # Errors
     /// This client is not an administrator, or a file in the directory has a hard link outside of

@@ -74,6 +74,19 @@ pub struct SnapshotSchedule {
     pub monthly: u16,
 }
 
+/// New counts for some tiers of a [`SnapshotSchedule`]. `None` keeps a count, and zero ends a tier.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ScheduleChange {
+    /// The new [`SnapshotSchedule::hourly`].
+    pub hourly: Option<u16>,
+    /// The new [`SnapshotSchedule::daily`].
+    pub daily: Option<u16>,
+    /// The new [`SnapshotSchedule::weekly`].
+    pub weekly: Option<u16>,
+    /// The new [`SnapshotSchedule::monthly`].
+    pub monthly: Option<u16>,
+}
+
 /// An interval at which a schedule takes snapshots.
 #[derive(Clone, Copy, Debug)]
 pub enum SnapshotTier {
@@ -218,9 +231,7 @@ pub enum SnapshotRefusal {
     DeletedMeanwhile,
     #[error("name the earlier snapshot first")]
     WrongOrder,
-    #[error(
-        "only the size of a whole snapshot is known: see `snapshot list`, or run du in a mount"
-    )]
+    #[error("a snapshot has no quotas and no stored totals; `du` adds up its files")]
     NoUsage,
 }
 
@@ -313,6 +324,44 @@ impl SnapshotSchedule {
             (Monthly, self.monthly),
         ];
         all.into_iter().filter(|(_, count)| *count > 0)
+    }
+
+    /// Returns this schedule after a change.
+    #[must_use]
+    pub fn changed(self, change: ScheduleChange) -> SnapshotSchedule {
+        SnapshotSchedule {
+            hourly: change.hourly.unwrap_or(self.hourly),
+            daily: change.daily.unwrap_or(self.daily),
+            weekly: change.weekly.unwrap_or(self.weekly),
+            monthly: change.monthly.unwrap_or(self.monthly),
+        }
+    }
+
+    /// Returns the snapshots that are deleted because this schedule replaces `old` at `now`.
+    ///
+    /// `snapshots` lists all snapshots of the directory, oldest first.
+    #[must_use]
+    pub fn deleted_by_replacing(
+        self,
+        old: SnapshotSchedule,
+        mut snapshots: Vec<SnapshotInfo>,
+        now: WallTime,
+    ) -> Vec<SnapshotInfo> {
+        snapshots.retain(|info| info.author == SnapshotAuthor::Schedule);
+        let mut times: Vec<_> = snapshots.iter().map(|info| info.time).collect();
+        let Some(&last_time) = times.last() else { return Vec::new() };
+        let mut indexes = BTreeSet::from_iter(self.expired(&times));
+
+        // The schedule may take a snapshot at once, which pushes out older ones. Leave out those
+        // that the old schedule was about to delete anyway.
+        times.push(now.max(last_time));
+        let routine_indexes = old.expired(&times);
+        indexes.extend(
+            self.expired(&times).into_iter().filter(|index| !routine_indexes.contains(index)),
+        );
+
+        let expired_snapshots = indexes.into_iter().filter_map(|index| snapshots.get(index));
+        expired_snapshots.filter(|info| !info.is_held).cloned().collect()
     }
 
     /// Returns the indexes of the scheduled snapshots that no tier keeps.

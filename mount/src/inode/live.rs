@@ -8,6 +8,7 @@ use crate::past_id::PastIds;
 use crate::state::{Access, InodeState};
 use crate::walk::{FoundName, Walk};
 use dfs_client::{InodeId, Revision};
+use dfs_core::id::CommitNumber;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{FoundEntry, ListEntry};
 use parking_lot::Mutex;
@@ -24,16 +25,47 @@ pub struct LiveInodes {
     /// Never drop an inode while holding this lock, because `Inode::drop` takes it too.
     names: Mutex<NameTable>,
     inodes: Mutex<BTreeMap<InodeId, Weak<Inode>>>,
-    snapshot_ids: Mutex<PastIds>,
+    numbering: Numbering,
+}
+
+/// How a mount numbers the inodes in snapshots.
+enum Numbering {
+    /// The mount shows only this snapshot, so each inode keeps its original number.
+    ///
+    /// Backup programs rely on that to recognize the files of their previous run.
+    Original(CommitNumber),
+    /// The mount can show several states of one inode, so each state gets a number of its own.
+    Synthetic(Mutex<PastIds>),
+}
+
+impl Numbering {
+    /// Returns the mount's id for an inode in a snapshot.
+    fn id(&self, revision: Revision) -> InodeId {
+        match self {
+            Numbering::Original(_) => revision.inode,
+            Numbering::Synthetic(ids) => ids.lock().id(revision),
+        }
+    }
 }
 
 impl LiveInodes {
-    pub fn new(root: InodeId, past: PastIds) -> Arc<LiveInodes> {
+    /// Creates an empty index for a mount of the directory `root`.
+    ///
+    /// `past_root` is the revision of that directory if it is in a snapshot.
+    pub fn new(root: InodeId, past_root: Option<Revision>) -> Arc<LiveInodes> {
+        // `NOW` marks the virtual directory that lists all snapshots.
+        let numbering = match past_root {
+            Some(Revision { commit, .. }) if commit != CommitNumber::NOW => {
+                Numbering::Original(commit)
+            }
+            _ => Numbering::Synthetic(Mutex::default()),
+        };
+
         Arc::new(LiveInodes {
-            root,
+            root: past_root.map_or(root, |revision| numbering.id(revision)),
             names: Mutex::default(),
             inodes: Mutex::default(),
-            snapshot_ids: Mutex::new(past),
+            numbering,
         })
     }
 
@@ -44,10 +76,10 @@ impl LiveInodes {
 
     /// Returns the id that this mount uses for an entry from the cluster.
     ///
-    /// An entry in a snapshot gets a synthetic id, to distinguish it from the live inode.
+    /// An entry in a snapshot never has the id of the live inode.
     pub fn id_of(&self, entry: &ListEntry) -> InodeId {
         match entry.in_snapshot() {
-            Some(revision) => self.snapshot_ids.lock().id(revision),
+            Some(revision) => self.numbering.id(revision),
             None => entry.inode(),
         }
     }
@@ -55,9 +87,9 @@ impl LiveInodes {
     /// Returns the id that this mount uses for the parent of a directory.
     pub fn parent_of(&self, directory: &Inode) -> InodeId {
         let state = directory.state.lock();
-        // In a snapshot, the parent is identified by its revision, which maps to a synthetic id.
+        // In a snapshot, the parent is identified by its revision.
         match state.links().past_parent() {
-            Some(revision) => self.snapshot_ids.lock().id(revision),
+            Some(revision) => self.numbering.id(revision),
             None => state.links().parent(),
         }
     }
@@ -70,18 +102,21 @@ impl LiveInodes {
             return Ok(None);
         }
 
-        let revision = self.snapshot_ids.lock().revision(id).ok_or(Errno::STALE)?;
+        let revision = match &self.numbering {
+            Numbering::Original(commit) => Revision { inode: id, commit: *commit },
+            Numbering::Synthetic(ids) => ids.lock().revision(id).ok_or(Errno::STALE)?,
+        };
         Ok(Some(revision))
     }
 
     /// Forgets unused id mappings for inodes in snapshots, if there are too many.
     pub fn trim(&self) {
+        let Numbering::Synthetic(ids) = &self.numbering else { return };
+
         // Snapshot ids sort after all live ids. Pass those that are still in memory, which must be
         // kept.
         let first_snapshot_id = InodeId(0).in_snapshots();
-        self.snapshot_ids
-            .lock()
-            .trim(self.inodes.lock().range(first_snapshot_id..).map(|(id, _)| *id));
+        ids.lock().trim(self.inodes.lock().range(first_snapshot_id..).map(|(id, _)| *id));
     }
 
     /// Creates an inode without a name. Its id must not be in use.
@@ -126,14 +161,22 @@ impl LiveInodes {
         self.get(id)
     }
 
-    /// Converts an id to the kernel's inode number. They differ only for the root.
+    /// Converts an id to the kernel's inode number.
     pub fn number(&self, id: InodeId) -> InodeNumber {
-        if id == self.root { InodeNumber::ROOT } else { InodeNumber(id.0) }
+        match self.numbering {
+            _ if id == self.root => InodeNumber::ROOT,
+            Numbering::Original(_) => InodeNumber(id.original().0),
+            Numbering::Synthetic(_) => InodeNumber(id.0),
+        }
     }
 
     /// Converts the kernel's inode number to an id.
     pub fn id(&self, number: InodeNumber) -> InodeId {
-        if number == InodeNumber::ROOT { self.root } else { InodeId(number.0) }
+        match self.numbering {
+            _ if number == InodeNumber::ROOT => self.root,
+            Numbering::Original(_) => InodeId(number.0).in_snapshots(),
+            Numbering::Synthetic(_) => InodeId(number.0),
+        }
     }
 
     /// Returns the names of the files in a directory that the cluster does not know yet, sorted.

@@ -163,7 +163,10 @@ impl Volume {
         let expected = Some(inode.cluster_id());
         let request = MoveName { from: old.path()?, to: new.path()?, replaces, expected };
         let reply = tree.rename(request).await.map_err(|error| match error {
-            ClientError::Refused(Refusal::Bucket(BucketRefusal::Sealed)) => Errno::XDEV,
+            ClientError::Refused(reason @ (Refusal::CrossesMark | Refusal::Bucket(BucketRefusal::Sealed))) => {
+                tracing::info!(name = ?old_name, %reason, "a rename fails with EXDEV; `mv` copies instead");
+                Errno::XDEV
+            }
             error => stale_errno(error),
         })?;
 

@@ -1,5 +1,6 @@
 //! Tests quotas in a mount.
 
+use dfs_tests::cluster::Cluster;
 use dfs_tests::mount::Mounted;
 use dfs_tests::needs;
 
@@ -61,4 +62,22 @@ fn a_handle_that_has_lost_bytes_fails_until_it_is_closed() {
     needs!("python3");
     let first = Mounted::shared();
     first.run_python(&first.mount_again(&[]), "extended/mount/quotas/lost_write.py");
+}
+
+/// Each command that puts a directory under a lower quota first lists what its trash would lose.
+#[test]
+fn a_quota_that_would_purge_the_trash_lists_the_files_and_asks() {
+    needs!();
+    let script = r#"exec </dev/null; $DFS mkdir vault; $DFS quota vault --bytes 1MiB
+        for name in old new; do head -c 3000 /dev/urandom | $DFS put - vault/$name; $DFS rm vault/$name; done
+        asks() { fails 'vault/old (removed' $DFS "$@"; }
+        $DFS quota vault --bytes 6000; asks quota vault --bytes 4000 --json
+        $DFS quota vault --none; asks quota vault --files 1
+        asks users add small --no-file --home vault --quota 4000
+        $DFS users add small --no-file --quota 4000 --buckets 1; asks s3 bucket adopt vault --owner small
+        $DFS users add large --no-file --buckets 1; $DFS s3 bucket adopt vault --owner large
+        asks s3 bucket set vault --owner small; asks users set large --quota 4000
+        $DFS settings set delete_grace_ms=15m upload_expiry_ms=15m
+        list=$($DFS quota vault --bytes 4000 --yes 2>&1); [[ $list == *vault/old* && $list != *vault/new* ]]"#;
+    Mounted::new(Cluster::start(1, 1), &[]).run(script);
 }

@@ -94,6 +94,58 @@ fn a_schedule_takes_its_first_snapshot_soon_and_a_versioned_bucket_gets_new_vers
     s3.put("/kept/.snapshots/x").body("x").send().fails(403, "AccessDenied");
 }
 
+#[test]
+fn a_schedule_keeps_the_tiers_that_a_command_does_not_name() {
+    needs!();
+    let script = r#"mkdir t; schedule() { $DFS snapshot schedule $PREFIX/t "$@" 2>&1 | grep -o '(.*)'; }
+        is '(2 hourly, 12 monthly)' schedule --hourly 2 --monthly 12
+        is '(3 hourly, 12 monthly)' schedule --hourly 3
+        is '(12 monthly)' schedule --hourly 0
+        is '(none)' schedule --off"#;
+    Mounted::shared().run(script);
+}
+
+#[test]
+fn a_refused_move_names_the_boundary_that_is_in_the_way() {
+    needs!();
+    let script = r#"mkdir -p t/d plain/d linked q g; echo a > linked/a; ln linked/a linked/b; echo f > plain/d/f
+        $DFS snapshot create $PREFIX/t s; $DFS quota $PREFIX/q --files 99; $DFS grant $PREFIX/g --group everyone --allow list
+        move() { $DFS mv $PREFIX/$1 $PREFIX/$2; }
+        fails "into $PREFIX/t, which has snapshots: only files" move plain/d t/new/d
+        fails "out of $PREFIX/t, which has snapshots: only files" move t/d q/d
+        fails "which has snapshots: the file has several names" move linked/a t/a
+        fails "into $PREFIX/q, which has a quota: the moved directory contains" move linked q/new/linked
+        fails "into $PREFIX/g, which has grants: the file has several names" move linked/a g/a
+        mv plain/d t/moved; is f cat t/moved/f"#;
+    Mounted::new(Cluster::start(1, 1), &[]).run(script);
+}
+
+#[test]
+fn du_in_a_snapshot_shows_what_it_showed_when_the_snapshot_was_taken() {
+    needs!();
+    let script = r#"mkdir -p t/d/e t/empty; head -c 9000 /dev/urandom > t/d/a; ln t/d/a t/link; echo b > t/d/e/b; truncate -s 9M t/holes
+        totals() { $DFS du --depth 1 --json $PREFIX/$1 $PREFIX/$1/d/a | grep -o '"stored_bytes.*"directories": *[0-9]*'; du -s $1 | cut -f1; }
+        before=$(totals t); $DFS snapshot create $PREFIX/t s; rm -r t/d; echo new > t/new
+        is "$before" totals t/.snapshots/s; $DFS du $PREFIX/t/.snapshots"#;
+    Mounted::shared().run(script);
+}
+
+/// A mount of one snapshot shows the original inode numbers and times, so `tar` skips old files.
+#[test]
+fn an_incremental_backup_of_the_next_snapshot_has_only_the_changed_file() {
+    needs!("tar");
+    let script = r#"mkdir -p t/d $LOCAL/m; echo a > t/d/same; echo b > t/d/changed; trap '$DFS umount $LOCAL/m || true' EXIT
+        identities() { (cd $1; stat -c '%n %i %y %z' d d/*); }
+        for name in first second; do
+            echo $name >> t/d/changed; $DFS snapshot create $PREFIX/t $name
+            $DFS mount -d $LOCAL/m --prefix $PREFIX/t/.snapshots/$name --log $LOCAL/m.log
+            soon eval 'diff <(identities t) <(identities $LOCAL/m)'; fails Read-only touch $LOCAL/m/d/same
+            tar -c -f $LOCAL/$name.tar -g $LOCAL/state --no-check-device -C $LOCAL/m .; $DFS umount $LOCAL/m
+        done
+        is ./d/changed eval 'tar -t -f $LOCAL/second.tar | grep -v /$'"#;
+    Mounted::shared().run(script);
+}
+
 /// The commands `why` and `replication` also cover a file that exists only in a snapshot.
 #[test]
 fn why_and_replication_reach_what_snapshots_keep() {
@@ -173,6 +225,6 @@ fn a_restore_makes_space_in_a_quota_and_goes_on_after_a_name_that_it_cannot_rest
         mkdir t/q/old; mv t/q/a* t/q/old; rm t/a t/z; mkdir t/a; $DFS quota $PREFIX/t/a --files 1; $DFS put - $PREFIX/$long --overwrite <<<other
         fails 'not restored: a: ' $DFS snapshot restore $PREFIX/t s --yes; is z $DFS cat $PREFIX/t/z; soon diff -r t/q $LOCAL/q
         fails 'a name' $DFS sync dfs:$PREFIX/t/.snapshots/s $LOCAL/synced; is z cat $LOCAL/synced/z
-        $DFS snapshot create $PREFIX/t later; fails 'earlier snapshot first' $DFS snapshot diff $PREFIX/t later s; fails 'snapshot list' $DFS du $PREFIX/t/.snapshots/s"#;
+        $DFS snapshot create $PREFIX/t later; fails 'earlier snapshot first' $DFS snapshot diff $PREFIX/t later s; $DFS du $PREFIX/t/.snapshots/s"#;
     Mounted::new(Cluster::start(1, 1), &[]).run(script);
 }

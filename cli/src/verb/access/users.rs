@@ -216,7 +216,7 @@ impl UsersArgs {
                 UsersVerb::Add(arguments) => arguments.run(world, client).await,
                 UsersVerb::Issue(arguments) => arguments.run(world, client).await,
                 UsersVerb::Set { user, settings, no_uid, home } => {
-                    settings.set(client, &user.name, *no_uid, home.as_ref()).await
+                    settings.set(world, client, &user.name, *no_uid, home.as_ref()).await
                 }
                 UsersVerb::Disable(user) => set_disabled(client, &user.name, true).await,
                 UsersVerb::Enable(user) => set_disabled(client, &user.name, false).await,
@@ -249,6 +249,15 @@ impl AddArgs {
             }
         }
 
+        // The home can be an existing directory, whose trash the quota then bounds.
+        let settings = self.settings.of_new_user();
+        if settings.quota != Quota::default()
+            && let Some(home) = home.clone()
+        {
+            let loss = client.tree().deletion_by_quota(home.into(), settings.quota.into()).await?;
+            self.settings.deletion.confirm(world, loss.as_slice()).await?;
+        }
+
         // Validate the options and prepare the client file before changing the cluster.
         let needs_invitation =
             !self.no_file && needs_invitations(&self.issue.cluster.choice, client);
@@ -261,7 +270,6 @@ impl AddArgs {
             Some(file.prepare(world, cluster, client, Role::Client, name).await?)
         };
 
-        let settings = self.settings.of_new_user();
         client.users().set_up(name, home.clone(), settings).await?;
 
         let quota = if settings.quota == Quota::default() {

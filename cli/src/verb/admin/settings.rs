@@ -1,6 +1,7 @@
 //! `settings`: shows and changes cluster-wide settings.
 
 use crate::command::connect::ClusterArgs;
+use crate::command::deletion::DeletionArgs;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, show};
 use clap::{Args, Subcommand};
@@ -28,7 +29,9 @@ Examples:
   dfs-cli settings set replication=2
   dfs-cli settings set heartbeat_interval_ms=1s suspect_after_ms=3s dead_after_ms=10s
 
-Several settings change together or not at all. Times need a unit: ms, s, min, h or d.";
+Several settings change together or not at all. Times need a unit: ms, s, min, h or d.
+
+If a lower delete_grace_ms or upload_expiry_ms would delete data, the command lists it and asks.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -61,6 +64,8 @@ enum SettingsVerb {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
+        deletion: DeletionArgs,
+        #[command(flatten)]
         cluster: ClusterArgs,
     },
 }
@@ -75,18 +80,21 @@ impl SettingsArgs {
                     show(json, || SettingsReport::from(&settings), || settings_text(&settings))
                 },
             ),
-            SettingsVerb::Set { changes, quiet, force, cluster } => {
+            SettingsVerb::Set { changes, quiet, force, deletion, cluster } => {
                 check_unique(&changes)?;
 
                 run_with_client(
                     |world| cluster.client(world),
-                    async |_, client| {
+                    async |world, client| {
                         // Unless forced, refuse a replication factor above the number of zones.
                         let replication =
                             changes.iter().find(|change| change.key == SettingKey::Replication);
                         if !force && let Some(replication) = replication {
                             client.admin().check_zones(replication.value).await?;
                         }
+
+                        let losses = client.deletions_by_settings(&changes).await?;
+                        deletion.confirm(world, &losses).await?;
 
                         let settings = client.admin().change_settings(changes.clone()).await?;
                         if !quiet {

@@ -1,6 +1,7 @@
 //! `du`: shows how much space directories use.
 //!
-//! The cluster maintains the totals, so the time does not depend on the number of files.
+//! The cluster maintains the totals, so the time does not depend on the number of files. Only in a
+//! snapshot does the command read every name.
 
 pub mod references;
 
@@ -12,13 +13,13 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{ArgAction, Args};
-use dfs_client::failure::Failure;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::UsageReport;
 use dfs_client::{ClientError, FileName, NameBytes, Tree};
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{Quota, ReferenceNames, Usage};
+use dfs_core::wire::metadata::{Quota, ReferenceNames, SnapshotRefusal, Usage};
 
 /// Number of lines that are printed at a time.
 const PAGE_LINES: usize = 1000;
@@ -28,6 +29,7 @@ Examples:
   dfs-cli du                                  the whole cluster
   dfs-cli du projects --depth 1               also each directory in projects
   dfs-cli du vault --keepers                  also older versions, parts, the trash and uploads
+  dfs-cli du home/.snapshots/monday -d 1      in a snapshot; this reads every name
   dfs-cli du home -d 1 --json | jq -s 'max_by(.stored_bytes)'
 
 STORED is what the files keep on storage nodes, without replicas. Quotas limit it. It is below \
@@ -93,7 +95,12 @@ impl DuArgs {
                 for_each(&paths, async |path| {
                     let selection = path.select(client).await?;
                     let tree = client.tree();
-                    let usage = tree.usage(path.target()).await?.usage;
+                    let usage = match tree.usage(path.target()).await {
+                        Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NoUsage))) => {
+                            return self.walk_snapshot(tree, path.below_root()?, &mut lines).await;
+                        }
+                        reply => reply?.usage,
+                    };
 
                     if self.references {
                         let names = ReferenceNames {
@@ -115,6 +122,28 @@ impl DuArgs {
 
         // Print the buffered lines even after a failure.
         outcome.and(lines.flush())
+    }
+
+    /// Adds the lines for a file or directory in a snapshot.
+    async fn walk_snapshot(
+        &self,
+        tree: &Tree,
+        name: &FileName,
+        lines: &mut UsageLines,
+    ) -> Result<(), Failure> {
+        if self.references {
+            return Err(Failure::new(
+                FailureKind::Usage,
+                "a snapshot has no trash, uploads or older versions",
+            )
+            .hint("leave out --keepers, or name the directory that has the snapshot"));
+        }
+
+        let mut totals = tree.snapshot_usage(name, self.depth.into()).await?;
+        while let Some((path, usage)) = totals.next().await? {
+            lines.push(&path, &usage)?;
+        }
+        Ok(())
     }
 }
 
@@ -154,11 +183,16 @@ async fn walk(
         .await?;
     }
 
-    lines.buffer.push(UsageReport::new(&prefix, &usage));
-    if lines.buffer.len() == PAGE_LINES { lines.flush() } else { Ok(()) }
+    lines.push(&prefix, &usage)
 }
 
 impl UsageLines {
+    /// Adds a line, and prints the page if it is full.
+    fn push(&mut self, path: &NameBytes, usage: &Usage) -> Result<(), Failure> {
+        self.buffer.push(UsageReport::new(path, usage));
+        if self.buffer.len() == PAGE_LINES { self.flush() } else { Ok(()) }
+    }
+
     /// Prints the buffered lines. Only the first page gets a heading.
     fn flush(&mut self) -> Result<(), Failure> {
         let reports = std::mem::take(&mut self.buffer);

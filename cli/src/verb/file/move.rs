@@ -7,7 +7,7 @@ use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::{Failure, FailureKind, of_crossing};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::{Client, ClientError};
 use dfs_core::name::FileName;
@@ -22,7 +22,9 @@ Examples:
 
 All names are in one cluster. Each move is atomic, also for a directory with everything below it. \
                         It never replaces an existing file. Uploads that are in progress keep \
-                        their names.";
+                        their names.
+
+A directory cannot move into or out of one with snapshots. Copy it, and delete the source.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -114,6 +116,11 @@ impl MoveArgs {
         }
 
         let outcome = client.tree().move_name(from.clone(), to.clone()).await;
+        if matches!(outcome, Err(ClientError::Refused(Refusal::CrossesMark)))
+            && let Ok(Some(boundary)) = client.find_crossed_boundary(from, to).await
+        {
+            return Err(of_crossing(from, &boundary));
+        }
         let moved_name = outcome.map_err(|error| explain(error, from, to))?;
 
         let slash = if matches!(moved_name, MovedName::Directory) { "/" } else { "" };

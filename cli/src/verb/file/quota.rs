@@ -1,6 +1,7 @@
 //! `quota`: shows or changes the limits of a directory.
 
 use crate::command::connect::ClusterArgs;
+use crate::command::deletion::DeletionArgs;
 use crate::command::name_argument::directory_name;
 use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
@@ -10,7 +11,7 @@ use clap::{ArgGroup, Args};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::QuotaReport;
-use dfs_client::{ClientError, ErrorKind, FileName, Tree};
+use dfs_client::{ClientError, ErrorKind, FileName, Tree, World};
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{LimitChange, Quota, QuotaChange, QuotaInfo, QuotaKind};
@@ -26,7 +27,9 @@ Examples:
 
 A quota limits the stored bytes, without replicas, and the number of files and directories. \
                         Unfinished uploads count, and deleted files do not. A quota may be below \
-                        the usage: then only what adds to it is refused, with exit code 12.";
+                        the usage: then only what adds to it is refused, with exit code 12.
+
+A quota also bounds the trash. If it would purge deleted files, the command lists them and asks.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, group = ArgGroup::new("directory"))]
@@ -47,6 +50,8 @@ pub struct QuotaArgs {
     /// Lift both limits
     #[arg(long, group = "change", conflicts_with_all = ["bytes", "files"])]
     none: bool,
+    #[command(flatten)]
+    deletion: DeletionArgs,
     /// Print JSON (described in docs/JSON.md)
     #[arg(long)]
     json: bool,
@@ -60,7 +65,7 @@ impl QuotaArgs {
         let path = self.name.clone().map(RemotePath::from).or(self.path.clone());
         let quotas = run_with_client(
             |world| self.cluster.of(&path)?.client(world),
-            async |_, client| self.change_and_fetch(client.tree(), path.as_ref()).await,
+            async |world, client| self.change_and_fetch(world, client.tree(), path.as_ref()).await,
         )?;
         // `None` means that the user may not read the usage, and the new quota was already printed.
         let Some(quotas) = quotas else { return Ok(()) };
@@ -82,17 +87,20 @@ impl QuotaArgs {
     /// usage, it prints the new quota and returns `None`.
     async fn change_and_fetch(
         &self,
+        world: &World,
         tree: &Tree,
         path: Option<&RemotePath>,
     ) -> Result<Option<Vec<QuotaInfo>>, Failure> {
         let Some(path) = path else { return Ok(Some(all_quotas(tree).await?)) };
 
         let new_quota = match self.change() {
-            Some(change) => Some(
-                tree.set_quota(path.target(), change)
-                    .await
-                    .map_err(|error| explain(error, path))?,
-            ),
+            Some(change) => {
+                let loss = tree.deletion_by_quota(path.target(), change).await?;
+                self.deletion.confirm(world, loss.as_slice()).await?;
+
+                let outcome = tree.set_quota(path.target(), change).await;
+                Some(outcome.map_err(|error| explain(error, path))?)
+            }
             None => None,
         };
 

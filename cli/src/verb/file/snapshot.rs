@@ -2,6 +2,7 @@
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
+use crate::command::deletion::DeletionArgs;
 use crate::command::name_argument::directory_name;
 use crate::command::remote_path::remote_path;
 use crate::command::runtime::run_with_client;
@@ -12,10 +13,10 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::utc;
 use dfs_client::report::{DifferenceReport, SnapshotReport, SnapshotRootReport};
-use dfs_client::{Client, FileName, RollbackRequest, World};
+use dfs_client::{Client, FileName, RollbackRequest, Snapshots, World};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{
-    Difference, SnapshotAction, SnapshotEvent, SnapshotInfo, SnapshotSchedule,
+    Difference, ScheduleChange, SnapshotAction, SnapshotEvent, SnapshotInfo, SnapshotSchedule,
 };
 use std::cell::Cell;
 
@@ -30,6 +31,16 @@ Examples:
 
 Commands that read files also take DIRECTORY/.snapshots/NAME/FILE. The whole tree is the directory \
                         dfs:/. See docs/SNAPSHOTS.md.";
+
+const SCHEDULE_EXAMPLES: &str = "\
+Examples:
+  dfs-cli snapshot schedule home --hourly 24 --daily 7 --weekly 4 --monthly 12
+  dfs-cli snapshot schedule home --hourly 48     the other numbers stay
+  dfs-cli snapshot schedule home --weekly 0      keep no weekly snapshots
+  dfs-cli snapshot schedule home --off
+
+If the change would delete snapshots, the command lists them and asks. `dfs-cli snapshot hold` \
+                                 keeps a snapshot whatever the schedule says.";
 
 /// A rollback reports its progress after this many names.
 const NAMES_PER_NOTE: u64 = 10_000;
@@ -47,7 +58,7 @@ enum SnapshotVerb {
     #[command(after_help = EXAMPLES)]
     Create(NamedArgs),
     /// Take snapshots regularly, and delete the oldest ones
-    #[command(after_help = EXAMPLES)]
+    #[command(after_help = SCHEDULE_EXAMPLES)]
     Schedule(ScheduleArgs),
     /// List the snapshots, and what they keep
     #[command(after_help = EXAMPLES)]
@@ -66,7 +77,7 @@ enum SnapshotVerb {
     Hold(NamedArgs),
     /// End the hold of a snapshot
     #[command(after_help = EXAMPLES)]
-    Release(NamedArgs),
+    Release(ReleaseArgs),
 }
 
 #[derive(Args, Debug)]
@@ -87,22 +98,32 @@ struct ScheduleArgs {
     #[arg(value_parser = remote_path())]
     directory: RemotePath,
     /// Keep the first snapshot of each of the last N hours
-    #[arg(long, value_name = "N", default_value_t)]
-    hourly: u16,
+    #[arg(long, value_name = "N")]
+    hourly: Option<u16>,
     /// The same for days, by UTC
-    #[arg(long, value_name = "N", default_value_t)]
-    daily: u16,
+    #[arg(long, value_name = "N")]
+    daily: Option<u16>,
     /// The same for weeks
-    #[arg(long, value_name = "N", default_value_t)]
-    weekly: u16,
+    #[arg(long, value_name = "N")]
+    weekly: Option<u16>,
     /// The same for months
-    #[arg(long, value_name = "N", default_value_t)]
-    monthly: u16,
+    #[arg(long, value_name = "N")]
+    monthly: Option<u16>,
     /// End the schedule; its snapshots stay
     #[arg(long, conflicts_with_all = ["hourly", "daily", "weekly", "monthly"])]
     off: bool,
     #[command(flatten)]
+    deletion: DeletionArgs,
+    #[command(flatten)]
     cluster: ClusterArgs,
+}
+
+#[derive(Args, Debug)]
+struct ReleaseArgs {
+    #[command(flatten)]
+    snapshot: NamedArgs,
+    #[command(flatten)]
+    deletion: DeletionArgs,
 }
 
 #[derive(Args, Debug)]
@@ -154,7 +175,7 @@ impl SnapshotArgs {
             Create(arguments)
             | Delete(arguments)
             | Hold(arguments)
-            | Release(arguments)
+            | Release(ReleaseArgs { snapshot: arguments, .. })
             | Diff(DiffArgs { from: arguments, .. })
             | Restore(RestoreArgs { from: arguments, .. }) => {
                 (Some(&arguments.directory), &arguments.cluster)
@@ -182,13 +203,13 @@ impl SnapshotArgs {
                     }
                     Delete(arguments) => change(&arguments.name, SnapshotAction::Delete).await?,
                     Hold(arguments) => change(&arguments.name, SnapshotAction::Hold).await?,
-                    Release(arguments) => change(&arguments.name, SnapshotAction::Release).await?,
-                    &Schedule(ScheduleArgs { hourly, daily, weekly, monthly, .. }) => {
-                        let schedule = SnapshotSchedule { hourly, daily, weekly, monthly };
-                        snapshots
-                            .set_schedule(schedule)
-                            .await
-                            .map(|()| SnapshotEvent::Scheduled(schedule))?
+                    Release(ReleaseArgs { snapshot, deletion }) => {
+                        let loss = snapshots.deletion_by_release(&snapshot.name).await?;
+                        deletion.confirm(world, loss.as_slice()).await?;
+                        change(&snapshot.name, SnapshotAction::Release).await?
+                    }
+                    Schedule(arguments) => {
+                        SnapshotEvent::Scheduled(arguments.run(world, &snapshots).await?)
                     }
                     List(arguments) => return arguments.run(client).await,
                     Diff(arguments) => {
@@ -206,6 +227,34 @@ impl SnapshotArgs {
                 Ok(())
             },
         )
+    }
+}
+
+impl ScheduleArgs {
+    /// Changes the tiers that the options name, and returns the new schedule.
+    async fn run(&self, world: &World, snapshots: &Snapshots) -> Result<SnapshotSchedule, Failure> {
+        let &ScheduleArgs { hourly, daily, weekly, monthly, .. } = self;
+        let old_schedule = snapshots.schedule().await?;
+        let new_schedule = if self.off {
+            SnapshotSchedule::default()
+        } else {
+            old_schedule.changed(ScheduleChange { hourly, daily, weekly, monthly })
+        };
+
+        let loss = snapshots.deletion_by_schedule(old_schedule, new_schedule).await?;
+        self.deletion.confirm(world, loss.as_slice()).await?;
+
+        // Read the schedule again, because the question can have been open for a long time.
+        if snapshots.schedule().await? != old_schedule {
+            return Err(Failure::new(
+                FailureKind::Refused,
+                "somebody changed the schedule meanwhile",
+            )
+            .hint("see `dfs-cli snapshot list`, and run the command again"));
+        }
+
+        snapshots.set_schedule(new_schedule).await?;
+        Ok(new_schedule)
     }
 }
 

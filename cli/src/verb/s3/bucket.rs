@@ -1,6 +1,7 @@
 //! `s3 bucket`: creates, adopts, lists and removes buckets.
 
 use crate::command::connect::ClusterArgs;
+use crate::command::deletion::DeletionArgs;
 use crate::command::runtime::run_with_client;
 use crate::verb::access::principal_name;
 use crate::view::output::{note, print, print_lines};
@@ -68,7 +69,12 @@ enum BucketVerb {
     },
     /// Make an existing top-level directory a bucket
     #[command(after_help = ADOPT_EXAMPLES)]
-    Adopt(NewBucketArgs),
+    Adopt {
+        #[command(flatten)]
+        bucket: NewBucketArgs,
+        #[command(flatten)]
+        deletion: DeletionArgs,
+    },
     /// Give a bucket to another user; only for administrators
     #[command(after_help = SET_EXAMPLES)]
     Set {
@@ -77,6 +83,8 @@ enum BucketVerb {
         /// User who owns the bucket from now on
         #[arg(long, value_name = "NAME", value_parser = principal_name)]
         owner: String,
+        #[command(flatten)]
+        deletion: DeletionArgs,
         #[command(flatten)]
         cluster: ClusterArgs,
     },
@@ -116,23 +124,30 @@ struct NewBucketArgs {
 impl BucketArgs {
     pub fn run(self) -> Result<(), Failure> {
         let (BucketVerb::Create { bucket: NewBucketArgs { cluster, .. }, .. }
-        | BucketVerb::Adopt(NewBucketArgs { cluster, .. })
+        | BucketVerb::Adopt { bucket: NewBucketArgs { cluster, .. }, .. }
         | BucketVerb::Set { cluster, .. }
         | BucketVerb::List { cluster, .. }
         | BucketVerb::Remove { cluster, .. }) = &self.verb;
 
         run_with_client(
             |world| cluster.client(world),
-            async |_, client| match &self.verb {
+            async |world, client| match &self.verb {
                 BucketVerb::Create { object_lock, bucket } => {
                     create(client, CreateBucket { has_locking: *object_lock, ..bucket.request() })
                         .await
                 }
-                BucketVerb::Adopt(bucket) => {
+                BucketVerb::Adopt { bucket, deletion } => {
+                    let owner = bucket.owner.as_deref();
+                    let loss = client.deletion_by_bucket_owner(&bucket.name, owner).await?;
+                    deletion.confirm(world, loss.as_slice()).await?;
+
                     create(client, CreateBucket { adopts: true, ..bucket.request() }).await
                 }
-                BucketVerb::Set { name, owner, .. } => {
+                BucketVerb::Set { name, owner, deletion, .. } => {
                     let directory = client.buckets().find(name).await?.info.directory;
+                    let loss = client.deletion_by_bucket_owner(name, Some(owner)).await?;
+                    deletion.confirm(world, loss.as_slice()).await?;
+
                     client.buckets().set_owner(directory, owner).await?;
                     note(format_args!("{name} is now a bucket of {owner}"));
                     Ok(())

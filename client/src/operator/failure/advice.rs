@@ -171,7 +171,7 @@ fn hint(error: &ClientError) -> Option<String> {
             "`dfs-cli list --all` shows them, and `dfs-cli abort` gives them up"
         }
         ClientError::Refused(Refusal::CrossesMark) => {
-            "a file has several names (hard links); copy it, and delete the source"
+            "choose a name on the same side of that boundary, or make a copy with `dfs-cli cp`"
         }
         ClientError::Refused(Refusal::RevocationsAwaited { .. }) => {
             "start them; if they are lost, the administrator of the recovery runs `dfs-cli certs \

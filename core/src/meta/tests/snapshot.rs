@@ -8,6 +8,7 @@ use super::*;
 use crate::format::FormatLevel;
 use crate::limit::{ABSENT_NAMES_PER_PAGE_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX, USER_SNAPSHOTS_MAX};
 use crate::meta::inode::past_view::{PastView, Snapshot};
+use crate::model::ScheduleChange;
 use crate::name::NameBytes;
 use crate::repair::FileStatus;
 use SnapshotRefusal::*;
@@ -858,6 +859,54 @@ fn a_schedule_keeps_counts_and_is_not_hurried_by_a_clock() {
         (machine.snapshot_names("r").len(), late_schedules(&machine.state).unwrap()),
         (5, 0)
     );
+}
+
+#[test]
+fn a_tier_that_a_change_does_not_name_stays() {
+    let schedule = SnapshotSchedule { hourly: 2, daily: 7, weekly: 4, monthly: 12 };
+    let change = ScheduleChange { hourly: Some(3), weekly: Some(0), ..ScheduleChange::default() };
+    assert_eq!(schedule.changed(change), SnapshotSchedule { hourly: 3, weekly: 0, ..schedule });
+}
+
+#[test]
+fn the_preview_of_a_schedule_names_exactly_what_it_deletes() {
+    let off = SnapshotSchedule::default();
+    let long = SnapshotSchedule { hourly: 9, ..off };
+    let time_at = |hour: u64| WallTime(1_798_502_400_000 + hour * HOUR_MS);
+
+    for (old, new, deleted_count) in [
+        (long, off, 0),
+        (long, SnapshotSchedule { hourly: 6, ..off }, 0),
+        (long, SnapshotSchedule { hourly: 2, ..off }, 3),
+        (long, SnapshotSchedule { daily: 1, ..off }, 3),
+        (off, SnapshotSchedule { hourly: 5, ..off }, 1),
+    ] {
+        let mut machine = Machine::with_nodes(3);
+        let root = machine.make_directory(1, "r").unwrap().inode;
+        let run_at = |machine: &mut Machine, schedule, hour| {
+            machine.once(SetSnapshotSchedule { directory: by_name("r"), schedule }).unwrap();
+            machine.wait(HOUR_MS);
+            let entry = machine.entry(RunSchedule { root });
+            machine.execute(Entry { wall_time: Some(time_at(hour)).into(), ..entry }).unwrap();
+
+            let record = ROOTS.referred(&machine.state, root).unwrap();
+            crate::meta::snapshot::catalog::all(&machine.state, &record).unwrap()
+        };
+
+        // Take one snapshot by hand and five by the schedule, and hold one of those.
+        machine.take_snapshot("r", "manual").unwrap();
+        for hour in 0..5 {
+            run_at(&mut machine, long, hour);
+        }
+        machine.change_snapshot("r", "2026-12-29_01.00.00", SnapshotAction::Hold).unwrap();
+        let mut snapshots = run_at(&mut machine, old, 4);
+
+        let preview = new.deleted_by_replacing(old, snapshots.clone(), time_at(5));
+        let survivors = run_at(&mut machine, new, 5);
+        snapshots.retain(|info| !survivors.contains(info));
+        assert_eq!(preview, snapshots, "{new}");
+        assert_eq!(preview.len(), deleted_count, "{new}");
+    }
 }
 
 #[test]

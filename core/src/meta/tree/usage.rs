@@ -44,9 +44,13 @@ pub fn show_usage(
     request: &ShowUsage,
 ) -> Result<TargetUsage, MetadataError> {
     let (id, _, record) = path::resolve(view, None, &request.target)?;
+    let trash = usage::charges(view, id)?.trash;
+    let trash = QuotaAmount { bytes: saturated(trash.bytes), files: saturated(trash.files) };
+
     Ok(TargetUsage {
         usage: of_inode(view, id, &record)?,
         quotas: quotas_above(view, id, &record)?,
+        trash: Some(trash).into(),
     })
 }
 

@@ -1,7 +1,7 @@
 //! Requests about usage and quotas. None of them reads the tree below a directory, except
 //! [`CheckUsage`].
 
-use super::{FileTarget, Quota, QuotaExcess, QuotaKind};
+use super::{FileTarget, Quota, QuotaChange, QuotaExcess, QuotaKind};
 use crate::format::Added;
 use crate::id::InodeId;
 use crate::limit::QUOTA_NEARLY_FULL_PERCENT;
@@ -23,6 +23,8 @@ pub struct TargetUsage {
     pub usage: Usage,
     /// The quotas of the target and its ancestors, nearest first, as many as fit on a page.
     pub quotas: Vec<QuotaInfo>,
+    /// The trash that a quota on the target bounds. Absent if the leader does not report it.
+    pub trash: Added<3, Option<QuotaAmount>>,
 }
 
 /// The usage of a directory tree or a single file. The sums saturate at [`u64::MAX`].
@@ -179,6 +181,31 @@ pub struct UsageCursor {
     /// The directory's recorded sums and ctime when counting began. Absent if they have changed
     /// since.
     pub recorded: Option<([u64; 6], FileTime)>,
+}
+
+impl TargetUsage {
+    /// Returns by how much the target's trash exceeds the limits that `change` lowers.
+    ///
+    /// The cluster purges at least this much once the limits apply.
+    #[must_use]
+    pub fn excess_trash(&self, change: QuotaChange) -> QuotaAmount {
+        let old_quotas = || self.quotas.iter().filter(|info| info.inode == self.usage.inode);
+        let new_limits = Quota::default().changed(change);
+
+        // Without the exact amount, use the totals of level 2. They can include purged items.
+        let trash = self.trash.unwrap_or_else(|| QuotaAmount {
+            bytes: self.usage.unnamed.map_or(0, |unnamed| unnamed.trash_bytes),
+            files: old_quotas().map(|info| info.trash.files).min().unwrap_or(0),
+        });
+
+        let excess = |kind| {
+            let old_limit = old_quotas().filter_map(|info| info.quota.limit(kind)).min();
+            let lower_limit =
+                new_limits.limit(kind).filter(|limit| old_limit.is_none_or(|old| *limit < old));
+            lower_limit.map_or(0, |limit| trash.of(kind).saturating_sub(limit))
+        };
+        QuotaAmount { bytes: excess(QuotaKind::Bytes), files: excess(QuotaKind::Files) }
+    }
 }
 
 impl QuotaAmount {

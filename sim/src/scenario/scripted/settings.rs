@@ -1,17 +1,22 @@
 //! Scenarios about cluster settings that change while the cluster runs.
 
 use super::health::NOT_SUSPECTED;
-use super::{ScriptedScenario, Stage, kib, scripted, seconds};
+use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{PowerCut, Unplug};
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Leader, Storage};
 use dfs_core::settings::SettingKey;
-use dfs_core::settings::SettingKey::{DeadAfterMs, HeartbeatIntervalMs, SuspectAfterMs};
+use dfs_core::settings::SettingKey::{
+    DeadAfterMs, DeleteGraceMs, HeartbeatIntervalMs, SuspectAfterMs, UploadExpiryMs,
+};
 use dfs_core::wire::metadata::Health;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("settings-changed", 3, 4, settings_changed)
             .shows("New timeouts for silent nodes apply at once, and survive restarts (65)."),
+        scripted("settings-that-delete", 3, 3, settings_that_delete).shows(
+            "A client finds out what a shorter grace period or upload expiry would delete (65).",
+        ),
     ]
 }
 
@@ -80,4 +85,21 @@ async fn settings_changed(stage: &Stage<'_>) {
     stage.until_healthy().await;
 
     stage.read_back("a").await;
+}
+
+/// Checks that only the data that is older than a new limit counts as deleted by it.
+async fn settings_that_delete(stage: &Stage<'_>) {
+    const LIMIT_MS: u64 = 15 * 60 * 1000;
+
+    stage.upload("old", kib(1)).await;
+    stage.upload("recent", kib(1)).await;
+    stage.delete("old").await;
+    stage.abandon_upload("unfinished", mib(3), milliseconds(150)).ended().await;
+    stage.expect_setting_to_delete(DeleteGraceMs, LIMIT_MS, &[]).await;
+    stage.expect_setting_to_delete(UploadExpiryMs, LIMIT_MS, &[]).await;
+
+    stage.wait(seconds(17 * 60)).await;
+    stage.delete("recent").await;
+    stage.expect_setting_to_delete(DeleteGraceMs, LIMIT_MS, &["old"]).await;
+    stage.expect_setting_to_delete(UploadExpiryMs, LIMIT_MS, &["unfinished"]).await;
 }

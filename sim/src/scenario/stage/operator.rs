@@ -3,9 +3,10 @@
 use super::{Nodes, Stage, eventually, require};
 use crate::cluster::operator;
 use dfs_client::report::EventReport;
-use dfs_client::{FileName, Replace};
+use dfs_client::{Deletion, FileName, Replace};
 use dfs_core::id::NodeName;
 use dfs_core::meta::CopyChange;
+use dfs_core::settings::{SettingChange, SettingKey};
 use dfs_core::wire::metadata::{NodeMode, ReceiptFilter};
 use std::time::Duration;
 
@@ -115,6 +116,26 @@ impl Stage<'_> {
         };
 
         self.change("look for damage on", node, check).await;
+    }
+
+    /// Checks that a new value of a setting would delete exactly these trash items or uploads.
+    pub async fn expect_setting_to_delete(&self, key: SettingKey, value: u64, names: &[&str]) {
+        let check = async {
+            let changes = [SettingChange { key, value }];
+            let listed_names: Vec<_> =
+                match &self.observer().deletions_by_settings(&changes).await?[..] {
+                    [Deletion::ExpiredTrash(items)] => {
+                        items.first.iter().map(|item| item.entry.text().to_string()).collect()
+                    }
+                    [Deletion::IdleUploads(uploads)] => {
+                        uploads.first.iter().map(|upload| upload.name.to_string()).collect()
+                    }
+                    others => others.iter().map(|other| format!("{other:?}")).collect(),
+                };
+            require(listed_names == names, || format!("it would delete {listed_names:?}"))
+        };
+
+        self.step(format_args!("{key} = {value} would delete {names:?}"), check).await;
     }
 
     /// Waits until there are events with these texts, in this order.

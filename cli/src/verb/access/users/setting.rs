@@ -1,5 +1,6 @@
 //! The options that `users add` and `users set` share.
 
+use crate::command::deletion::DeletionArgs;
 use crate::verb::file::quota::{byte_limit, file_limit};
 use crate::view::output::note;
 use crate::view::table::count;
@@ -7,7 +8,7 @@ use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_client::report::UserSettingsReport;
 use dfs_client::report::moment::parse_span;
-use dfs_client::{Client, FileName};
+use dfs_client::{Client, FileName, World};
 use dfs_core::limit::RETENTION_DAYS_MAX;
 use dfs_core::wire::metadata::{
     ChangeUser, FileOwner, LimitChange, Quota, QuotaChange, UserSettings,
@@ -35,6 +36,8 @@ pub struct SettingArgs {
     /// Let the user enable object lock, with retentions of up to this time, such as 90d, or none
     #[arg(long, value_name = "TIME", value_parser = lock_days)]
     object_lock: Option<u32>,
+    #[command(flatten)]
+    pub deletion: DeletionArgs,
 }
 
 /// Parses the argument of `--object-lock` into days, rounded up. `none` means 0.
@@ -72,6 +75,7 @@ impl SettingArgs {
     /// Applies the options to the existing user `name`. `drops_owner` is `--no-uid`.
     pub async fn set(
         &self,
+        world: &World,
         client: &Client,
         name: &str,
         drops_owner: bool,
@@ -95,8 +99,11 @@ impl SettingArgs {
         }
 
         if change != ChangeUser::default() {
-            let settings =
-                client.users().change(&ChangeUser { name: name.to_owned(), ..change }).await?;
+            change.name = name.to_owned();
+            let losses = client.deletions_by_user_change(&change).await?;
+            self.deletion.confirm(world, &losses).await?;
+
+            let settings = client.users().change(&change).await?;
             note(format_args!("{name}: {}", UserSettingsReport::from(settings).phrase()));
         }
 

@@ -3,6 +3,7 @@
 //! They need the key for the source cluster, which is stored on that machine.
 
 use super::DirectoryArgs;
+use crate::command::deletion::DeletionArgs;
 use crate::command::machine_options::MachineArgs;
 use crate::command::name_argument::directory_name;
 use crate::command::runtime::run_with_client;
@@ -16,7 +17,7 @@ use dfs_client::report::moment::{parse_span, utc};
 use dfs_client::report::{DifferenceReport, MirrorVerifyReport, mirror_name, mirror_progress};
 use dfs_client::{
     Client, ComparedBytes, FileName, MirrorError, Mirrors, RoundLimits, RoundProgress,
-    TargetOptions,
+    TargetOptions, World,
 };
 use dfs_core::wire::metadata::{MirrorChange, MirrorPace, MirrorRefusal, MirrorWork, SnapshotInfo};
 use dfs_machine::mirror::MachineMirror;
@@ -102,6 +103,8 @@ pub struct AddArgs {
     /// Do not keep 24 hourly and 7 daily snapshots of the copy
     #[arg(long)]
     no_schedule: bool,
+    #[command(flatten)]
+    deletion: DeletionArgs,
 }
 
 #[derive(Args, Debug)]
@@ -175,7 +178,7 @@ impl PlaceArgs {
     /// caller's client file. In a local test cluster, the machine defaults to the first one.
     fn run<T>(
         &self,
-        command: impl AsyncFnOnce(&MachineMirror<'_>, &Mirrors) -> Result<T, Failure>,
+        command: impl AsyncFnOnce(&World, &MachineMirror<'_>, &Mirrors) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let DirectoryArgs { directory, cluster } = &self.place;
         let cluster = cluster.of([directory])?;
@@ -190,7 +193,7 @@ impl PlaceArgs {
             async |world, client| {
                 let machine_mirror =
                     MachineMirror::new(world, &machine, client, directory.name.clone()).await?;
-                command(&machine_mirror, &client.mirrors(directory.name.clone())).await
+                command(world, &machine_mirror, &client.mirrors(directory.name.clone())).await
             },
         )
     }
@@ -235,7 +238,16 @@ impl AddArgs {
             accepts_versions: self.current_only,
         };
 
-        self.target.run(async |machine_mirror, mirrors| {
+        self.target.run(async |world, machine_mirror, mirrors| {
+            // Ask before joining the source, which uses up the invitation.
+            if options.needs_schedule {
+                let loss = mirrors.deletion_by_default_schedule().await?;
+                let outcome = self.deletion.confirm(world, loss.as_slice()).await;
+                outcome.map_err(|failure| {
+                    failure.hint("--no-schedule keeps these snapshots, and --yes deletes them")
+                })?;
+            }
+
             let source = machine_mirror.join_source(&invitation, self.source.as_ref()).await?;
             let name = mirror_name(&source.status);
 
@@ -271,7 +283,7 @@ impl VerifyArgs {
         };
 
         // Stop the background service's copying, and verify in this process.
-        let (comparison, work) = self.target.run(async |machine_mirror, _| {
+        let (comparison, work) = self.target.run(async |_, machine_mirror, _| {
             machine_mirror.take_over(is_verification, &show_progress, verify).await
         })?;
 
@@ -308,7 +320,7 @@ impl ResyncArgs {
         let invitation =
             self.from.as_deref().map(|text| read_invitation(text, "mirror allow")).transpose()?;
 
-        self.target.run(async |machine_mirror, _| {
+        self.target.run(async |_, machine_mirror, _| {
             let source = match &invitation {
                 Some(invitation) => {
                     Some(machine_mirror.join_source(invitation, self.source.as_ref()).await?)
@@ -360,7 +372,7 @@ impl PromoteArgs {
             return place.run(async |_, _, mirrors| promote(mirrors).await);
         }
 
-        self.target.run(async |machine_mirror, mirrors| {
+        self.target.run(async |_, machine_mirror, mirrors| {
             // If this directory is not a mirror's target, it has no source to copy from.
             if mirrors.show().await?.target().is_none() {
                 return promote(mirrors).await;

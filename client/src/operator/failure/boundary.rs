@@ -1,0 +1,35 @@
+//! Describes a move that would cross a directory's boundary, with advice.
+
+use crate::admin::boundary::{BoundaryKind, CrossedBoundary, CrossingDirection, CrossingItem};
+use crate::operator::failure::{Failure, FailureKind};
+use dfs_core::name::FileName;
+
+/// Returns the failure for a move of `from` that `boundary` has stopped.
+#[must_use]
+pub fn of_crossing(from: &FileName, boundary: &CrossedBoundary) -> Failure {
+    let directory = &boundary.directory;
+    let direction = match boundary.direction {
+        CrossingDirection::Into => "into",
+        CrossingDirection::OutOf => "out of",
+    };
+    let property = match boundary.kind {
+        BoundaryKind::Snapshots => "has snapshots",
+        BoundaryKind::Mirror => "has the snapshots of a mirror",
+        BoundaryKind::Bucket => "is a bucket",
+        BoundaryKind::Quota => "has a quota",
+        BoundaryKind::Grants => "has grants",
+    };
+    let (obstacle, command) = match boundary.item {
+        CrossingItem::Directory => ("only files can cross its boundary, not directories", "cp -r"),
+        CrossingItem::DirectoryWithLinks => {
+            ("the moved directory contains files with several names (hard links)", "cp -r")
+        }
+        CrossingItem::LinkedFile => ("the file has several names (hard links)", "cp"),
+    };
+
+    let message =
+        format!("cannot move {from} {direction} {directory}, which {property}: {obstacle}");
+    Failure::new(FailureKind::Refused, message).hint(format_args!(
+        "copy it with `dfs-cli {command}`, and delete the source once that has succeeded"
+    ))
+}

@@ -5,15 +5,17 @@
 //! parity of a group of chunks is another group of the same blob.
 //!
 //! This file defines the layout. [`rebuild`] and [`decode`] compute shards. [`margin`] and
-//! [`SpreadLimit`] check their placement.
+//! [`SpreadLimit`] check their placement. [`Salvage`] recovers a chunk from damaged shards.
 
 mod code;
+mod salvage;
 mod spread;
 
 #[cfg(test)]
 mod tests;
 
 pub use code::{decode, rebuild};
+pub use salvage::{BlockRead, ReadFault, Salvage, SalvageStep};
 pub use spread::{Holder, Margin, SpreadLimit, SpreadShortage, can_replace_stripe, margin};
 
 use crate::checksum::{Digest, block_count};
@@ -314,6 +316,14 @@ impl GroupShape {
 }
 
 impl Stripe {
+    /// Returns a stripe whose only data shard, number 0, is this chunk of `length` bytes.
+    ///
+    /// It describes a chunk without parity to a [`Salvage`]. Its parity shards are never stored.
+    #[must_use]
+    pub fn of_one_chunk(chunk: ChunkIndex, length: u32) -> Stripe {
+        Stripe { first: chunk, lengths: [length, 0, 0, 0] }
+    }
+
     /// Returns the numbers of the shards that are not past the end of the blob.
     pub fn shards(self) -> impl Iterator<Item = usize> + Clone {
         (0..SHARDS).filter(move |shard| self.coded_length(*shard) > 0)

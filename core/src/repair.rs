@@ -38,6 +38,7 @@ mod fill;
 mod lease;
 mod outbox;
 mod plan;
+mod salvage;
 mod scan_schedule;
 mod spread;
 mod stripe;
@@ -229,11 +230,11 @@ pub struct CopyFacts {
     pub counts: bool,
     /// True if the node's current incarnation has read the replica back and checked it.
     pub verified: bool,
-    /// Present if this is the chunk's last replica, and was reported as damaged or missing.
+    /// Present if the replica was reported as damaged or missing.
     pub bad: Option<BadCopy>,
 }
 
-/// The state of a chunk's last replica after it was reported as damaged or missing.
+/// The state of a replica after it was reported as damaged or missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadCopy {
     /// Repair has not checked the replica since the report, or since its node started.
@@ -292,8 +293,10 @@ impl ChunkFacts {
     }
 
     /// Returns true if every recorded replica stays: it is valid, on a live, non-draining node.
+    ///
+    /// Bad replicas are ignored. They are recorded only for their intact blocks.
     fn all_stay(&self, nodes: &KnownNodes) -> bool {
-        self.copies.iter().all(|copy| copy.stays(nodes))
+        self.copies.iter().all(|copy| copy.stays(nodes) || copy.bad.is_some())
     }
 
     /// Returns the failure domains of the live replicas on nodes that are not draining.

@@ -480,9 +480,12 @@ impl<'a> VerificationRun<'a> {
             .iter()
             .zip(&page.tokens)
             .find(|(address, _)| address.node == holder.node);
+        // Skip a bad replica if its chunk has another one. It is counted as a replica to make.
+        let has_replica = |slot| group.holders.iter().any(|other| other.held.has(slot));
         let replicas: Vec<_> = holder
             .worth_trying()
             .slots()
+            .filter(|slot| holder.held.has(*slot) || !has_replica(*slot))
             .filter_map(|slot| Some((slot, group.chunks.get(slot as usize)?.epoch)))
             .collect();
 

@@ -16,6 +16,7 @@ mod recent_blocks;
 mod replica;
 mod replicas;
 mod revision;
+mod salvage;
 mod segment;
 mod stripe;
 

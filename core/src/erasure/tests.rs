@@ -86,6 +86,83 @@ fn any_four_shards_give_what_the_formula_says() {
     }
 }
 
+/// Salvages a data shard from `replicas`, which are shard numbers. Fails with the lost offset.
+///
+/// `fault` receives a replica's position and a block number.
+fn salvage(
+    stripe: Stripe,
+    shards: &[Vec<u8>],
+    target: usize,
+    replicas: &[usize],
+    mut fault: impl FnMut(usize, u32) -> Option<ReadFault>,
+) -> Result<Vec<u8>, u32> {
+    let mut salvage = Salvage::new(stripe, target, 0..stripe.length(target), replicas.to_vec());
+    let mut chunk = Vec::new();
+
+    loop {
+        match salvage.next_step() {
+            SalvageStep::Read(reads) => {
+                for read in reads {
+                    let Range { start, end } = read.span;
+                    let block = &shards[replicas[read.replica]][start as usize..end as usize];
+                    let fault = fault(read.replica, start / BLOCK_BYTES);
+                    salvage.handle_read(&read, fault.map_or_else(|| Ok(block.to_vec()), Err));
+                }
+            }
+            SalvageStep::Recovered(block) => chunk.extend(block),
+            SalvageStep::Finished => return Ok(chunk),
+            SalvageStep::Lost { offset } => return Err(offset),
+        }
+    }
+}
+
+/// Damages each shard in one of its two blocks, in every combination, in full and short stripes.
+#[test]
+fn a_block_is_lost_only_if_it_is_damaged_in_its_chunk_and_in_two_other_shards() {
+    for bytes in [70_001, 300_000, 512 << 10] {
+        let (stripe, shards) = shards_by_formula(bytes);
+        let replicas = Vec::from_iter(stripe.shards());
+
+        // Bit `n` of the pattern is the number of the damaged block in replica `n`.
+        for pattern in 0..1_u32 << replicas.len() {
+            let is_damaged = |replica: usize, block: u32| pattern >> replica & 1 == block;
+            let is_lost = |block: &u32| {
+                let has_block =
+                    |replica: usize| stripe.length(replicas[replica]) > block * BLOCK_BYTES;
+                let losses = (0..replicas.len())
+                    .filter(|replica| is_damaged(*replica, *block) && has_block(*replica));
+                is_damaged(0, *block) && losses.count() > PARITY_SHARDS
+            };
+            let expectation = match (0..2).find(is_lost) {
+                Some(block) => Err(block * BLOCK_BYTES),
+                None => Ok(shards[0].clone()),
+            };
+
+            let fault = |replica, block| is_damaged(replica, block).then_some(ReadFault::Block);
+            let outcome = salvage(stripe, &shards, 0, &replicas, fault);
+            assert!(outcome == expectation, "{bytes} bytes, pattern {pattern:b}");
+        }
+    }
+}
+
+#[test]
+fn damaged_replicas_complete_each_other_and_an_offline_one_is_tried_once() {
+    let (_, shards) = shards_by_formula(100_000);
+    let stripe = Stripe::of_one_chunk(ChunkIndex(7), 100_000);
+
+    let mut offline_reads = 0;
+    let fault = |replica, block| match (replica, block) {
+        (0, _) => {
+            offline_reads += 1;
+            Some(ReadFault::Replica)
+        }
+        (1, 0) | (2, 1) => Some(ReadFault::Block),
+        _ => None,
+    };
+    assert!(salvage(stripe, &shards, 0, &[0; 3], fault).as_ref() == Ok(&shards[0]));
+    assert_eq!(offline_reads, 1);
+}
+
 /// Stored parity must stay readable, so `formats/parity.txt` must never change.
 #[test]
 fn parity_is_encoded_as_recorded() {

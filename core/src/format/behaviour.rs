@@ -55,6 +55,8 @@ pub enum Behaviour {
     ResumesSessions,
     /// Erasure coding no longer waits for the 0.1.0 clients that a 0.2.0 leader recorded.
     IgnoresOldClients,
+    /// Every damaged replica stays recorded until its chunk gets a new one, not only the last.
+    KeepsDamagedReplicas,
 }
 
 impl Behaviour {
@@ -62,6 +64,7 @@ impl Behaviour {
     #[must_use]
     pub const fn level(self) -> FormatLevel {
         match self {
+            Behaviour::KeepsDamagedReplicas => FormatLevel::THIRD,
             Behaviour::EventsInApply => FormatLevel::SECOND,
             Behaviour::IndexesReferences | Behaviour::FollowsReferences => FormatLevel::SECOND,
             Behaviour::ReservedNames | Behaviour::UserSettings | Behaviour::ResumesSessions => {

@@ -67,6 +67,15 @@ pub const ORDER_HAND_OUTS_MAX: u32 = 3;
 /// Time for which repair avoids a node for a chunk that it failed to store or read.
 pub const ORDER_AVOID_MS: u64 = 60_000;
 
+/// Pause after the first failed attempt to salvage a chunk from damaged replicas, in milliseconds.
+///
+/// It exceeds [`ORDER_AVOID_MS`], so that the next attempt can use all nodes.
+pub const SALVAGE_PAUSE_MIN_MS: u64 = 2 * 60 * 1000;
+/// Longest pause between attempts to salvage a chunk, in milliseconds.
+pub const SALVAGE_PAUSE_MAX_MS: u64 = 24 * 60 * 60 * 1000;
+/// Maximum number of chunks with a running or failed salvage. Further chunks have to wait.
+pub const SALVAGES_TRACKED_MAX: usize = REPAIR_BACKLOG_MAX * super::CHUNKS_PER_GROUP as usize;
+
 /// Time that a new chunk's primary gets to create missing replicas before repair does.
 pub const PENDING_COPY_LEASE_MS: u64 = 30_000;
 /// Time that repair waits for a host before creating a temporary replica, in milliseconds.

@@ -26,7 +26,7 @@ use std::time::Duration;
 /// A replica is live if its node is not dead and still has the data directory that holds it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupNeeds {
-    /// The lowest number of live replicas among the readable chunks that need new replicas.
+    /// The lowest number of live replicas among the repairable chunks that need new replicas.
     ///
     /// Absent if there is no such chunk. A chunk that is confined to one host counts as having two
     /// replicas.
@@ -138,6 +138,10 @@ pub fn assess(group: &GroupFacts, nodes: &KnownNodes) -> GroupNeeds {
         let redundancy = group.live_redundancy(chunk, nodes);
         let live_replicas = redundancy.copies;
         let missing_replicas = redundancy.missing();
+        if live_replicas == 0 && group.may_be_salvaged(chunk, nodes) {
+            needs.lower_fewest_live(0);
+        }
+
         // An unreadable chunk of a deleted file is not reported as degraded. Keep its group in the
         // backlog anyway, because a node with a replica may return.
         if live_replicas == 0 && removed {

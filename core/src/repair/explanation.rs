@@ -19,7 +19,7 @@ pub enum NodeVerdict {
     Verified,
     /// The node has confirmed a durable replica.
     Holds,
-    /// The node had the last replica, and reported it as damaged or missing.
+    /// The node reported its replica as damaged or missing.
     Bad,
     /// The node had a replica in a data directory that was replaced.
     StoreLost,
@@ -103,6 +103,10 @@ pub fn explain(
         dry_run
             .held_back
             .retain(|wait| stripe.shards.iter().any(|shard| shard.chunk == wait.chunk));
+    }
+    // An unavailable chunk has its own reason: repair may salvage it while other shards wait.
+    if group.live_redundancy(chunk, view.nodes).copies == 0 {
+        dry_run.held_back.retain(|wait| wait.chunk == chunk.chunk);
     }
     let waits = match dry_run.held_back.first() {
         Some(wait) => Some(wait.why),

@@ -12,6 +12,7 @@
 //! A new leader has no leases and may order a copy that is already in progress. That is harmless:
 //! the receiving node finds that it has the replica, or at worst the chunk gets a surplus replica.
 
+use super::salvage::SalvageAttempts;
 use crate::erasure::DATA_SHARDS;
 use crate::id::{ChunkId, Epoch, Incarnation, NodeId};
 use crate::limit::{ENCODING_LEASE_MS, ORDER_AVOID_MS, ORDER_LEASE_MS, REPAIR_COPIES_MAX};
@@ -45,6 +46,8 @@ pub struct OrderLeases {
     /// That happens if a node is silent or received an order twice, or if an earlier leader ordered
     /// the copy.
     unleased_copies_until: Duration,
+    /// The attempts to salvage chunks from damaged replicas.
+    pub(super) salvages: SalvageAttempts,
 }
 
 /// A storage node's process at the time when an order was planned.
@@ -197,6 +200,11 @@ impl OrderLeases {
     #[must_use]
     pub fn is_avoided(&self, chunk: ChunkId, node: NodeId, now: Duration) -> bool {
         self.avoided.get(&(chunk, node)).is_some_and(|until| now < *until)
+    }
+
+    /// Lets a node take part in a chunk's repair again, although it recently failed with it.
+    pub(super) fn stop_avoiding(&mut self, chunk: ChunkId, node: NodeId) {
+        self.avoided.remove(&(chunk, node));
     }
 
     /// Returns true if the node recently sent a copy of this chunk that did not arrive.
@@ -373,7 +381,7 @@ impl OrderLeases {
 
         // After a failure, avoid the node that may have caused it for a while.
         match outcome {
-            OrderOutcome::Done { .. } => {}
+            OrderOutcome::Done { .. } => self.salvages.forget(chunk),
             // The node reported the loss on its own, so no order failed. It may receive a new
             // replica at once.
             OrderOutcome::SourceMissing if receipt.mark == OrderMark::NONE => {}
@@ -427,6 +435,7 @@ impl OrderLeases {
     pub fn expire(&mut self, nodes: &KnownNodes, now: Duration) -> usize {
         self.avoided.retain(|_, until| now < *until);
         self.doubted.retain(|_, until| now < *until);
+        self.salvages.expire(now);
 
         // If a copy timed out, add its sender to `doubted`, so that the retry prefers another one.
         let timeouts = self.copies.iter().filter(|(_, lease)| !lease.settled && now >= lease.until);

@@ -1,6 +1,7 @@
 //! The repair planner: a pure function that decides which replicas to make and which to check.
 
 use super::lease::{NodeProcess, NodeWorkload, data_group};
+use super::salvage::{self, SalvageNeed};
 use super::spread::CONFINED_LIKE_LIVE;
 use super::stripe_plan::{StripeNeed, order_rebuild, verify_stripes};
 use super::temporary_replica::{TemporaryReplicaRule, leaves_space_for_uploads};
@@ -296,8 +297,10 @@ fn find_needs<'g>(
             let Some(last_shard) = stripe.shards.last() else { continue };
             let live_replicas = group.live_redundancy(last_shard, view.nodes).copies;
             // Repair the stripe if it is readable. List an unreadable one too, so that it is
-            // reported, unless its file was deleted.
-            if live_replicas > 0 || !is_removed {
+            // reported, unless its file was deleted and cannot be salvaged.
+            let may_be_salvaged =
+                || stripe.data().any(|chunk| group.may_be_salvaged(chunk, view.nodes));
+            if live_replicas > 0 || !is_removed || may_be_salvaged() {
                 let priority = Priority { live_replicas, is_removed, chunk: last_shard.chunk };
                 needs.push((
                     priority,
@@ -351,8 +354,8 @@ fn verify_replicated_chunks(
         // chunk.
         let was_repaired =
             chunk.copies.iter().any(|copy| copy.verified && copy.is_live(view.nodes));
-        // A last replica that was reported as bad gets one more check.
-        let may_be_readable = chunk.copies.iter().any(|copy| copy.bad == Some(BadCopy::Unchecked));
+        let may_be_readable =
+            chunk.copies.iter().any(|copy| needs_recheck(chunk, copy, view, leases));
         if may_be_readable || (was_repaired && is_visible) || group.has_surplus(chunk, view.nodes) {
             verify(chunk, view, leases, &mut plan.orders);
         }
@@ -379,7 +382,7 @@ fn chunk_need<'g>(
     // A chunk with all its replicas on one host needs one more, on another host.
     let only_needs_second_host = missing == 0 && chunk.is_confined(group.replication, view.nodes);
     let missing = missing.max(only_needs_second_host.into());
-    if missing == 0 || (is_removed && live == 0) {
+    if missing == 0 || (is_removed && live == 0 && !group.may_be_salvaged(chunk, view.nodes)) {
         return None;
     }
 
@@ -413,12 +416,9 @@ fn chunk_need<'g>(
     } else if is_active_upload(group.purpose, view.time) && has_quorum && chunk.all_stay(view.nodes)
     {
         Some(WaitReason::UploadUnderWay)
-    } else if chunk.copies.iter().any(|copy| copy.bad.is_some())
-        && (live == 0 || group.coding().is_none())
-    {
-        Some(WaitReason::LastCopyBad)
     } else if live == 0 {
-        Some(WaitReason::NoCopyLeft)
+        // `next_copy` either salvages the chunk, or reports it as unavailable.
+        None
     } else if missing <= returning_replicas {
         Some(if rebooting_replicas > 0 { WaitReason::HostAway } else { WaitReason::Maintenance })
     } else if replicas_to_order == 0 {
@@ -474,15 +474,17 @@ fn next_copy(
     view: &ClusterView<'_>,
     leases: &mut OrderLeases,
 ) -> Result<(NodeId, OrderTask), WaitReason> {
+    let stripe = group.stripe_of(chunk);
+    if live == 0 {
+        salvage::admit(chunk, stripe, view, leases)?;
+    }
     if leases.copies() >= REPAIR_COPIES_MAX {
         return Err(WaitReason::ClusterBusy);
     }
 
-    // A chunk with parity needs no source, because it can be rebuilt from its stripe.
-    let stripe =
-        group.coding().and_then(|facts| Some((facts.stripe_of(chunk.chunk)?.0, &facts.coding)));
+    // A chunk needs no source if it is rebuilt from its stripe, or salvaged.
     let source = match choose_source(chunk, view, leases) {
-        Err(WaitReason::NoSource) if stripe.is_some() => None,
+        Err(WaitReason::NoSource) if stripe.is_some() || live == 0 => None,
         source => Some(source?),
     };
 
@@ -497,11 +499,14 @@ fn next_copy(
     let replaces = if reason == CopyReason::Drain && !needs_one { None } else { replaces };
     let destination = Destination { target, replaces, reason };
 
-    match source {
-        Some(source) => order_copy(chunk, live, source, destination, view, leases),
-        None => {
-            let (stripe, coding) = stripe.ok_or(WaitReason::NoSource)?;
-            order_rebuild(stripe, coding, chunk, destination, view, leases)
+    match (source, stripe.zip(group.coding())) {
+        (Some(source), _) => order_copy(chunk, live, source, destination, view, leases),
+        (None, Some((stripe, facts))) => {
+            order_rebuild(stripe, &facts.coding, chunk, destination, view, leases)
+        }
+        (None, None) => {
+            let need = SalvageNeed::of(chunk, None, view.nodes).ok_or(WaitReason::NoSource)?;
+            need.order(destination, view, leases)
         }
     }
 }
@@ -719,7 +724,8 @@ pub(super) fn seed(chunk: &ChunkFacts) -> u64 {
 
 /// Returns the node whose replica the next new replica replaces, if any, and the reason.
 ///
-/// Skips replicas that an order in progress already replaces.
+/// Skips replicas that an order in progress already replaces, and bad ones, whose records any new
+/// replica removes.
 pub(super) fn replica_to_replace(
     chunk: &ChunkFacts,
     view: &ClusterView<'_>,
@@ -728,8 +734,9 @@ pub(super) fn replica_to_replace(
     let is_being_replaced = |node: NodeId| {
         leases.of_chunk(chunk.chunk, chunk.epoch).any(|(_, replaces)| replaces == Some(node))
     };
-    let candidates =
-        chunk.copies.iter().filter(|copy| !copy.stays(view.nodes) && !is_being_replaced(copy.node));
+    let candidates = chunk.copies.iter().filter(|copy| {
+        copy.bad.is_none() && !copy.stays(view.nodes) && !is_being_replaced(copy.node)
+    });
 
     // Replace lost replicas first, then draining ones, and last the ones whose nodes are expected
     // back.
@@ -747,6 +754,20 @@ pub(super) fn replica_to_replace(
     }
 }
 
+/// Returns true if a bad replica gets one more check, because its chunk has no other hope.
+///
+/// The check must not overlap a rebuild, which may replace the replica before the result arrives.
+fn needs_recheck(
+    chunk: &ChunkFacts,
+    copy: &CopyFacts,
+    view: &ClusterView<'_>,
+    leases: &OrderLeases,
+) -> bool {
+    copy.bad == Some(BadCopy::Unchecked)
+        && chunk.live(view.nodes) == 0
+        && leases.of_chunk(chunk.chunk, chunk.epoch).next().is_none()
+}
+
 /// Adds orders to verify the unchecked replicas of a chunk.
 pub(super) fn verify(
     chunk: &ChunkFacts,
@@ -756,9 +777,8 @@ pub(super) fn verify(
 ) {
     for copy in &chunk.copies {
         let node = copy.node;
-        // Check valid replicas that are unverified, and give a replica reported as bad one more
-        // check.
-        let is_unchecked = (copy.counts && !copy.verified) || copy.bad == Some(BadCopy::Unchecked);
+        let is_unchecked =
+            (copy.counts && !copy.verified) || needs_recheck(chunk, copy, view, leases);
         if !is_unchecked || !can_read(node, chunk, view, leases) {
             continue;
         }

@@ -1,5 +1,6 @@
 //! The repair planner's view of stripes, and the redundancy of chunks with and without parity.
 
+use super::salvage::SalvageNeed;
 use super::{ChunkFacts, CopyFacts, GroupFacts, KnownNodes, NodeFacts};
 use crate::erasure::{
     Coding, CodingStage, GroupShape, Holder, LIKE_COPIES, Margin, SpreadLimit, Stripe,
@@ -207,6 +208,16 @@ impl GroupFacts {
     #[must_use]
     pub fn coding(&self) -> Option<&CodingFacts> {
         if let ParityFacts::Present(facts) = &self.parity { Some(facts) } else { None }
+    }
+
+    /// Returns the stripe of a chunk, if it has parity.
+    pub(super) fn stripe_of(&self, chunk: &ChunkFacts) -> Option<&StripeFacts> {
+        Some(self.coding()?.stripe_of(chunk.chunk)?.0)
+    }
+
+    /// Returns true if the intact blocks of damaged replicas or shards may add up to a chunk.
+    pub(super) fn may_be_salvaged(&self, chunk: &ChunkFacts, nodes: &KnownNodes) -> bool {
+        SalvageNeed::of(chunk, self.stripe_of(chunk), nodes).is_some()
     }
 
     /// Returns true if the group is fully erasure-coded, so that each shard needs only one replica.

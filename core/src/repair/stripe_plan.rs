@@ -10,6 +10,7 @@ use super::plan::{
     Destination, can_store, choose_source, has_capacity, order_copy, placement_candidate,
     readable_replicas, replica_to_replace, seed, verify,
 };
+use super::salvage::{self, SalvageNeed};
 use super::stripe::{StripeFacts, in_service, least_limit, live, needs_six_hosts, strictest_limit};
 use super::temporary_replica::leaves_space_for_uploads;
 use super::working_space::conversion_bytes;
@@ -104,10 +105,11 @@ impl StripeNeed<'_> {
                     Err(WaitReason::HostAway)
                 }
                 Some(_) => Err(WaitReason::Maintenance),
-                // The shard can be neither copied nor rebuilt.
+                // Too few whole shards are left, but damaged ones may have the missing blocks.
                 None if margin(&live_holders, index).is_none() => {
-                    let is_bad = shard.copies.iter().any(|copy| copy.bad.is_some());
-                    Err(if is_bad { WaitReason::LastCopyBad } else { WaitReason::NoCopyLeft })
+                    let is_move = false;
+                    salvage::admit(shard, Some(self.stripe), view, leases)
+                        .and_then(|()| self.place_shard(index, is_move, &mut layout, view, leases))
                 }
                 // The shard is readable but has no disk of its own, so find one.
                 None => {
@@ -336,46 +338,83 @@ pub(super) fn order_rebuild(
     view: &ClusterView<'_>,
     leases: &mut OrderLeases,
 ) -> Result<(NodeId, OrderTask), WaitReason> {
-    let Destination { target, replaces, reason } = destination;
-
     // Compute unconfirmed parity from the data chunks only, so that the result does not depend on
     // the encoder.
     let is_input = |other: &ChunkFacts| {
         other.chunk != shard.chunk && (is_confirmed(shard, coding) || !other.is_parity())
     };
-    let sources = sources(stripe, is_input, view, leases).ok_or(WaitReason::NoSource)?;
-    let rebuilder = choose_rebuilder(shard, coding, target, &sources, view, leases)?;
-
-    let receiver = view.nodes.get(&target).ok_or(WaitReason::NoTarget)?;
-    // The new replica counts only if the target's `incarnation` and its counter of deletion permits
-    // (`drops`) are unchanged when the result arrives.
-    let copy = CopyOrder {
-        target,
-        incarnation: receiver.incarnation,
-        drops: receiver.drops,
-        replaces,
-        reason,
+    let whole_shards = sources(stripe, is_input, view, leases);
+    let sources = match (whole_shards, SalvageNeed::of(shard, Some(stripe), view.nodes)) {
+        (Some(sources), None) => sources,
+        // Add the damaged shards as a reserve, because more damage may be undetected.
+        (Some(whole_shards), Some(need)) => {
+            let mut sources = need.into_sources();
+            sources.shards.sort_by_key(|source| {
+                whole_shards.shards.iter().all(|whole| whole.shard != source.shard)
+            });
+            sources
+        }
+        (None, Some(need)) => return need.order(destination, view, leases),
+        (None, None) => return Err(WaitReason::NoSource),
     };
-    let ChunkFacts { chunk, epoch, checksum, length, .. } = *shard;
-    leases.grant_rebuild(chunk, epoch, rebuilder, &copy, length.into(), view.now);
 
+    let encoder = (!is_confirmed(shard, coding)).then_some(coding.encoder);
     let is_urgent = stripe.min_equivalent_replicas(view.nodes) < 2;
-    let task = OrderTask::Rebuild {
-        chunk,
-        epoch,
-        checksum,
-        address: receiver.address,
-        copy,
-        is_urgent,
-        sources,
-    };
-    Ok((rebuilder.node, task))
+    RebuildJob { shard, sources, encoder, is_urgent }.order(destination, view, leases)
+}
+
+/// A shard to compute, and its inputs.
+pub(super) struct RebuildJob<'g> {
+    pub shard: &'g ChunkFacts,
+    pub sources: StripeSources,
+    /// For unconfirmed parity, the node that first computed it.
+    pub encoder: Option<NodeId>,
+    /// True if one more disk failure would lose data.
+    pub is_urgent: bool,
+}
+
+impl RebuildJob<'_> {
+    /// Creates the order, grants its lease, and returns it with the executing node.
+    pub fn order(
+        self,
+        destination: Destination,
+        view: &ClusterView<'_>,
+        leases: &mut OrderLeases,
+    ) -> Result<(NodeId, OrderTask), WaitReason> {
+        let RebuildJob { shard, sources, encoder, is_urgent } = self;
+        let Destination { target, replaces, reason } = destination;
+        let rebuilder = choose_rebuilder(shard, encoder, target, &sources, view, leases)?;
+
+        let receiver = view.nodes.get(&target).ok_or(WaitReason::NoTarget)?;
+        // The new replica counts only if the target's `incarnation` and its counter of deletion
+        // permits (`drops`) are unchanged when the result arrives.
+        let copy = CopyOrder {
+            target,
+            incarnation: receiver.incarnation,
+            drops: receiver.drops,
+            replaces,
+            reason,
+        };
+        let ChunkFacts { chunk, epoch, checksum, length, .. } = *shard;
+        leases.grant_rebuild(chunk, epoch, rebuilder, &copy, length.into(), view.now);
+
+        let task = OrderTask::Rebuild {
+            chunk,
+            epoch,
+            checksum,
+            address: receiver.address,
+            copy,
+            is_urgent,
+            sources,
+        };
+        Ok((rebuilder.node, task))
+    }
 }
 
 /// Chooses the node that rebuilds a shard from `sources` and sends it to `target`.
 fn choose_rebuilder(
     shard: &ChunkFacts,
-    coding: &Coding,
+    encoder: Option<NodeId>,
     target: NodeId,
     sources: &StripeSources,
     view: &ClusterView<'_>,
@@ -383,8 +422,7 @@ fn choose_rebuilder(
 ) -> Result<NodeProcess, WaitReason> {
     // New parity must be confirmed by a host other than the one that first computed it.
     let host = |node: &NodeFacts| DomainKind::Host.of(node.domains);
-    let excluded_host =
-        if is_confirmed(shard, coding) { None } else { view.nodes.get(&coding.encoder).map(host) };
+    let excluded_host = encoder.and_then(|encoder| view.nodes.get(&encoder)).map(host);
     let eligible_nodes = view.nodes.iter().filter(|(node, facts)| {
         facts.health == Health::Alive
             && **node != target

@@ -6,6 +6,7 @@ mod lease;
 mod outbox;
 mod plan;
 mod property;
+mod salvage;
 mod scan_schedule;
 mod spread;
 mod temporary_replica;

@@ -390,6 +390,9 @@ pub enum OrderTask {
     },
     /// Rebuild a shard from the rest of its stripe, and send it to another storage node.
     ///
+    /// The sources can include damaged replicas, also of the shard itself. From format level 3 on,
+    /// the stripe can be a [chunk without parity](Stripe::of_one_chunk).
+    ///
     /// Added in format level 2.
     Rebuild {
         /// The id of the shard to rebuild.

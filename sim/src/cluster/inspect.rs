@@ -237,13 +237,14 @@ pub struct ByteLocation {
     pub offset: u64,
 }
 
-/// Locates the middle byte of a chunk's replica, so that a fault can damage it.
+/// Locates the byte at `offset` of a replica, or its middle byte, so that a fault can damage it.
 ///
 /// Returns `None` if the disk has no intact replica of the chunk.
 pub fn locate_payload(
     disk: &SimDisk,
     blob: BlobNumber,
     index: ChunkIndex,
+    offset: Option<u32>,
 ) -> Result<Option<ByteLocation>, Failure> {
     let records =
         read_records(&*disk.durable_copy().mount()).map_err(|error| unreadable("a disk", error))?;
@@ -252,10 +253,10 @@ pub fn locate_payload(
         records.iter().filter(|record| is_target(record.key.chunk) && record.whole().is_some());
     let Some(record) = replicas.max_by_key(|record| record.key.epoch) else { return Ok(None) };
 
-    // Skip the record's header, and half of the chunk's bytes.
+    // Skip the record's header.
     let payload_start =
         record.position.offset + u64::from(Layout::of(record.length).payload_offset);
-    let offset = payload_start + u64::from(record.length / 2);
+    let offset = payload_start + u64::from(offset.unwrap_or(record.length / 2));
     Ok(Some(ByteLocation { path: segment_path(record.position.segment), offset }))
 }
 

@@ -33,6 +33,7 @@ mod random_writes;
 mod references;
 mod repair;
 mod retirements;
+mod salvage;
 mod settings;
 mod slowness;
 pub mod space;
@@ -161,6 +162,7 @@ impl ScriptedScenario {
             problems::all(),
             stopping::all(),
             repair::all(),
+            salvage::all(),
             guards::all(),
             node_panics::all(),
             tenants::all(),

@@ -3,12 +3,15 @@
 //! Every block is checked against its CRC when it is read from disk, so no damaged data is sent. If
 //! a later block is damaged, the stream is reset, and the reader gets an error.
 
+use super::read_back::check_unreadable;
 use super::{LIMITS, TransferError, on_disk};
 use crate::storage::storage_node::StorageNode;
+use dfs_core::id::Role;
 use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::refusal::Refusal;
 use dfs_core::token::Permission;
 use dfs_core::wire::chunk::{FoundBytes, ReadAnswer, ReadChunk, ReadTrailer};
+use dfs_engine::chunk_store::RecordKey;
 use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::exchange::{CallError, Exchange};
 use tokio::time::{Instant, timeout_at};
@@ -32,6 +35,7 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
         }
     };
 
+    let is_for_rebuild = inbound.peer.role == Role::Storage;
     let deadline = inbound.deadline;
     let mut exchange = inbound.exchange;
     exchange.limit_transfer(LIMITS);
@@ -69,7 +73,13 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
                     "a stored copy is damaged and is not served"
                 );
             }
+
+            let needs_check = is_for_rebuild && refusal == Refusal::ChunkUnreadable;
             let _ = exchange.refuse(refusal).await;
+            if needs_check {
+                let key = RecordKey { chunk: request.chunk, epoch: request.epoch };
+                Box::pin(check_unreadable(&node, key)).await;
+            }
         }
         Err(TransferError::Lost(error)) => {
             tracing::debug!(

@@ -1,5 +1,6 @@
 //! Verifies stored chunks.
 
+use super::on_disk;
 use crate::storage::storage_node::StorageNode;
 use dfs_core::checksum::{ChunkHasher, Digest};
 use dfs_core::id::{ChunkId, Epoch};
@@ -44,6 +45,15 @@ pub async fn read_back_from_disk(
 ) -> Result<Digest, Refusal> {
     let checksum = read_from_disk(node, key, None, RETRY_PAUSE).await?;
     require_checksum(key.chunk, checksum, expected)
+}
+
+/// Checks a chunk that the disk failed to read for a rebuild, and reports it if the error lasts.
+///
+/// Otherwise the leader would count the replica, and repeat the rebuild until the next scrub.
+pub async fn check_unreadable(node: &StorageNode, key: RecordKey) {
+    if !node.store.is_damaged(key.chunk, key.epoch) {
+        let _ = on_disk(node, read_from_disk(node, key, None, RETRY_PAUSE)).await;
+    }
 }
 
 /// Returns the checksum if `actual` equals `expected`. Otherwise logs the damage and fails.

@@ -3,20 +3,27 @@
 //! Each input is checked against its checksum in the metadata, and so is each result before it is
 //! sent. A stripe is in memory as a whole: at most six chunks for each of the
 //! [`COPIES_AT_ONCE_MAX`](dfs_core::limit::COPIES_AT_ONCE_MAX) orders that run.
+//!
+//! If too few shards can be read whole, a rebuild salvages the missing data block by block.
 
 use super::copy::CopyError;
+use super::read_back::check_unreadable;
 use super::{LIMITS, STALL, TransferError, on_disk};
 use crate::storage::storage_node::{StorageNode, destination};
 use bytes::Bytes;
 use dfs_core::checksum::{ChunkSums, Digest};
-use dfs_core::erasure::{self, DATA_SHARDS, SHARDS};
+use dfs_core::erasure::{self, DATA_SHARDS, ReadFault, SHARDS, Salvage, SalvageStep};
 use dfs_core::id::{BlobId, ChunkId};
 use dfs_core::limit::DISK_PIECE_BYTES;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{ReadAnswer, ReadChunk, ReadTrailer};
 use dfs_core::wire::membership::{ShardSource, StripeSources};
+use dfs_engine::chunk_store::RecordKey;
+use dfs_transport::exchange::CallError;
+use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::ops::Range;
 
 /// A whole chunk in memory.
 #[derive(Clone, Debug)]
@@ -39,7 +46,7 @@ pub async fn encode(
     let mut checksums = Vec::new();
 
     for sources in stripes {
-        let data = read_shards(node, blob, sources).await?;
+        let data = StripeReader { node, blob, sources }.read_whole_shards(None).await;
         for parity in DATA_SHARDS..SHARDS {
             let shard = compute_shard(node, sources, data.clone(), parity).await?;
             checksums.push(shard.sums.checksum());
@@ -52,19 +59,34 @@ pub async fn encode(
 /// Computes the shard `chunk` of a stripe.
 ///
 /// # Errors
-/// Too few shards are readable, or the result's checksum differs from `expected`.
+/// A block can be neither read nor decoded, or the result's checksum differs from `expected`.
 pub async fn rebuild(
     node: &StorageNode,
     chunk: ChunkId,
     expected: Digest,
     sources: &StripeSources,
 ) -> Result<ComputedChunk, CopyError> {
-    let shard_number =
-        sources.stripe.shards().find(|shard| sources.stripe.chunk(*shard) == chunk.index);
-    let shards = read_shards(node, chunk.blob, sources).await?;
+    let stripe = sources.stripe;
+    let target = stripe.shards().find(|shard| stripe.chunk(*shard) == chunk.index);
+    let target = target.ok_or(CopyError::Source(Refusal::Malformed))?;
 
-    let shard_number = shard_number.ok_or(CopyError::Source(Refusal::Malformed))?;
-    let shard_data = compute_shard(node, sources, shards, shard_number).await?;
+    let reader = StripeReader { node, blob: chunk.blob, sources };
+    let mut shards = reader.read_whole_shards(Some(target)).await;
+    let shortfall = stripe.shards_needed().saturating_sub(shards.iter().flatten().count());
+
+    let shard_data = if shortfall > 0 && target < DATA_SHARDS {
+        drop(shards);
+        reader.salvage(target).await?
+    } else {
+        // Parity needs whole inputs, because it ends with their digests. Data shards come first.
+        let missing_shards: Vec<_> =
+            stripe.shards().filter(|shard| shards[*shard].is_none()).take(shortfall).collect();
+        for shard in missing_shards {
+            shards[shard] = Some(reader.salvage(shard).await?);
+        }
+        compute_shard(node, sources, shards, target).await?
+    };
+
     if shard_data.sums.checksum() == expected { Ok(shard_data) } else { Err(CopyError::Disagrees) }
 }
 
@@ -92,119 +114,195 @@ async fn compute_shard(
         .ok_or(CopyError::Source(Refusal::ChunkUnreadable))
 }
 
-/// Reads just enough shards to compute the others, in parallel.
-///
-/// If a read fails, another shard is read instead.
-async fn read_shards(
-    node: &StorageNode,
+/// Reads the shards of one stripe from this node and from others.
+struct StripeReader<'r> {
+    node: &'r StorageNode,
     blob: BlobId,
-    sources: &StripeSources,
-) -> Result<Shards, CopyError> {
-    // Put the shards on this node's disk first.
-    let mut candidates: Vec<_> =
-        sources.shards.iter().filter(|source| usize::from(source.shard) < SHARDS).collect();
-    candidates.sort_by_key(|shard| shard.holders.iter().all(|holder| holder.node != node.id));
-
-    // `reads` is lazy. Start only as many as are needed, and keep the rest as replacements.
-    let mut reads = candidates
-        .into_iter()
-        .map(|shard| async move { (shard.shard, read_shard(node, blob, sources, shard).await) });
-    let mut in_flight: FuturesUnordered<_> =
-        reads.by_ref().take(sources.stripe.shards_needed()).collect();
-
-    let mut shards = Shards::default();
-    while let Some((shard, data)) = in_flight.next().await {
-        if data.is_none() {
-            in_flight.push(reads.next().ok_or(CopyError::Source(Refusal::ChunkUnreadable))?);
-        }
-        shards[usize::from(shard)] = data;
-    }
-
-    Ok(shards)
+    sources: &'r StripeSources,
 }
 
-/// Reads one shard from the first holder that has it intact, trying this node first.
-///
-/// Returns `None` if the shard cannot be read.
-async fn read_shard(
-    node: &StorageNode,
-    blob: BlobId,
-    sources: &StripeSources,
-    source: &ShardSource,
-) -> Option<ComputedChunk> {
-    let ShardSource { shard, epoch, checksum, ref holders } = *source;
-    let chunk = ChunkId { blob, index: sources.stripe.chunk(shard.into()) };
-    let length = sources.stripe.length(shard.into());
+/// One replica of a shard.
+#[derive(Clone, Copy)]
+struct ShardReplica<'r> {
+    source: &'r ShardSource,
+    holder: NodeAddress,
+}
 
-    let (local_holders, remote_holders): (Vec<_>, Vec<_>) =
-        holders.iter().copied().partition(|holder| holder.node == node.id);
-    for holder in local_holders.into_iter().chain(remote_holders) {
-        let request = ReadChunk {
-            chunk,
-            epoch,
-            offset: 0,
-            length,
-            token: *sources.tokens.get(&holder.node)?,
-        };
-        let outcome = if holder.node == node.id {
-            read_local(node, &request).await
-        } else {
-            read_remote(node, holder, &request).await
-        };
+/// Whole blocks of a replica.
+struct StoredBlocks {
+    bytes: Vec<u8>,
+    /// The checksums of the whole replica.
+    sums: ChunkSums,
+}
 
-        match outcome {
-            Ok(bytes) => {
-                let hash =
-                    move || ComputedChunk { sums: ChunkSums::of(&bytes), bytes: bytes.into() };
-                let shard_data = node.scope.blocking(hash).await.ok()?;
-                if shard_data.sums.checksum() == checksum {
-                    return Some(shard_data);
+impl StripeReader<'_> {
+    /// Reads just enough shards to compute the shard `target`, or all parity, in parallel.
+    ///
+    /// If a read fails, another shard is read instead. Returns too few shards if none is left.
+    async fn read_whole_shards(&self, target: Option<usize>) -> Shards {
+        let is_input = |shard: usize| shard < SHARDS && Some(shard) != target;
+        let mut candidates: Vec<_> =
+            self.sources.shards.iter().filter(|source| is_input(source.shard.into())).collect();
+        // Put the shards on this node's disk first.
+        candidates
+            .sort_by_key(|shard| shard.holders.iter().all(|holder| holder.node != self.node.id));
+
+        // `reads` is lazy. Start only as many as are needed, and keep the rest as replacements.
+        let mut reads = candidates
+            .into_iter()
+            .map(|shard| async move { (shard.shard, self.read_whole_shard(shard).await) });
+        let mut in_flight: FuturesUnordered<_> =
+            reads.by_ref().take(self.sources.stripe.shards_needed()).collect();
+
+        let mut shards = Shards::default();
+        while let Some((shard, data)) = in_flight.next().await {
+            if data.is_none() {
+                in_flight.extend(reads.next());
+            }
+            shards[usize::from(shard)] = data;
+        }
+        shards
+    }
+
+    /// Reads one shard from the first holder that has it intact, if there is one.
+    async fn read_whole_shard(&self, source: &ShardSource) -> Option<ComputedChunk> {
+        let length = self.sources.stripe.length(source.shard.into());
+        for replica in self.replicas(source) {
+            if let Ok(StoredBlocks { bytes, sums }) = self.read(replica, 0..length).await {
+                return Some(ComputedChunk { bytes: bytes.into(), sums });
+            }
+        }
+        None
+    }
+
+    /// Recovers the data shard `target` from the intact blocks of all sources.
+    async fn salvage(&self, target: usize) -> Result<ComputedChunk, CopyError> {
+        let stripe = self.sources.stripe;
+        let replicas: Vec<_> =
+            self.sources.shards.iter().flat_map(|source| self.replicas(source)).collect();
+        let shards: Vec<usize> =
+            replicas.iter().map(|replica| replica.source.shard.into()).collect();
+        let mut salvage = Salvage::new(stripe, target, 0..stripe.length(target), shards);
+        let mut bytes = Vec::with_capacity(stripe.length(target) as usize);
+
+        loop {
+            match salvage.next_step() {
+                SalvageStep::Read(reads) => {
+                    let transfers: Vec<_> = reads
+                        .iter()
+                        .map(|read| self.read(replicas[read.replica], read.span.clone()))
+                        .collect();
+                    for (read, outcome) in reads.iter().zip(join_all(transfers).await) {
+                        salvage.handle_read(read, outcome.map(|blocks| blocks.bytes));
+                    }
                 }
-                tracing::error!(
-                    %chunk,
-                    holder = %holder.node,
-                    "a member of a stripe has a wrong checksum"
-                );
-            }
-            Err(error) => {
-                tracing::info!(
-                    %chunk,
-                    holder = %holder.node,
-                    %error,
-                    "cannot read a member of a stripe"
-                )
+                SalvageStep::Recovered(block) => bytes.extend_from_slice(&block),
+                SalvageStep::Finished => break,
+                SalvageStep::Lost { offset } => {
+                    let chunk = ChunkId { blob: self.blob, index: stripe.chunk(target) };
+                    tracing::warn!(%chunk, offset, "a block can be neither read nor decoded");
+                    return Err(CopyError::Source(Refusal::ChunkUnreadable));
+                }
             }
         }
+
+        let hash = move || ComputedChunk { sums: ChunkSums::of(&bytes), bytes: bytes.into() };
+        self.node.scope.blocking(hash).await.map_err(|_| CopyError::Source(Refusal::Stopping))
     }
 
-    None
+    /// Returns the replicas of a shard, the one on this node first.
+    fn replicas<'s>(&self, source: &'s ShardSource) -> Vec<ShardReplica<'s>> {
+        let mut replicas: Vec<_> =
+            source.holders.iter().map(|&holder| ShardReplica { source, holder }).collect();
+        replicas.sort_by_key(|replica| replica.holder.node != self.node.id);
+        replicas
+    }
+
+    /// Reads whole blocks of a replica, and verifies them against the metadata's checksum.
+    async fn read(
+        &self,
+        replica: ShardReplica<'_>,
+        span: Range<u32>,
+    ) -> Result<StoredBlocks, ReadFault> {
+        let ShardSource { shard, epoch, checksum, .. } = *replica.source;
+        let holder = replica.holder.node;
+        let chunk = ChunkId { blob: self.blob, index: self.sources.stripe.chunk(shard.into()) };
+        let token = *self.sources.tokens.get(&holder).ok_or(ReadFault::Replica)?;
+        let request =
+            ReadChunk { chunk, epoch, offset: span.start, length: span.end - span.start, token };
+
+        let outcome = if holder == self.node.id {
+            read_local(self.node, &request).await
+        } else {
+            read_remote(self.node, replica.holder, &request).await
+        };
+        // Only a local read fails with `Refused`. A remote holder checks its replica itself.
+        if matches!(outcome, Err(TransferError::Refused(Refusal::ChunkUnreadable))) {
+            Box::pin(check_unreadable(self.node, RecordKey { chunk, epoch })).await;
+        }
+        let blocks = outcome.map_err(|error| {
+            tracing::info!(%chunk, %holder, ?span, %error, "cannot read a shard");
+            classify_failure(&error)
+        })?;
+
+        let verify = move || {
+            let is_intact = blocks.bytes.len() == span.len()
+                && blocks.sums.checksum() == checksum
+                && blocks.sums.are_blocks_at(span.start, &blocks.bytes);
+            is_intact.then_some(blocks)
+        };
+        let blocks = self.node.scope.blocking(verify).await.map_err(|_| ReadFault::Replica)?;
+        blocks.ok_or_else(|| {
+            tracing::error!(%chunk, %holder, "a shard has a wrong checksum");
+            ReadFault::Block
+        })
+    }
 }
 
-/// Reads a shard from this node's disk into memory.
-async fn read_local(node: &StorageNode, request: &ReadChunk) -> Result<Vec<u8>, TransferError> {
+/// Returns whether other blocks of a replica are worth reading after this error.
+fn classify_failure(error: &TransferError) -> ReadFault {
+    match error {
+        TransferError::Refused(refusal) | TransferError::Lost(CallError::Refused(refusal))
+            if matches!(refusal, Refusal::ChunkDamaged | Refusal::ChunkUnreadable) =>
+        {
+            ReadFault::Block
+        }
+        _ => ReadFault::Replica,
+    }
+}
+
+/// Reads blocks from this node's disk into memory.
+async fn read_local(
+    node: &StorageNode,
+    request: &ReadChunk,
+) -> Result<StoredBlocks, TransferError> {
     let reader = on_disk(node, node.store.read_cold(request.chunk, request.epoch)).await?;
+    let end = reader.sums().length.min(request.offset + request.length);
     let mut bytes = Vec::with_capacity(request.length as usize);
-    let length = reader.sums().length.min(request.length);
 
-    while bytes.len() < length as usize {
-        // Read the next piece. `u32::MAX` as the end means up to the end of the chunk.
-        bytes.extend_from_slice(&on_disk(node, reader.read(bytes.len() as u32, u32::MAX)).await?);
+    for offset in (request.offset..end).step_by(DISK_PIECE_BYTES) {
+        bytes.extend_from_slice(&on_disk(node, reader.read(offset, end)).await?);
     }
-    Ok(bytes)
+    Ok(StoredBlocks { bytes, sums: reader.sums().clone() })
 }
 
-/// Reads a shard from another storage node into memory.
+/// Reads blocks from another storage node into memory.
 async fn read_remote(
     node: &StorageNode,
     holder: NodeAddress,
     request: &ReadChunk,
-) -> Result<Vec<u8>, TransferError> {
+) -> Result<StoredBlocks, TransferError> {
     let mut exchange =
         node.peers.open_transfer(&destination(holder), request, LIMITS, STALL).await?;
     exchange.finish().await?;
 
     // Skip keep-alives until the data begins.
-    while exchange.receive_message::<ReadAnswer>().await? == ReadAnswer::Waiting {}
+    let sums = loop {
+        if let ReadAnswer::Found(answer) = exchange.receive_message().await? {
+            break answer.sums;
+        }
+    };
+    sums.check_shape().map_err(|_| Refusal::Malformed)?;
 
     exchange.expect_payload(request.length.into());
     let mut bytes = Vec::with_capacity(request.length as usize);
@@ -213,5 +311,5 @@ async fn read_remote(
     }
 
     exchange.receive_message::<ReadTrailer>().await?;
-    Ok(bytes)
+    Ok(StoredBlocks { bytes, sums })
 }

@@ -5,7 +5,8 @@
 //! cancelled. If all replicas fail, the client asks the metadata leader again where the chunk is,
 //! because a repair may have moved it. If several reads make progress, a
 //! [comparison](super::comparison) keeps the best one. An erasure-coded chunk can also be
-//! [decoded](super::stripe) from its stripe.
+//! [decoded](super::stripe) from its stripe. If damage defeats all of these, the part is
+//! [salvaged](super::salvage) block by block.
 //!
 //! Each additional read needs memory from the budget of the transfer. If none is free, the read
 //! that has made no progress for the longest time is aborted, and the new read uses its memory.
@@ -14,6 +15,7 @@ use super::comparison::Comparison;
 use super::locations::{Location, Locations, STRIPE};
 use super::race::{ExtraRead, Race, RaceStep, Replica};
 use super::replica::{ReadProgress, read_replica};
+use super::salvage::salvage_part;
 use super::stripe::decode_part;
 use crate::files::context::ClientContext;
 use crate::files::error::{ClientError, TransferFailure};
@@ -21,6 +23,7 @@ use crate::files::hedging::{ReadPatience, ReadTiming};
 use crate::files::memory::{MemoryBudget, MemoryPermit};
 use crate::files::peer_health::PeerRank;
 use bytes::Bytes;
+use dfs_core::erasure::Stripe;
 use dfs_core::id::{BlobNumber, ChunkIndex, InodeId, NodeId, Role};
 use dfs_core::limit::PEER_BACKOFF;
 use dfs_core::range::ChunkSpan;
@@ -31,6 +34,7 @@ use dfs_transport::peers::Destination;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -62,6 +66,14 @@ impl ReadTarget {
     pub(super) fn blocks(&self) -> ChunkSpan {
         self.part.blocks(self.chunk_length)
     }
+
+    /// Returns the target for reading `span` from a shard of this chunk's stripe.
+    pub(super) fn in_shard(self, stripe: Stripe, shard: usize, span: Range<u32>) -> ReadTarget {
+        let index = stripe.chunk(shard);
+        let part =
+            ChunkSpan { index: index.0.into(), offset: span.start, length: span.end - span.start };
+        ReadTarget { index, chunk_length: stripe.length(shard), part, ..self }
+    }
 }
 
 /// Lets the race observe and abort a running read.
@@ -74,7 +86,7 @@ struct ReadHandle {
 type ReadHandles = BTreeMap<NodeId, ReadHandle>;
 
 /// The last failure of each storage node that was tried.
-type Failures = BTreeMap<NodeId, TransferFailure>;
+pub(super) type Failures = BTreeMap<NodeId, TransferFailure>;
 
 /// Reads a part of a chunk from any replica.
 ///
@@ -105,6 +117,11 @@ pub(super) async fn fetch_part(
             if let Some(admission) = admission {
                 admission.succeed(stopwatch.elapsed());
             }
+            return Ok(bytes);
+        }
+
+        if let Some(bytes) = Box::pin(salvage_part(client, target, &location, &mut failures)).await
+        {
             return Ok(bytes);
         }
 

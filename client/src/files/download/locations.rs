@@ -6,7 +6,7 @@ use crate::files::context::ClientContext;
 use crate::files::error::{ClientError, Subject};
 use crate::files::peer_health::PeerRank;
 use dfs_core::checksum::Digest;
-use dfs_core::erasure::Stripe;
+use dfs_core::erasure::{DATA_SHARDS, Stripe};
 use dfs_core::id::{BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, InodeId, NodeId};
 use dfs_core::token::Token;
 use dfs_core::wire::metadata::{FileTarget, GroupLocations, GroupPage, LocateGroups};
@@ -24,7 +24,9 @@ pub(super) struct Location {
     pub(super) checksum: Digest,
     /// The storage nodes that hold the chunk, in the order in which to try them.
     pub(super) replicas: Vec<Replica>,
-    /// The chunk's stripe, if the chunk can be decoded. `replicas` then includes [`STRIPE`].
+    /// The chunk's stripe, if it has stored parity.
+    ///
+    /// `replicas` includes [`STRIPE`] if enough shards are left to decode the whole chunk.
     pub(super) stripe: Option<Box<StripeLocation>>,
 }
 
@@ -169,6 +171,8 @@ impl Locations {
             let position =
                 location.replicas.partition_point(|replica| rank(replica) < PeerRank::Failed);
             location.replicas.insert(position, Replica { node: STRIPE, readable: None });
+        }
+        if others.iter().any(|other| other.number >= DATA_SHARDS) {
             location.stripe = Some(Box::new(StripeLocation { stripe, shard, others }));
         }
 

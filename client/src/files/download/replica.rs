@@ -228,7 +228,7 @@ impl ReplicaRead {
 }
 
 /// Returns `bytes`, which begin at `offset` in the chunk, if they match their checksums.
-async fn check_bytes(
+pub(super) async fn check_bytes(
     scope: &Scope,
     bytes: Bytes,
     offset: u32,

@@ -13,7 +13,8 @@ const BLOBS_PER_TURN: u64 = 256;
 
 /// Returns the storage nodes that hold a chunk, in the order in which to try them.
 ///
-/// Good nodes come first, then slow nodes, then nodes that failed recently.
+/// Good nodes come first, then slow nodes, then nodes that failed recently. Replicas that are
+/// known to be damaged come last among equal nodes.
 pub(super) fn order_replicas(
     blob: BlobNumber,
     index: ChunkIndex,
@@ -34,7 +35,8 @@ pub(super) fn order_replicas(
     let first =
         (blob.0 / BLOBS_PER_TURN + u64::from(index.0)).checked_rem(nodes.len() as u64).unwrap_or(0);
     nodes.rotate_left(first as usize);
-    nodes.sort_by_key(|node| ranks.get(node).copied().unwrap_or_default());
+    let is_bad = |node| holders.iter().any(|holder| holder.node == node && holder.bad.has(slot));
+    nodes.sort_by_key(|node| (ranks.get(node).copied().unwrap_or_default(), is_bad(*node)));
     nodes
 }
 

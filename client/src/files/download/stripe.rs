@@ -16,7 +16,6 @@ use bytes::{Bytes, BytesMut};
 use dfs_core::checksum::{ChunkSums, Digest};
 use dfs_core::erasure::{self, DATA_SHARDS, SHARDS, Stripe};
 use dfs_core::limit::{BLOCK_BYTES, PEER_BACKOFF};
-use dfs_core::range::ChunkSpan;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -225,15 +224,7 @@ impl Decoding<'_> {
         }
 
         let location = &shard.location;
-        let index = location.chunk.index;
-        let part =
-            ChunkSpan { index: index.0.into(), offset: span.start, length: span.end - span.start };
-        let target = ReadTarget {
-            index,
-            chunk_length: self.stripe.length(shard.number),
-            part,
-            ..self.target
-        };
+        let target = self.target.in_shard(self.stripe, shard.number, span);
 
         let mut failure = TransferFailure::NoAddress;
         for replica in &location.replicas {

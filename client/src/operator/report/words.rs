@@ -45,7 +45,7 @@ pub fn verdict_text(verdict: NodeVerdict) -> &'static str {
     match verdict {
         NodeVerdict::Verified => "has a copy, and has read it back",
         NodeVerdict::Holds => "has a copy",
-        NodeVerdict::Bad => "had the last copy, which is damaged or missing",
+        NodeVerdict::Bad => "has a copy that is damaged or missing",
         NodeVerdict::StoreLost => "had a copy on a disk that was replaced",
         NodeVerdict::Receives => "is getting a copy",
         NodeVerdict::Free => "could take a copy",

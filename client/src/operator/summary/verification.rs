@@ -59,8 +59,9 @@ impl VerificationReport {
                 first_file.map(|file| format!(", first in {}", file.label())).unwrap_or_default();
             let message =
                 format!("{} no intact copy{place}", count(lost_chunks, "chunk has", "chunks have"));
-            let hint = "start storage nodes that had copies, or upload the affected files again; \
-                        `dfs-cli give-up` ends the alarm";
+            let hint = "start storage nodes that had copies; repair also combines damaged ones. If \
+                        `fsck` still lists the files in a few minutes, upload them again or use \
+                        `dfs-cli give-up`";
             return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
         }
 

@@ -5,9 +5,10 @@
 //! they have chunks. If such a chunk is written again, it moves to the current placement, and its
 //! old replicas no longer count. Sets of chunks are bit masks over the positions in the group.
 //!
-//! A damaged or missing replica is removed from the record, unless it is the chunk's last one. The
-//! last replica is marked *bad* instead: it does not count, but readers still try it. It counts
-//! again if its node reads it back intact, and it is dropped once the chunk has another replica.
+//! A damaged replica is marked *bad*: it does not count, but readers and repair still use its
+//! intact blocks. It counts again if its node reads it back intact, and it is dropped once the
+//! chunk gets a new replica. A missing replica is marked bad only if it is the chunk's last one,
+//! and otherwise removed. Below format level 3, that also applies to damaged replicas.
 
 use crate::checksum::Digest;
 use crate::erasure::Coding;
@@ -67,8 +68,7 @@ pub struct NodeCopies {
     pub generation: u32,
     /// The chunks that have a replica on the node.
     pub held: ChunkMask,
-    /// The chunks whose last replica is on this node but is damaged or missing. Disjoint from
-    /// `held`.
+    /// The chunks whose replica on this node is damaged or missing. Disjoint from `held`.
     pub bad: ChunkMask,
     /// The chunks that the node checked during the incarnation `verified_in`. The check passed for
     /// chunks in `held`, and failed for chunks in `bad`. Read this field through
@@ -215,7 +215,7 @@ impl GroupRecord {
         };
         let nodes: Vec<&PlacedNode> = nodes.iter().filter(|placed| !is_bad(placed)).collect();
 
-        // A bad replica is remembered only while the chunk has no other.
+        // Bad replicas are remembered only until the chunk gets a new one.
         if !nodes.is_empty() {
             self.forget_bad(slot);
         }
@@ -274,7 +274,7 @@ impl GroupRecord {
         }
     }
 
-    /// Forgets a chunk's bad replica, if it has one.
+    /// Forgets a chunk's bad replicas.
     pub fn forget_bad(&mut self, slot: u32) {
         self.forget(slot, |holder| holder.bad.has(slot));
     }

@@ -10,6 +10,7 @@
 
 use super::coding::RecordedStripe;
 use crate::erasure::{Coding, CodingStage};
+use crate::format::Behaviour;
 use crate::id::{ChunkId, Incarnation, NodeId};
 use crate::limit::{RECEIPTS_KEPT_MAX, REPAIR_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
 use crate::location::DomainKind;
@@ -246,8 +247,8 @@ fn add_replica(
     let replication =
         group.coding.map_or(replication, |coding| coding.copies(chunk.index.group(), replication));
 
-    if group.coding.is_some() {
-        // Forget the bad replica first, because a shard can be rebuilt on the same disk.
+    if group.coding.is_some() || tx.has(Behaviour::KeepsDamagedReplicas) {
+        // Forget the bad replicas first, because the new one can replace one on the same disk.
         group.forget_bad(slot);
     }
     // The new replica counts as verified only when its own node reports that.
@@ -279,7 +280,7 @@ fn add_replica(
     Ok(Some(AddedReplica { replaced: is_removed.then_some(replaced) }))
 }
 
-/// Forgets a missing or damaged replica, or marks it as bad if it is the chunk's last one.
+/// Marks a missing or damaged replica as bad, or forgets it if it can no longer help.
 ///
 /// Returns true if the replica was recorded as good until now.
 fn uncount(
@@ -290,7 +291,10 @@ fn uncount(
 ) -> Result<bool, MetadataError> {
     let slot = receipt.chunk.index.slot();
     let was_counted = holds(group, slot, source);
-    if was_counted && count_replicas(tx, group, slot)? > 1 {
+    // The other replicas may turn out to be damaged too, in other blocks.
+    let may_help =
+        receipt.outcome == OrderOutcome::SourceDamaged && tx.has(Behaviour::KeepsDamagedReplicas);
+    if was_counted && !may_help && count_replicas(tx, group, slot)? > 1 {
         return Ok(group.remove_copy(slot, source.node));
     }
 

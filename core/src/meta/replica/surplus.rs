@@ -15,6 +15,7 @@
 
 use super::coding::RecordedStripe;
 use crate::erasure::CodingStage;
+use crate::format::Behaviour;
 use crate::id::{ChunkId, Incarnation, NodeId};
 use crate::limit::DROPPED_COPIES_MAX;
 use crate::meta::blob::generation::StoreGenerations;
@@ -210,6 +211,10 @@ fn drop_copy(
         return Ok(false);
     }
 
+    if tx.has(Behaviour::KeepsDamagedReplicas) {
+        // The chunk has enough verified replicas, and the node may be deleting a damaged one.
+        group.forget_bad(slot);
+    }
     group.drop_copy(slot, node);
     tx.put_group(blob.number, index, &group, blob_record.copies())?;
     Ok(true)

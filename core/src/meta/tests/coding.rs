@@ -668,6 +668,31 @@ fn a_chunk_is_lost_only_below_four_shards() {
     assert_eq!((leader.replica_count(), leader.margin()), (30, HEALTHY_MARGIN));
 }
 
+/// Three shards of a stripe are damaged, in a coded file and in one that returns to replication.
+#[test]
+fn damaged_shards_are_sources_of_a_rebuild() {
+    for (is_leaving, replicas) in [(false, 30), (true, 60)] {
+        let mut leader = Leader::coded(&THREE_HOSTS);
+        if is_leaving {
+            leader.set("erasure=0");
+            leader.advance(CodingStep::Leave);
+        }
+
+        // Each node confirms the damage in an ordered check, so repair orders no further check.
+        let shards = leader.chunks();
+        for shard in [&shards[0], &shards[2], &shards[5]] {
+            let node = leader.holders(shard)[0];
+            let mark = OrderMark { term: 1, index: 1 };
+            let receipt = Receipt { mark, ..Receipt::of_damage(shard.chunk, shard.epoch) };
+            record(&mut leader.machine, node, vec![receipt]);
+        }
+        assert_eq!(leader.margin(), None);
+
+        leader.run();
+        assert_eq!(leader.replica_count(), replicas);
+    }
+}
+
 /// A dead host's shards are rebuilt as temporary replicas on the other hosts, until it returns.
 #[test]
 fn the_shards_of_a_lost_host_get_stand_ins() {

@@ -229,8 +229,28 @@ fn copies_are_verified_until_their_node_restarts() {
 }
 
 #[test]
-fn a_copy_that_its_node_reports_as_damaged_is_removed_or_kept_as_bad_if_it_is_the_last() {
+fn damaged_replicas_stay_recorded_until_the_chunk_has_a_new_one() {
     let mut machine = Machine::with_nodes(3);
+    let blob = machine.upload_blob("a", 1);
+
+    for node in [1, 2] {
+        record(
+            &mut machine,
+            node,
+            vec![Receipt::of_damage(chunk_id(blob, ChunkIndex(0)), Epoch(1))],
+        );
+    }
+    // Each holder is (node, bit mask of held chunks, bit mask of verified chunks).
+    assert_eq!(holders(&machine, blob), [(1, 0, 0), (2, 0, 0)]);
+
+    // Node 1 salvages the chunk for node 2. Its own replica is still damaged.
+    record(&mut machine, 1, vec![copied_receipt(blob, 0, 2, 1, None)]);
+    assert_eq!(holders(&machine, blob), [(2, 1, 0)]);
+}
+
+#[test]
+fn at_level_2_a_damaged_replica_is_kept_only_if_it_is_the_last() {
+    let mut machine = Machine::at_level(FormatLevel::SECOND, 3);
     let blob = machine.upload_blob("a", 1);
     let damaged = |outcome| Receipt { outcome, ..verified_receipt(blob, 0) };
 
@@ -271,8 +291,8 @@ fn a_bad_copy_is_checked_once_after_each_start_and_counts_again_if_it_is_intact(
     };
     let damage_receipt = Receipt::of_damage(chunk_id(blob, ChunkIndex(0)), Epoch(1));
 
-    // Both holders report damage. The last replica, node 1's, is kept and marked as bad.
-    record(&mut machine, 2, vec![damage_receipt.clone()]);
+    // Node 2's replica is missing. Node 1's is damaged, and is kept and marked as bad.
+    record(&mut machine, 2, vec![Receipt::of_missing(damage_receipt.chunk, Epoch(1))]);
     record(&mut machine, 1, vec![damage_receipt.clone()]);
     assert_eq!(copies(&machine), [(1, false, Some(BadCopy::Unchecked))]);
     assert_eq!(scan(&machine, ScanRange::Needing(RecordedNeed::Copies), 9).len(), 1);

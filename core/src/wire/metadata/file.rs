@@ -223,8 +223,7 @@ pub struct GroupHolder {
     pub node: NodeId,
     /// The chunks of which the node has a replica.
     pub held: ChunkMask,
-    /// The chunks whose last replica was on the node, and is damaged or missing. None of them is in
-    /// `held`.
+    /// The chunks whose replica on the node is damaged or missing. None of them is in `held`.
     pub bad: ChunkMask,
     /// The chunks whose replicas the node has verified since its process started.
     pub verified: ChunkMask,

@@ -5,11 +5,10 @@ use crate::check::verdict::{AnyError, Verdict};
 use crate::cluster::NodeName;
 use crate::cluster::fault::FaultKind;
 use crate::cluster::inspect::{ByteLocation, locate_payload, read_intact_records};
-use crate::world::disk::{Crash, SimDisk};
+use crate::world::disk::Crash;
 use dfs_core::id::{BlobNumber, ChunkIndex};
 use dfs_engine::chunk_store::DIRECTORY;
 use dfs_engine::chunk_store::inspect::{segment_path, segments};
-use std::io;
 
 /// The bit to flip when a fault damages a byte.
 pub(super) const FLIPPED_BIT: u8 = 3;
@@ -20,8 +19,7 @@ impl TestCluster {
     /// # Errors
     /// The node has no replica of the chunk.
     pub fn flip_bit(&mut self, node: NodeName, blob: BlobNumber, index: ChunkIndex) -> Verdict {
-        let flip = |disk: &SimDisk, path: &str, offset| disk.flip_bit(path, offset, FLIPPED_BIT);
-        let location = self.damage(FaultKind::Rot, node, blob, index, flip)?;
+        let location = self.damage(FaultKind::Rot, node, blob, index, None)?;
         self.flipped.push((node, location));
         Ok(())
     }
@@ -43,26 +41,33 @@ impl TestCluster {
     /// # Errors
     /// The node has no replica of the chunk.
     pub fn break_sector(&mut self, node: NodeName, blob: BlobNumber, index: ChunkIndex) -> Verdict {
-        self.damage(FaultKind::BadSector, node, blob, index, SimDisk::break_page).map(drop)
+        self.damage(FaultKind::BadSector, node, blob, index, None).map(drop)
     }
 
     /// Damages a node's replica of a chunk, and returns the location of the damage.
     ///
-    /// `damage` receives the disk, and the path and offset of a byte in the chunk's payload.
-    fn damage(
+    /// `kind` is `BadSector` or `Rot`. `offset` is a byte of the chunk, by default the middle one.
+    ///
+    /// # Errors
+    /// The node has no replica of the chunk.
+    pub fn damage(
         &mut self,
         kind: FaultKind,
         node: NodeName,
         blob: BlobNumber,
         index: ChunkIndex,
-        damage: impl Fn(&SimDisk, &str, u64) -> io::Result<()>,
+        offset: Option<u32>,
     ) -> Result<ByteLocation, AnyError> {
         let disk = self.machine(node)?.disk().clone();
         let old_records = read_intact_records(&disk.durable())?;
 
-        let ByteLocation { path, offset } = locate_payload(&disk, blob, index)?
+        let ByteLocation { path, offset } = locate_payload(&disk, blob, index, offset)?
             .ok_or_else(|| format!("{node} has no replica of chunk {blob}:{index}"))?;
-        damage(&disk, &path, offset)?;
+        if kind == FaultKind::BadSector {
+            disk.break_page(&path, offset)?;
+        } else {
+            disk.flip_bit(&path, offset, FLIPPED_BIT)?;
+        }
 
         self.tally.fault(kind.name());
         self.trace.record(

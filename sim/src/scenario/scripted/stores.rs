@@ -60,10 +60,10 @@ async fn all_copies_damaged(stage: &Stage<'_>) {
     stage.expect_unavailable(1, &["a"]).await;
     stage.expect_bad_copy("a", 1).await;
 
-    // The metadata has dropped two of the damaged replicas, but it never drops the last one.
+    // The metadata keeps all three damaged replicas.
     let file = stage.current_version("a").await;
     stage
-        .expect_verified(&file, "the last copy is damaged", |report| report.copies().damaged == 1)
+        .expect_verified(&file, "all copies are damaged", |report| report.copies().damaged == 3)
         .await;
 
     // Wait for an inventory, which must not delete the damaged replicas: each node keeps all seven

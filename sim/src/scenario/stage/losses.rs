@@ -1,8 +1,11 @@
 //! Steps that destroy replicas of chunks, and check what the cluster reports about them.
 
 use super::{Nodes, Stage, eventually, require};
+use crate::cluster::fault::FaultKind;
 use crate::cluster::test_cluster::TestCluster;
-use dfs_core::id::ChunkIndex;
+use dfs_core::id::{ChunkIndex, GroupIndex, NodeName};
+use dfs_core::limit::BLOCK_BYTES;
+use dfs_core::name::FileName;
 use dfs_core::repair::{NodeVerdict, WaitReason};
 use dfs_core::wire::metadata::ExplainChunks;
 
@@ -11,6 +14,34 @@ impl Stage<'_> {
     pub async fn cut_segment(&self, nodes: Nodes, number: u32, length: Option<u64>) {
         let cut = async |cluster: &mut TestCluster, node| cluster.cut_segment(node, number, length);
         self.change("cut a segment of", nodes, cut).await;
+    }
+
+    /// Damages one block in each replica of a data or parity chunk of a file's first group.
+    ///
+    /// `blocks` has a block number for each replica. `kind` is `Rot` or `BadSector`.
+    pub async fn damage_blocks(
+        &self,
+        kind: FaultKind,
+        name: &str,
+        chunk: ChunkIndex,
+        blocks: &[u32],
+    ) {
+        let damage = async {
+            let client = self.observer();
+            let inode = client.tree().stat(FileName::new(name)?).await?.inode;
+            let blob = self.blob_of(name).await?;
+            let page = client.tree().locate_page(inode, blob, GroupIndex(0)).await?;
+
+            let holders = page.groups[0].holders_beside(chunk).iter();
+            let holders: Vec<_> = holders.filter(|holder| holder.held.has(chunk.slot())).collect();
+            for (holder, block) in holders.iter().zip(blocks) {
+                let node = NodeName::storage(holder.node);
+                self.cluster().damage(kind, node, blob, chunk, Some(block * BLOCK_BYTES))?;
+            }
+            require(holders.len() == blocks.len(), || format!("the holders are {holders:?}"))
+        };
+
+        self.step(format_args!("damage the blocks {blocks:?} of {name}:{chunk}"), damage).await;
     }
 
     /// Repairs all bits that [`Stage::flip_bit`] has flipped on these nodes.

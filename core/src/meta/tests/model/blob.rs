@@ -27,23 +27,25 @@ pub struct Chunk {
     pub holders: BTreeSet<NodeId>,
     /// The holders that have read their replica back.
     pub verified: BTreeSet<NodeId>,
-    /// The node that had the last replica, if that replica turned out damaged or missing.
-    pub bad: Option<NodeId>,
+    /// The nodes whose replica turned out damaged, or was the last one and is missing.
+    pub bad: BTreeSet<NodeId>,
 }
 
 impl Chunk {
     /// Adds replicas on these nodes, except on the node whose replica is marked as bad.
     fn add(&mut self, nodes: &[NodeId]) {
-        self.holders.extend(nodes.iter().filter(|node| Some(**node) != self.bad));
-        // A bad replica is remembered only while there is no good one.
-        if !self.holders.is_empty() {
-            self.bad = None;
+        let new_holders = Vec::from_iter(nodes.iter().filter(|node| !self.bad.contains(*node)));
+        // Bad replicas are remembered only until there is a new one.
+        if !new_holders.is_empty() {
+            self.bad.clear();
         }
+        self.holders.extend(new_holders);
     }
 
     /// Adds the replica that a copy order made, and drops the replica that it replaces.
     fn add_copy(&mut self, copy: CopyOrder) {
         let is_new = !self.holders.contains(&copy.target);
+        self.bad.clear();
         self.add(&[copy.target]);
 
         // Drop the old replica only if the count has just grown, or exceeds the three that are
@@ -354,19 +356,17 @@ impl Model {
 
                     // The reporter read its replica back, so the replica counts again even if it
                     // was marked bad.
-                    chunk.holders.extend(chunk.bad.take_if(|bad| *bad == reporter));
+                    chunk.holders.extend(chunk.bad.take(&reporter));
                     chunk.verified.insert(reporter);
                 }
-                (OrderOutcome::SourceMissing | OrderOutcome::SourceDamaged, _)
-                    if chunk.holders.len() > 1 =>
-                {
+                (OrderOutcome::SourceMissing, _) if chunk.holders.len() > 1 => {
                     chunk.holders.remove(&reporter);
                 }
-                // The last replica is marked bad instead of being forgotten.
+                // A damaged or last replica is marked bad instead of being forgotten.
                 (OrderOutcome::SourceMissing | OrderOutcome::SourceDamaged, _)
                     if chunk.holders.contains(&reporter) =>
                 {
-                    chunk.bad = chunk.holders.pop_first();
+                    chunk.bad.extend(chunk.holders.take(&reporter));
                 }
                 _ => {}
             }
@@ -490,7 +490,7 @@ impl Upload {
             checksum: report.checksum,
             holders,
             verified,
-            bad: None,
+            bad: BTreeSet::new(),
         };
         self.chunks.insert(report.index.0, chunk);
         Ok(())
@@ -519,7 +519,7 @@ impl Upload {
                 bad: ChunkMask::default(),
                 verified: ChunkMask::default(),
             };
-            if let Some(node) = chunk.bad {
+            for &node in &chunk.bad {
                 let holder = holders.entry(node).or_insert_with(|| new_holder(node));
                 holder.bad = holder.bad.union(slot);
             }

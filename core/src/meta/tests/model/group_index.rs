@@ -18,7 +18,7 @@ impl Model {
     /// Returns the groups with a replica on this node, including bad replicas.
     pub fn placed_on(&self, node: NodeId) -> Groups {
         self.grouped()
-            .filter(|(_, chunk)| chunk.holders.contains(&node) || chunk.bad == Some(node))
+            .filter(|(_, chunk)| chunk.holders.contains(&node) || chunk.bad.contains(&node))
             .map(|(group, _)| group)
             .collect()
     }

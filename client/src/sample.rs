@@ -40,6 +40,7 @@ pub fn file_info(name: &str, size: u64) -> FileInfo {
 pub fn directory_info(name: &str, entries: u64) -> DirectoryInfo {
     DirectoryInfo {
         snapshot: Default::default(),
+        past_settings: Default::default(),
         inode: InodeId(5),
         parent: InodeId::ROOT,
         name: FileName::new(name).unwrap(),

@@ -49,14 +49,12 @@ pub const COMMAND_BYTES_MAX: usize = 256 * 1024;
 
 /// Maximum number of entries in one page of a file listing.
 pub const LIST_PAGE_MAX: usize = 1000;
-/// Minimum size of a hole that an upload preserves, in bytes.
+/// Maximum number of holes that an upload or a copy preserves. Each takes memory in the client.
 ///
-/// Smaller holes are uploaded as zeros, because reads fetch whole blocks.
-pub const HOLE_BYTES_MIN: u64 = BLOCK_BYTES as u64;
-/// Maximum number of holes that an upload preserves.
-///
-/// If a local file has more, the smallest ones are uploaded as zeros.
-pub const HOLES_MAX: usize = 2000;
+/// If a file has more, the smallest ones are uploaded as zeros.
+pub const HOLES_MAX: usize = 4 * 1024 * 1024;
+/// Maximum number of holes that one commit can list, together with the data around them.
+pub const COMMIT_HOLES_MAX: usize = COMMIT_RANGES_MAX / 2 - 1;
 /// Maximum size of one page of a file listing, in bytes. One entry is always allowed.
 pub const LIST_PAGE_BYTES_MAX: usize = 256 * 1024;
 
@@ -70,6 +68,10 @@ pub const CROWDED_REPORT_EXTENTS: u64 = 1024;
 pub const RANGE_EXTENTS_MAX: u64 = 24 * 1024;
 /// Maximum number of extents that one commit overwrites, or reads from the revision that it edits.
 pub const COMMIT_EXTENTS_MAX: usize = 128 * 1024;
+/// Maximum number of extents that the parts of a multipart copy take over from their source.
+///
+/// One commit joins all parts, and each of up to 10,000 parts can add two extents at its edges.
+pub const MULTIPART_EXTENTS_MAX: usize = COMMIT_EXTENTS_MAX - 2 * 10_000;
 /// Maximum number of ranges that a client puts into one commit.
 pub const COMMIT_RANGES_MAX: usize = 8 * 1024;
 /// Maximum number of extents in one page of the extents of a file.

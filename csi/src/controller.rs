@@ -229,7 +229,8 @@ impl Controller {
         let source_volume_id = request.source_volume_id;
         Ok(CreatedSnapshot {
             snapshot: Snapshot {
-                size_bytes: signed(info.bytes),
+                // Kubernetes refuses to restore into a smaller volume. Zero means unknown.
+                size_bytes: signed(info.data_bytes.unwrap_or(0)),
                 snapshot_id,
                 source_volume_id,
                 creation_time,

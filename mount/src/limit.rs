@@ -36,6 +36,10 @@ pub const SHARED_BYTES_MIN: u64 = 64 * 1024;
 ///
 /// It fits the 32-bit count in the kernel's reply, and lets the next copy start at a round offset.
 pub const COPIED_BYTES_MAX: u32 = (4096 - 64) * MIB as u32;
+/// Number of data bytes after which a copy_file_range(2) call that cannot share them returns.
+pub const SPARSE_COPY_BYTES_MAX: u64 = 64 * MIB as u64;
+/// Maximum number of bytes that such a call reads and writes at once.
+pub const SPARSE_READ_BYTES: u64 = MIB as u64;
 /// Number of chunks that one transfer has in flight.
 pub const PARALLEL: usize = 3;
 /// Chunks in flight for a sequential transfer. It uses the first value that fits in memory.

@@ -116,3 +116,17 @@ fn a_download_resumes_after_a_hole() {
     assert!(content(&copy) == content(&source));
     cluster.run(&["delete", "-n", "resumed-hole"]).succeeds();
 }
+
+#[test]
+fn an_upload_keeps_holes_of_one_block() {
+    let cluster = Cluster::shared();
+    let scratch = cluster.scratch();
+    let source = scratch.path().join("source");
+    let copy = scratch.path().join("copy");
+    create_sparse(&source, &[(0, 4096), (8192, 4096)]);
+
+    cluster.run(&["upload", "-f", source.to_str().unwrap(), "-n", "small-hole"]).succeeds();
+    cluster.run(&["download", "-n", "small-hole", "-o", copy.to_str().unwrap()]).succeeds();
+    assert!(content(&copy) == content(&source));
+    cluster.run(&["delete", "-n", "small-hole"]).succeeds();
+}

@@ -10,7 +10,7 @@ use dfs_client::{
     SparseLayout,
 };
 use dfs_core::id::GroupIndex;
-use dfs_core::limit::{CHUNKS_PER_GROUP, HOLE_BYTES_MIN, HOLES_MAX};
+use dfs_core::limit::{CHUNKS_PER_GROUP, HOLES_MAX};
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::{FileInfo, FileType};
 use dfs_transport::world::World;
@@ -79,7 +79,7 @@ pub async fn share_chunks(
         == client.tree().extents(other.revision()).await?)
 }
 
-/// Returns true if two files in different clusters have the same bytes and holes.
+/// Returns true if two files in different clusters have the same bytes.
 ///
 /// Both must have the same size.
 pub async fn are_equal(one: StoredFile<'_>, other: StoredFile<'_>) -> Result<bool, Failure> {
@@ -89,10 +89,10 @@ pub async fn are_equal(one: StoredFile<'_>, other: StoredFile<'_>) -> Result<boo
     let (blob, other_blob) = match (one.info.blob, other.info.blob) {
         (Some(blob), Some(other_blob)) if other.info.chunk_size == chunk_size => (blob, other_blob),
         _ => {
-            let mut one = StoredSource::new(one);
-            let mut other = StoredSource::new(other);
-            let have_same_holes = one.find_data().await? == other.find_data().await?;
-            return Ok(have_same_holes && have_same_bytes(one, other).await?);
+            let data = data_of_either(one, other).await?;
+            let one = StoredSource { data: data.clone(), ..StoredSource::new(one) };
+            let other = StoredSource { data, ..StoredSource::new(other) };
+            return have_same_bytes(one, other).await;
         }
     };
 
@@ -120,6 +120,27 @@ pub async fn are_equal(one: StoredFile<'_>, other: StoredFile<'_>) -> Result<boo
         }
     }
     Ok(true)
+}
+
+/// Returns the ranges in which at least one of two files has data, in order.
+async fn data_of_either(
+    one: StoredFile<'_>,
+    other: StoredFile<'_>,
+) -> Result<Vec<FileSpan>, ClientError> {
+    let mut spans = one.client.tree().layout(one.info, HOLES_MAX).await?.data;
+    spans.extend(other.client.tree().layout(other.info, HOLES_MAX).await?.data);
+    spans.sort_by_key(|span| span.offset);
+
+    let mut data = Vec::<FileSpan>::new();
+    for span in spans {
+        match data.last_mut() {
+            Some(last) if span.offset <= last.end() => {
+                *last = (last.offset..last.end().max(span.end())).into();
+            }
+            _ => data.push(span),
+        }
+    }
+    Ok(data)
 }
 
 /// Returns true if two sources deliver the same bytes. Stops at the first difference.
@@ -169,33 +190,6 @@ impl<'a> StoredSource<'a> {
     pub fn new(file: StoredFile<'a>) -> StoredSource<'a> {
         StoredSource { file, data: vec![FileSpan::from(0..file.info.size)], reader: None }
     }
-
-    /// Finds the file's data ranges, and restricts later reads to them.
-    ///
-    /// Returns `None` if the file has no holes or too many. Reads then deliver the whole file.
-    async fn find_data(&mut self) -> Result<Option<SparseLayout>, ClientError> {
-        let StoredFile { client, info } = self.file;
-        if info.size.saturating_sub(info.data_bytes) < HOLE_BYTES_MIN {
-            return Ok(None);
-        }
-
-        // Merge neighbouring extents if the gap between them is too small to count as a hole.
-        let mut data = Vec::<FileSpan>::new();
-        for extent in client.tree().extents(info.revision()).await? {
-            match data.last_mut() {
-                Some(last) if extent.offset < last.end() + HOLE_BYTES_MIN => {
-                    *last = (last.offset..extent.span().end()).into();
-                }
-                _ => data.push(extent.span()),
-            }
-        }
-        if data.len() > HOLES_MAX {
-            return Ok(None);
-        }
-
-        self.data.clone_from(&data);
-        Ok(Some(SparseLayout { size: info.size, data }))
-    }
 }
 
 impl Source for StoredSource<'_> {
@@ -217,7 +211,14 @@ impl Source for StoredSource<'_> {
         Ok(reader.next_up_to(max).await.map_err(io::Error::other)?.unwrap_or_default())
     }
 
-    async fn skip_holes(&mut self) -> io::Result<Option<SparseLayout>> {
-        self.find_data().await.map_err(io::Error::other)
+    async fn skip_holes(&mut self, holes_max: usize) -> io::Result<Option<SparseLayout>> {
+        let StoredFile { client, info } = self.file;
+        if info.data_bytes == info.size {
+            return Ok(None);
+        }
+
+        let layout = client.tree().layout(info, holes_max).await.map_err(io::Error::other)?;
+        self.data.clone_from(&layout.data);
+        Ok(Some(layout))
     }
 }

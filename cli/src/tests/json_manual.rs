@@ -19,7 +19,8 @@ use dfs_client::report::{
     WhoamiReport, WhyReport,
 };
 use dfs_client::report::{
-    DifferenceReport, ErasureReport, MirrorReport, MirrorVerifyReport, SnapshotRootReport,
+    DifferenceReport, ErasureReport, MirrorReport, MirrorVerifyReport, RollbackReport,
+    SnapshotRootReport,
 };
 use dfs_client::sample::{directory_info, file_info};
 use dfs_core::time::{FileTime, WallTime};
@@ -118,6 +119,8 @@ fn sections() -> Vec<Section> {
         Section::new("snapshot list").prints::<SnapshotRootReport>("One line per directory."),
         Section::new("snapshot diff")
             .prints::<DifferenceReport>("One line per difference, by name."),
+        Section::new("snapshot restore")
+            .prints::<RollbackReport>("One line. `--dry-run` prints the lines of `snapshot diff`."),
         Section::new("erasure status").prints::<ErasureReport>("One object."),
         Section::new("mirror status").prints::<MirrorReport>("One line per directory."),
         Section::new("mirror verify").prints::<MirrorVerifyReport>("One object."),

@@ -10,17 +10,16 @@
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::snapshot::Snapshots;
 use crate::files::tree::Tree;
-use crate::files::upload::StagedUpload;
-use crate::files::writer::{FileChange, FileWriter, Replace};
+use crate::files::writer::{FileCopy, Replace};
 use dfs_core::id::InodeId;
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::count;
 use dfs_core::wire::metadata::{
-    AttributeChange, Commit, CommitTarget, Difference, DifferenceKind, DirectoryInfo, Expect,
-    FileAttributes, FileInfo, FileMode, FileTarget, FileType, ListEntry, ListLevel, MoveName,
-    SNAPSHOTS_DIRECTORY, SetMirroredFacts, SnapshotRefusal,
+    AttributeChange, Difference, DifferenceKind, DirectoryInfo, DirectorySetting, FileAttributes,
+    FileInfo, FileMode, FileTarget, FileType, ListEntry, ListLevel, MoveName, SNAPSHOTS_DIRECTORY,
+    SetMirroredFacts, SnapshotRefusal,
 };
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +54,14 @@ pub struct Rollback {
     pub removed: u64,
     /// The names that could not be restored, relative to the restored directory, and why.
     pub failed: BTreeMap<NameBytes, ClientError>,
+    /// The directories that are new since the snapshot, by full path, each with the settings that
+    /// the snapshot's directory had.
+    ///
+    /// A leader of release 0.2.0 does not report these settings.
+    pub missing_settings: BTreeMap<NameBytes, Vec<DirectorySetting>>,
+    /// The full paths of the directories that the snapshot lacks, but that stay because they are
+    /// buckets, or have grants, a quota or snapshots.
+    pub kept_directories: BTreeSet<NameBytes>,
 }
 
 /// The error for a rollback that did not restore all names.
@@ -525,6 +532,16 @@ impl RollbackRun {
                     }
                 }
 
+                // Settings belong to an inode, so another directory with this name lacks them.
+                let is_original =
+                    live.as_ref().is_some_and(|live| live.inode() == past.inode.original());
+                if !is_original && !past.past_settings.is_empty() {
+                    let path = join(&self.live_root, name);
+                    self.report
+                        .missing_settings
+                        .insert(path[..].into(), past.past_settings.to_vec());
+                }
+
                 // Create a missing directory. If the snapshot's directory was created explicitly
                 // (`is_kept`), make the current one permanent too.
                 if live.is_none() || past.is_kept {
@@ -636,7 +653,10 @@ impl RollbackRun {
                 match self.tree.usage(FileTarget::Inode(inode)).await {
                     // Keep a directory that has grants, a quota or snapshots. Only these report
                     // `unnamed` usage.
-                    Ok(reply) if reply.usage.unnamed.is_some() && !self.is_exact() => return Ok(()),
+                    Ok(reply) if reply.usage.unnamed.is_some() && !self.is_exact() => {
+                        self.report.kept_directories.insert(NameBytes::from(&name));
+                        return Ok(());
+                    }
                     _ => self.tree.remove_directory(name, when_empty, Some(inode)).await,
                 }
             }
@@ -709,7 +729,7 @@ impl RollbackRun {
         let reused_file = match live {
             Some(live) if is_up_to_date => Some(live),
             Some(live) if live.attributes.file_type == FileType::Regular => {
-                self.rewrite(&name, &live, &past).await?
+                self.rewrite(&live, &past).await?
             }
             _ => None,
         };
@@ -744,17 +764,11 @@ impl RollbackRun {
     /// Restores the bytes of `live` in place. Returns `None` if a new file is needed instead.
     async fn rewrite(
         &self,
-        name: &FileName,
         live: &FileInfo,
         past: &FileInfo,
     ) -> Result<Option<FileInfo>, ClientError> {
-        let writer = FileWriter::new(&self.tree.client)
-            .in_operation(self.tree.operation())
-            .in_session(self.tree.session);
-        let mut change = Rewrite { source: past, name, inode: live.inode };
-
-        match Box::pin(writer.write(&mut change)).await {
-            Ok(outcome) => Ok(Some(outcome.file)),
+        match Box::pin(FileCopy::to_inode(&self.tree, past, live.inode).run()).await {
+            Ok(file) => Ok(Some(file)),
             // With hard links, do not fall back to a new file: it would have only one of the names.
             Err(error) if error.kind() == ErrorKind::Unavailable || live.links > 1 => Err(error),
             // Fall back to a new file. A bucket with versioning, for example, refuses changes in
@@ -838,35 +852,4 @@ fn base_of(entry: &ListEntry) -> &[u8] {
     let (ListEntry::File(FileInfo { name, .. }) | ListEntry::Directory(DirectoryInfo { name, .. })) =
         entry;
     name.base()
-}
-
-/// Gives a file the bytes that it has in a snapshot.
-struct Rewrite<'r> {
-    source: &'r FileInfo,
-    name: &'r FileName,
-    inode: InodeId,
-}
-
-impl FileChange for Rewrite<'_> {
-    type Error = ClientError;
-
-    fn error(error: ClientError) -> ClientError {
-        error
-    }
-
-    async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
-        Ok(Commit {
-            target: CommitTarget::Inode(self.inode),
-            ..Commit::copy(self.source, self.name.clone().into(), Expect::Any)
-        })
-    }
-
-    async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
-        Ok(StagedUpload::default())
-    }
-
-    /// Fails with `cause`, because this change has no upload to repeat.
-    fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
-        Err(cause)
-    }
 }

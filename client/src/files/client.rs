@@ -328,7 +328,7 @@ impl Client {
             Destination::name(&self.tree, request.name.clone().into(), request.replace, new_inode);
         let layout = match request.replace {
             Replace::Append => None,
-            _ => source.skip_holes().await.map_err(ClientError::of_source)?,
+            _ => SparseLayout::of_source(&self.context, &mut source).await?,
         };
 
         self.write(source, layout, StageRequest::from(&request), destination).await
@@ -348,7 +348,7 @@ impl Client {
         request: UploadRequest<'_>,
         object: NewObject,
     ) -> Result<FileInfo, ClientError> {
-        let layout = source.skip_holes().await.map_err(ClientError::of_source)?;
+        let layout = SparseLayout::of_source(&self.context, &mut source).await?;
         self.write(
             source,
             layout,
@@ -462,6 +462,8 @@ impl Client {
     ) -> Result<FileInfo, ClientError> {
         let writer = self.writer().with_progress(request.progress);
         let overwrites = destination.overwrites();
+        let needs_open_upload = layout.as_ref().is_some_and(SparseLayout::needs_map);
+        let request = StageRequest { needs_open_upload, ..request };
         let mut upload =
             SourceUpload::new(Stager::new(&self.context, source, request), layout, destination);
 

@@ -34,7 +34,8 @@ use crate::files::source::Source;
 use bytes::Bytes;
 use dfs_core::id::{BlobNumber, ChunkIndex, GroupIndex, InodeId};
 use dfs_core::limit::{
-    BLOCK_BYTES, CHUNK_BYTES_MAX, CHUNKS_PER_GROUP, CLIENT_IN_FLIGHT_BYTES, LOCATE_PAGE_MAX,
+    BLOCK_BYTES, CHUNK_BYTES_MAX, CHUNKS_PER_GROUP, CLIENT_IN_FLIGHT_BYTES, COMMIT_RANGES_MAX,
+    LOCATE_PAGE_MAX,
 };
 use dfs_core::range::{ByteRange, ChunkSpan, FileSpan};
 use dfs_core::unit::ChunkSize;
@@ -377,11 +378,23 @@ async fn read_revision(
         None => None,
     };
     let mut budget = None::<(ChunkSize, MemoryBudget)>;
+    let mut spans = spans;
+    let mut dropped_bytes = 0;
 
     loop {
+        // Drop the delivered spans, so that the cost of a page does not depend on their number.
+        while let [span, later_spans @ ..] = spans
+            && dropped_bytes + span.length <= delivery.bytes
+        {
+            dropped_bytes += span.length;
+            spans = later_spans;
+        }
+
         // Fetch the page of extents that begins with the first undelivered byte.
-        let remaining_spans: Vec<FileSpan> =
-            skip(spans, delivery.bytes).filter(|span| span.length > 0).collect();
+        let remaining_spans: Vec<FileSpan> = skip(spans, delivery.bytes - dropped_bytes)
+            .filter(|span| span.length > 0)
+            .take(COMMIT_RANGES_MAX)
+            .collect();
         let Some(first) = remaining_spans.first() else { return Ok(()) };
         let last = remaining_spans.last().unwrap_or(first);
         let page = file.page(client, (first.offset..first.end().max(last.end())).into()).await?;

@@ -6,15 +6,16 @@ use crate::files::error::{ClientError, Subject};
 use crate::files::listing;
 use crate::files::tree::Tree;
 use dfs_core::id::InodeId;
-use dfs_core::name::FileName;
+use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    ChangeSnapshot, CreateSnapshot, DiffSnapshots, Difference, EntryPage, FileTarget,
+    ChangeSnapshot, CreateSnapshot, DiffSnapshots, Difference, EntryPage, FileTarget, ListEntry,
     ListInSnapshot, ListRoots, ListSnapshots, Once, OpenInSnapshot, OpenedEntry, PrepareSnapshots,
-    RootInfo, RootReadiness, SetSnapshotSchedule, SnapshotAction, SnapshotInfo, SnapshotRefusal,
-    SnapshotSchedule,
+    RootInfo, RootReadiness, SNAPSHOTS_DIRECTORY, SetSnapshotSchedule, SnapshotAction,
+    SnapshotInfo, SnapshotRefusal, SnapshotSchedule, UNDO_PREFIX,
 };
+use std::collections::BTreeSet;
 
 /// Maximum number of tries for a comparison, which restarts if snapshots are deleted meanwhile.
 const DIFF_TRIES_MAX: u32 = 5;
@@ -37,6 +38,9 @@ pub enum SnapshotError {
     /// These files have hard links outside of the directory. The list may be incomplete.
     #[error("these files also have hard links outside of the directory: {}", join_names(.0))]
     CrossingLinks(Vec<FileName>),
+    /// The snapshot from which a rollback could be undone was refused.
+    #[error("the snapshot that could undo this restore was refused: {0}")]
+    NoUndo(SnapshotRefusal),
 }
 
 impl Tree {
@@ -159,12 +163,20 @@ impl Snapshots {
 
     /// Takes a snapshot from which a rollback can be undone. Its name includes the current time.
     ///
+    /// One such snapshot of each directory may exceed the limits of snapshots.
+    ///
     /// # Errors
     /// The request fails, or a file in the directory has a hard link outside of it.
     pub async fn create_before_rollback(&self) -> Result<SnapshotInfo, SnapshotError> {
         let now = self.tree.client.world.wall_clock.now();
-        self.create(&format!("before-restore-{}.{:03}", SnapshotInfo::name_at(now), now.0 % 1000))
+        self.create(&format!("{UNDO_PREFIX}{}.{:03}", SnapshotInfo::name_at(now), now.0 % 1000))
             .await
+            .map_err(|error| match error {
+                SnapshotError::Request(ClientError::Refused(Refusal::Snapshot(refusal))) => {
+                    SnapshotError::NoUndo(refusal)
+                }
+                error => error,
+            })
     }
 
     /// Describes the directory if it has snapshots, a schedule or a mirror.
@@ -234,6 +246,30 @@ impl Snapshots {
     pub async fn change(&self, name: &str, action: SnapshotAction) -> Result<(), ClientError> {
         let request = ChangeSnapshot { directory: self.target(), name: name.to_owned(), action };
         self.tree.client.ask_once(&request, Subject::File(&request.directory)).await
+    }
+
+    /// Returns how many bytes of quota a copy of a snapshot needs. Holes count as nothing.
+    ///
+    /// Lists all files if the snapshot was taken below format level 3.
+    pub async fn data_bytes(&self, snapshot: &SnapshotInfo) -> Result<u64, ClientError> {
+        if let Some(bytes) = *snapshot.data_bytes {
+            return Ok(bytes);
+        }
+
+        let directory = self.directory.as_ref().map(FileName::prefix).unwrap_or_default();
+        let suffix = format!("{SNAPSHOTS_DIRECTORY}/{}/", snapshot.name);
+        let mut listing = self.tree.list(NameBytes::concat(&[&directory, suffix.as_bytes()]));
+        let mut linked_files = BTreeSet::new();
+        let mut bytes = 0_u64;
+
+        while let Some(entry) = listing.next_entry().await? {
+            if let ListEntry::File(file) = entry
+                && (file.links == 1 || linked_files.insert(file.inode))
+            {
+                bytes = bytes.saturating_add(file.data_bytes);
+            }
+        }
+        Ok(bytes)
     }
 
     /// Returns all snapshots, the oldest first.

@@ -3,7 +3,7 @@
 use crate::files::sparse::{SparseLayout, has_zeros};
 use bytes::Bytes;
 use dfs_core::checksum::crc32c_append;
-use dfs_core::limit::HOLE_BYTES_MIN;
+use dfs_core::limit::KEPT_HOLE_BYTES_MIN;
 use dfs_core::range::FileSpan;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::FileAttributes;
@@ -45,14 +45,17 @@ pub trait Source: Send {
     /// [`SourceChanged`].
     fn read(&mut self, max: usize) -> impl Future<Output = io::Result<Bytes>> + Send;
 
-    /// Makes the source skip its holes, and returns the ranges that contain data.
+    /// Makes the source skip its largest holes, up to a limit, and returns the other ranges.
     ///
     /// From then on, `size` and `read` cover only the data. Returns `None` if the source has no
-    /// known holes. An upload may call this once, before the first read.
+    /// known holes. An upload may call this again, but only before the first read.
     ///
     /// # Errors
     /// The source cannot be read.
-    fn skip_holes(&mut self) -> impl Future<Output = io::Result<Option<SparseLayout>>> + Send {
+    fn skip_holes(
+        &mut self,
+        _holes_max: usize,
+    ) -> impl Future<Output = io::Result<Option<SparseLayout>>> + Send {
         async { Ok(None) }
     }
 }
@@ -163,7 +166,7 @@ impl FileSource {
             modified: metadata.modified().ok(),
             ctime: (metadata.ctime(), metadata.ctime_nsec()),
             mode: metadata.permissions().mode(),
-            may_have_holes: unallocated_bytes >= HOLE_BYTES_MIN / 2,
+            may_have_holes: unallocated_bytes >= KEPT_HOLE_BYTES_MIN / 2,
             unread: data.clone().into(),
             data,
             position: 0,
@@ -292,13 +295,16 @@ impl Source for FileSource {
         Ok(bytes)
     }
 
-    async fn skip_holes(&mut self) -> io::Result<Option<SparseLayout>> {
+    async fn skip_holes(&mut self, holes_max: usize) -> io::Result<Option<SparseLayout>> {
         let Some(size) = self.size else { return Ok(None) };
         if !self.may_have_holes {
             return Ok(None);
         }
 
-        let layout = self.reader.with_reader(move |file| SparseLayout::of_file(file, size)).await?;
+        let layout = self
+            .reader
+            .with_reader(move |file| SparseLayout::of_file(file, size, holes_max))
+            .await?;
         self.data = layout.data.clone();
         self.unread = layout.data.clone().into();
         Ok(Some(layout))
@@ -528,7 +534,7 @@ mod tests {
             file.as_file().write_all_at(b"data", 1 << 20).unwrap();
             let mut source = FileSource::open(&world.scope, file.path()).await.unwrap();
             assert_eq!(
-                source.skip_holes().await.unwrap().unwrap().data,
+                source.skip_holes(1).await.unwrap().unwrap().data,
                 [FileSpan { offset: 1 << 20, length: 4 }]
             );
 

@@ -1,9 +1,18 @@
-//! Finds the holes of local files with `SEEK_HOLE` and `SEEK_DATA` (lseek(2)).
+//! Finds the holes of files, and describes them to the leader.
 //!
-//! On a file system that cannot report holes, their zeros are read like other bytes.
+//! The holes of local files come from `SEEK_HOLE` and `SEEK_DATA` (lseek(2)). On a file system that
+//! cannot report holes, their zeros are read like other bytes.
 
-use dfs_core::limit::{HOLE_BYTES_MIN, HOLES_MAX};
+use crate::files::context::ClientContext;
+use crate::files::download::list_page;
+use crate::files::error::{ClientError, Subject};
+use crate::files::source::Source;
+use crate::files::upload::StagedUpload;
+use dfs_core::id::UploadNonce;
+use dfs_core::limit::{COMMIT_HOLES_MAX, COMMIT_RANGES_MAX, HOLES_MAX, KEPT_HOLE_BYTES_MIN};
 use dfs_core::range::FileSpan;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{Commit, EditedRange, FileInfo, MapUpload, UploadedBytes};
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 use std::cmp::Reverse;
@@ -24,10 +33,14 @@ pub struct SparseLayout {
 }
 
 impl SparseLayout {
-    /// Finds the largest holes in the first `size` bytes of a file, and rewinds the file.
+    /// Finds the `holes_max` largest holes in the first `size` bytes of a file, and rewinds it.
     ///
     /// Smaller holes count as data.
-    pub(crate) fn of_file(file: &mut File, size: u64) -> io::Result<SparseLayout> {
+    pub(crate) fn of_file(
+        file: &mut File,
+        size: u64,
+        holes_max: usize,
+    ) -> io::Result<SparseLayout> {
         let mut position = 0;
         let holes = std::iter::from_fn(|| {
             let start =
@@ -37,38 +50,182 @@ impl SparseLayout {
             position = end.max(start + 1);
             Some(FileSpan::from(start..end))
         });
-        let layout = SparseLayout::around(holes, size, HOLES_MAX);
+        let layout = SparseLayout::around(
+            holes.filter(|hole| hole.length >= KEPT_HOLE_BYTES_MIN),
+            size,
+            holes_max,
+        );
 
         file.rewind()?;
         Ok(layout)
     }
 
-    /// Returns a layout that keeps the `count` largest of `holes`, and treats the rest as data.
-    fn around(holes: impl Iterator<Item = FileSpan>, size: u64, count: usize) -> SparseLayout {
-        // Use a min-heap, so that `pop` drops the smallest hole.
-        let mut largest = BinaryHeap::new();
-        for hole in holes.filter(|hole| hole.length >= HOLE_BYTES_MIN) {
-            largest.push(Reverse((hole.length, hole.offset)));
-            if largest.len() > count {
-                largest.pop();
-            }
+    /// Finds the `holes_max` largest holes in a range of a stored file.
+    ///
+    /// The offsets of the result count from the beginning of that range.
+    pub(crate) async fn of_revision(
+        client: &ClientContext,
+        file: &FileInfo,
+        span: FileSpan,
+        holes_max: usize,
+    ) -> Result<SparseLayout, ClientError> {
+        let mut holes = LargestHoles::new(holes_max);
+        if file.data_bytes == file.size {
+            return Ok(holes.into_layout(span.length));
         }
 
-        let mut holes: Vec<FileSpan> = largest
+        let mut data_end = 0;
+        let mut position = span.offset;
+        while position < span.end() {
+            let page = list_page(client, file.revision(), (position..span.end()).into()).await?;
+            for data in page.extents.iter().filter_map(|extent| extent.span().overlap(span)) {
+                holes.add((data_end..data.offset - span.offset).into());
+                data_end = data.end() - span.offset;
+            }
+            position = page.end;
+        }
+
+        holes.add((data_end..span.length).into());
+        Ok(holes.into_layout(span.length))
+    }
+
+    /// Makes `source` skip as many holes as the cluster can store, and returns its layout.
+    pub(crate) async fn of_source(
+        client: &ClientContext,
+        source: &mut impl Source,
+    ) -> Result<Option<SparseLayout>, ClientError> {
+        let layout = source.skip_holes(HOLES_MAX).await.map_err(ClientError::of_source)?;
+        if let Some(layout) = &layout
+            && !layout.is_supported(client).await?
+        {
+            return source.skip_holes(COMMIT_HOLES_MAX).await.map_err(ClientError::of_source);
+        }
+        Ok(layout)
+    }
+
+    /// Returns the layout for a copy of a range, with as many holes as the cluster can store.
+    pub(crate) async fn of_copy(
+        client: &ClientContext,
+        file: &FileInfo,
+        span: FileSpan,
+    ) -> Result<SparseLayout, ClientError> {
+        let layout = SparseLayout::of_revision(client, file, span, HOLES_MAX).await?;
+        let is_supported = layout.is_supported(client).await?;
+        Ok(if is_supported { layout } else { layout.with_largest_holes(COMMIT_HOLES_MAX) })
+    }
+
+    /// Returns a layout that keeps the `count` largest of `holes`, and treats the rest as data.
+    fn around(holes: impl Iterator<Item = FileSpan>, size: u64, count: usize) -> SparseLayout {
+        let mut largest_holes = LargestHoles::new(count);
+        holes.for_each(|hole| largest_holes.add(hole));
+        largest_holes.into_layout(size)
+    }
+
+    /// Returns a layout that keeps the `count` largest holes, and treats the rest as data.
+    pub(crate) fn with_largest_holes(&self, count: usize) -> SparseLayout {
+        SparseLayout::around(gaps(&self.data, self.size), self.size, count)
+    }
+
+    /// Returns true if one commit cannot list the ranges, so that the upload needs an extent map.
+    pub(crate) fn needs_map(&self) -> bool {
+        gaps(&self.data, self.size).nth(COMMIT_HOLES_MAX).is_some()
+    }
+
+    /// Returns false if the layout needs an extent map, and the cluster's format level has none.
+    async fn is_supported(&self, client: &ClientContext) -> Result<bool, ClientError> {
+        if !self.needs_map() {
+            return Ok(true);
+        }
+
+        let nonce = UploadNonce(client.world.entropy.wide_number());
+        let empty_page = MapUpload { nonce, mapped_bytes: 0, spans: Vec::new() };
+        match Box::pin(client.ask_once(&empty_page, Subject::Cluster)).await {
+            Err(error) if error.needs_upgrade() => {
+                tracing::warn!(
+                    "until the upgrade of the cluster is finalized, a file keeps only its \
+                     {COMMIT_HOLES_MAX} largest holes"
+                );
+                Ok(false)
+            }
+            reply => reply.map(|()| true),
+        }
+    }
+
+    /// Gives `commit` the size and the ranges of this layout, whose data is in `upload`.
+    ///
+    /// Sends the ranges ahead if the layout [needs a map](SparseLayout::needs_map). The upload must
+    /// then be an open one.
+    pub(crate) async fn describe(
+        &self,
+        client: &ClientContext,
+        upload: &StagedUpload,
+        commit: &mut Commit<()>,
+    ) -> Result<(), ClientError> {
+        commit.size = self.size;
+
+        if !self.needs_map() {
+            commit.ranges = self.data.iter().copied().map(EditedRange::uploaded).collect();
+            // List the holes too if a base would otherwise be read to fill them.
+            if commit.base.is_some() {
+                commit.ranges.extend(gaps(&self.data, self.size).map(EditedRange::hole));
+                commit.ranges.sort_by_key(|range| range.span.offset);
+            }
+            return Ok(());
+        }
+
+        let Some(UploadedBytes::Open(upload)) = upload.clone().into_bytes() else {
+            return Err(ClientError::Refused(Refusal::InconsistentCommit));
+        };
+        let mut mapped_bytes = 0;
+        for spans in self.data.chunks(COMMIT_RANGES_MAX) {
+            let page = MapUpload { nonce: upload.nonce, mapped_bytes, spans: spans.to_vec() };
+            Box::pin(client.ask_once(&page, Subject::Cluster)).await?;
+            mapped_bytes += spans.iter().map(|span| span.length).sum::<u64>();
+        }
+
+        commit.ranges = vec![EditedRange::mapped(self.size)];
+        Ok(())
+    }
+}
+
+/// Collects the largest holes of a file in bounded memory.
+struct LargestHoles {
+    /// The length and the offset of each hole, with the smallest hole on top.
+    heap: BinaryHeap<Reverse<(u64, u64)>>,
+    count_max: usize,
+}
+
+impl LargestHoles {
+    fn new(count_max: usize) -> LargestHoles {
+        LargestHoles { heap: BinaryHeap::new(), count_max }
+    }
+
+    fn add(&mut self, hole: FileSpan) {
+        if hole.length > 0 {
+            self.heap.push(Reverse((hole.length, hole.offset)));
+        }
+        if self.heap.len() > self.count_max {
+            self.heap.pop();
+        }
+    }
+
+    /// Returns the layout of a file of `size` bytes that has only these holes.
+    fn into_layout(self, size: u64) -> SparseLayout {
+        let mut holes: Vec<FileSpan> = self
+            .heap
             .into_iter()
             .map(|Reverse((length, offset))| FileSpan { offset, length })
             .collect();
-        holes.sort_by_key(|hole| hole.offset);
-
-        // Each data range runs from the end of one hole to the start of the next.
-        let starts = [0].into_iter().chain(holes.iter().map(|hole| hole.end()));
-        let ends = holes.iter().map(|hole| hole.offset).chain([size]);
-        let data = starts
-            .zip(ends)
-            .filter(|(start, end)| start < end)
-            .map(|(start, end)| (start..end).into());
-        SparseLayout { size, data: data.collect() }
+        holes.sort_unstable_by_key(|hole| hole.offset);
+        SparseLayout { size, data: gaps(&holes, size).collect() }
     }
+}
+
+/// Returns the non-empty ranges around `spans`, which are in order, in a file of `size` bytes.
+fn gaps(spans: &[FileSpan], size: u64) -> impl Iterator<Item = FileSpan> {
+    let starts = [0].into_iter().chain(spans.iter().map(|span| span.end()));
+    let ends = spans.iter().map(|span| span.offset).chain([size]);
+    starts.zip(ends).filter(|(start, end)| start < end).map(|(start, end)| (start..end).into())
 }
 
 /// A local copy of a file, which [`Client::verified_prefix`](crate::Client::verified_prefix) reads
@@ -132,15 +289,12 @@ mod tests {
 
     #[test]
     fn only_the_largest_holes_are_kept() {
-        // Offsets are in units of half the minimum hole size, so the hole 5..6 is always too small.
         // `count` is the number of holes to keep.
-        let span = |range: std::ops::Range<u64>| {
-            FileSpan::from(range.start * HOLE_BYTES_MIN / 2..range.end * HOLE_BYTES_MIN / 2)
-        };
+        let span = |range: std::ops::Range<u64>| FileSpan::from(range);
         let holes = [0..4, 5..6, 7..9, 10..20].map(span);
         let data = |count| SparseLayout::around(holes.into_iter(), holes[3].end(), count).data;
 
-        assert_eq!(data(4), [span(4..7), span(9..10)]);
+        assert_eq!(data(3), [span(4..7), span(9..10)]);
         assert_eq!(data(2), [span(4..10)]);
         assert_eq!(data(0), [span(0..20)]);
     }

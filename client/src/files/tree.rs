@@ -4,12 +4,12 @@ use crate::files::context::ClientContext;
 use crate::files::download::{list_all, list_page};
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::listing::{self, Listing};
-use crate::files::writer::{FileCopy, FileWriter, Replace};
+use crate::files::sparse::SparseLayout;
+use crate::files::writer::{FileCopy, Replace};
 use dfs_core::id::{BlobNumber, GroupIndex, InodeId, OperationId, Revision, SessionId};
 use dfs_core::limit::LOCATE_PAGE_MAX;
 use dfs_core::name::NameBytes;
 use dfs_core::range::FileSpan;
-use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AttributeChange, ChangeOwner, DeleteFile, DeleteFiles, DeletedPage, DirectoryInfo, EntryPage,
@@ -287,18 +287,19 @@ impl Tree {
         to: impl Into<FilePath>,
         replace: Replace,
     ) -> Result<FileInfo, ClientError> {
-        let writer =
-            FileWriter::new(&self.client).in_operation(self.operation()).in_session(self.session);
-        let mut copy = FileCopy::new(&self.client, self, source, to.into(), replace);
+        FileCopy::to_name(self, source, to.into(), replace).run().await
+    }
 
-        // Try to share the source's blobs. If the leader refuses that, transfer the bytes instead.
-        match writer.write(&mut copy).await {
-            Err(ClientError::Refused(Refusal::CrossesMark | Refusal::TooLarge)) => {
-                copy.transfer_bytes().await?
-            }
-            outcome => return Ok(outcome?.file),
-        }
-        Ok(Box::pin(writer.write(&mut copy)).await?.file)
+    /// Returns the ranges around the `holes_max` largest holes of a file.
+    ///
+    /// # Errors
+    /// This revision is not stored any more.
+    pub async fn layout(
+        &self,
+        file: &FileInfo,
+        holes_max: usize,
+    ) -> Result<SparseLayout, ClientError> {
+        SparseLayout::of_revision(&self.client, file, (0..file.size).into(), holes_max).await
     }
 
     /// Returns all extents of a revision of a file, in file order.

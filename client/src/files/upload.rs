@@ -76,7 +76,7 @@ pub(crate) async fn stage<S: Source>(
 ///
 /// A small source stays in memory, so that it can be uploaded a second time.
 pub(crate) struct Stager<'a, S> {
-    client: &'a ClientContext,
+    pub(crate) client: &'a ClientContext,
     request: StageRequest<'a>,
     /// The size of the source in bytes, if it is known.
     declared_size: Option<u64>,
@@ -136,7 +136,9 @@ impl<'a, S: Source> Stager<'a, S> {
         // upload and a short pipe's size is known.
         let Some(first_chunk) = chunker.next().await? else { return Ok(StagedUpload::default()) };
 
-        if small_file::is_small(&self.request, self.declared_size, &first_chunk) {
+        if !self.request.needs_open_upload
+            && small_file::is_small(&self.request, self.declared_size, &first_chunk)
+        {
             if self.declared_size.is_some() {
                 // Read to the end, which fails if the source has more bytes than it declared.
                 chunker.next().await?;

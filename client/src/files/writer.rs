@@ -32,7 +32,7 @@ use dfs_core::limit::{COMMIT_PAUSE_MS, PEER_BACKOFF};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
-    Commit, CommitMode, Committed, FileInfo, RequestKey, UploadedBytes,
+    Commit, CommitMode, Committed, Expect, FileInfo, RequestKey, UploadedBytes,
 };
 use dfs_transport::world::Stopwatch;
 use futures_util::future::BoxFuture;
@@ -219,6 +219,9 @@ impl<'a> FileWriter<'a> {
             let is_conflict =
                 matches!(error, ClientError::Replaced { .. } | ClientError::NameExists { .. });
             match error {
+                // Another version overtook the extent map. The next attempt sends a new one.
+                ClientError::Replaced { .. }
+                    if commit.is_mapped() && !matches!(commit.expect, Expect::Revision(_)) => {}
                 _ if is_conflict => change.rebase(error).await?,
                 _ if error.needs_new_upload() => {
                     change.discard_upload(error)?;

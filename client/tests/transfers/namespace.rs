@@ -244,6 +244,7 @@ impl Namespace {
     ) -> Result<DirectoryInfo, Refusal> {
         let directory = DirectoryInfo {
             snapshot: Default::default(),
+            past_settings: Default::default(),
             inode: InodeId(self.next_number()),
             parent: InodeId::ROOT,
             name: request.path.name,

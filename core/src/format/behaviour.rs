@@ -57,6 +57,12 @@ pub enum Behaviour {
     IgnoresOldClients,
     /// Every damaged replica stays recorded until its chunk gets a new one, not only the last.
     KeepsDamagedReplicas,
+    /// A commit that replaces all bytes of its base does not read the base's extents.
+    ///
+    /// At lower levels, it is refused if the base has too many.
+    SkipsReplacedBase,
+    /// One undo snapshot of each directory may exceed the limits. Snapshots record their data size.
+    UndoSnapshots,
 }
 
 impl Behaviour {
@@ -66,6 +72,7 @@ impl Behaviour {
         match self {
             Behaviour::KeepsDamagedReplicas => FormatLevel::THIRD,
             Behaviour::EventsInApply => FormatLevel::SECOND,
+            Behaviour::SkipsReplacedBase | Behaviour::UndoSnapshots => FormatLevel::THIRD,
             Behaviour::IndexesReferences | Behaviour::FollowsReferences => FormatLevel::SECOND,
             Behaviour::ReservedNames | Behaviour::UserSettings | Behaviour::ResumesSessions => {
                 FormatLevel::SECOND

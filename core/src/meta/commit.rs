@@ -3,6 +3,7 @@
 pub mod admission;
 pub mod change;
 pub mod checked;
+pub mod extent_map;
 pub mod multipart;
 pub mod new_content;
 pub mod new_file;

@@ -17,6 +17,7 @@ mod edit;
 mod event;
 mod extent;
 mod extent_limit;
+mod extent_map;
 mod formats;
 mod group_facts;
 mod group_index;

@@ -69,6 +69,13 @@ pub enum RangeSource {
     ///
     /// The file then shares the base's blobs. Only `Replace` and `InPlace` can have such ranges.
     Base(u64),
+    /// The range has the upload's bytes where [`MapUpload`](super::MapUpload) put them, and holes
+    /// elsewhere.
+    ///
+    /// It must be the only range of a `Replace`, and cover the whole file. The commit is refused
+    /// with [`Replaced`](crate::refusal::Refusal::Replaced) if the target got a version after the
+    /// map was begun. The client can then send the map again.
+    Mapped,
 }
 
 /// The file that a commit writes to.
@@ -181,6 +188,12 @@ impl EditedRange {
         EditedRange { span, source: RangeSource::Hole }
     }
 
+    /// Returns the only range of a file of `size` bytes that its upload's extent map describes.
+    #[must_use]
+    pub fn mapped(size: u64) -> EditedRange {
+        EditedRange { span: (0..size).into(), source: RangeSource::Mapped }
+    }
+
     /// Returns true if the bytes are in the upload.
     #[must_use]
     pub fn is_uploaded(&self) -> bool {
@@ -234,6 +247,12 @@ impl<U> Commit<U> {
     #[must_use]
     pub fn copies_ranges(&self) -> bool {
         self.ranges.iter().any(|range| matches!(range.source, RangeSource::Base(_)))
+    }
+
+    /// Returns true if the commit uses the extent map of its upload.
+    #[must_use]
+    pub fn is_mapped(&self) -> bool {
+        self.ranges.iter().any(|range| range.source == RangeSource::Mapped)
     }
 
     /// Returns this commit with another upload.

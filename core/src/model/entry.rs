@@ -90,6 +90,21 @@ pub struct DirectoryInfo {
     ///
     /// The value is [`CommitNumber::NOW`] for the virtual `.snapshots` directory itself.
     pub snapshot: Added<2, Option<CommitNumber>>,
+    /// The kinds of settings that a directory in a snapshot had. Empty for a live directory.
+    pub past_settings: Added<3, Vec<DirectorySetting>>,
+}
+
+/// A kind of setting of a directory. A restore does not bring it back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DirectorySetting {
+    /// The rights of users and groups.
+    Grants,
+    /// The directory's own quota, or its part in a user's quota.
+    Quota,
+    /// The settings of a bucket.
+    Bucket,
+    /// The number of replicas of new files.
+    Replication,
 }
 
 impl DirectoryInfo {

@@ -1,6 +1,7 @@
 //! Snapshots of directories, and their schedules. A directory that has either is called a *root*.
 
 use super::{FileTarget, MirrorChange};
+use crate::format::Added;
 use crate::id::{CommitNumber, InodeId, SnapshotId};
 use crate::limit::{
     SCHEDULED_SNAPSHOTS_MAX, SNAPSHOT_NAME_BYTES_MAX, SNAPSHOT_NESTING_MAX, SNAPSHOT_QUOTAS_MAX,
@@ -18,6 +19,8 @@ use time::OffsetDateTime;
 pub const SNAPSHOTS_DIRECTORY: &str = ".snapshots";
 /// The built-in group whose members can snapshot the directories that they manage.
 pub const SNAPSHOTTERS: &str = "snapshotters";
+/// The beginning of the name of an undo snapshot, which a restore takes before it changes anything.
+pub const UNDO_PREFIX: &str = "before-restore-";
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
@@ -44,6 +47,11 @@ pub struct SnapshotInfo {
     pub files: u64,
     /// The size of these files in bytes.
     pub bytes: u64,
+    /// The bytes of these files that a quota counts, which excludes holes. Absent if the snapshot
+    /// was taken below format level 3.
+    pub data_bytes: Added<3, Option<u64>>,
+    /// True for the directory's one undo snapshot that was taken although a limit was reached.
+    pub exceeds_limits: Added<3, bool>,
 }
 
 /// Who took a snapshot.
@@ -233,6 +241,8 @@ pub enum SnapshotRefusal {
     WrongOrder,
     #[error("a snapshot has no quotas and no stored totals; `du` adds up its files")]
     NoUsage,
+    #[error("an earlier undo snapshot ({UNDO_PREFIX}...) already exceeds the limits of snapshots")]
+    UndoExceedsLimits,
 }
 
 impl SnapshotInfo {

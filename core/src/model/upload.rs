@@ -3,6 +3,7 @@
 use super::FilePath;
 use crate::checksum::Digest;
 use crate::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, InodeId, NodeId, UploadNonce};
+use crate::range::FileSpan;
 use crate::token::CopyProof;
 use serde::{Deserialize, Serialize};
 
@@ -65,4 +66,21 @@ pub struct FinishedUpload {
     pub size: u64,
     /// The chunks that became durable since the last request.
     pub reports: Vec<GroupReport>,
+}
+
+/// Adds a page to an open upload's extent map, which says where its bytes belong in a sparse file.
+///
+/// A file needs a map if it has more ranges than one commit can list. See
+/// [`RangeSource::Mapped`](super::RangeSource::Mapped).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MapUpload {
+    /// The random id of the upload.
+    pub nonce: UploadNonce,
+    /// The number of bytes in the earlier pages. Zero begins a new map.
+    pub mapped_bytes: u64,
+    /// The file ranges of the upload's next bytes, in order, and at most
+    /// [`COMMIT_RANGES_MAX`](crate::limit::COMMIT_RANGES_MAX).
+    ///
+    /// An empty page needs no upload, and only tests whether the cluster supports maps.
+    pub spans: Vec<FileSpan>,
 }

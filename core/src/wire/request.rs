@@ -178,6 +178,7 @@ crate::requests! {
         147 trace_inode     TraceInode               => Option<TracedInode> [Client, Metadata] Read;
         148 report_mirror   ReportMirror             => MirrorStatus      [Client, Metadata] Write;
         149 survey_coding   SurveyCoding             => CodingSurvey      [Client, Metadata] Observer;
+        150 map_upload      Once<MapUpload>          => ()                [Client, Metadata, Gateway] Write;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

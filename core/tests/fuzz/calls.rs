@@ -1,7 +1,7 @@
 // All requests. The fuzz targets and the test of the released encodings include this list.
 calls! {
     CreateBlob, AllocateGroup, Once<Commit>, StatFile, ListFiles, LocateGroups, Once<DeleteFile>, WhoLeads,
-    ListNodes, ClusterStatus, Once<MoveName>, ShowSettings, Once<ChangeSettings>, ResumeUpload, LocateUpload,
+    ListNodes, ClusterStatus, Once<MoveName>, ShowSettings, Once<ChangeSettings>, ResumeUpload, LocateUpload, Once<MapUpload>,
     ListLevel, ListUploads, NodeHistory, ShowTime, Once<AddMetadataNode>, Once<RemoveMetadataNode>, ForwardRequest,
     ServeForwarded, ReadBackup, Once<MakeDirectory>, Once<RemoveDirectory>, Once<MakeLink>, ListExtents,
     ListDeleted, Once<DeleteFiles>, PrepareBlob, PrepareBlobs, Once<ReserveInodes>, Once<SetNodeMode>, CountCopies, OpenEntry,

@@ -275,10 +275,13 @@ impl NewVolume {
             source.find(client).await?.ok_or_else(snapshot_missing)?
         };
 
-        if self.quota.bytes.is_some_and(|bytes| bytes < info.bytes) {
+        if let Some(quota_bytes) = self.quota.bytes.filter(|bytes| *bytes < info.bytes)
+            && let data_bytes = source.volume.snapshots(client).data_bytes(&info).await?
+            && quota_bytes < data_bytes
+        {
             let message = format_args!(
                 "the source has {} of files, so the new volume needs at least that size",
-                ByteCount(info.bytes)
+                ByteCount(data_bytes)
             );
             return Err(Code::OUT_OF_RANGE.because(message));
         }

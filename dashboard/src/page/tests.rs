@@ -203,6 +203,8 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
         is_held: true,
         files: 1,
         bytes: 1,
+        data_bytes: None.into(),
+        exceeds_limits: false.into(),
     };
 
     let file_pages = [

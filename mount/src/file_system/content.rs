@@ -3,6 +3,7 @@
 use super::FileSystem;
 use crate::WrittenBytes;
 use crate::interface::{HandleNumber, WriteOrigin};
+use crate::limit::{COPIED_BYTES_MAX, SPARSE_COPY_BYTES_MAX, SPARSE_READ_BYTES};
 use bytes::Bytes;
 use dfs_client::SpanKind;
 use dfs_core::range::FileSpan;
@@ -107,7 +108,77 @@ impl FileSystem {
             Ok(_) => self.end_operation(),
             Err(error) => self.handle_failure(target, &file, error),
         }
+
+        // The kernel's own fallback would write the zeros of holes.
+        if outcome == Err(Errno::OPNOTSUPP) {
+            let available_bytes = source_file.inode.size().saturating_sub(span.offset);
+            let length = span.length.min(available_bytes).min(COPIED_BYTES_MAX.into());
+            let span = FileSpan { length, ..span };
+            if length > 0 && self.find_within(source, span, SpanKind::Hole).await? < span.end() {
+                return Box::pin(self.copy_sparse(source, span, target, offset)).await;
+            }
+        }
         outcome
+    }
+
+    /// Copies a range that has holes by reading and writing only its data.
+    ///
+    /// Returns the number of bytes copied, including holes. It may be less than requested.
+    async fn copy_sparse(
+        &self,
+        source: HandleNumber,
+        span: FileSpan,
+        target: HandleNumber,
+        offset: u64,
+    ) -> Result<u32, Errno> {
+        let in_target = |position: u64| offset + (position - span.offset);
+        let old_size = self.volume.file(target)?.inode.size();
+        let mut position = span.offset;
+        let mut data_bytes = 0;
+
+        while position < span.end() && data_bytes < SPARSE_COPY_BYTES_MAX {
+            // Skip the next hole. Punch it only if the target has data there: that takes a commit.
+            let start =
+                self.find_within(source, (position..span.end()).into(), SpanKind::Data).await?;
+            let hole = FileSpan::from(in_target(position)..in_target(start));
+            if let Some(hole) = hole.overlap((0..old_size).into())
+                && self.find_within(target, hole, SpanKind::Data).await? < hole.end()
+            {
+                self.punch_hole(target, hole.range()).await?;
+            }
+            if start == span.end() {
+                self.extend(target, in_target(start)).await?;
+                return Ok(span.length as u32);
+            }
+
+            // Read at least one byte, in case the data has become a hole meanwhile.
+            let piece = FileSpan::from(start..span.end().min(start + SPARSE_READ_BYTES));
+            let end = self.find_within(source, piece, SpanKind::Hole).await?.max(start + 1);
+            let bytes = self.read(source, (start..end).into()).await?;
+            if bytes.is_empty() {
+                break;
+            }
+
+            let origin = WriteOrigin::Call(libc::O_WRONLY);
+            self.write(target, in_target(start), self.receive(&bytes), origin).await?;
+            // These bytes did not pass through the kernel's cache.
+            self.volume.file(target)?.inode.state.lock().outdate_pages();
+            position = start + bytes.len() as u64;
+            data_bytes += bytes.len() as u64;
+        }
+
+        Ok((position - span.offset) as u32)
+    }
+
+    /// Returns the offset of the first hole or the first data in `span`, or else the span's end.
+    async fn find_within(
+        &self,
+        handle: HandleNumber,
+        span: FileSpan,
+        kind: SpanKind,
+    ) -> Result<u64, Errno> {
+        let file = self.volume.file(handle)?;
+        Ok(self.volume.find_received(&file, span, kind).await?.unwrap_or(span.end()))
     }
 
     /// Returns the offset of the next hole or the next data from `offset` on: lseek(2).

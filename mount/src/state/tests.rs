@@ -237,6 +237,7 @@ fn a_write_raises_the_ctime_although_the_clock_is_behind() {
 fn a_directory_shows_the_time_of_its_last_new_file() {
     let info = DirectoryInfo {
         snapshot: Default::default(),
+        past_settings: Default::default(),
         inode: InodeId::ROOT,
         parent: InodeId::ROOT,
         name: name(),

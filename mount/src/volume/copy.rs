@@ -2,7 +2,7 @@
 //!
 //! Each copy has its own commit, so it is durable when it returns. Conflicting pending changes are
 //! stored first. Where sharing is not possible or not worth a commit, the result is `EOPNOTSUPP`,
-//! and the kernel reads and writes the bytes.
+//! and the bytes are read and written: by the kernel, or by the mount if the range has holes.
 
 use super::write::check_size;
 use super::{OpenFile, Volume};

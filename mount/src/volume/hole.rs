@@ -27,11 +27,7 @@ impl Volume {
             return Err(Errno::NXIO);
         }
 
-        let find = || {
-            self.with_current_revision(file, move || {
-                self.find_in_cached_revision(file, (offset..size).into(), kind)
-            })
-        };
+        let find = || self.find_received(file, (offset..size).into(), kind);
         let next_offset = find().await?;
         if kind == SpanKind::Hole {
             return Ok(next_offset.unwrap_or(size));
@@ -49,6 +45,17 @@ impl Volume {
         let number = file.inode.number();
         let _ = self.world.scope.blocking(move || kernel.drop_pages(number, hole)).await;
         find().await?.ok_or(Errno::NXIO)
+    }
+
+    /// Searches a range for a hole or for data, ignoring dirty pages that only the kernel has.
+    pub async fn find_received(
+        self: &Arc<Self>,
+        file: &OpenFile,
+        span: FileSpan,
+        kind: SpanKind,
+    ) -> Result<Option<u64>, Errno> {
+        self.with_current_revision(file, move || self.find_in_cached_revision(file, span, kind))
+            .await
     }
 
     /// Searches the pending changes and the cached revision for a hole or for data.

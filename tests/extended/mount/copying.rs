@@ -116,3 +116,27 @@ fn cp_skips_the_holes_of_a_large_file() {
 
     mount.run(r#"is middle dd if="$LOCAL/g" bs=1 skip=2G count=6 status=none; rm f g"#);
 }
+
+/// An image has more ranges than one commit can list, and its copies cannot share its blob.
+///
+/// The quota has space for the data of the copies, but not for any of their holes.
+#[test]
+fn copies_and_restores_into_another_quota_keep_all_holes() {
+    needs!("python3");
+    let script = r#"mkdir from to; $DFS quota $PREFIX/to --bytes 1MiB; $DFS quota $PREFIX/from --bytes 1MiB
+        python3 -c "if True:
+            import os
+            image = os.open('from/image', os.O_RDWR | os.O_CREAT)
+            for block in range(4200): os.pwrite(image, b'%8d' % block, block * 1024)
+            os.ftruncate(image, 8 << 20); os.fsync(image); os.pwrite(image, b'edit', 0); os.fsync(image)
+            copy = os.open('to/range', os.O_RDWR | os.O_CREAT); os.pwrite(copy, b'in a hole', 100)
+            while os.copy_file_range(image, copy, 1 << 30): pass
+            os.fsync(copy)"
+        $DFS cp $PREFIX/from/image $PREFIX/to/copy; $DFS snapshot create $PREFIX/from s
+        report=$($DFS snapshot restore $PREFIX/from s --to $PREFIX/to/restored --json)
+        [[ $report == *'"settings":["quota"]'* && $report == *'"not_restored":["grants"'* ]]
+        for name in range copy restored/image; do $DFS cat $PREFIX/to/$name | cmp - from/image; done
+        rm from/image; report=$($DFS snapshot restore $PREFIX/from s --yes --no-undo 2>&1)
+        [[ $report == *'does not bring back: grants'* ]]; is s ls from/.snapshots"#;
+    Mounted::new(Cluster::start(1, 1), &[]).run(script);
+}

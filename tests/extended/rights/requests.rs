@@ -508,6 +508,10 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
             },
         ),
         case(By::Upload, LocateUpload { blob: upload, nonce: NONCE, first: group, limit: 1 }),
+        case(
+            By::Upload,
+            fixture.once(MapUpload { nonce: NONCE, mapped_bytes: 0, spans: vec![(0..1).into()] }),
+        ),
         case(By::Upload, LocateOpenBlob { blob: upload, first: group }),
         case(By::Upload, AbortUpload { blob: upload, nonce: None }),
         // These chunk requests carry the admin's tokens, which are invalid for any other user.

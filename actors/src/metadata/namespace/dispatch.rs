@@ -62,6 +62,7 @@ impl NamespaceServer {
             PrepareBlobs => self.prepare(request.first, request.more, client, deadline),
             ResumeUpload => self.resume(request, client),
             LocateUpload => self.locate_upload(request, client),
+            Once<MapUpload> => raft.write_for(client, request),
             AbortUpload => raft.write_for(client, request),
             LocateGroups => self.locate(request, client),
             OpenEntry => self.open(client, move |access| access.open_entry(&request.target)),

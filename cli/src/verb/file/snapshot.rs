@@ -12,8 +12,8 @@ use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::utc;
-use dfs_client::report::{DifferenceReport, SnapshotReport, SnapshotRootReport};
-use dfs_client::{Client, FileName, RollbackRequest, Snapshots, World};
+use dfs_client::report::{DifferenceReport, RollbackReport, SnapshotReport, SnapshotRootReport};
+use dfs_client::{Client, FileName, Rollback, RollbackRequest, Snapshots, World};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{
     Difference, ScheduleChange, SnapshotAction, SnapshotEvent, SnapshotInfo, SnapshotSchedule,
@@ -27,6 +27,7 @@ Examples:
   dfs-cli snapshot list
   dfs-cli snapshot diff projects before-upgrade
   dfs-cli snapshot restore projects before-upgrade
+  dfs-cli snapshot restore projects before-upgrade plan.txt --no-undo
   dfs-cli snapshot delete projects before-upgrade
 
 Commands that read files also take DIRECTORY/.snapshots/NAME/FILE. The whole tree is the directory \
@@ -159,6 +160,12 @@ struct RestoreArgs {
     /// Make a copy under this whole name instead
     #[arg(long, value_name = "NAME", value_parser = directory_name(), conflicts_with = "dry_run")]
     to: Option<FileName>,
+    /// Take no snapshot that can undo the restore; replaced files are then only in the trash
+    #[arg(long, conflicts_with = "to")]
+    no_undo: bool,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
     /// Only show the changes that would be undone
     #[arg(long)]
     dry_run: bool,
@@ -320,14 +327,17 @@ impl RestoreArgs {
 
         // A restore in place changes existing files, so ask first, and take a snapshot that can
         // undo it.
+        let mut undo_snapshot = None;
         if self.to.is_none() {
             let differences = snapshots.plan_rollback(&request).await?;
-            if self.dry_run || differences.is_empty() {
-                if differences.is_empty() {
-                    note("nothing has changed since that snapshot");
-                }
-                let as_json = false;
-                return print_differences(differences, as_json);
+            if differences.is_empty() {
+                note("no file has changed since that snapshot");
+            }
+            if self.dry_run {
+                return print_differences(differences, self.json);
+            }
+            if differences.is_empty() {
+                return self.report(Rollback::default(), None);
             }
 
             check_can_confirm(self.yes)?;
@@ -339,8 +349,11 @@ impl RestoreArgs {
                 return Err(Failure::new(FailureKind::Other, "nothing was restored"));
             }
 
-            let undo_snapshot = snapshots.create_before_rollback().await?.name;
-            note(format_args!("to undo this, restore the snapshot {undo_snapshot}"));
+            if !self.no_undo {
+                let name = snapshots.create_before_rollback().await?.name;
+                note(format_args!("to undo this, restore the snapshot {name}"));
+                undo_snapshot = Some(name);
+            }
         }
 
         let finished_names = Cell::new(0_u64);
@@ -351,15 +364,18 @@ impl RestoreArgs {
             }
         };
         let rollback = snapshots.roll_back(&request, &progress).await?;
+        self.report(rollback, undo_snapshot)
+    }
 
-        for (name, error) in &rollback.failed {
-            note(format_args!("not restored: {name}: {error}"));
+    /// Prints what was restored and what was not. Fails if a name could not be restored.
+    fn report(&self, rollback: Rollback, undo_snapshot: Option<String>) -> Result<(), Failure> {
+        let report = RollbackReport::new(&rollback, undo_snapshot);
+        if self.json {
+            print_lines([report])?;
+        } else {
+            report.lines().into_iter().for_each(note);
         }
-        note(format_args!(
-            "restored {}, and moved {} to the trash",
-            count(rollback.files, "file", "files"),
-            count(rollback.removed, "name", "names")
-        ));
+
         Ok(rollback.check()?)
     }
 }

@@ -1,21 +1,24 @@
 //! Copies an object, or a range of it, to an object or a part.
 //!
 //! The copy shares the source's blobs if the cluster allows that. Otherwise the client downloads
-//! and uploads the bytes.
+//! and uploads the bytes, except for holes.
 
 use super::Objects;
 use super::put::stored_object;
-use crate::files::download::DownloadRequest;
+use crate::files::download::{DownloadRequest, FileReader, FileRevision};
 use crate::files::error::ClientError;
+use crate::files::sparse::SparseLayout;
 use crate::files::upload::{StageRequest, StagedUpload};
 use crate::files::writer::{FileChange, FileWriter};
 use bytes::Bytes;
+use dfs_core::limit::MULTIPART_EXTENTS_MAX;
 use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     BucketRefusal, Commit, CommitTarget, EditedRange, Expect, OpenedObject, RangeSource,
     StoredObject, UploadTarget,
 };
+use std::sync::Arc;
 
 /// Number of chunks in flight in each direction, when a copy has to transfer bytes.
 const PARALLEL: usize = 1;
@@ -55,6 +58,10 @@ impl Objects<'_> {
         span: Option<FileSpan>,
         target: CommitTarget,
     ) -> Result<Option<StoredObject>, ClientError> {
+        if exceeds_multipart(source, &target) {
+            return Ok(None);
+        }
+
         // The commit names the source as its `base`. A whole copy inherits all the base's bytes, a
         // partial copy lists one range of them, and an empty copy needs no base.
         let span = copied_span(source, span)?;
@@ -74,9 +81,9 @@ impl Objects<'_> {
         match Box::pin(FileWriter::new(self.0).write(&mut SharedCopy(commit))).await {
             // Blobs cannot be shared across this directory boundary, or would make too many
             // extents.
-            Err(ClientError::Refused(Refusal::CrossesMark | Refusal::TooManyExtents { .. })) => {
-                Ok(None)
-            }
+            Err(ClientError::Refused(
+                Refusal::CrossesMark | Refusal::TooLarge | Refusal::TooManyExtents { .. },
+            )) => Ok(None),
             // A shared range is charged for its whole blobs, so transferring only its bytes may
             // still fit the quota.
             Err(ClientError::QuotaExceeded(_)) if is_partial => Ok(None),
@@ -103,12 +110,34 @@ impl Objects<'_> {
         };
 
         let request = upload(UploadTarget::Replace(key.path()));
-        let target = async { Ok::<_, ClientError>(with_digests(source, span, target)) };
-        let outcome = match self.read(source, span, download) {
-            Some(reader) => Box::pin(self.put(reader, request, |_| target)).await,
+        let target = with_digests(source, span, target);
+        let Some(file) = &source.file else {
             // The source is a directory, which has no bytes.
-            None => Box::pin(self.put(Bytes::new(), request, |_| target)).await,
+            let layout = SparseLayout { size: 0, data: Vec::new() };
+            return Box::pin(self.put_sparse(Bytes::new(), layout, request, target)).await;
         };
+
+        let mut layout = SparseLayout::of_copy(self.0, file, span).await?;
+        if exceeds_multipart(source, &target) {
+            // Give this part its share of the extents that the completed object can have.
+            let holes_max = layout.data.len() * MULTIPART_EXTENTS_MAX / file.extents as usize;
+            layout = layout.with_largest_holes(holes_max);
+        }
+
+        let spans = layout
+            .data
+            .iter()
+            .map(|data| FileSpan { offset: span.offset + data.offset, ..*data })
+            .collect();
+        let revision = FileRevision::new(file.clone());
+        let reader = FileReader::new(
+            Arc::clone(self.0),
+            revision,
+            source.locations.clone(),
+            spans,
+            download,
+        );
+        let outcome = Box::pin(self.put_sparse(reader, layout, request, target)).await;
 
         outcome.map_err(|error| match error {
             // The upload's source is a download, so unwrap the download's own error.
@@ -116,6 +145,12 @@ impl Objects<'_> {
             error => error,
         })
     }
+}
+
+/// Returns true if `target` is a part, and `source` has too many extents for a multipart upload.
+fn exceeds_multipart(source: &OpenedObject, target: &CommitTarget) -> bool {
+    matches!(target, CommitTarget::Part(_))
+        && source.file.as_ref().is_some_and(|file| file.extents as usize > MULTIPART_EXTENTS_MAX)
 }
 
 /// Returns the range of `source` to copy. Fails for a delete marker or an invalid range.

@@ -6,6 +6,7 @@ use super::Objects;
 use crate::files::context::ClientContext;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::source::Source;
+use crate::files::sparse::SparseLayout;
 use crate::files::upload::{StageRequest, StagedUpload, Stager};
 use crate::files::writer::{FileChange, FileWriter};
 use bytes::Bytes;
@@ -59,15 +60,26 @@ impl Objects<'_> {
             }
         };
 
-        let mut change = BodyCommit { stager: &mut upload.stager, commit, staged: Some(staged) };
-        match Box::pin(FileWriter::new(self.0).write(&mut change)).await {
-            Ok(committed) => {
-                // Disarm the abort that dropping `upload` would trigger.
-                upload.abort_sender = None;
-                Ok(stored_object(committed)?)
-            }
-            Err(error) => Err(upload.fail(error).await.into()),
-        }
+        Ok(upload.commit(commit, staged, None).await?)
+    }
+
+    /// Stores a sparse object or part. `data` delivers the data ranges of `layout`.
+    pub(super) async fn put_sparse(
+        self,
+        data: impl Source,
+        layout: SparseLayout,
+        request: StageRequest<'_>,
+        target: CommitTarget,
+    ) -> Result<StoredObject, ClientError> {
+        let request = StageRequest { needs_open_upload: layout.needs_map(), ..request };
+        let mut upload = BodyUpload::new(self.0, data, request);
+        let staged = match Box::pin(upload.stager.stage()).await {
+            Ok(staged) => staged,
+            Err(error) => return Err(upload.fail(error).await),
+        };
+
+        let commit = Commit::whole(target, Expect::Any, layout.size);
+        upload.commit(commit, staged, Some(layout)).await
     }
 }
 
@@ -99,7 +111,7 @@ impl<S: Source> Source for LentBody<'_, S> {
 
 /// The upload of a body. Dropping it aborts the upload in the background.
 struct BodyUpload<'a, S: Source> {
-    client: &'a ClientContext,
+    client: &'a Arc<ClientContext>,
     stager: Stager<'a, S>,
     /// Triggers the background abort. `None` once the upload is committed or aborted.
     abort_sender: Option<oneshot::Sender<AbortUpload>>,
@@ -126,6 +138,27 @@ impl<'a, S: Source> BodyUpload<'a, S> {
             client,
             stager: Stager::new(client, body, request),
             abort_sender: Some(abort_sender),
+        }
+    }
+
+    /// Commits the staged body, and aborts the upload if that fails.
+    async fn commit(
+        &mut self,
+        commit: Commit<()>,
+        staged: StagedUpload,
+        layout: Option<SparseLayout>,
+    ) -> Result<StoredObject, ClientError> {
+        let mut change =
+            BodyCommit { stager: &mut self.stager, commit, layout, staged: Some(staged) };
+        let result = Box::pin(FileWriter::new(self.client).write(&mut change)).await;
+
+        match result {
+            Ok(committed) => {
+                // Disarm the abort that dropping the upload would trigger.
+                self.abort_sender = None;
+                stored_object(committed)
+            }
+            Err(error) => Err(self.fail(error).await),
         }
     }
 
@@ -164,6 +197,8 @@ impl<S: Source> Drop for BodyUpload<'_, S> {
 struct BodyCommit<'s, 'a, S> {
     stager: &'s mut Stager<'a, S>,
     commit: Commit<()>,
+    /// The file offsets of the body's bytes, if the body leaves out holes.
+    layout: Option<SparseLayout>,
     staged: Option<StagedUpload>,
 }
 
@@ -179,13 +214,15 @@ impl<S: Source> FileChange for BodyCommit<'_, '_, S> {
     }
 
     /// Returns the finished upload, or uploads the body again if that was discarded.
-    async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
-        if let Some(upload) = &self.staged {
-            return Ok(upload.clone());
-        }
+    async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
+        let upload = match self.staged.clone() {
+            Some(upload) => upload,
+            None => self.staged.insert(self.stager.stage().await?).clone(),
+        };
 
-        let upload = self.stager.stage().await?;
-        self.staged = Some(upload.clone());
+        if let Some(layout) = &self.layout {
+            layout.describe(self.stager.client, &upload, commit).await?;
+        }
         Ok(upload)
     }
 

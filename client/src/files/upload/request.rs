@@ -75,6 +75,8 @@ pub struct StageRequest<'a> {
     pub parallel: Option<usize>,
     /// An additional limit on the memory for chunks, which other transfers can share.
     pub memory: Option<TransferMemory>,
+    /// True if even a small source must open an upload at the leader, as an extent map requires.
+    pub needs_open_upload: bool,
     /// The source file's modification time. Without it, the upload can neither resume nor be
     /// resumed.
     pub source_time: Option<FileTime>,
@@ -99,6 +101,7 @@ impl StageRequest<'_> {
             replication: None,
             parallel: None,
             memory: None,
+            needs_open_upload: false,
             source_time: None,
             resume: Resume::Never,
             progress: &(),
@@ -129,6 +132,7 @@ impl<'a> From<&UploadRequest<'a>> for StageRequest<'a> {
             replication,
             parallel,
             memory,
+            needs_open_upload: false,
             source_time,
             resume,
             progress,

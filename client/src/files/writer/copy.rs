@@ -1,80 +1,78 @@
-//! Copies a file by committing a new file that has the source as its base.
+//! Copies a file with a commit that has the source as its base.
 //!
-//! The copy normally shares the source's blobs. It uploads bytes only if the cluster does not share
-//! them.
+//! The copy normally shares the source's blobs. If the cluster does not share them, it uploads the
+//! source's data again. Holes stay holes in both cases.
 
-use super::FileChange;
 use super::merge::stage_from_file;
 use super::upload::{ExpectedName, Replace};
-use crate::files::context::ClientContext;
-use crate::files::download::{FileRevision, list_all};
-use crate::files::error::ClientError;
+use super::{FileChange, FileWriter};
+use crate::files::download::FileRevision;
+use crate::files::error::{ClientError, ErrorKind};
+use crate::files::sparse::SparseLayout;
 use crate::files::tree::Tree;
-use crate::files::upload::StagedUpload;
-use dfs_core::limit::COMMIT_RANGES_MAX;
+use crate::files::upload::{StageRequest, StagedUpload};
+use dfs_core::id::InodeId;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{Commit, EditedRange, FileInfo, FilePath};
-use std::sync::Arc;
+use dfs_core::wire::metadata::{Commit, CommitTarget, Expect, FileInfo, FilePath, UploadTarget};
 
-/// A change that copies the bytes and attributes of one revision to a new file.
+/// A change that copies one revision.
 #[derive(Debug)]
 pub(crate) struct FileCopy<'a> {
-    client: &'a Arc<ClientContext>,
+    tree: &'a Tree,
     source: &'a FileInfo,
-    to: ExpectedName<'a>,
-    /// The copy's data ranges and holes. Empty if the copy shares the source's blobs.
-    ranges: Vec<EditedRange>,
+    target: CopyTarget<'a>,
+    /// The ranges to upload. `None` if the copy shares the source's blobs.
+    layout: Option<SparseLayout>,
     /// The finished upload, which later attempts reuse.
     staged: Option<StagedUpload>,
 }
 
+/// The file that gets the bytes of a copy.
+#[derive(Debug)]
+enum CopyTarget<'a> {
+    Name(ExpectedName<'a>),
+    Inode(InodeId),
+}
+
 impl<'a> FileCopy<'a> {
-    pub(crate) fn new(
-        client: &'a Arc<ClientContext>,
+    /// Prepares a copy of the bytes and the attributes to a new file.
+    pub(crate) fn to_name(
         tree: &'a Tree,
         source: &'a FileInfo,
-        to: FilePath,
+        path: FilePath,
         replace: Replace,
     ) -> FileCopy<'a> {
-        FileCopy {
-            client,
-            source,
-            to: ExpectedName::new(tree, to, replace),
-            ranges: Vec::new(),
-            staged: None,
-        }
+        let target = CopyTarget::Name(ExpectedName::new(tree, path, replace));
+        FileCopy { tree, source, target, layout: None, staged: None }
     }
 
-    /// Makes the next commit upload the source's bytes instead of sharing its blobs.
-    ///
-    /// The copy keeps the source's holes, unless they need more ranges than one commit allows.
-    pub(crate) async fn transfer_bytes(&mut self) -> Result<(), ClientError> {
-        // Join adjacent extents into one range, and turn the gaps between them into holes.
-        let mut ranges = Vec::<EditedRange>::new();
-        let mut end = 0;
-        for extent in list_all(self.client, self.source.revision()).await? {
-            match ranges.last_mut() {
-                Some(last) if extent.offset == end => last.span.length += extent.length,
-                _ => {
-                    if end < extent.offset {
-                        ranges.push(EditedRange::hole((end..extent.offset).into()));
-                    }
-                    ranges.push(EditedRange::uploaded(extent.span()));
-                }
-            }
-            end = extent.span().end();
-        }
-        if end < self.source.size {
-            ranges.push(EditedRange::hole((end..self.source.size).into()));
-        }
+    /// Prepares a copy that replaces the bytes of an existing file, under all of its names.
+    pub(crate) fn to_inode(tree: &'a Tree, source: &'a FileInfo, inode: InodeId) -> FileCopy<'a> {
+        FileCopy { tree, source, target: CopyTarget::Inode(inode), layout: None, staged: None }
+    }
 
-        self.ranges = if ranges.len() <= COMMIT_RANGES_MAX {
-            ranges
-        } else {
-            EditedRange::all(self.source.size)
-        };
-        self.staged = None;
-        Ok(())
+    /// Makes the copy atomically, and returns it.
+    pub(crate) async fn run(mut self) -> Result<FileInfo, ClientError> {
+        let tree = self.tree;
+        let client = &tree.client;
+        let writer =
+            FileWriter::new(client).in_operation(tree.operation()).in_session(tree.session);
+
+        // Try to share the source's blobs. If the leader refuses that, transfer the data instead.
+        match writer.write(&mut self).await {
+            Err(ClientError::Refused(Refusal::CrossesMark | Refusal::TooLarge)) => {}
+            outcome => return Ok(outcome?.file),
+        }
+        let whole_file = (0..self.source.size).into();
+        self.layout = Some(SparseLayout::of_copy(client, self.source, whole_file).await?);
+        let result = Box::pin(writer.write(&mut self)).await;
+
+        // Release the upload's quota, unless an unanswered commit may still take effect.
+        let is_refused = result.as_ref().is_err_and(|error| error.kind() != ErrorKind::Unavailable);
+        if is_refused && let Some(upload) = &self.staged {
+            upload.abort(client).await;
+        }
+        Ok(result?.file)
     }
 }
 
@@ -86,35 +84,59 @@ impl FileChange for FileCopy<'_> {
     }
 
     async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
-        // A copy cannot be appended to an existing file.
-        if self.to.replace == Replace::Append {
-            return Err(ClientError::Refused(Refusal::InconsistentCommit));
+        match &mut self.target {
+            // A copy cannot be appended to an existing file.
+            CopyTarget::Name(name) if name.replace == Replace::Append => {
+                Err(ClientError::Refused(Refusal::InconsistentCommit))
+            }
+            CopyTarget::Name(name) => {
+                Ok(Commit::copy(self.source, name.path.clone(), name.expect().await?))
+            }
+            CopyTarget::Inode(inode) => Ok(Commit {
+                base: Some(self.source.revision()),
+                ranges: Vec::new(),
+                ..Commit::whole(CommitTarget::Inode(*inode), Expect::Any, self.source.size)
+            }),
         }
-
-        let copy = Commit::copy(self.source, self.to.path.clone(), self.to.expect().await?);
-        Ok(Commit { ranges: self.ranges.clone(), ..copy })
     }
 
     /// Uploads the source's data ranges once. A copy that shares blobs has none.
-    async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
-        if let Some(staged) = &self.staged {
-            return Ok(staged.clone());
-        }
+    async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
+        let Some(layout) = &self.layout else { return Ok(StagedUpload::default()) };
+        let client = &self.tree.client;
 
-        let source = FileRevision::new(self.source.clone());
-        let target = self.to.replace.upload_target(self.to.path.clone());
-        let staged = Box::pin(stage_from_file(self.client, source, &self.ranges, target)).await?;
-        Ok(self.staged.insert(staged).clone())
+        let upload = match self.staged.clone() {
+            Some(upload) => upload,
+            None => {
+                let target = match &self.target {
+                    CopyTarget::Name(name) => name.replace.upload_target(name.path.clone()),
+                    CopyTarget::Inode(inode) => UploadTarget::Inode(*inode),
+                };
+                let request = StageRequest {
+                    needs_open_upload: layout.needs_map(),
+                    ..StageRequest::new(target)
+                };
+                let source = FileRevision::new(self.source.clone());
+                Box::pin(stage_from_file(client, source, layout.data.clone(), request)).await?
+            }
+        };
+        self.staged = Some(upload.clone());
+
+        layout.describe(client, &upload, commit).await?;
+        Ok(upload)
     }
 
     /// Forgets the unusable upload. Fails with `cause` if the copy shares blobs and uploads
     /// nothing.
     fn discard_upload(&mut self, cause: ClientError) -> Result<(), ClientError> {
         self.staged = None;
-        if self.ranges.is_empty() { Err(cause) } else { Ok(()) }
+        if self.layout.is_none() { Err(cause) } else { Ok(()) }
     }
 
     async fn rebase(&mut self, conflict: ClientError) -> Result<(), ClientError> {
-        self.to.rebase(conflict).await
+        match &mut self.target {
+            CopyTarget::Name(name) => name.rebase(conflict).await,
+            CopyTarget::Inode(_) => Err(conflict),
+        }
     }
 }

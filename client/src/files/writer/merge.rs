@@ -302,8 +302,14 @@ impl FileChange for Rewrite<'_> {
 
     async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
         let target = UploadTarget::Inode(self.file.info.inode);
-        self.staged =
-            stage_from_file(self.client, Arc::clone(&self.file), &commit.ranges, target).await?;
+        let spans: Vec<FileSpan> = commit
+            .ranges
+            .iter()
+            .filter(|range| range.is_uploaded())
+            .map(|range| range.span)
+            .collect();
+        let file = Arc::clone(&self.file);
+        self.staged = stage_from_file(self.client, file, spans, StageRequest::new(target)).await?;
         Ok(self.staged.clone())
     }
 
@@ -313,15 +319,13 @@ impl FileChange for Rewrite<'_> {
     }
 }
 
-/// Reads from `file` the ranges that are marked as uploaded, and stages them as an upload.
+/// Reads `spans` from `file`, and stages them as an upload.
 pub(super) async fn stage_from_file(
     client: &Arc<ClientContext>,
     file: Arc<FileRevision>,
-    ranges: &[EditedRange],
-    target: UploadTarget,
+    spans: Vec<FileSpan>,
+    request: StageRequest<'_>,
 ) -> Result<StagedUpload, ClientError> {
-    let spans: Vec<FileSpan> =
-        ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span).collect();
     if spans.is_empty() {
         return Ok(StagedUpload::default());
     }
@@ -334,7 +338,7 @@ pub(super) async fn stage_from_file(
         size_hint: Some(reader.remaining()),
         chunk_size,
         parallel: Some(PARALLEL),
-        ..StageRequest::new(target)
+        ..request
     };
     upload::stage(client, ReaderSource(reader), request).await.map_err(|error| match error {
         // The source is a download from the cluster, so unwrap the download's own error.

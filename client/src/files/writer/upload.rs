@@ -209,10 +209,8 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
             Place::Object(_, attributes) => (0, attributes.modified),
             Place::Range { offset, modified, .. } => (offset, modified),
         };
-        if let Some(SparseLayout { size, data }) = &self.layout {
-            // A sparse source uploaded only its data ranges. The rest of the file is holes.
-            commit.ranges = data.iter().copied().map(EditedRange::uploaded).collect();
-            commit.size = *size;
+        if let Some(layout) = &self.layout {
+            layout.describe(self.stager.client, &staged, commit).await?;
         } else if staged.size() > 0 {
             let end =
                 offset.checked_add(staged.size()).ok_or(ClientError::Refused(Refusal::TooLarge))?;

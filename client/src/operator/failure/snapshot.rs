@@ -4,11 +4,28 @@ use crate::admin::rollback::IncompleteRollback;
 use crate::files::error::ErrorKind;
 use crate::files::snapshot::SnapshotError;
 use crate::operator::failure::{Failure, FailureKind};
+use dfs_core::wire::metadata::SnapshotRefusal;
+
+/// The advice for a restore whose undo snapshot was refused.
+const WITHOUT_UNDO: &str = "nothing was changed; --to NAME restores a copy, and --no-undo restores \
+                            in place and keeps the replaced files only in the trash";
 
 impl From<SnapshotError> for Failure {
     fn from(error: SnapshotError) -> Failure {
         match error {
             SnapshotError::Request(cause) => cause.into(),
+            // From format level 3 on, these limits do not refuse an undo snapshot.
+            SnapshotError::NoUndo(SnapshotRefusal::TooMany | SnapshotRefusal::KeepTooMuch) => {
+                let message = "the snapshot that could undo this restore is over a limit, which \
+                               it may exceed only after `dfs-cli upgrade finalize`";
+                Failure::new(FailureKind::Refused, message).hint(WITHOUT_UNDO)
+            }
+            SnapshotError::NoUndo(SnapshotRefusal::NotSnapshotter) => {
+                Failure::new(FailureKind::Denied, error).hint(WITHOUT_UNDO)
+            }
+            SnapshotError::NoUndo(_) => {
+                Failure::new(FailureKind::Refused, error).hint(WITHOUT_UNDO)
+            }
             SnapshotError::CrossingLinks(_) => Failure::new(FailureKind::Refused, error).hint(
                 "replace them by copies, or take the snapshot of a directory above all their names",
             ),

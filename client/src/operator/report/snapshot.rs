@@ -1,8 +1,10 @@
 //! The reports about snapshots.
 
 use super::rfc3339;
+use crate::admin::rollback::Rollback;
+use dfs_core::unit::count;
 use dfs_core::wire::metadata::{
-    Difference, DifferenceKind, RootInfo, SnapshotAuthor, SnapshotInfo,
+    Difference, DifferenceKind, DirectorySetting, RootInfo, SnapshotAuthor, SnapshotInfo,
 };
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -58,6 +60,108 @@ pub struct DifferenceReport {
     pub name: String,
     /// The name before a move; otherwise null.
     pub from: Option<String>,
+}
+
+/// What no restore brings back.
+const NEVER_RESTORED: &[&str] = &[
+    "grants",
+    "quotas",
+    "bucket settings",
+    "replication settings",
+    "older object versions",
+    "object locks",
+];
+
+/// The result of restoring a snapshot.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct RollbackReport {
+    /// Number of file names whose contents or attributes were restored.
+    pub files: u64,
+    /// Number of files and directories that were moved to the trash.
+    pub removed: u64,
+    /// The snapshot that undoes the restore; null if none was taken.
+    pub undo_snapshot: Option<String>,
+    /// The names that could not be restored.
+    pub failed: Vec<UnrestoredName>,
+    /// What no restore brings back, such as `grants`, `quotas` and `bucket settings`.
+    pub not_restored: Vec<&'static str>,
+    /// The directories that came back without settings that they had.
+    pub missing_settings: Vec<MissingSettings>,
+    /// The directories that the snapshot lacks, but that stay because of their settings.
+    pub kept_directories: Vec<String>,
+}
+
+/// A name that could not be restored.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct UnrestoredName {
+    /// The path relative to the restored file or directory.
+    pub name: String,
+    /// The reason.
+    pub error: String,
+}
+
+/// A directory that came back without settings that it had.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct MissingSettings {
+    /// The directory's full path.
+    pub directory: String,
+    /// Some of `grants`, `quota`, `bucket settings` and `replication setting`.
+    pub settings: Vec<&'static str>,
+}
+
+impl RollbackReport {
+    /// Describes a finished rollback.
+    #[must_use]
+    pub fn new(rollback: &Rollback, undo_snapshot: Option<String>) -> RollbackReport {
+        let name_of = |setting: &DirectorySetting| match setting {
+            DirectorySetting::Grants => "grants",
+            DirectorySetting::Quota => "quota",
+            DirectorySetting::Bucket => "bucket settings",
+            DirectorySetting::Replication => "replication setting",
+        };
+        let missing_settings =
+            rollback.missing_settings.iter().map(|(directory, settings)| MissingSettings {
+                directory: directory.to_string(),
+                settings: settings.iter().map(name_of).collect(),
+            });
+        let failures = rollback.failed.iter().map(|(name, error)| UnrestoredName {
+            name: name.to_string(),
+            error: error.to_string(),
+        });
+
+        RollbackReport {
+            files: rollback.files,
+            removed: rollback.removed,
+            undo_snapshot,
+            failed: failures.collect(),
+            not_restored: NEVER_RESTORED.to_vec(),
+            missing_settings: missing_settings.collect(),
+            kept_directories: rollback.kept_directories.iter().map(ToString::to_string).collect(),
+        }
+    }
+
+    /// Returns the report as lines of text.
+    #[must_use]
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for UnrestoredName { name, error } in &self.failed {
+            lines.push(format!("not restored: {name}: {error}"));
+        }
+        for MissingSettings { directory, settings } in &self.missing_settings {
+            lines.push(format!("{directory} is restored without its {}", settings.join(", ")));
+        }
+        for directory in &self.kept_directories {
+            lines.push(format!("{directory} is not in the snapshot, but stays for its settings"));
+        }
+
+        lines.push(format!(
+            "restored {}, and moved {} to the trash",
+            count(self.files, "file", "files"),
+            count(self.removed, "name", "names")
+        ));
+        lines.push(format!("a restore does not bring back: {}", self.not_restored.join(", ")));
+        lines
+    }
 }
 
 impl SnapshotRootReport {

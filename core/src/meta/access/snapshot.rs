@@ -122,7 +122,7 @@ impl Access<'_> {
             page.push(if permit.rights.has(Right::List) {
                 info
             } else {
-                SnapshotInfo { files: 0, bytes: 0, ..info }
+                SnapshotInfo { files: 0, bytes: 0, data_bytes: None.into(), ..info }
             });
         }
         Ok(page)

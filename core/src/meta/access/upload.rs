@@ -405,7 +405,7 @@ fn spans_of_base(commit: &CheckedCommit) -> Vec<FileSpan> {
     for edit in commit.ranges.iter() {
         match edit.source {
             RangeSource::Base(offset) => spans.extend(non_empty_range(offset, edit.span.length)),
-            RangeSource::Upload | RangeSource::Hole => {}
+            RangeSource::Upload | RangeSource::Hole | RangeSource::Mapped => {}
         }
     }
 

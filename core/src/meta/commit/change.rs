@@ -3,7 +3,7 @@
 use super::checked::{CheckedCommit, CheckedUpload};
 use super::new_content::{NewContent, NewVersion};
 use super::new_file::{self, NewFile, NewPlace};
-use super::{multipart, small_file, upload};
+use super::{extent_map, multipart, small_file, upload};
 use crate::id::{InodeId, Revision};
 use crate::limit::EDITED_FILE_BYTES_MAX;
 use crate::meta::blob::completion;
@@ -30,6 +30,7 @@ pub fn execute(
     check_fields(commit)?;
 
     // Turn the upload, if any, into a stored blob. An empty blob needs no record.
+    let mut map = None;
     let blob = match &commit.upload {
         None => None,
         Some(CheckedUpload::Small(small)) => {
@@ -37,6 +38,9 @@ pub fn execute(
         }
         Some(CheckedUpload::Open(finished)) => {
             let record = completion::complete(tx, finished)?;
+            if commit.is_mapped() {
+                map = extent_map::take(tx, finished.nonce)?;
+            }
             upload::close(tx, finished.nonce)?;
             if finished.size == 0 {
                 tx.delete(BLOBS, finished.blob);
@@ -45,7 +49,10 @@ pub fn execute(
         }
     };
 
-    let content = NewContent::new(tx, commit, blob)?;
+    let content = match map {
+        Some(map) => NewContent::of_map(tx, commit, blob, map)?,
+        None => NewContent::new(tx, commit, blob)?,
+    };
     let committed = match &commit.target {
         CommitTarget::Inode(id) => {
             let (id, name, record) =
@@ -169,6 +176,11 @@ fn edit(
         CommitMode::InPlace | CommitMode::Append => content.add(tx, id, *redundancy, current)?,
         CommitMode::Merge => content.merge(tx, id, *redundancy, current)?,
     };
+
+    // Keep the file's versions in order. An extent map got its number before this commit.
+    if version.created < current.created {
+        return Err(Refusal::Replaced.into());
+    }
 
     let replaces_all_content =
         commit.mode == CommitMode::Replace && commit.base.is_none_or(|base| base.inode != id);

@@ -1,6 +1,7 @@
 //! Builds a file's new version from a commit's upload, ranges and base revision.
 
 use super::checked::CheckedCommit;
+use crate::format::Behaviour;
 use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX};
 use crate::meta::blob::uses;
@@ -8,7 +9,7 @@ use crate::meta::inode::extent_editor::{EditedLayout, ExtentEditor};
 use crate::meta::inode::version::FoundVersion;
 use crate::meta::inode::{extent, version};
 use crate::meta::record::{
-    BlobRecord, ExtentRecord, ObjectRecord, VersionId, VersionLayout, VersionRecord,
+    BlobRecord, ExtentMap, ExtentRecord, ObjectRecord, VersionId, VersionLayout, VersionRecord,
 };
 use crate::meta::state::{BLOBS, Transaction};
 use crate::meta::table::MetadataError;
@@ -26,6 +27,8 @@ pub struct NewContent<'c> {
     blob: Option<BlobRecord>,
     /// The extents for the commit's ranges, in file order.
     added: Vec<ExtentRecord>,
+    /// The uploaded blob's extent map, if the commit uses one instead of `added`.
+    map: Option<(BlobNumber, ExtentMap)>,
     /// The number of extents that the commit may still read from its base.
     row_budget: usize,
 }
@@ -48,8 +51,14 @@ impl<'c> NewContent<'c> {
     ) -> Result<NewContent<'c>, MetadataError> {
         let number = tx.draw_commit();
         let (blob_number, blob) = blob.unzip();
-        let mut content =
-            NewContent { commit, number, blob, added: Vec::new(), row_budget: COMMIT_EXTENTS_MAX };
+        let mut content = NewContent {
+            commit,
+            number,
+            blob,
+            added: Vec::new(),
+            map: None,
+            row_budget: COMMIT_EXTENTS_MAX,
+        };
         let base = if commit.copies_ranges() { content.base(tx)? } else { None };
 
         // `previous_end` is where the last range ended in the file. Uploaded ranges take
@@ -77,6 +86,8 @@ impl<'c> NewContent<'c> {
                     blob_offset += span.length;
                 }
                 RangeSource::Hole => {}
+                // The upload has no map.
+                RangeSource::Mapped => return Err(Refusal::InconsistentCommit.into()),
                 RangeSource::Base(offset) => {
                     content.copy(
                         tx,
@@ -92,6 +103,38 @@ impl<'c> NewContent<'c> {
             return Err(Refusal::InconsistentCommit.into());
         }
         Ok(content)
+    }
+
+    /// Allocates a commit number for a commit that uses its upload's extent map.
+    ///
+    /// Fails unless the map lies within the file, and uses all bytes of the blob.
+    pub fn of_map(
+        tx: &mut Transaction<'_>,
+        commit: &'c CheckedCommit,
+        blob: Option<(BlobNumber, BlobRecord)>,
+        map: ExtentMap,
+    ) -> Result<NewContent<'c>, MetadataError> {
+        let (blob_number, blob) = blob.ok_or(Refusal::InconsistentCommit)?;
+        let replaces_file = commit.mode == CommitMode::Replace
+            && commit.ranges == [EditedRange::mapped(commit.size)];
+        let is_complete = blob.length() == Some(map.data_bytes);
+        if !replaces_file || !is_complete || map.end > commit.size {
+            return Err(Refusal::InconsistentCommit.into());
+        }
+
+        Ok(NewContent {
+            commit,
+            number: tx.draw_commit(),
+            blob: Some(blob),
+            added: Vec::new(),
+            map: Some((blob_number, map)),
+            row_budget: COMMIT_EXTENTS_MAX,
+        })
+    }
+
+    /// Returns the number of the version that the upload's extent map has begun, if it has one.
+    pub fn mapped_version(&self) -> Option<CommitNumber> {
+        self.map.map(|(_, map)| map.version)
     }
 
     /// Adds extents that fill `destination` with the base's bytes, starting at `offset`.
@@ -160,37 +203,9 @@ impl<'c> NewContent<'c> {
         let number = self.number;
         let size = self.commit.size;
 
-        let mut extents = self.added.clone();
-        if let Some(base) = base {
-            let mut row_budget = self.row_budget;
-            let base_extents = extent::all(&tx.state, base, (0..size).into(), &mut row_budget)?;
-            let edited_ranges: RangeSet<u64> =
-                self.commit.ranges.iter().map(|range| range.span.range()).collect();
-            for gap in edited_ranges.gaps(&(0..size)) {
-                extents.extend(
-                    extent::within(&base_extents, gap.into())
-                        .map(|part| ExtentRecord { commit: number, ..part }),
-                );
-            }
-        }
-
-        let id = VersionId { inode, created: number };
-        let EditedLayout { layout, crowded } = match extents[..] {
-            // A file that is exactly one whole blob needs no extent rows.
-            [ExtentRecord { span, blob, .. }]
-                if span.length == size
-                    && BLOBS.referred(&tx.state, blob)?.length() == Some(size) =>
-            {
-                uses::add(tx, [blob].into(), id, redundancy)?;
-                EditedLayout { layout: VersionLayout::Whole(blob), crowded: Vec::new() }
-            }
-            _ => {
-                let mut editor = ExtentEditor::create(id);
-                for extent in extents {
-                    editor.insert(tx, extent)?;
-                }
-                editor.finish(tx, redundancy)?
-            }
+        let EditedLayout { layout, crowded } = match self.map {
+            Some((blob, map)) => ExtentEditor::of_map(inode, map, blob).finish(tx, redundancy)?,
+            None => self.write_extents(tx, inode, redundancy, base)?,
         };
 
         let chunk_size = match layout {
@@ -206,7 +221,7 @@ impl<'c> NewContent<'c> {
 
         let version = VersionRecord {
             layout,
-            created: number,
+            created: self.mapped_version().unwrap_or(number),
             commit: number,
             committed_at: tx.request.time,
             stored_at: tx.counters.time,
@@ -218,6 +233,53 @@ impl<'c> NewContent<'c> {
             chunk_size: chunk_size.unwrap_or_default(),
         };
         Ok(NewVersion { version, crowded })
+    }
+
+    /// Writes the extents of a new version: those of the commit, and the base's in the gaps.
+    fn write_extents(
+        &self,
+        tx: &mut Transaction<'_>,
+        inode: InodeId,
+        redundancy: Redundancy,
+        base: Option<&FoundVersion>,
+    ) -> Result<EditedLayout, MetadataError> {
+        let number = self.number;
+        let size = self.commit.size;
+        let edited_ranges: RangeSet<u64> =
+            self.commit.ranges.iter().map(|range| range.span.range()).collect();
+        let needs_base = edited_ranges.gaps(&(0..size)).next().is_some()
+            || !tx.has(Behaviour::SkipsReplacedBase);
+
+        let mut extents = self.added.clone();
+        if needs_base && let Some(base) = base {
+            let mut row_budget = self.row_budget;
+            let base_extents = extent::all(&tx.state, base, (0..size).into(), &mut row_budget)?;
+            for gap in edited_ranges.gaps(&(0..size)) {
+                extents.extend(
+                    extent::within(&base_extents, gap.into())
+                        .map(|part| ExtentRecord { commit: number, ..part }),
+                );
+            }
+        }
+
+        let id = VersionId { inode, created: number };
+        Ok(match extents[..] {
+            // A file that is exactly one whole blob needs no extent rows.
+            [ExtentRecord { span, blob, .. }]
+                if span.length == size
+                    && BLOBS.referred(&tx.state, blob)?.length() == Some(size) =>
+            {
+                uses::add(tx, [blob].into(), id, redundancy)?;
+                EditedLayout { layout: VersionLayout::Whole(blob), crowded: Vec::new() }
+            }
+            _ => {
+                let mut editor = ExtentEditor::create(id);
+                for extent in extents {
+                    editor.insert(tx, extent)?;
+                }
+                editor.finish(tx, redundancy)?
+            }
+        })
     }
 
     /// Writes the ranges into the current version. An append shifts them to the end of the file.

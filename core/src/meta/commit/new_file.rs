@@ -145,7 +145,7 @@ impl<'c> NewFile<'c> {
                 let replaced = replaced.map(unlink).transpose()?;
 
                 let first = entries::add(tx, path, EntryTarget::File(id), None)?;
-                self.begin_version(tx, &first, file_type, &mut object)?;
+                self.begin_version(tx, content, &first, file_type, &mut object)?;
                 let facts =
                     initial_attributes.complete(tx, origin, first.directory, replaced.as_ref())?;
                 (InodePlace::Linked { first, count: 1 }, facts)
@@ -232,6 +232,7 @@ impl<'c> NewFile<'c> {
     fn begin_version(
         &self,
         tx: &mut Transaction<'_>,
+        content: &NewContent<'_>,
         link: &Link,
         file_type: FileType,
         object: &mut ObjectRecord,
@@ -241,7 +242,11 @@ impl<'c> NewFile<'c> {
             // A versioned bucket refuses (as `Sealed`) any file that has no valid S3 key.
             let key =
                 versioning::key_of(bucket, &description::whole_name(&tx.state, link)?, file_type);
-            object.has_id = versioning::begin(tx, bucket, &key.ok_or(BucketRefusal::Sealed)?)?;
+            let key = key.ok_or(BucketRefusal::Sealed)?;
+            if let Some(version) = content.mapped_version() {
+                versioning::check_newest(&tx.state, &key, version)?;
+            }
+            object.has_id = versioning::begin(tx, bucket, &key)?;
         }
 
         retention::start(

@@ -1,6 +1,7 @@
 //! Opens and ends uploads. An index has the open uploads of each name, newest first.
 
 use super::admission::ChargedTarget;
+use super::extent_map;
 use crate::id::{BlobNumber, Epoch, GroupIndex, InodeId, NodeId, UploadNonce};
 use crate::limit::CHUNKS_PER_GROUP;
 use crate::meta::blob::allocation::{Allocation, PlacementNeed};
@@ -128,8 +129,9 @@ pub fn create(
     let charge = UploadCharge { credit: charged_target.credit, ..UploadCharge::default() };
     let is_signed = tx.request.is_signed;
     let marked = charged_target.marked;
+    let map = None.into();
     let record =
-        UploadRecord { blob, user, name, size_hint, source_time, is_signed, marked, charge };
+        UploadRecord { blob, user, name, size_hint, source_time, is_signed, marked, charge, map };
     charge::put(tx, record, &open, chunk_size)?;
     charge::check_unreported(tx)?;
     tx.counters.open_uploads += 1;
@@ -256,7 +258,8 @@ pub fn abort(tx: &mut Transaction<'_>, request: &AbortUpload) -> Result<bool, Me
 ///
 /// The caller must update the blob's record.
 pub fn close(tx: &mut Transaction<'_>, nonce: UploadNonce) -> Result<(), StateError> {
-    let UploadRecord { blob, name, .. } = charge::take(tx, nonce)?;
+    let UploadRecord { blob, name, map, .. } = charge::take(tx, nonce)?;
+    extent_map::discard(tx, *map);
     tx.counters.open_uploads = tx.counters.open_uploads.saturating_sub(1);
     tx.delete(OPEN_UPLOADS, (NameBytes::from(&name), Reverse(blob)));
     Ok(())

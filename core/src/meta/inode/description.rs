@@ -104,6 +104,7 @@ pub fn entry(inode: InodeId, name: FileName, record: InodeRecord) -> ListEntry {
                 changed,
                 extended,
                 snapshot: None.into(),
+                past_settings: Vec::new().into(),
             })
         }
     }

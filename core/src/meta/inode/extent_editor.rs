@@ -7,7 +7,7 @@
 use super::past::VersionWriter;
 use super::{extent, trash};
 use crate::format::Behaviour;
-use crate::id::{BlobNumber, CommitNumber};
+use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::{
     COMMIT_EXTENTS_MAX, CROWDED_REPORT_EXTENTS, RANGE_BYTES, RANGE_EXTENTS_CROWDED,
     RANGE_EXTENTS_MAX,
@@ -15,8 +15,8 @@ use crate::limit::{
 use crate::meta::blob::uses;
 use crate::meta::cluster::allotment;
 use crate::meta::record::{
-    BlobShare, ChangeId, ChangeRecord, ExtentRecord, ExtentTotals, MarkedDirectories, Resource,
-    Retention, TrashItem, TrashRecord, VersionId, VersionLayout, VersionRecord,
+    BlobShare, ChangeId, ChangeRecord, ExtentMap, ExtentRecord, ExtentTotals, MarkedDirectories,
+    Resource, Retention, TrashItem, TrashRecord, VersionId, VersionLayout, VersionRecord,
 };
 use crate::meta::state::{BLOBS, CHANGES, DISPLACED, RANGES, SHARES, Transaction};
 use crate::meta::table::MetadataError;
@@ -77,6 +77,17 @@ impl ExtentEditor {
             row_budget: COMMIT_EXTENTS_MAX,
             densest_span: (0..0).into(),
             densest_count: 0,
+        }
+    }
+
+    /// Starts a version of `inode` with the extents of a map, which cover all of `blob`.
+    pub fn of_map(inode: InodeId, map: ExtentMap, blob: BlobNumber) -> ExtentEditor {
+        let ExtentMap { version, count, data_bytes, .. } = map;
+        let share = ShareChange { current: data_bytes.cast_signed(), displaced: 0 };
+        ExtentEditor {
+            totals: ExtentTotals { count, data_bytes, ..ExtentTotals::default() },
+            shares: BTreeMap::from([(blob, share)]),
+            ..ExtentEditor::create(VersionId { inode, created: version })
         }
     }
 
@@ -180,6 +191,11 @@ impl ExtentEditor {
             }
         }
         Ok(())
+    }
+
+    /// Completes one page of an [`ExtentMap`]. Only its commit records the use of the blob.
+    pub fn finish_page(self, tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
+        self.write_counts(tx).map(drop)
     }
 
     /// Completes the edit: writes the extent counts and the blob usage, and returns the new layout.

@@ -75,6 +75,17 @@ pub fn remove_version(
     Ok(*row_budget > 0)
 }
 
+/// Removes the rows of an extent map that no file has ever had. Returns false if rows may remain.
+pub fn remove_map(
+    tx: &mut Transaction<'_>,
+    version: CommitNumber,
+    row_budget: &mut usize,
+) -> Result<bool, StateError> {
+    take(tx, EXTENTS, (version, 0)..=(version, u64::MAX), row_budget)?;
+    take(tx, RANGES, (version, 0)..=(version, u64::MAX), row_budget)?;
+    Ok(*row_budget > 0)
+}
+
 /// Removes an expired edit's record, and the overwritten extents that it saved for readers.
 ///
 /// If the version was removed first, the extents are already gone. Returns false if rows may

@@ -10,10 +10,10 @@ use super::{description, inodes, past};
 use crate::id::{BlobNumber, CommitNumber, InodeId, Revision};
 use crate::limit::JUDGED_LINKS_MAX;
 use crate::meta::blob::uses;
-use crate::meta::record::{InodeRecord, VersionLayout};
+use crate::meta::record::{DirectoryState, InodeRecord, VersionLayout};
 use crate::meta::state::{ENTRIES, INODES, LINKS, ROOTS, SHARES, SNAPSHOTS};
 use crate::meta::table::{StateError, StateReader};
-use crate::model::{ListEntry, Right, Rights, SNAPSHOTS_DIRECTORY};
+use crate::model::{DirectorySetting, ListEntry, Right, Rights, SNAPSHOTS_DIRECTORY};
 use crate::name::{FileName, NameBytes};
 use std::collections::BTreeSet;
 
@@ -156,6 +156,7 @@ impl PastFile {
 
     /// Describes the file or directory for a client. A snapshot's root is its own parent.
     pub fn entry(self, name: FileName) -> ListEntry {
+        let settings = self.record.directory().map(settings_of).unwrap_or_default();
         let mut entry = description::entry(self.inode.in_snapshots(), name, self.record);
         match &mut entry {
             ListEntry::File(file) => file.commit = self.snapshot.number,
@@ -164,10 +165,22 @@ impl PastFile {
                     if self.inode == self.snapshot.root { self.inode } else { directory.parent };
                 directory.parent = parent.in_snapshots();
                 *directory.snapshot = Some(self.snapshot.number);
+                *directory.past_settings = settings;
             }
         }
         entry
     }
+}
+
+/// Returns the kinds of settings that a directory has.
+fn settings_of(DirectoryState { marks, redundancy, .. }: DirectoryState) -> Vec<DirectorySetting> {
+    let settings = [
+        marks.has_grants.then_some(DirectorySetting::Grants),
+        (marks.has_quota || *marks.has_account).then_some(DirectorySetting::Quota),
+        marks.is_bucket.then_some(DirectorySetting::Bucket),
+        redundancy.map(|_| DirectorySetting::Replication),
+    ];
+    settings.into_iter().flatten().collect()
 }
 
 /// Returns a directory's full path with a trailing slash. The root's path is empty.

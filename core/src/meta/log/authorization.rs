@@ -78,6 +78,7 @@ impl Command {
                 access.may_open(resume.nonce, &resume.target, resume.replication)
             }
             Command::PlaceGroup(place) => access.may_continue(place.nonce),
+            Command::MapUpload(map) => access.may_continue(map.nonce),
             Command::AbortUpload(abort) => access.may_abort(abort),
             Command::CheckedCommit(commit) => access.may_commit(commit),
             Command::DeleteFile(delete) => access.require_above(&delete.path, Right::Write),

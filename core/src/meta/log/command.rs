@@ -36,7 +36,7 @@ use crate::meta::commit::checked::CheckedCommit;
 use crate::meta::commit::resume::TakeOverUpload;
 use crate::meta::commit::small_file::ReserveIds;
 use crate::meta::commit::upload::{CreateUpload, CreatedUpload};
-use crate::meta::commit::{admission, change, multipart, resume, small_file, upload};
+use crate::meta::commit::{admission, change, extent_map, multipart, resume, small_file, upload};
 use crate::meta::inode::{kept_index, reservation};
 use crate::meta::object;
 use crate::meta::record::ReservedIds;
@@ -62,7 +62,7 @@ use crate::model::{
     ChangedQuota, ChangedReplication, Commit, CommitTarget, Committed, CompleteMultipart,
     CreateBucket, CreateMultipart, DeleteFile, DeleteFiles, DeleteObjects, DeletionResult,
     DirectoryInfo, EndSession, EventPlace, ExchangeNames, ExcuseMembers, FileInfo, GivenUp, Home,
-    ImportKeySecret, KeySecret, ListEntry, MakeDirectory, MakeLink, MoveName, MovedName,
+    ImportKeySecret, KeySecret, ListEntry, MakeDirectory, MakeLink, MapUpload, MoveName, MovedName,
     MultipartId, ObjectVersion, OpenSession, PrivateKey, Purge, Purged, PutDirectory, RaiseLevel,
     RemoveBucket, RemoveDirectory, RemoveHost, RemoveUser, RequestKey, ReserveInodes,
     RevokeAccessKey, RevokeInvitation, RevokeIssuers, Revoked, SetAttributes, SetBucketLimit,
@@ -260,6 +260,8 @@ commands! {
     repeatable AdvanceCoding   => (),              coding::advance;
     repeatable UncountSpreadCopies => DroppedCopies, surplus::uncount_spread;
     repeatable RecordOldClient => (),              coding::record_old_client;
+    [THIRD]
+    once       MapUpload       => (),              extent_map::add_page;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -290,6 +292,7 @@ impl Command {
             {
                 FormatLevel::SECOND
             }
+            Command::CheckedCommit(commit) if commit.is_mapped() => FormatLevel::THIRD,
             _ => self.level_of_row(),
         }
     }
@@ -326,6 +329,7 @@ impl Command {
             | Command::AdvanceMirror(_) => SNAPSHOT_ROWS_PER_ENTRY_MAX,
             Command::SetMembership(SetMembership { users, .. }) => users.len(),
             Command::TakeClaims(TakeClaims { claims }) => claims.len(),
+            Command::MapUpload(MapUpload { spans, .. }) => spans.len(),
             Command::ForgetSessions(_) => CLAIMED_FILES_MAX as usize,
             Command::Enrol(Enrol { nodes, .. }) => nodes.len(),
             Command::SkipRevocationLists(SkipRevocationLists { nodes }) => nodes.len(),
@@ -453,6 +457,9 @@ impl fmt::Display for Command {
             }
             Command::SetQuota(SetQuota { target, change }) => {
                 write!(f, "set the quota of {target} to {change:?}")
+            }
+            Command::MapUpload(MapUpload { nonce, spans, .. }) => {
+                write!(f, "map {} ranges of an upload (nonce {nonce})", spans.len())
             }
             Command::AbortUpload(AbortUpload { blob, .. }) => {
                 write!(f, "abort the upload of blob {blob}")

@@ -141,6 +141,7 @@ impl Command {
             | Command::SetMirroredFacts(_)
             | Command::SetClaim(_)
             | Command::AbortUpload(_)
+            | Command::MapUpload(_)
             | Command::ForgetSessions(_)
             | Command::TakeClaims(_)
             | Command::PutDirectory(_)

@@ -4,7 +4,8 @@
 
 use super::{MarkedDirectories, UploadCharge, VersionId};
 use crate::erasure::{GroupShape, coded_bytes};
-use crate::id::{BlobId, BlobNumber, ChunkIndex, GroupIndex, UploadNonce};
+use crate::format::Added;
+use crate::id::{BlobId, BlobNumber, ChunkIndex, CommitNumber, GroupIndex, UploadNonce};
 use crate::limit::{CHUNKS_PER_GROUP, GROUPS_AHEAD_MAX};
 use crate::meta::table::Record;
 use crate::name::FileName;
@@ -90,6 +91,21 @@ pub struct UploadRecord {
     pub marked: MarkedDirectories,
     /// The amounts that the upload counts against directory quotas and its user's limits.
     pub charge: UploadCharge,
+    /// The extents that the client has sent ahead of its commit, if any.
+    pub map: Added<3, Option<ExtentMap>>,
+}
+
+/// The extents of an open upload. They are rows of a version that no file has yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExtentMap {
+    /// The number of that version.
+    pub version: CommitNumber,
+    /// Number of extents.
+    pub count: u64,
+    /// The total length of the extents, in bytes.
+    pub data_bytes: u64,
+    /// The file offset at which the last extent ends.
+    pub end: u64,
 }
 
 /// An entry in the queue of blobs that have no references any more.

@@ -25,7 +25,7 @@ pub struct VersionId {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionRecord {
     /// The commit that created the version. This number is unique to the version, and is also its
-    /// first revision.
+    /// first revision, unless it was drawn earlier for an [`ExtentMap`](super::ExtentMap).
     pub created: CommitNumber,
     /// The commit that last changed the bytes.
     pub commit: CommitNumber,

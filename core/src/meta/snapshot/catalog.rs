@@ -3,6 +3,7 @@
 use super::{deletion, root};
 use crate::checksum::Digest;
 use crate::encoding::encode;
+use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId, SnapshotId};
 use crate::limit::{SNAPSHOT_QUOTAS_MAX, SNAPSHOTS_MAX, USER_SNAPSHOTS_MAX};
 use crate::meta::cluster::{event, query};
@@ -14,7 +15,7 @@ use crate::meta::state::{
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{
     ChangeSnapshot, CreateSnapshot, Decision, EventPlace, MirrorRefusal, SnapshotAction,
-    SnapshotAuthor, SnapshotEvent, SnapshotInfo, SnapshotRefusal,
+    SnapshotAuthor, SnapshotEvent, SnapshotInfo, SnapshotRefusal, UNDO_PREFIX,
 };
 use crate::time::FileTime;
 
@@ -37,13 +38,66 @@ pub fn create(
     let is_user = !tx.request.is_privileged;
     let author =
         if is_user { SnapshotAuthor::User(user) } else { SnapshotAuthor::Administrator(user) };
-    check_snapshot_count(tx, &record, &author)?;
-    if is_user {
-        check_retained_bytes(tx, root)?;
+    let mut limit_check = check_snapshot_count(tx, &record, &author);
+    if is_user && limit_check.is_ok() {
+        limit_check = check_retained_bytes(tx, root);
+    }
+
+    // Let an undo snapshot exceed the limits: the damage to be repaired may have used them up.
+    let is_undo = request.name.starts_with(UNDO_PREFIX) && tx.has(Behaviour::UndoSnapshots);
+    let exceeds_limits = limit_check.is_err();
+    match limit_check {
+        Err(MetadataError::Refused(_)) if is_undo && !record.snapshots.is_empty() => {
+            check_excess_undo(tx, root)?
+        }
+        result => result?,
     }
 
     record_event(tx, root, SnapshotEvent::Created(request.name.clone()))?;
-    Ok(take(tx, root, &mut record, request.name.clone(), author)?)
+    let mut info = take(tx, root, &mut record, request.name.clone(), author)?;
+    if exceeds_limits {
+        *info.exceeds_limits = true;
+        tx.put(SNAPSHOTS, info.number, &info);
+    }
+    Ok(info)
+}
+
+/// Fails unless a directory may get an undo snapshot that exceeds the limits.
+///
+/// Each directory may have one. A user gets none while those in the user's other directories
+/// contain more than the quota, because each directory could otherwise keep a whole quota more.
+fn check_excess_undo(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataError> {
+    if excess_undo(&tx.state, root)?.is_some() {
+        return Err(SnapshotRefusal::UndoExceedsLimits.into());
+    }
+
+    if !tx.request.is_privileged
+        && let Some(quota) = quota::lowest_bytes(&tx.state, &mark::above(&tx.state, root)?)?
+    {
+        let mut free_bytes = quota;
+        for other_root in root::of_caller(tx)? {
+            let bytes = excess_undo(&tx.state, other_root)?.and_then(|info| *info.data_bytes);
+            free_bytes = free_bytes
+                .checked_sub(bytes.unwrap_or(0))
+                .ok_or(SnapshotRefusal::UndoExceedsLimits)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the directory's undo snapshot that exceeds the limits, if it has one.
+fn excess_undo(view: &dyn StateReader, root: InodeId) -> Result<Option<SnapshotInfo>, StateError> {
+    // A tilde sorts after every character that a name can have.
+    let names = (root, UNDO_PREFIX.to_owned())..(root, format!("{UNDO_PREFIX}~"));
+    let mut undo_snapshots = SNAPSHOT_NAMES.range(names).scan();
+
+    while let Some((_, number)) = undo_snapshots.next(view)? {
+        let info = SNAPSHOTS.referred(view, number)?;
+        if *info.exceeds_limits {
+            return Ok(Some(info));
+        }
+    }
+    Ok(None)
 }
 
 /// Fails if a directory has too many snapshots for `author` to take another one.
@@ -104,6 +158,7 @@ pub fn take(
     let time = tx.request.received;
     let files = saturated(usage.files);
     let bytes = saturated(usage.bytes);
+    let data_bytes = tx.has(Behaviour::UndoSnapshots).then(|| saturated(usage.amount().bytes));
     tx.put(SNAPSHOT_NAMES, (root, name.clone()), &number);
 
     // Derive the id by hashing, because applying a log entry must be deterministic. The input is
@@ -113,7 +168,19 @@ pub fn take(
     let digest = Digest::of(&encode(&(cluster, number, time)));
     let id = SnapshotId(digest.0[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)));
 
-    let info = SnapshotInfo { id, number, root, name, time, author, is_held: false, files, bytes };
+    let info = SnapshotInfo {
+        id,
+        number,
+        root,
+        name,
+        time,
+        author,
+        is_held: false,
+        files,
+        bytes,
+        data_bytes: data_bytes.into(),
+        exceeds_limits: false.into(),
+    };
     tx.put(SNAPSHOTS, number, &info);
     record.snapshots.push(number);
     touch(tx, record);

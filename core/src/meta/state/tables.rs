@@ -295,6 +295,9 @@ tables! {
     /// The snapshots of a directory for which a key has saved values. This index turns scans of
     /// `PAST` into point lookups.
     0x99 PAST_NUMBERS: Table<(PastKey, InodeId), PastNumbers> => PastNumbers;
+    [THIRD]
+    /// The extent maps that no commit will use, by version. Their rows await removal.
+    0xA4 DROPPED_MAPS: Table<CommitNumber, ()> => DroppedMap;
 }
 
 /// Implements [`Record`] with a first format version, and the later versions with their levels.
@@ -362,11 +365,11 @@ versions! {
     SecretRecord: 3;
     SessionRecord: 2;
     SettingsRecord: 1;
-    SnapshotInfo: 1;
+    SnapshotInfo: 1, 2 at THIRD;
     TrashKey: 1;
     TrashRecord: 2;
     TreeUsage: 1, 2 at SECOND;
-    UploadRecord: 2;
+    UploadRecord: 2, 3 at THIRD;
     UserRecord: 2, 3 at SECOND, 4 at TRIAL;
     u64: 1;
 }

@@ -25,6 +25,7 @@ struct Tables {
     reservations: BTreeMap<InodeId, InodeReservation>,
     extents: BTreeMap<(CommitNumber, u64), ExtentRecord>,
     ranges: BTreeMap<(CommitNumber, u64), u64>,
+    dropped_maps: BTreeSet<CommitNumber>,
     shares: BTreeMap<(CommitNumber, BlobNumber), BlobShare>,
     changes: BTreeMap<ChangeId, ChangeRecord>,
     displaced: BTreeMap<(CommitNumber, u64, CommitNumber, u64), ExtentRecord>,
@@ -131,6 +132,7 @@ impl Tables {
                 StateRecord::Request(request, record) => {
                     tables.requests.extend([(request, record.at)])
                 }
+                StateRecord::DroppedMap(version, ()) => tables.dropped_maps.extend([version]),
                 StateRecord::PastUse((blob, ..), ()) => tables.past_blobs.extend([blob]),
                 StateRecord::Session(id, record) => tables.sessions.extend([(id, record)]),
                 StateRecord::Claims(inode, claims) => tables.claims.extend([(inode, claims)]),

@@ -100,6 +100,7 @@ fn the_pages_of_a_listing_have_all_directories() {
     let page = machine.list("a/d/", None, 9);
     let expected = DirectoryInfo {
         snapshot: Default::default(),
+        past_settings: Default::default(),
         inode: machine.inode("a/d"),
         parent: machine.inode("a"),
         name: name("a/d"),

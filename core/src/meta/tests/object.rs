@@ -374,3 +374,17 @@ fn an_older_version_does_not_come_back_over_a_directory() {
     assert_eq!(bucket.delete("a", marker), Ok(marker));
     assert_eq!(bucket.versions(), ["a=1", "a/b=-", "a/b=2"]);
 }
+
+#[test]
+fn a_mapped_object_never_sorts_below_an_older_version() {
+    let mut bucket = Bucket::versioned();
+    bucket.machine.signer = None;
+    let target = CommitTarget::Object(Box::new(bucket.object("a", 1)));
+    let commit = bucket.machine.stage_sparse(Commit::whole(target, Expect::Any, 4));
+    bucket.machine.map(&commit, 0..2).unwrap();
+
+    bucket.put("a", 2);
+    assert_eq!(bucket.machine.once(commit.clone()), Err(Refusal::Replaced));
+    bucket.machine.map(&commit, 0..2).unwrap();
+    bucket.machine.once(commit).unwrap();
+}

@@ -1,6 +1,7 @@
 //! Snapshots: tricky sequences of changes, access rights, limits and schedules.
 
 mod random;
+mod undo;
 
 use super::access::user;
 use super::recovery::recover;
@@ -705,6 +706,14 @@ fn a_snapshotter_cannot_keep_more_by_using_more_directories() {
     });
 
     assert_eq!(refusals, [None, None, None, None, Some(KeepTooMuch.into())]);
+}
+
+#[test]
+fn the_data_of_a_snapshot_excludes_holes() {
+    let mut machine = Machine::checked();
+    machine.send(Commit { size: 1000, ..new_file("r/a", Expect::Absent, 10) }).unwrap();
+    let info = machine.take_snapshot("r", "s").unwrap();
+    assert_eq!((info.bytes, *info.data_bytes), (1000, Some(10)));
 }
 
 #[test]

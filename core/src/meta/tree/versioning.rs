@@ -18,6 +18,7 @@ use crate::model::{
     BucketInfo, FilePath, FileType, ObjectKey, ObjectVersion, RemovalReason, Versioning,
 };
 use crate::name::FileName;
+use crate::refusal::Refusal;
 use std::cmp::Reverse;
 
 /// Maximum number of a key's rows that [`uncover`] searches for the version to restore.
@@ -97,6 +98,18 @@ pub fn keep(
     file.touch(tx.request.time);
     inodes::put(tx, id, &file)?;
     Ok(file)
+}
+
+/// Fails with [`Refusal::Replaced`] if a key has a version or delete marker after `number`.
+///
+/// Versions are ordered by their numbers, and an extent map gets its number before its commit.
+pub fn check_newest(
+    view: &dyn StateReader,
+    key: &ObjectKey,
+    number: CommitNumber,
+) -> Result<(), MetadataError> {
+    let is_overtaken = latest(view, key, 1)?.iter().any(|(newest, _)| *newest > number);
+    if is_overtaken { Err(Refusal::Replaced.into()) } else { Ok(()) }
 }
 
 /// Prepares a key that has no current version for a new one.

@@ -35,7 +35,7 @@ use crate::limit::{
 use crate::meta::blob::freed;
 use crate::meta::cluster::query;
 use crate::meta::commit::upload::UploadRecords;
-use crate::meta::commit::{multipart, upload};
+use crate::meta::commit::{extent_map, multipart, upload};
 use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::inode::{extent_removal, hold, inodes, kept_index, trash, version};
 use crate::meta::record::{
@@ -80,6 +80,7 @@ pub fn reclaim(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Result<bool,
 
     let mut made_progress = freed::forget_deleted(tx, command.deleted_before)?;
     made_progress |= close_expired_uploads(tx, command)?;
+    made_progress |= extent_map::remove_discarded(tx)?;
     made_progress |= multipart::free_ended(tx)?;
     made_progress |= deleted::purge_excess(tx)?;
     made_progress |= expire_trash(tx, command.is_short)?;

@@ -217,11 +217,9 @@ impl RequestsTakeEffectOnce {
                 continue;
             }
 
-            // The version's revisions are its first, its current, and the one before each edit.
+            // The version's revisions are its current one, and the one before each edit.
             let commits = tables.changes_of(version.id).map(|change| change.before);
-            for commit in
-                commits.chain([version.record.created, version.record.commit]).filter(is_new)
-            {
+            for commit in commits.chain([version.record.commit]).filter(is_new) {
                 let revision = Revision { inode: version.id.inode, commit };
                 if !self.causes.contains_key(&Effect::Commit(revision)) {
                     return Err(format!(

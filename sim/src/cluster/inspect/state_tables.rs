@@ -30,6 +30,8 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StateTables {
     pub counters: Counters,
+    /// The versions of the extent maps whose rows await removal.
+    pub dropped_maps: BTreeSet<CommitNumber>,
     /// The blob numbers that metadata recoveries skipped.
     pub skipped: Vec<Range<BlobNumber>>,
     /// The `write_domains_max` setting. `None` until the cluster is initialised.
@@ -266,6 +268,11 @@ impl StateTables {
         self.past_uses.range(lower_bound..).next().is_some_and(|(number, ..)| *number == blob)
     }
 
+    /// Returns the versions that the extent maps of open uploads have begun.
+    pub fn open_maps(&self) -> impl Iterator<Item = CommitNumber> {
+        self.uploads.values().filter_map(|upload| Some(upload.map.0?.version))
+    }
+
     /// Returns the versions that are recorded as users of a blob.
     pub fn users(&self, blob: BlobNumber) -> impl Iterator<Item = VersionId> {
         // The blob's record names its first user, and the `uses` table has the others.
@@ -328,6 +335,9 @@ impl StateTables {
             }
             Some(StateRecord::Extent(key, extent)) => {
                 set_row(&mut self.extents, key, extent, exists)
+            }
+            Some(StateRecord::DroppedMap(version, ())) => {
+                set_key(&mut self.dropped_maps, version, exists)
             }
             Some(StateRecord::Range(key, count)) => set_row(&mut self.ranges, key, count, exists),
             Some(StateRecord::Share(key, share)) => set_row(&mut self.shares, key, share, exists),

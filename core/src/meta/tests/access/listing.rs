@@ -21,6 +21,7 @@ fn the_way_to_a_grant_shows_as_bare_directories() {
     let epoch = FileTime::default();
     let bare = ListEntry::Directory(DirectoryInfo {
         snapshot: Default::default(),
+        past_settings: Default::default(),
         inode: id,
         parent,
         name: name("home"),

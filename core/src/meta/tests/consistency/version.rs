@@ -44,6 +44,13 @@ impl Tables {
             uses.extend(blobs.into_iter().map(|blob| (blob, version.id(inode))));
         }
 
+        // An extent map has the rows of a version that no file has.
+        let open_maps = self.uploads.values().filter_map(|upload| Some(upload.map.0?.version));
+        for version in open_maps.chain(self.dropped_maps.iter().copied()) {
+            assert!(version_numbers.insert(version));
+            versions_with_extents.insert(version);
+        }
+
         // No row may outlive its version.
         let mut owners = self
             .extents

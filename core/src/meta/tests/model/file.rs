@@ -165,6 +165,7 @@ impl Model {
                     ranges.push((span.range(), blob.map(|blob| (blob, blob_offset))));
                     blob_offset += span.length;
                 }
+                RangeSource::Mapped => unreachable!("the histories have no extent maps"),
                 RangeSource::Hole => ranges.push((span.range(), None)),
                 RangeSource::Base(offset) => {
                     let base = self.content(commit.base.unwrap()).ok_or(Refusal::NotFound)?;

@@ -365,6 +365,7 @@ impl Model {
 
         DirectoryInfo {
             snapshot: Default::default(),
+            past_settings: Default::default(),
             inode,
             parent: self.parent(text),
             name,

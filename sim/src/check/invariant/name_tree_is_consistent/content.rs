@@ -50,6 +50,9 @@ pub fn check_versions(tables: &StateTables) -> Result<u64, String> {
         versions += 1;
     }
 
+    // An extent map has the rows of a version that no file has.
+    extent_versions.extend(tables.open_maps().chain(tables.dropped_maps.iter().copied()));
+
     // The keys of these tables begin with the commit that created the row's version.
     let owners = tables.extents.keys().chain(tables.ranges.keys()).map(|key| key.0);
     let mut owners = owners

@@ -143,6 +143,7 @@ fn add_blobs(state: &mut StateTables) {
         source_time: None,
         marked: Default::default(),
         charge: Default::default(),
+        map: None.into(),
     };
 
     state.blobs.insert(number, blob(BlobState::Open(open)));

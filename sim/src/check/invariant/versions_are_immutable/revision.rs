@@ -15,6 +15,8 @@ use std::ops::Range;
 
 #[derive(Default)]
 pub struct RevisionHistory {
+    /// The versions that extent maps had begun at the last check.
+    open_maps: Vec<CommitNumber>,
     /// The versions at the last check.
     versions: BTreeMap<VersionId, KnownVersion>,
     /// The file that each commit changed.
@@ -80,6 +82,7 @@ impl RevisionHistory {
             self.forget_removed(tables)?;
         }
         self.checked_at = now;
+        self.open_maps = tables.open_maps().collect();
         Ok(count as u64)
     }
 
@@ -110,6 +113,7 @@ impl RevisionHistory {
             }
             // A version that has been replaced must never change.
             Some(known) => return Err(format!("{id:?} was {:?}, and is {record:?}", known.record)),
+            None if self.open_maps.contains(&id.created) => {}
             None if !new_commits.contains(&id.created) => {
                 return Err(format!("{id:?} is new, but new commits are {new_commits:?}"));
             }
@@ -121,7 +125,7 @@ impl RevisionHistory {
         {
             match self.commits.insert(commit, id.inode) {
                 Some(file) if file == id.inode => {}
-                None if new_commits.contains(&commit) => {}
+                None if new_commits.contains(&commit) || self.open_maps.contains(&commit) => {}
                 other => {
                     return Err(format!(
                         "{id:?} has commit {commit}, of file {other:?}; new commits are \

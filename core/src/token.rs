@@ -118,6 +118,25 @@ pub enum Permission<'a> {
         /// The checksum of the chunk.
         checksum: Digest,
     },
+    /// A storage node can read one group and its parity, to encode or rebuild it.
+    ///
+    /// Added in format level 3.
+    ReadGroup {
+        /// The node that reads.
+        reader: NodeId,
+        /// The blob that contains the group.
+        blob: BlobId,
+        /// The index of the data group.
+        group: GroupIndex,
+    },
+}
+
+impl Permission<'_> {
+    /// Returns the permission that a storage node needs to read a data or parity chunk.
+    #[must_use]
+    pub fn read_group_of(reader: NodeId, chunk: ChunkId) -> Permission<'static> {
+        Permission::ReadGroup { reader, blob: chunk.blob, group: chunk.index.group().data() }
+    }
 }
 
 impl TokenSecret {
@@ -262,6 +281,23 @@ mod tests {
             Permission::Read { client: "b", blob: BLOB },
             Permission::Read { client: "a", blob: BlobId { random: 3, ..BLOB } },
         ] {
+            assert_eq!(key.check(&other, &token, NOW), Err(Refusal::TokenInvalid), "{other:?}");
+        }
+    }
+
+    #[test]
+    fn the_token_of_a_rebuild_covers_only_its_group_and_the_parity() {
+        let key = key(1, 1);
+        let read = |reader, index| {
+            Permission::read_group_of(NodeId(reader), ChunkId { blob: BLOB, index })
+        };
+        let group = GroupIndex(3);
+        let token = key.issue(&read(2, group.chunk(0)), NOW);
+
+        for index in [group.chunk(15), group.parity().chunk(1)] {
+            assert_eq!(key.check(&read(2, index), &token, NOW), Ok(()));
+        }
+        for other in [read(2, GroupIndex(4).chunk(0)), read(5, group.chunk(0)), READ] {
             assert_eq!(key.check(&other, &token, NOW), Err(Refusal::TokenInvalid), "{other:?}");
         }
     }

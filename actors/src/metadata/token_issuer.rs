@@ -79,10 +79,15 @@ impl TokenIssuer {
         GroupPlacement { tokens, ..placement }
     }
 
-    /// Returns the addresses of `nodes`, and a token to read `blob` from each.
+    /// Returns an issuer for read tokens.
     ///
     /// The tokens expire after [`READ_TOKEN_MS`], because storage nodes do not learn when a grant
     /// is withdrawn.
+    pub fn for_reads(&self) -> TokenIssuer {
+        self.clone().until(self.now.plus(Duration::from_millis(READ_TOKEN_MS)))
+    }
+
+    /// Returns the addresses of `nodes`, and a token to read `blob` from each.
     pub fn readable(
         &self,
         blob: BlobId,
@@ -90,9 +95,7 @@ impl TokenIssuer {
         client: &str,
     ) -> (Vec<NodeAddress>, Vec<Token>) {
         let nodes = self.addresses(nodes);
-        let expires = self.now.plus(Duration::from_millis(READ_TOKEN_MS));
-        let tokens =
-            self.clone().until(expires).issue_all(&nodes, &Permission::Read { client, blob });
+        let tokens = self.for_reads().issue_all(&nodes, &Permission::Read { client, blob });
         (nodes, tokens)
     }
 

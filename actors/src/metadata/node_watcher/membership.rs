@@ -7,6 +7,7 @@ use super::{ReceivedHeartbeat, WatcherArguments, WatcherMessage};
 use crate::metadata::key_gate::Sender;
 use crate::metadata::repair_scheduler::{NodeOrders, OtherNodes, RepairMessage};
 use crate::metadata::token_issuer::TokenIssuer;
+use dfs_core::format::Behaviour;
 use dfs_core::id::{Incarnation, NodeId};
 use dfs_core::limit::{
     CODING_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX,
@@ -470,7 +471,9 @@ impl WatcherArguments {
         mut orders: Vec<Order>,
     ) -> Result<Vec<Order>, Refusal> {
         let issuer = TokenIssuer::new(&self.raft)?;
+        let read_issuer = issuer.for_reads();
         let reader = peer.client_name();
+        let has_group_tokens = self.raft.state().level.has(Behaviour::GroupReadTokens);
 
         for order in &mut orders {
             if let OrderTask::Copy { chunk, epoch, checksum, copy, .. }
@@ -481,19 +484,25 @@ impl WatcherArguments {
             }
 
             // Add a read token for each node that holds a shard of the order's stripes.
-            let (blob, stripes) = match &mut order.task {
+            let (chunk, stripes) = match &mut order.task {
                 OrderTask::Rebuild { chunk, sources, .. } => {
-                    (chunk.blob, std::slice::from_mut(sources))
+                    (*chunk, std::slice::from_mut(sources))
                 }
-                OrderTask::Encode { chunk, stripes } => (chunk.blob, &mut stripes[..]),
+                OrderTask::Encode { chunk, stripes } => (*chunk, &mut stripes[..]),
                 OrderTask::Copy { .. } | OrderTask::Verify { .. } => continue,
+            };
+            let permission = if has_group_tokens {
+                Permission::read_group_of(source, chunk)
+            } else {
+                Permission::Read { client: &reader, blob: chunk.blob }
             };
             for stripe in stripes {
                 let holders =
                     stripe.shards.iter().flat_map(|shard| &shard.holders).map(|holder| holder.node);
-                let (holders, tokens) =
-                    issuer.readable(blob, BTreeSet::from_iter(holders), &reader);
-                stripe.tokens = holders.into_iter().map(|holder| holder.node).zip(tokens).collect();
+                stripe.tokens = BTreeSet::from_iter(holders)
+                    .into_iter()
+                    .filter_map(|node| Some((node, read_issuer.issue(node, &permission)?)))
+                    .collect();
             }
         }
 

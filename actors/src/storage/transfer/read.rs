@@ -14,6 +14,7 @@ use dfs_core::wire::chunk::{FoundBytes, ReadAnswer, ReadChunk, ReadTrailer};
 use dfs_engine::chunk_store::RecordKey;
 use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::exchange::{CallError, Exchange};
+use dfs_transport::identity::PeerIdentity;
 use tokio::time::{Instant, timeout_at};
 
 /// Serves one [`ReadChunk`] request.
@@ -22,11 +23,9 @@ use tokio::time::{Instant, timeout_at};
 /// deadline, or when the reader disconnects.
 pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inbound: InboundRequest) {
     let start = Instant::now();
-    let authorized_request = inbound.decode::<ReadChunk>().and_then(|request| {
-        let permission =
-            Permission::Read { client: &inbound.peer.client_name(), blob: request.chunk.blob };
-        node.check_token(&permission, Some(&request.token)).map(|()| request)
-    });
+    let authorized_request = inbound
+        .decode::<ReadChunk>()
+        .and_then(|request| authorize(&node, &inbound.peer, &request).map(|()| request));
     let request = match authorized_request {
         Ok(request) => request,
         Err(refusal) => {
@@ -89,6 +88,19 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
                 "a read ended early"
             );
         }
+    }
+}
+
+/// Checks that the request's token lets `peer` read the chunk's blob, or its group.
+fn authorize(node: &StorageNode, peer: &PeerIdentity, request: &ReadChunk) -> Result<(), Refusal> {
+    let token = Some(&request.token);
+    let whole_blob = Permission::Read { client: &peer.client_name(), blob: request.chunk.blob };
+
+    match (node.check_token(&whole_blob, token), peer.node()) {
+        (Err(Refusal::TokenInvalid), Some(reader)) if peer.role == Role::Storage => {
+            node.check_token(&Permission::read_group_of(reader, request.chunk), token)
+        }
+        (outcome, _) => outcome,
     }
 }
 

@@ -309,12 +309,14 @@ fn add_signed_bytes(catalog: &mut Catalog) {
         Permission::Read { client, blob },
         Permission::Write { client, blob, group, epoch, chunk_size, write_quorum, nodes, domains },
         Permission::Copy { source: node, chunk, epoch, checksum },
+        Permission::ReadGroup { reader: node, blob, group },
     ] {
         // A new variant also needs a value in the list above.
         let name = match permission {
             Permission::Read { .. } => "read",
             Permission::Write { .. } => "write",
             Permission::Copy { .. } => "copy",
+            Permission::ReadGroup { .. } => "group read",
         };
         catalog.bytes(format!("signed {name} permission"), encode(&permission));
         catalog.bytes(format!("signed {name} token"), encode(&key.issue(&permission, expires)));

@@ -2,6 +2,7 @@
 //!
 //! It is separate from the certificate with which the gateway joins the cluster.
 
+use dfs_transport::identity::check_private;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::Scope;
 use rustls::ServerConfig;
@@ -80,6 +81,15 @@ impl TlsFiles {
         let key = key.map_err(|cause| file_error(&self.key, "private key", Some(cause)))?;
         Ok(CertifiedKey::from_der(chain, key, &provider())?)
     }
+
+    /// Logs a warning if other users can access the key.
+    ///
+    /// This is no error, because tools that renew certificates often share the key with a group.
+    fn warn_if_exposed(&self) {
+        if let Err(error) = check_private(&self.key) {
+            tracing::warn!("{error}");
+        }
+    }
 }
 
 /// A certificate that is reloaded when its files change.
@@ -95,6 +105,7 @@ impl TlsCertificate {
     /// # Errors
     /// A file cannot be read, or the key does not match the certificate.
     pub fn load(files: TlsFiles) -> Result<Arc<TlsCertificate>, TlsError> {
+        files.warn_if_exposed();
         Ok(Arc::new(TlsCertificate { current: Mutex::new(Arc::new(files.read()?)), files }))
     }
 
@@ -115,6 +126,8 @@ impl TlsCertificate {
                         std::mem::replace(&mut *self.current.lock(), Arc::clone(&new_key));
                     if old_key.cert != new_key.cert {
                         tracing::info!("using a new TLS certificate");
+                        let files = self.files.clone();
+                        let _ = scope.blocking(move || files.warn_if_exposed()).await;
                     }
                 }
                 // Warn only about the first of several consecutive failures.

@@ -14,6 +14,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, Error, SignatureScheme, StreamOwned,
 };
+use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,8 +115,11 @@ async fn https_uses_a_new_certificate_without_a_restart() {
     std::fs::write(&certificate, &old.certificate_pem)
         .and(std::fs::write(&key, &old.key_pem))
         .unwrap();
+    // A key that others can read works, with a warning.
+    std::fs::set_permissions(&key, PermissionsExt::from_mode(0o644)).unwrap();
     let gateway =
         GatewayProcess::start(&s3, &["--tls-certificate", &certificate, "--tls-key", &key]);
+    assert!(gateway.log().contains("other users can read the private key"));
     let s3 = &gateway.s3;
     let presents = |pem: &str| {
         connect_securely(s3).1 == CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()

@@ -98,6 +98,9 @@ impl ObjectUsers<'_> {
         let bypasses_governance = false;
         let result =
             client.objects().delete(&[key.deletion(Some(version))], bypasses_governance).await;
+        let result = result.and_then(|mut results| {
+            results.remove(0).map_err(|refusal| ClientError::Refused(refusal.into()))
+        });
         let is_acknowledged = self.record_result("s3-delete-version", &key.name, result)?.is_some();
         if is_acknowledged && client.objects().open(&key.open_request(Some(version))).await.is_ok()
         {

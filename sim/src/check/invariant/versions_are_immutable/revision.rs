@@ -78,12 +78,10 @@ impl RevisionHistory {
                 .insert(id, KnownVersion { record: record.clone(), extents, is_old, named_at });
         }
 
-        if self.versions.len() > count {
-            self.forget_removed(tables)?;
-        }
+        self.forget_removed(tables)?;
         self.checked_at = now;
         self.open_maps = tables.open_maps().collect();
-        Ok(count as u64)
+        Ok(count)
     }
 
     /// Checks a version that is new or has changed since the last check.

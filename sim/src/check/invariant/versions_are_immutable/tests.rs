@@ -3,7 +3,7 @@ use super::super::tests::state::{
 };
 use super::super::tests::{TestEvidence, key, placed};
 use super::*;
-use dfs_core::meta::inspect::{ExtentRecord, GroupRecord};
+use dfs_core::meta::inspect::{ExtentRecord, GroupRecord, Retention};
 use dfs_core::time::ClusterTime;
 
 /// Returns whether the invariant fails after `change` is applied to a consistent state.
@@ -187,6 +187,15 @@ fn a_version_stays_for_a_while_after_it_had_a_name() {
         fails_after(|state| (state.inodes.remove(&FILE), state.counters.time.0 += elapsed_ms))
     };
     assert!(fails_if_gone_after(59_000) && !fails_if_gone_after(60_000));
+
+    // A version that is first seen when it has expired must not hide the removal of another.
+    assert!(fails_after(|state| {
+        state.inodes.remove(&FILE);
+        state.keep_old(DELETED, empty_version(4));
+        for version in state.old_versions.values_mut() {
+            version.trash.retention = Retention::Expired;
+        }
+    }));
 }
 
 /// Merging extents may move bytes to a new blob, but must not change the file's content or size.

@@ -57,6 +57,8 @@ pub enum Behaviour {
     IgnoresOldClients,
     /// Every damaged replica stays recorded until its chunk gets a new one, not only the last.
     KeepsDamagedReplicas,
+    /// A home that is another user's bucket counts for the home's user, or else for the owner.
+    HomesKeepTheirQuota,
     /// Orders to encode or rebuild have read tokens for one group, instead of its whole blob.
     GroupReadTokens,
     /// A commit that replaces all bytes of its base does not read the base's extents.
@@ -72,7 +74,9 @@ impl Behaviour {
     #[must_use]
     pub const fn level(self) -> FormatLevel {
         match self {
-            Behaviour::KeepsDamagedReplicas | Behaviour::GroupReadTokens => FormatLevel::THIRD,
+            Behaviour::KeepsDamagedReplicas
+            | Behaviour::HomesKeepTheirQuota
+            | Behaviour::GroupReadTokens => FormatLevel::THIRD,
             Behaviour::EventsInApply => FormatLevel::SECOND,
             Behaviour::SkipsReplacedBase | Behaviour::UndoSnapshots => FormatLevel::THIRD,
             Behaviour::IndexesReferences | Behaviour::FollowsReferences => FormatLevel::SECOND,

@@ -5,10 +5,11 @@
 
 use super::usage::{self, QuotaUsage};
 use super::{inodes, mark};
+use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::record::{AccountRecord, Amount};
 use crate::meta::state::{
-    ACCOUNT_DIRECTORIES, ACCOUNTS, OWNED_BUCKETS, QUOTAS, Transaction, USERS,
+    ACCOUNT_DIRECTORIES, ACCOUNTS, BUCKETS, OWNED_BUCKETS, QUOTAS, Transaction, USERS,
 };
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{BucketRefusal, Quota};
@@ -83,6 +84,9 @@ pub fn update(tx: &mut Transaction<'_>, user: &str) -> Result<(), StateError> {
         if of(&tx.state, directory)?.is_some_and(|account| account.user == user) {
             tx.delete(ACCOUNTS, directory);
             set_user_quota_flag(tx, directory, false)?;
+            if tx.has(Behaviour::HomesKeepTheirQuota) {
+                return_to_bucket_owner(tx, directory, user)?;
+            }
         }
     }
 
@@ -96,16 +100,44 @@ pub fn update(tx: &mut Transaction<'_>, user: &str) -> Result<(), StateError> {
             continue;
         }
 
-        // One user's home may be another user's bucket. It can count for only one, so take it over.
+        // One user's home may be another user's bucket. It can count for only one of them.
         if let Some(other) = of(&tx.state, directory)? {
+            if tx.has(Behaviour::HomesKeepTheirQuota) && *record.home != Some(directory) {
+                continue;
+            }
             tx.delete(ACCOUNT_DIRECTORIES, (other.user, directory));
         }
-        tx.put(ACCOUNT_DIRECTORIES, (user.to_owned(), directory), &());
-        tx.put(ACCOUNTS, directory, &AccountRecord { user: user.to_owned(), quota });
-        set_user_quota_flag(tx, directory, true)?;
+        attach(tx, directory, &AccountRecord { user: user.to_owned(), quota })?;
     }
 
     Ok(())
+}
+
+/// Puts a directory under a user's quota.
+fn attach(
+    tx: &mut Transaction<'_>,
+    directory: InodeId,
+    account: &AccountRecord,
+) -> Result<(), StateError> {
+    tx.put(ACCOUNT_DIRECTORIES, (account.user.clone(), directory), &());
+    tx.put(ACCOUNTS, directory, account);
+    set_user_quota_flag(tx, directory, true)
+}
+
+/// Puts a directory that `former_user` released under its owner's quota, if it is a bucket.
+fn return_to_bucket_owner(
+    tx: &mut Transaction<'_>,
+    directory: InodeId,
+    former_user: &str,
+) -> Result<(), StateError> {
+    let bucket = BUCKETS.get(&tx.state, directory)?;
+    let Some(bucket) = bucket.filter(|bucket| bucket.owner != former_user) else { return Ok(()) };
+
+    let quota = USERS.get(&tx.state, bucket.owner.clone())?.unwrap_or_default().settings.quota;
+    if quota == Quota::default() {
+        return Ok(());
+    }
+    attach(tx, directory, &AccountRecord { user: bucket.owner, quota })
 }
 
 /// Keeps a removed bucket on a user's list, so that its trash still counts for that user.

@@ -3,6 +3,7 @@
 use super::access::user;
 use super::*;
 use crate::id::History;
+use crate::meta::inode::account;
 use crate::meta::tests::quota::bytes;
 use crate::model::ChangeUser;
 
@@ -204,4 +205,29 @@ fn a_backup_shows_no_secret_and_keys_work_again_with_the_exported_one() {
     );
     restored.once(ImportKeySecret { secret: exported_secret }).unwrap();
     assert_eq!(secrets(&restored), secrets_before);
+}
+
+#[test]
+fn a_home_that_is_a_bucket_of_another_user_always_counts_for_one_of_them() {
+    let mut machine = Machine::with_nodes(3);
+    let limit = |user: &str, home| ChangeUser {
+        name: user.to_owned(),
+        quota: bytes(100).into(),
+        home,
+        ..Default::default()
+    };
+    let [shared, other] = [("eve", "shared"), ("bob", "other")].map(|(user, bucket)| {
+        machine.add_signer(user);
+        let request = CreateBucket { owner: Some(user.to_owned()), ..new_bucket(bucket) };
+        machine.as_admin(|machine| machine.once(request)).unwrap().directory
+    });
+
+    for (change, payer) in [
+        (limit("bob", Some(shared)), "bob"),
+        (limit("eve", None), "bob"),
+        (limit("bob", Some(other)), "eve"),
+    ] {
+        machine.as_admin(|machine| machine.once(change)).unwrap();
+        assert_eq!(account::of(&machine.state, shared).unwrap().unwrap().user, payer);
+    }
 }

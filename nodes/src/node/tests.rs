@@ -459,6 +459,34 @@ async fn a_write_with_too_few_replicas_is_refused_before_its_payload() {
     metadata.stop().await;
 }
 
+#[tokio::test]
+async fn a_repeated_write_does_not_blame_replicas_for_their_tokens() {
+    let ServingCluster { cluster: _cluster, metadata, storage, client } =
+        TestCluster::serving().await;
+    let TestUpload { mut request, to, .. } = client.create("repeated", 1000).await;
+    client.write(&request, to, &[7; 1000]).await.unwrap();
+
+    // The first node is the primary, which now has the chunk.
+    for token in &mut request.placement.tokens[1..] {
+        token.mac[0] ^= 1;
+    }
+    let mut exchange =
+        client.peers.open(&to, ConnectionClass::Bulk, &request, deadline()).await.unwrap();
+    while exchange.receive_message::<WriteAnswer>().await.unwrap() == WriteAnswer::Waiting {}
+    let error = loop {
+        if let Err(error) = exchange.receive_message::<WriteReply>().await {
+            break error;
+        }
+    };
+    let refusal = Refusal::TooFewCopies { needed: 2, durable: 1, failed: Vec::new() };
+    assert_eq!(error, CallError::Refused(refusal));
+
+    for node in storage {
+        node.stop().await;
+    }
+    metadata.stop().await;
+}
+
 /// Returns the names of all metrics in a text, without the suffixes of histograms.
 fn metric_names(text: &str) -> std::collections::BTreeSet<String> {
     let words = text.split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'));

@@ -24,7 +24,7 @@
 //! While the client waits, it receives a keep-alive every
 //! [`STILL_WORKING_INTERVAL_MS`](dfs_core::limit::STILL_WORKING_INTERVAL_MS).
 
-use super::copy::{CopyJob, copy_to};
+use super::copy::{CopyError, CopyJob, copy_to};
 use super::forward::{Forward, ForwardEvent, ForwardedChunk};
 use super::{LIMITS, TransferError, on_disk};
 use crate::storage::storage_node::StorageNode;
@@ -303,6 +303,7 @@ async fn replicate_stored_chunk(
     client: &PeerConnection,
 ) -> Result<ChunkWritten, TransferError> {
     let mut holders = vec![(node.id, node.prove(request.chunk, request.epoch, checksum, length))];
+    let mut blameless = Vec::new();
     let mut copies: FuturesUnordered<_> = request
         .replicas
         .iter()
@@ -327,6 +328,11 @@ async fn replicate_stored_chunk(
             biased;
             next_result = copies.next() => match next_result {
                 Some((node, Ok(confirmation))) => holders.push((node, confirmation.proof)),
+                // This node cannot read its own replica, so the client must choose another primary.
+                Some((_, Err(CopyError::Source(refusal)))) => return Err(refusal.into()),
+                Some((node, Err(CopyError::Target(error)))) if is_blameless(&error) => {
+                    blameless.push(node);
+                }
                 Some((_, Err(error))) => tracing::debug!(chunk = %request.chunk, %error, "a copy failed"),
                 None => break,
             },
@@ -337,7 +343,13 @@ async fn replicate_stored_chunk(
 
     // Cancel the copies that are still running.
     drop(copies);
-    finish(node, request, length, checksum, holders)
+    finish(node, request, length, checksum, holders, &blameless)
+}
+
+/// Returns true for errors that are not the replica's fault: an outdated token, or a network path
+/// that drops large packets.
+fn is_blameless(error: &CallError) -> bool {
+    error.needs_new_token() || *error == CallError::Rerouted
 }
 
 /// Sleeps for the grace period that slow replicas get once a quorum is durable.
@@ -347,20 +359,25 @@ async fn wait_for_stragglers(node: &StorageNode) {
 
 /// Completes a write, and queues the missing replicas for the `ReplicatorActor`.
 ///
-/// Fails if `holders`, the nodes that stored the chunk, do not form a write quorum.
+/// Fails if `holders`, the nodes that stored the chunk, do not form a write quorum. The error
+/// names the other replicas as failed, except for the `blameless` ones.
 fn finish(
     node: &StorageNode,
     request: &AcceptedWrite,
     length: u32,
     checksum: Digest,
     holders: Vec<(NodeId, CopyProof)>,
+    blameless: &[NodeId],
 ) -> Result<ChunkWritten, TransferError> {
     let (holders, proofs): (Vec<NodeId>, Vec<CopyProof>) = holders.into_iter().unzip();
     let missing_replicas =
         request.replicas.iter().filter(|replica| !holders.contains(&replica.node));
 
     if !request.has_quorum(|node| holders.contains(&node)) {
-        let failed_nodes = missing_replicas.map(|replica| replica.node).collect();
+        let failed_nodes = missing_replicas
+            .map(|replica| replica.node)
+            .filter(|node| !blameless.contains(node))
+            .collect();
         return Err(request
             .refusal(|node| holders.contains(&node), holders.len(), failed_nodes)
             .into());
@@ -483,9 +500,7 @@ impl<'a> Replication<'a> {
                 self.forwards[index] = None;
             }
             ForwardEvent::Failed(error) => {
-                // An outdated token, or a network path that drops large packets, is not the
-                // replica's fault.
-                if error.needs_new_token() || error == CallError::Rerouted {
+                if is_blameless(&error) {
                     self.blameless.push(node);
                 } else if error == CallError::TimedOut {
                     // Record the timeout as the replica's latency, so that it can be reported as
@@ -651,12 +666,6 @@ impl<'a> Replication<'a> {
             }
         }
 
-        // Fail here rather than in `finish`, which would also blame healthy replicas that only had
-        // a token or network path problem.
-        if !self.is_quorum_possible() && !self.blameless.is_empty() {
-            return Err(self.no_quorum_error());
-        }
-
         let own_proof =
             self.node.prove(self.request.chunk, self.request.epoch, checksum, sums.length);
         let mut holders = vec![(self.node.id, own_proof)];
@@ -665,6 +674,6 @@ impl<'a> Replication<'a> {
                 holders.push((*replica, confirmation.proof));
             }
         }
-        finish(self.node, self.request, sums.length, checksum, holders)
+        finish(self.node, self.request, sums.length, checksum, holders, &self.blameless)
     }
 }

@@ -15,10 +15,10 @@ use crate::local::LocalPlace;
 use crate::mount_point;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError};
-use dfs_core::id::NodeName;
-use dfs_core::id::{ClusterId, Role};
+use dfs_core::id::{ClusterId, NodeId, NodeName, Role};
 use dfs_core::limit::JOINED_NODES_MAX;
 use dfs_core::location::Location;
+use dfs_core::meta::numbered_host_name;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{JoinRefusal, Joined};
@@ -101,10 +101,10 @@ impl HostOptions {
 
     /// Fails if an option differs from the value with which the machine joined.
     pub fn check_same(&self, file: &MachineFile) -> Result<(), Failure> {
-        // If the requested name was taken when the machine joined, the cluster cut it to 40
-        // characters and appended the host's id. Accept that form too.
-        let is_own_name =
-            |name: &str| file.name == name || file.name == format!("{name:.40}-{}", file.id);
+        // The requested name may have been taken when the machine joined.
+        let is_own_name = |name: &str| {
+            file.name == name || file.name == numbered_host_name(name, NodeId(file.id))
+        };
         let options = [
             ("--address", self.address.is_some_and(|address| address != file.address)),
             ("--port", self.port.is_some_and(|port| port != file.port)),

@@ -34,6 +34,13 @@ const SKIPPED_NUMBERS: u64 = 1000;
 /// The number of characters to which a duplicate host name is cut before a number is appended.
 const NAME_STEM_MAX: usize = 40;
 
+/// Returns the name that the host `id` gets if the requested `name` is taken.
+#[must_use]
+pub fn numbered_host_name(name: &str, id: NodeId) -> String {
+    let stem: String = name.chars().take(NAME_STEM_MAX).collect();
+    format!("{stem}-{id}")
+}
+
 /// Records the keys of a user, or of a host and its new nodes.
 ///
 /// The leader has checked that the sender has their private keys.
@@ -225,12 +232,11 @@ fn add_host(tx: &mut Transaction<'_>, command: &Enrol) -> Result<KeyHolder, Meta
     }
 
     // If the name is taken, append the host's id.
-    let stem: String = name.chars().take(NAME_STEM_MAX).collect();
     if HOSTS.contains(&tx.state, name.clone())? {
-        while HOSTS.contains(&tx.state, format!("{stem}-{id}"))? {
+        while HOSTS.contains(&tx.state, numbered_host_name(&name, id))? {
             id = allocate_id(tx, Role::Host)?;
         }
-        name = format!("{stem}-{id}");
+        name = numbered_host_name(&name, id);
     }
 
     tx.put(

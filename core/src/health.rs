@@ -95,7 +95,7 @@ pub enum Problem {
     KeysUnknown(Vec<NodeId>),
     /// Metadata nodes respond, but have no leader.
     NoLeader,
-    /// No metadata node responds.
+    /// No metadata node responds, or the leader does not answer in time.
     Unreachable,
     /// This node's certificate is the next to expire, within [`EXPIRY_WARNING`].
     CertificateExpires(NodeName, WallTime),

@@ -34,6 +34,12 @@ pub fn screen(leaderless: &Leaderless) -> String {
     let last_leader = leadership
         .leader
         .map(|leader| format!(" (last known: {})", NodeName::metadata(leader.node)));
+    let leader = match leadership.confirmed_leader(&leaderless.descriptions()) {
+        Some(node) => {
+            format!("{} in term {}, timed out", NodeName::metadata(node), leadership.term)
+        }
+        None => format!("none in term {}{}", leadership.term, last_leader.unwrap_or_default()),
+    };
 
     let mut metadata =
         format!("{} of {} responding", leaderless.descriptions().len(), leaderless.members.len());
@@ -48,7 +54,7 @@ pub fn screen(leaderless: &Leaderless) -> String {
             "cluster",
             leadership.cluster.map_or("unknown".to_owned(), |cluster| cluster.id.to_string()),
         ),
-        ("leader", format!("none in term {}{}", leadership.term, last_leader.unwrap_or_default())),
+        ("leader", leader),
         ("log index", leadership.applied.to_string()),
         ("metadata", metadata),
         ("storage", unknown()),
@@ -126,6 +132,25 @@ mod tests {
             "1 of 3 metadata nodes respond, and a majority is needed: start the others"
         );
         assert!(leaderless(2).hint().ends_with("try again"));
+    }
+
+    #[test]
+    fn a_leader_that_only_timed_out_is_not_reported_as_missing() {
+        let mut slow = leaderless(2);
+        for member in &mut slow.members[..2] {
+            let description = member.description.as_mut().unwrap();
+            description.node = member.name.id;
+            description.ready = true;
+        }
+
+        slow.leadership.leader = Some(slow.leadership.members[0]);
+        assert!(slow.hint().starts_with("metadata-1 leads, but did not answer in time"));
+        assert!(!value(&slow.report()).to_string().contains("no_leader"));
+        assert!(super::screen(&slow).contains("leader     metadata-1"));
+
+        // The others still name a leader that has just failed.
+        slow.leadership.leader = Some(slow.leadership.members[2]);
+        assert!(value(&slow.report()).to_string().contains("no_leader"));
     }
 
     #[test]

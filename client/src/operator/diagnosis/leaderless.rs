@@ -1,4 +1,4 @@
-//! Explains why a cluster has no metadata leader.
+//! Explains why a cluster has no metadata leader, or none that answers.
 
 use super::Problem;
 use dfs_core::health;
@@ -13,6 +13,12 @@ pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> 
         advice: advice.to_owned(),
         command: None,
     };
+
+    if let Some(leader) = leadership.confirmed_leader(members) {
+        let message = format!("{} leads, but did not answer in time", NodeName::metadata(leader));
+        let advice = "try again, or check its load, its disk and the network";
+        return Problem { cause: health::Problem::Unreachable, ..problem(message, advice) };
+    }
 
     let responding = members.len();
     let total = leadership.members.len();

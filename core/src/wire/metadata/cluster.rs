@@ -1,5 +1,6 @@
 //! Requests about the cluster and its nodes.
 
+use super::NodeDescription;
 use super::{Health, NodeMode};
 use crate::build::Build;
 use crate::capacity::UsableSpace;
@@ -41,6 +42,19 @@ pub struct Leadership {
     pub applied: u64,
     /// Cluster time of the last log entry that this node has applied.
     pub cluster_time: ClusterTime,
+}
+
+impl Leadership {
+    /// Returns the leader if it and a majority of the members report that they know a leader.
+    ///
+    /// `responding` describes the members that responded.
+    #[must_use]
+    pub fn confirmed_leader(&self, responding: &[&NodeDescription]) -> Option<NodeId> {
+        let leader = self.leader?.node;
+        let ready_members = || responding.iter().filter(|member| member.ready);
+        let has_majority = 2 * ready_members().count() > self.members.len();
+        (has_majority && ready_members().any(|member| member.node == leader)).then_some(leader)
+    }
 }
 
 /// Adds a running metadata node to the cluster. It becomes a voter once it has caught up.

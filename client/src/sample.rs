@@ -209,6 +209,7 @@ pub fn summary() -> ClusterSummary {
 
     ClusterSummary {
         disks: Default::default(),
+        survival: Default::default(),
         excused_members: Default::default(),
         gateways: Default::default(),
         level: Default::default(),

@@ -16,6 +16,7 @@ mod tests;
 
 pub use code::{decode, rebuild};
 pub use salvage::{BlockRead, ReadFault, Salvage, SalvageStep};
+pub(crate) use spread::survived_failures;
 pub use spread::{Holder, Margin, SpreadLimit, SpreadShortage, can_replace_stripe, margin};
 
 use crate::checksum::{Digest, block_count};

@@ -5,9 +5,9 @@
 //! Every lasting refusal and wait belongs to an entry ([`RefusalCause`]).
 //!
 //! A cluster is *healthy* if its only problems are notices. It then accepts writes, has a recent
-//! backup, and every chunk is fully replicated. It survives the loss of one disk, or of one host if
-//! it has enough hosts: each replicated chunk stays readable, and three or more metadata nodes keep
-//! a majority. A check that the leader has not finished also counts as a problem.
+//! backup, and every chunk is fully replicated. It survives the loss of one disk, or of one host,
+//! rack or zone if it has enough of them: each redundant chunk stays readable, and three or more
+//! metadata nodes keep a majority. A check that is not finished also counts as a problem.
 
 mod cause;
 mod finding;
@@ -27,15 +27,17 @@ pub use finding::{
 };
 pub use host::{HostOutage, HostProblems, ObservedHosts};
 pub use kind::{Finder, Impact, ProblemKind, Severity};
-pub use majority::{Majority, member_host};
+pub use majority::{Majority, indispensable_domain, member_host};
 pub use mirror::MirrorFault;
 
 use crate::erasure::CodingObstacle;
 use crate::format::FormatLevel;
 use crate::id::{InodeId, NodeId, NodeName};
 use crate::location::DomainKind;
+use crate::location::DomainKind;
 use crate::refusal::Refusal;
 use crate::repair::WaitReason;
+use crate::survival::Exposure;
 use crate::time::WallTime;
 use crate::unit::ByteCount;
 use crate::wire::metadata::{ClusterSummary, EventPlace, MemberFault};
@@ -166,6 +168,14 @@ pub enum Problem {
     ParityDisputed(Vec<NodeId>),
     /// If one failure domain of this kind failed, repair would lack this much disk space.
     NoSpaceForRepair(DomainKind, ByteCount),
+    /// The loss of one of several zones, racks or hosts would make chunks unreadable.
+    ChunksNeedOneDomain(Exposure),
+    /// The metadata nodes would lose their majority if the zone or rack with this name failed.
+    ///
+    /// Reported only if there are enough of them to avoid that.
+    MajorityInOneDomain(DomainKind, String),
+    /// These storage nodes have not compared their disks with the metadata yet.
+    StorageNodesUnchecked(Vec<NodeId>),
 }
 
 impl Problem {
@@ -213,6 +223,9 @@ impl Problem {
                 MirrorFault::Differs => ProblemKind::MirrorDiffers,
                 MirrorFault::Unconfirmed => ProblemKind::MirrorUnconfirmed,
             },
+            Problem::ChunksNeedOneDomain(_) => ProblemKind::ChunksNeedOneDomain,
+            Problem::MajorityInOneDomain(..) => ProblemKind::MajorityInOneDomain,
+            Problem::StorageNodesUnchecked(_) => ProblemKind::StorageNodesUnchecked,
             Problem::NoLeader => ProblemKind::NoLeader,
             Problem::Unreachable => ProblemKind::Unreachable,
             Problem::CertificateExpires(..) => ProblemKind::CertificateExpires,
@@ -253,6 +266,7 @@ impl Problem {
             | Problem::StorageNodesSlow(nodes)
             | Problem::StorageDiskErrors(nodes)
             | Problem::ParityDisputed(nodes)
+            | Problem::StorageNodesUnchecked(nodes)
             | Problem::RevocationsAwaited(nodes) => nodes,
             _ => &[],
         }
@@ -270,6 +284,11 @@ impl Problem {
     /// newer notices.
     fn for_second_level(self) -> Option<Problem> {
         match self {
+            Problem::ChunksNeedOneDomain(exposure) => {
+                Some(Problem::ChunksUnderReplicated(exposure.chunks))
+            }
+            Problem::MajorityInOneDomain(_, name) => Some(Problem::MajorityOnOneHost(name)),
+            Problem::StorageNodesUnchecked(_) => Some(Problem::CopiesUnchecked),
             Problem::NoSpaceForRepair(..) => None,
             Problem::MetadataOutdated(_)
             | Problem::HistoryRefused(_)

@@ -43,6 +43,7 @@ pub mod repair;
 pub mod resume;
 pub mod settings;
 pub mod slowness;
+pub mod survival;
 pub mod task;
 pub mod time;
 pub mod token;

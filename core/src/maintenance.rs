@@ -8,7 +8,7 @@
 //! node whose host has all its storage nodes in maintenance.
 
 use crate::health::{Majority, member_host};
-use crate::id::NodeId;
+use crate::id::{NodeId, NodeName};
 use crate::location::Domains;
 use crate::quorum::{DomainShortage, Topology, WriteQuorum};
 use crate::refusal::Refusal;
@@ -23,6 +23,8 @@ use std::fmt;
 pub enum MaintenanceRisk {
     /// This many chunks have no replica on another available node.
     Chunks(u64),
+    /// Chunks may have no other replica, because this node has not checked its disk yet.
+    Unchecked(NodeId),
     /// The other nodes cannot acknowledge a write with the default replication.
     Writes {
         /// Number of durable replicas that a write needs.
@@ -122,7 +124,10 @@ pub fn find_risk(
         return None;
     }
     if on_node.without_active_copy > 0 {
-        return Some(MaintenanceRisk::Chunks(on_node.without_active_copy));
+        return Some(match other_unchecked_node(node, nodes) {
+            Some(other) => MaintenanceRisk::Unchecked(other),
+            None => MaintenanceRisk::Chunks(on_node.without_active_copy),
+        });
     }
 
     let takes_writes = |info: &&StorageNodeInfo| {
@@ -148,6 +153,13 @@ pub fn find_risk(
     quorum.shortage(&writable_nodes).map(MaintenanceRisk::Domains)
 }
 
+/// Returns a node other than `node` whose replicas do not count until it has checked its disk.
+#[must_use]
+pub fn other_unchecked_node(node: NodeId, nodes: &[StorageNodeInfo]) -> Option<NodeId> {
+    let unchecked_nodes = nodes.iter().filter(|info| info.is_unchecked());
+    unchecked_nodes.map(|info| info.address.node).find(|other| *other != node)
+}
+
 impl fmt::Display for MaintenanceRisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
@@ -158,6 +170,11 @@ impl fmt::Display for MaintenanceRisk {
                     count(chunks, "chunk has", "chunks have")
                 )
             }
+            MaintenanceRisk::Unchecked(node) => write!(
+                f,
+                "chunks may have no copy, because {} is still checking its disk",
+                NodeName::storage(node)
+            ),
             MaintenanceRisk::Domains(shortage) => shortage.fmt(f),
             MaintenanceRisk::Majority(Majority { left, needed }) => {
                 let needed = count(needed as u64, "metadata node", "metadata nodes");

@@ -98,6 +98,9 @@ pub use log::digest::extend_digest;
 pub use log::entry::{AppliedEntry, Entry, apply};
 pub use record::{Caller, CopyChange, HistoryProgress, NodeRecord, ReceiptRecord, ReservedIds};
 pub use reference::give_up::AbandonReference;
+pub use replica::census::{
+    census_page, changed_groups, count_groups, has_replicas, invalidates_census,
+};
 pub use replica::coding::{AdvanceCoding, CodingStep, RecordOldClient, may_code, survey_coding};
 pub use replica::copies::{KnownChunk, KnownPage, known_chunks};
 pub use replica::group_facts::{chunk_facts, group_facts};

@@ -58,7 +58,6 @@ pub use lease::OrderLeases;
 pub use outbox::OrderOutbox;
 pub use plan::{ClusterView, RepairPlan, WaitReason, WaitingChunk, plan};
 pub use scan_schedule::{GroupScan, RecordedNeed, ScanCursor, ScanRange, ScanSchedule};
-pub use spread::{HostLayout, SpreadSummary};
 pub use stripe::{ChunkRedundancy, CodingFacts, ParityFacts, StripeFacts, needs_six_hosts};
 
 use crate::capacity::NodeSpace;

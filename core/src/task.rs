@@ -99,6 +99,8 @@ task_names! {
     KeyRegistration = "key-registration",
     /// Reads the groups of chunks that need repair.
     RepairScan = "repair-scan",
+    /// Keeps track of the failures that all chunks survive.
+    Census = "census",
     /// Records the progress of erasure coding.
     CodingProgress = "coding-progress",
     /// Notices when this node gains or loses the leadership.

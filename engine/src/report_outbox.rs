@@ -106,6 +106,16 @@ impl ReportOutbox {
         reports.drain(..count);
     }
 
+    /// Returns true if the leader has yet to acknowledge that a replica is missing or damaged.
+    #[must_use]
+    pub fn has_losses(&self) -> bool {
+        self.0.reports.lock().iter().flatten().any(|report| match report {
+            Report::Receipt { receipt, .. } => receipt.reports_loss(),
+            Report::Damaged { .. } => true,
+            Report::Copies { .. } | Report::Written { .. } | Report::Encoded { .. } => false,
+        })
+    }
+
     /// Returns the number of reports in the queue.
     #[must_use]
     pub fn len(&self) -> usize {

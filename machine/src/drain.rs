@@ -65,9 +65,12 @@ pub async fn follow_drain(client: &Client, node: NodeName, notes: Notes) -> Resu
         let chunks = count(backlog.under_replicated, "chunk", "chunks");
         let bytes = backlog.under_replicated_bytes;
         peak_bytes = bytes.max(peak_bytes);
-        let wait_text = match wait_reason(client, &progress).await? {
-            Some(reason) => format!("; {reason}{}", stuck_files(reason, &progress)),
-            None => String::new(),
+        let wait_text = if let Some(other) = progress.unchecked_node {
+            format!("; {} is still checking its disk", NodeName::storage(other))
+        } else if let Some(reason) = wait_reason(client, &progress).await? {
+            format!("; {reason}{}", stuck_files(reason, &progress))
+        } else {
+            String::new()
         };
         let line = match backlog.under_replicated {
             0 => format!("waiting until {node} has reported its chunks of open uploads"),

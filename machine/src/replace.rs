@@ -245,7 +245,7 @@ async fn check_old_disk_unneeded(
 
     // Count the chunks that no other live node has. The per-file callback is not needed, so it is
     // `drop`.
-    match client.admin().count_copies(Some(node.id), drop).await?.unavailable {
+    match client.admin().count_remaining_copies(node.id, drop).await?.unavailable {
         0 => Ok(()),
         chunks => Err(Failure::new(
             FailureKind::Refused,

@@ -497,6 +497,18 @@ fn add_health_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
     for (kind, level) in kinds.collect::<BTreeSet<_>>() {
         family.add(&[("kind", kind), ("level", level)], true);
     }
+
+    let family = metrics.family(
+        Gauge,
+        "dfs_survived_failures",
+        "Number of further disks, hosts, racks or zones that can fail; absent while unknown.",
+    );
+    for (data, survival) in [("all", cluster.survival.all), ("coded", cluster.survival.coded)] {
+        let Some(tolerance) = survival.tolerance() else { continue };
+        for (domain, failures) in tolerance.by_name() {
+            family.add(&[("data", data), ("domain", domain)], failures);
+        }
+    }
 }
 
 /// Adds the hosts, disks, nodes and gateways that are down, unless they are in maintenance.

@@ -32,6 +32,7 @@ mod reference;
 mod revocation;
 mod session;
 mod small_file;
+mod survival;
 mod upgrade;
 mod upload;
 mod usage;

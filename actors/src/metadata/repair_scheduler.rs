@@ -14,23 +14,27 @@
 //! supervision tree of a metadata node, the actor starts before the `NodeWatcher`.
 //!
 //! The decisions are made in `dfs_core::repair`. It plans new replicas, its [`Balancer`] chooses
-//! replicas to move or delete, and its [`Converter`] chooses groups for erasure coding.
+//! replicas to move or delete, and its [`Converter`] chooses groups for erasure coding. A
+//! task of this actor keeps track of what all chunks survive (`census`).
 
 mod announcer;
+mod census;
 mod round;
 
 use crate::metadata::event_log::EventLog;
 use announcer::Announcer;
+use census::CensusTask;
 use dfs_core::checksum::Digest;
 use dfs_core::health::Problem;
 use dfs_core::id::{ChunkId, NodeId};
 use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::repair::{
     Balancer, ChunkExplanation, ClusterView, Converter, DegradedBlobs, GroupFacts, GroupId,
-    HostLayout, KnownNodes, NodeFacts, OrderLeases, OrderOutbox, RepairBacklog, RepairSummary,
-    ScanSchedule, SpreadSummary, assess, explain, needs_six_hosts, plan,
+    KnownNodes, NodeFacts, OrderLeases, OrderOutbox, RepairBacklog, RepairSummary, ScanSchedule,
+    assess, explain, needs_six_hosts, plan,
 };
 use dfs_core::settings::ClusterSettings;
+use dfs_core::survival::CensusReport;
 use dfs_core::task::TaskName;
 use dfs_core::wire::membership::{
     CopyReason, InventoryRecord, Order, OrderMark, OrderOutcome, Receipt,
@@ -89,8 +93,10 @@ pub struct NodeOrders {
 pub struct RepairStatus {
     /// The progress of repair.
     pub summary: RepairSummary,
-    /// How well the replicas are spread over the hosts.
-    pub spread: SpreadSummary,
+    /// Number of chunks in the backlog that have all their live replicas on one host.
+    pub confined_chunks: u64,
+    /// True if a file with a replication factor of one was found.
+    pub has_single_copies: bool,
     /// The problems of erasure coding.
     pub coding_problems: Vec<Problem>,
 }
@@ -114,8 +120,12 @@ pub enum RepairMessage {
     Advanced,
     /// A storage node's receipts are now in the Raft log. Check their chunks again.
     Recorded(NodeId, Vec<Receipt>),
-    /// Reply with the progress of repair, and with the spread of chunks over these hosts.
-    Summary(HostLayout, RpcReplyPort<RepairStatus>),
+    /// Reply with the progress of repair.
+    Summary(RpcReplyPort<RepairStatus>),
+    /// Reply with the failures that all chunks survive.
+    Census(RpcReplyPort<CensusReport>),
+    /// The census found that these groups depend on one failure domain. Check them.
+    BadlySpread(Vec<GroupId>),
     /// Reply with the blobs that lack the most replicas.
     Degraded(RpcReplyPort<DegradedBlobs>),
     /// Explain the state of the least healthy chunk in these groups. Only a leader replies.
@@ -204,16 +214,20 @@ impl RepairHandle {
         self.slot.ask(|port| RepairMessage::Alive(node, port), deadline).await
     }
 
-    /// Returns the state of repair for the hosts in `layout`. Empty on a follower.
+    /// Returns the state of repair. Empty on a follower.
     ///
     /// # Errors
     /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
-    pub async fn summary(
-        &self,
-        layout: HostLayout,
-        deadline: Instant,
-    ) -> Result<RepairStatus, AskError> {
-        self.slot.ask(|port| RepairMessage::Summary(layout, port), deadline).await
+    pub async fn summary(&self, deadline: Instant) -> Result<RepairStatus, AskError> {
+        self.slot.ask(RepairMessage::Summary, deadline).await
+    }
+
+    /// Returns the census, including all log entries applied so far. Empty on a follower.
+    ///
+    /// # Errors
+    /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
+    pub async fn census(&self, deadline: Instant) -> Result<CensusReport, AskError> {
+        self.slot.ask(RepairMessage::Census, deadline).await
     }
 
     /// Notifies the scheduler that a storage node's receipts are now in the Raft log.
@@ -273,6 +287,8 @@ struct RepairProgress {
     /// The task that writes erasure coding progress to the log.
     advancing: Option<OwnedTask<()>>,
     announcer: Announcer,
+    /// The task that takes the census. `None` if this node is not the leader.
+    census: Option<CensusTask>,
     /// The task that reads groups of chunks from the metadata. `None` if no groups are being read.
     reading: Option<OwnedTask<()>>,
     copies_made: u64,
@@ -362,18 +378,13 @@ impl RepairState {
             progress.leases.expect_unknown_copies(now);
         }
 
+        progress.census.get_or_insert_with(|| CensusTask::start(&self.arguments));
+
         // Drop the orders that timed out, or whose nodes died or restarted.
         progress.orders_failed += progress.leases.expire(&observation.nodes, now) as u64;
 
         // Pass the nodes' state to the scans, the order outbox, rebalancing and erasure coding.
         progress.schedule.observe(&observation.nodes);
-        let hosts = observation
-            .nodes
-            .iter()
-            .map(|(node, facts)| (*node, facts.domains, facts.mode.stays()));
-        progress
-            .schedule
-            .observe_layout(HostLayout::new(hosts, observation.settings.write_domains_max));
         progress.outbox.observe(&observation.nodes);
         progress.balancer.observe(&observation.nodes, &observation.settings, &progress.leases, now);
         progress.converter.observe(
@@ -477,7 +488,7 @@ impl RepairState {
         let mut groups_to_repair = Vec::new();
         for group in groups {
             let needs = assess(&group, &observation.nodes);
-            progress.schedule.note(&group, &needs);
+            progress.schedule.note(&group);
             if observation.listened {
                 progress.converter.review(&group, &observation.nodes);
             }
@@ -489,8 +500,6 @@ impl RepairState {
         if let Some(page) = &round.page {
             progress.schedule.read(page, next, now);
         }
-        // Speed up the scan if it may find chunks that have all their replicas on one host.
-        let seeks_single_host_chunks = progress.schedule.hurry_confined(&progress.backlog);
 
         // Plan the repairs, and schedule each group's next check.
         let time = self.arguments.raft.cluster_time();
@@ -536,10 +545,7 @@ impl RepairState {
 
         // Start the next round at once if a scan is urgent or has more pages due. Otherwise the
         // next observation starts it.
-        if seeks_single_host_chunks
-            || self.progress.schedule.is_urgent()
-            || !self.progress.background_scans().is_empty()
-        {
+        if self.progress.schedule.is_urgent() || !self.progress.background_scans().is_empty() {
             self.read(me);
         }
         self.advance_coding(me);
@@ -659,9 +665,21 @@ impl RepairState {
                 );
             }
             // Check the group again at once, because it may need further repair.
+            if receipt.reports_loss() {
+                progress.backlog.add_suspect(group, now);
+            }
             progress.backlog.hurry(group, now);
         }
 
+        self.read(me);
+    }
+
+    /// Checks groups that the census found badly spread.
+    fn check_spread(&mut self, groups: Vec<GroupId>, me: &ActorRef<RepairMessage>) {
+        let now = self.now();
+        for group in groups {
+            self.progress.backlog.add_suspect(group, now);
+        }
         self.read(me);
     }
 
@@ -798,7 +816,12 @@ impl Actor for RepairScheduler {
                 state.progress.advancing = None;
                 state.advance_coding(&me);
             }
-            RepairMessage::Summary(layout, port) => {
+            RepairMessage::Census(port) => match &state.progress.census {
+                Some(census) => census.ask(port),
+                None => drop(port.send(CensusReport::default())),
+            },
+            RepairMessage::BadlySpread(groups) => state.check_spread(groups, &me),
+            RepairMessage::Summary(port) => {
                 let progress = &state.progress;
                 let coding_problems = if progress.has_listened() {
                     progress.converter.problems()
@@ -806,8 +829,12 @@ impl Actor for RepairScheduler {
                     Vec::new()
                 };
                 let summary = state.summary();
-                let spread = progress.schedule.spread(&layout, &progress.backlog);
-                let _ = port.send(RepairStatus { summary, spread, coding_problems });
+                let _ = port.send(RepairStatus {
+                    summary,
+                    confined_chunks: progress.backlog.confined(),
+                    has_single_copies: progress.schedule.has_single_copies(),
+                    coding_problems,
+                });
             }
             RepairMessage::Degraded(port) => drop(port.send(state.degraded_blobs())),
             RepairMessage::Explain(groups, port) => state.explain(&groups, port),

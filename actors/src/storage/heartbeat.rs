@@ -263,6 +263,7 @@ impl HeartbeatArguments {
                 return Ok(());
             }
 
+            let leader_awaits_check = outcome.is_ok() && heartbeat.load.is_unchecked;
             let mut next_heartbeat_at = Instant::now() + self.retry_delay();
             match outcome {
                 Ok(reply) => {
@@ -328,6 +329,7 @@ impl HeartbeatArguments {
                 () = sleep_until(next_heartbeat_at) => {}
                 () = urgent_report => {}
                 () = deletion.done() => {}
+                () = self.scrub.until_checked(), if leader_awaits_check => {}
                 Some(port) = leave_requests.recv() => {
                     is_leaving = true;
                     leave_ports.push(port);
@@ -380,15 +382,20 @@ impl HeartbeatArguments {
         if previous_cluster.is_some_and(|previous_cluster| previous_cluster != cluster) {
             // Take an inventory after a recovery: the restored metadata does not know about
             // replicas that moved after its backup.
+            self.scrub.check_disk();
             self.scrub.take_inventory();
         }
 
         let is_first_registration = !self.ready.swap(true, Ordering::Relaxed);
         if is_first_registration {
-            if previous_cluster.is_none() {
-                // A new store needs no inventory, because the metadata lists no replicas in it.
+            // Any disk may be an older copy of itself, except that of a node that never ran before.
+            let is_new_node = previous_cluster.is_none() && registration.incarnation.0 == 1;
+            if is_new_node {
                 self.scrub.set_checked();
-            } else if store.may_have_lost_chunks() {
+            } else {
+                self.scrub.check_disk();
+            }
+            if store.may_have_lost_chunks() {
                 self.scrub.take_inventory();
             }
 

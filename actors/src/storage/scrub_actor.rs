@@ -2,13 +2,15 @@
 //!
 //! - It reads every chunk once in `scrub_period_ms`. A damaged chunk is reported to the metadata
 //!   leader, and repaired.
+//! - At each start, it looks for replicas that the disk should have, but lacks (`disk_check`).
 //! - Some minutes after each start and then daily, it compares all its chunks with the metadata
 //!   (`inventory`). In between, it deletes the replicas that the leader lists as surplus.
 //! - Within seconds of a write, it asks the leader about the new chunk, and deletes it if no file
 //!   can use it (`recent_writes`).
 //!
-//! The first two tasks walk the chunk index in key order, with pauses.
+//! The first three walk the chunk index in key order, with pauses.
 
+mod disk_check;
 mod inventory;
 mod recent_writes;
 
@@ -25,10 +27,11 @@ use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::OwnedTask;
+use disk_check::DiskCheck;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -67,8 +70,8 @@ pub struct ScrubHandle {
     period_ms: Arc<AtomicU64>,
     /// The leader's latest list of surplus replicas on this node.
     surplus: watch::Sender<Vec<InventoryRecord>>,
-    /// True once the chunks were compared with the metadata since the start of the node.
-    is_checked: Arc<AtomicBool>,
+    /// The progress of the search for missing replicas.
+    check: watch::Sender<DiskCheck>,
     /// Wakes the inventory task before its next run is due.
     hurry: Arc<Notify>,
 }
@@ -81,7 +84,7 @@ impl Default for ScrubHandle {
             unknown: Arc::default(),
             discarded_before: Arc::default(),
             period_ms,
-            is_checked: Arc::default(),
+            check: watch::Sender::default(),
             hurry: Arc::default(),
             surplus: watch::Sender::default(),
         }
@@ -119,12 +122,22 @@ impl ScrubHandle {
     /// losses.
     #[must_use]
     pub fn is_checked(&self) -> bool {
-        self.is_checked.load(Ordering::Relaxed)
+        *self.check.borrow() == DiskCheck::Done
     }
 
     /// Records that this process has compared its disk with the metadata and reported any losses.
     pub fn set_checked(&self) {
-        self.is_checked.store(true, Ordering::Relaxed);
+        self.check.send_replace(DiskCheck::Done);
+    }
+
+    /// Starts a search for missing replicas. The node is unchecked until it has ended.
+    pub fn check_disk(&self) {
+        self.check.send_replace(DiskCheck::Pending);
+    }
+
+    /// Waits until the node [is checked](Self::is_checked).
+    pub async fn until_checked(&self) {
+        let _ = self.check.subscribe().wait_for(|check| *check == DiskCheck::Done).await;
     }
 
     /// Starts an inventory if `discarded_before` increased since the last call.
@@ -168,6 +181,15 @@ pub struct ScrubState {
 }
 
 impl ScrubArguments {
+    /// Runs disk checks and inventories side by side, so that neither waits for the other.
+    async fn compare_with_metadata(self) -> Infallible {
+        tokio::select! {
+            biased;
+            never = self.check_disk_on_request() => never,
+            never = self.take_inventories() => never,
+        }
+    }
+
     /// Reads all chunks in an endless loop, at a pace of one pass per scrub period.
     async fn scrub(self) -> Infallible {
         // If the saved position cannot be read, start with the first chunk.
@@ -254,7 +276,7 @@ impl Actor for ScrubActor {
     ) -> Result<ScrubState, ActorProcessingErr> {
         let scope = arguments.node.scope.clone();
         let inventories =
-            scope.spawn_permanent(TaskName::Inventory, arguments.clone().take_inventories());
+            scope.spawn_permanent(TaskName::Inventory, arguments.clone().compare_with_metadata());
         let recent_writes =
             scope.spawn_permanent(TaskName::RecentWrites, arguments.clone().check_recent_writes());
         let scrubbing = scope.spawn_permanent(TaskName::Scrub, arguments.scrub());

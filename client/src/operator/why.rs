@@ -5,13 +5,14 @@ use crate::files::error::ClientError;
 use crate::operator::failure::Failure;
 use crate::operator::report::moment::span;
 use crate::operator::report::{
-    ChunkAnswer, WhyReport, coding_shortage, event_line, figures, margin_text, words,
+    ChunkAnswer, WhyReport, coding_shortage, event_line, figures, survival_text, words,
 };
 use dfs_core::host::HostDisk;
 use dfs_core::id::{ChunkIndex, NodeId, NodeName};
 use dfs_core::meta::{CopyChange, ReceiptRecord};
 use dfs_core::name::FileName;
 use dfs_core::repair::{ChunkExplanation, NodeVerdict};
+use dfs_core::survival::{NodeDoubts, Survival};
 use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::membership::CopyReason;
 use dfs_core::wire::metadata::{
@@ -114,7 +115,7 @@ fn under_replicated_lines(references: &[ReferenceHealth]) -> Vec<String> {
         .collect()
 }
 
-/// Says how many live replicas a chunk has, or how many failures its stripe survives.
+/// Says how many live replicas a chunk has, or how many shards its stripe has.
 fn redundancy_text(explanation: &ChunkExplanation) -> String {
     let chunk = &explanation.chunk;
     let Some(stripe) = &*explanation.stripe else {
@@ -124,13 +125,32 @@ fn redundancy_text(explanation: &ChunkExplanation) -> String {
         );
     };
 
-    // The margin is the number of further failures that the stripe survives. It is `None` once too
-    // many shards are lost.
+    // The margin is `None` once too many shards are lost.
+    let live_shards = stripe.shards.iter().filter(|(_, holders)| !holders.is_empty()).count();
+    let shards = stripe.shards.len();
     let stage = stripe.stage.word();
     match stripe.margin {
-        Some(margin) => format!("{chunk} is in a stripe ({stage}), and {}", margin_text(margin)),
+        Some(_) => {
+            format!("{chunk} is in a stripe ({stage}) with {live_shards} of {shards} shards")
+        }
         None => format!("{chunk} is in a stripe ({stage}) with too few members left to decode it"),
     }
+}
+
+/// Says which failures a readable chunk survives.
+fn survival_line(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> Option<String> {
+    let is_holder = |id: NodeId| {
+        let mut shards = explanation.stripe.iter().flat_map(|stripe| &stripe.shards);
+        explanation.nodes.contains(&(NodeVerdict::Verified, id))
+            || explanation.nodes.contains(&(NodeVerdict::Holds, id))
+            || shards.any(|(_, holders)| holders.contains(&id))
+    };
+
+    // The leader has already left out the dead nodes.
+    let recorded = Survival::Tolerates((*explanation.tolerance)?);
+    let holders =
+        nodes.iter().filter(|node| node.health != Health::Dead && is_holder(node.address.node));
+    survival_text("it", NodeDoubts::of(holders).reduce(recorded))
 }
 
 /// Lists the nodes that hold each shard of a chunk's erasure-coded stripe.
@@ -182,6 +202,7 @@ pub async fn chunk(
     }
 
     let mut chunk_lines = vec![redundancy_text(explanation)];
+    chunk_lines.extend(survival_line(explanation, &storage_nodes));
     chunk_lines.extend(stripe_lines(client, explanation, &storage_nodes).await?);
     let references = client.admin().references_of(blob).await?;
 
@@ -352,6 +373,7 @@ fn next_for_node(info: &StorageNodeInfo, name: NodeName, totals: ChunkTotals) ->
         _ if info.load.is_some_and(|load| load.refuses_chunks) => {
             "make room on its disk, or see its log".to_owned()
         }
+        _ if info.is_unchecked() => "wait: it is checking its disk for missing copies".to_owned(),
         _ if info.slow => "check its disk".to_owned(),
         _ => "nothing to do".to_owned(),
     }

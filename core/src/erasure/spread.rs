@@ -5,7 +5,6 @@ use crate::id::NodeId;
 use crate::location::{DomainKind, Domains};
 use crate::quorum::keeps_spread;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::fmt;
 
 /// A storage node that holds a replica.
@@ -35,32 +34,37 @@ pub struct Margin {
 /// are lost.
 #[must_use]
 pub fn margin(shards: &[Vec<Holder>], chunk: usize) -> Option<Margin> {
-    let others = || (0..shards.len()).filter(move |other| *other != chunk);
+    Some(Margin {
+        disks: survived_failures(shards, chunk, |holder| holder.node.0)?,
+        hosts: survived_failures(shards, chunk, |holder| DomainKind::Host.of(holder.domains))?,
+    })
+}
 
-    // The fewest disks or hosts, as identified by `id`, whose failure loses the chunk.
-    let failures_to_lose = |id: fn(&Holder) -> u64| {
-        let count = |lost_shards: &[usize]| {
-            let ids: BTreeSet<u64> =
-                lost_shards.iter().flat_map(|shard| &shards[*shard]).map(id).collect();
-            ids.len() as u32
-        };
-
-        // Try every pair of other shards. Without parity there is none, so only the chunk's own
-        // replicas count.
-        let pairs = others().flat_map(|first| {
-            others().filter(move |second| *second > first).map(move |second| (first, second))
-        });
-        pairs
-            .map(|(first, second)| count(&[chunk, first, second]))
-            .min()
-            .unwrap_or_else(|| count(&[chunk]))
+/// Like [`margin`], for the kind of failure domain that `domain_of` identifies.
+pub(crate) fn survived_failures(
+    shards: &[Vec<Holder>],
+    chunk: usize,
+    domain_of: impl Fn(&Holder) -> u64,
+) -> Option<u32> {
+    let mut domains: Vec<u64> = Vec::new();
+    let mut count = |lost_shards: &[usize]| {
+        domains.clear();
+        domains.extend(lost_shards.iter().flat_map(|shard| &shards[*shard]).map(&domain_of));
+        domains.sort_unstable();
+        domains.dedup();
+        domains.len() as u32
     };
 
+    // Try every pair of other shards. Without parity there is none, so only the chunk's own
+    // replicas count.
+    let others = || (0..shards.len()).filter(move |other| *other != chunk);
+    let pairs = others().flat_map(|first| {
+        others().filter(move |second| *second > first).map(move |second| (first, second))
+    });
+    let with_parity = pairs.map(|(first, second)| count(&[chunk, first, second])).min();
+
     // The chunk survives one failure fewer than it takes to lose it.
-    Some(Margin {
-        disks: failures_to_lose(|holder| holder.node.0).checked_sub(1)?,
-        hosts: failures_to_lose(|holder| DomainKind::Host.of(holder.domains)).checked_sub(1)?,
-    })
+    with_parity.unwrap_or_else(|| count(&[chunk])).checked_sub(1)
 }
 
 /// Returns true if a chunk is replicated well enough to do without its parity.

@@ -46,6 +46,8 @@ problem_kinds! {
     ChunksUnderReplicated  "chunks_under_replicated"   Degraded    Leader;
     ChunksOnOneHost        "chunks_on_one_host"        Degraded    Leader;
     MajorityOnOneHost      "majority_on_one_host"      Degraded    Leader;
+    ChunksNeedOneDomain    "chunks_need_one_domain"    Degraded    Leader;
+    MajorityInOneDomain    "majority_in_one_domain"    Degraded    Leader;
     NoRecentBackup         "no_recent_backup"          Degraded    Leader;
     NoSpaceForBackup       "no_room_for_backup"        Degraded    Leader;
     MetadataNodesDegraded  "metadata_nodes_degraded"   Degraded    Leader;
@@ -77,6 +79,7 @@ problem_kinds! {
     MirrorFails            "mirror_fails"              Degraded    Leader;
     MirrorLate             "mirror_late"               Degraded    Leader;
     CopiesUnchecked        "copies_unchecked"          Unchecked   Leader;
+    StorageNodesUnchecked  "storage_nodes_unchecked"   Unchecked   Leader;
     Incomplete             "incomplete"                Notice      Leader;
     FewHosts               "few_hosts"                 Notice      Leader;
     FewMetadataNodes       "few_metadata_nodes"        Notice      Leader;

@@ -2,7 +2,9 @@
 //!
 //! Both `status` and `maintenance` use this.
 
+use super::{MACHINES_MIN, Problem};
 use crate::id::NodeId;
+use crate::location::{DomainKind, Domains, Location};
 use crate::wire::NodeAddress;
 use crate::wire::metadata::MetadataNodeInfo;
 use std::net::IpAddr;
@@ -54,4 +56,42 @@ pub(super) fn host_at(address: IpAddr, storage: &[(IpAddr, &str)]) -> String {
     } else {
         address.to_string()
     }
+}
+
+/// Reports a zone or rack whose failure would cost the metadata nodes their majority.
+///
+/// `storage` lists each storage node's address and location. A metadata node is where the storage
+/// nodes with its IP address are; without any, it is assumed to fail on its own. Returns `None` if
+/// there are too few domains to do better, or if the metadata nodes have another problem.
+#[must_use]
+pub fn indispensable_domain(
+    members: &[MetadataNodeInfo],
+    storage: &[(IpAddr, &Location)],
+) -> Option<Problem> {
+    if (members.len() as u64) < MACHINES_MIN || members.iter().any(MetadataNodeInfo::is_degraded) {
+        return None;
+    }
+
+    let locate = |member: &MetadataNodeInfo| {
+        let mut neighbours = storage.iter().filter(|(ip, _)| *ip == member.address.address.ip());
+        let (_, location) = neighbours.next()?;
+        neighbours.all(|(_, other)| other == location).then_some(*location)
+    };
+    let locations: Vec<&Location> = members.iter().filter_map(locate).collect();
+    let domains: Vec<Domains> = storage.iter().map(|(_, location)| location.domains()).collect();
+    let spare_members = (members.len() - 1) / 2;
+
+    for kind in [DomainKind::Zone, DomainKind::Rack] {
+        let path = |location: &Location| location.names()[..=kind as usize].join("/");
+        let paths: Vec<String> = locations.iter().copied().map(path).collect();
+        let is_crowded =
+            |path: &&String| paths.iter().filter(|other| other == path).count() > spare_members;
+
+        if kind.count(&domains) as u64 >= MACHINES_MIN
+            && let Some(path) = paths.iter().find(is_crowded)
+        {
+            return Some(Problem::MajorityInOneDomain(kind, path.trim_matches('/').to_owned()));
+        }
+    }
+    None
 }

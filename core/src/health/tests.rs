@@ -306,6 +306,19 @@ fn a_majority_on_one_host_is_a_problem_if_there_are_enough_hosts() {
     assert_eq!(problems(&[1], &three), [Problem::FewMetadataNodes(1)]);
 }
 
+#[test]
+fn a_majority_in_one_of_three_zones_is_a_problem() {
+    let locations = ["east", "east", "west", "north"]
+        .map(|zone| Location { zone: zone.to_owned(), ..Location::default() });
+    let storage: Vec<_> =
+        (1..=4).map(|machine| at(0, machine).address.ip()).zip(&locations).collect();
+
+    let in_east = Problem::MajorityInOneDomain(DomainKind::Zone, "east".to_owned());
+    assert_eq!(indispensable_domain(&members(&[1, 2, 3]), &storage), Some(in_east));
+    assert_eq!(indispensable_domain(&members(&[1, 3, 4]), &storage), None);
+    assert_eq!(indispensable_domain(&members(&[1, 2, 3]), &storage[..3]), None, "only two zones");
+}
+
 /// Taking a host down is a risk unless a working majority of metadata nodes with free space
 /// remains.
 ///

@@ -40,6 +40,13 @@ pub const SWEEP_PAUSE_MS: u64 = 10_000;
 /// groups, auditing 10 million chunks in full groups takes about 3.5 hours.
 pub const AUDIT_PAUSE_MS: u64 = 5_000;
 
+/// Maximum number of sections in the leader's census. Each takes less than a kilobyte.
+pub const CENSUS_SECTIONS_MAX: usize = 8192;
+/// Number of groups that one update of the census reads again, to find improvements.
+pub const CENSUS_GROUPS_PER_UPDATE: usize = 512;
+/// Maximum number of changed groups that wait for the census. With more, it starts over.
+pub const CHANGED_GROUPS_MAX: usize = 262_144;
+
 /// Maximum number of replicas that repair creates at once in the whole cluster.
 pub const REPAIR_COPIES_MAX: usize = 1024;
 /// Maximum number of unfinished repair orders per node.

@@ -146,7 +146,12 @@ impl<K: Key, V: Record> Table<K, V> {
 
     /// Returns true if `state` has changed a row of this table.
     pub fn is_changed_in(self, state: &StateOverlay<'_>) -> bool {
-        state.changes_within(&[self.number], &[self.number + 1])
+        state.changed_keys(self.number).next().is_some()
+    }
+
+    /// Returns the keys of the rows that `state` has written or deleted.
+    pub fn changed_keys(self, state: &StateOverlay<'_>) -> Result<Vec<K>, DamagedRecord> {
+        state.changed_keys(self.number).map(|key| self.decode_key(key)).collect()
     }
 
     /// Returns the error for a row that contradicts the rest of the state.

@@ -113,6 +113,12 @@ pub struct Receipt {
 }
 
 impl Receipt {
+    /// Returns true if the reporting node's own replica is missing or damaged.
+    #[must_use]
+    pub fn reports_loss(&self) -> bool {
+        matches!(self.outcome, OrderOutcome::SourceMissing | OrderOutcome::SourceDamaged)
+    }
+
     /// Creates a storage node's report of a damaged replica that it found on its own.
     ///
     /// The leader gave no order, so the report has no fencing token (`mark`) and no `copy` details.

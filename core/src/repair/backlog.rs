@@ -342,6 +342,17 @@ impl RepairBacklog {
         Some(since)
     }
 
+    /// Adds a group that may need repair, so that it is read and assessed without waiting for a scan.
+    ///
+    /// Does nothing while many groups wait for a check.
+    pub fn add_suspect(&mut self, id: GroupId, now: Duration) {
+        let has_space = !self.is_full() && self.unverified < REPAIR_BACKLOG_VERIFIES_MAX / 4;
+        if has_space && !self.groups.contains_key(&id) {
+            let needs = GroupNeeds { unverified: true, ..GroupNeeds::default() };
+            self.put(id, BacklogEntry { needs, since: now, due: now, waits: None, stuck: false });
+        }
+    }
+
     /// Returns true if a new group fits, after evicting a less urgent one if necessary.
     fn make_space_for(&mut self, newcomer: &BacklogEntry) -> bool {
         // Some slots are reserved for unreadable groups, so that `status` can report them.

@@ -8,9 +8,9 @@ use super::{
 use crate::erasure::{CodingStage, Margin};
 use crate::format::Added;
 use crate::id::{ChunkId, ChunkIndex, NodeId};
+use crate::survival::Tolerance;
 use crate::wire::metadata::Health;
 use serde::{Deserialize, Serialize};
-use std::cmp::Reverse;
 
 /// Why a storage node has a replica of a chunk, or has none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -55,6 +55,9 @@ pub struct ChunkExplanation {
     /// The chunk's stripe, if it has parity. `replication` and `live` then count
     /// [equivalent replicas](super::ChunkRedundancy).
     pub stripe: Added<2, Option<ExplainedStripe>>,
+    /// What the chunk survives with its replicas on nodes that are not dead; absent if these are
+    /// not enough to promise that it can be read.
+    pub tolerance: Added<3, Option<Tolerance>>,
 }
 
 /// The stripe of a chunk.
@@ -72,10 +75,15 @@ impl ChunkExplanation {
     /// Returns a value that is lower for chunks in a worse state.
     ///
     /// Chunks that wait for repair sort first, then those with fewer live replicas, then misplaced
-    /// ones.
+    /// ones, and then those that survive fewer failures.
     #[must_use]
     pub fn rank(&self) -> impl Ord + use<> {
-        (self.waits.is_none(), self.live.min(self.replication.into()), !self.is_misplaced)
+        (
+            self.waits.is_none(),
+            self.live.min(self.replication.into()),
+            !self.is_misplaced,
+            *self.tolerance,
+        )
     }
 }
 
@@ -131,6 +139,7 @@ pub fn explain(
         is_misplaced: is_misplaced(group, chunk, view.nodes),
         nodes: node_verdicts(chunk, waits, view, leases),
         stripe: stripe.into(),
+        tolerance: group.tolerance(chunk, &live(view.nodes)).into(),
     })
 }
 
@@ -143,13 +152,16 @@ fn worst_chunk<'g>(
     let chunks = data_groups.flat_map(|group| group.chunks.iter().map(move |chunk| (group, chunk)));
 
     // Compare live replicas first, then replicas on nodes that are not draining. On a tie, a chunk
-    // that survives only through parity is worse, and then a misplaced one.
+    // that survives only through parity is worse, then a misplaced one, and then one that
+    // survives fewer failures.
     chunks.min_by_key(|(group, chunk)| {
         let redundancy = group.live_redundancy(chunk, nodes);
         let live_replicas = redundancy.copies.min(redundancy.wanted);
         let staying_replicas = group.worth(chunk, &staying(nodes)).copies.min(redundancy.wanted);
         let has_replica = chunk.live(nodes) > 0;
-        (live_replicas, staying_replicas, has_replica, Reverse(is_misplaced(group, chunk, nodes)))
+        let is_well_placed = !is_misplaced(group, chunk, nodes);
+        let tolerance = group.tolerance(chunk, &live(nodes));
+        (live_replicas, staying_replicas, has_replica, is_well_placed, tolerance)
     })
 }
 

@@ -7,11 +7,8 @@
 //!
 //! In addition, the leader slowly scans all groups. This is an audit: it finds missing index
 //! entries, which are bugs. It also finds replicas to check again because their node has restarted.
-//!
-//! While chunks may be confined to one host, the leader also searches all groups for them, until a
-//! whole search finds none.
 
-use super::{GroupFacts, GroupNeeds, HostLayout, KnownNodes, RepairBacklog, SpreadSummary};
+use super::{GroupFacts, KnownNodes};
 use crate::id::NodeId;
 use crate::limit::{AUDIT_PAUSE_MS, SWEEP_PAUSE_MS};
 use crate::wire::metadata::Health;
@@ -30,8 +27,6 @@ pub enum ScanRange {
     Needing(RecordedNeed),
     /// All groups.
     All,
-    /// All groups, in search of chunks that have all replicas on one host. No index lists those.
-    Confined,
 }
 
 /// The repair that a group's own record calls for, regardless of the nodes' health.
@@ -67,10 +62,6 @@ pub struct ScanSchedule {
     generations: BTreeMap<NodeId, u32>,
     /// Number of pages that were read.
     pages: u64,
-    /// The hosts at the last call of [`ScanSchedule::observe_layout`].
-    layout: HostLayout,
-    /// True if the current search has found a chunk with all its replicas on one host.
-    found_confined: bool,
     /// True if the previous scan of all groups found a file with a replication factor of one.
     unreplicated_in_last_audit: bool,
     /// True if the running scan of all groups has found a file with a replication factor of one.
@@ -94,10 +85,7 @@ struct ScanProgress {
 impl ScanRange {
     /// Returns true if this scan finds chunks with too few replicas.
     fn finds_losses(self) -> bool {
-        !matches!(
-            self,
-            ScanRange::Needing(RecordedNeed::Checks) | ScanRange::All | ScanRange::Confined
-        )
+        !matches!(self, ScanRange::Needing(RecordedNeed::Checks) | ScanRange::All)
     }
 }
 
@@ -113,8 +101,6 @@ impl Default for ScanSchedule {
             scans,
             generations: BTreeMap::new(),
             pages: 0,
-            layout: HostLayout::default(),
-            found_confined: false,
             unreplicated_in_last_audit: false,
             unreplicated_in_this_audit: false,
         }
@@ -154,58 +140,17 @@ impl ScanSchedule {
         self.scans.insert(range, ScanProgress { number, ..ScanProgress::default() });
     }
 
-    /// Restarts the search for chunks with all replicas on one host, if `layout` may cause any.
-    pub fn observe_layout(&mut self, layout: HostLayout) {
-        if layout.may_have_confined(&self.layout) {
-            self.restart(ScanRange::Confined);
-        }
-        self.layout = layout;
-    }
-
-    /// Notes whether a scanned group is unreplicated, or has chunks confined to one host.
+    /// Notes whether a scanned group is unreplicated.
     ///
     /// Call this for each group of a page before [`ScanSchedule::read`].
-    pub fn note(&mut self, group: &GroupFacts, needs: &GroupNeeds) {
+    pub fn note(&mut self, group: &GroupFacts) {
         self.unreplicated_in_this_audit |= group.replication == 1 && group.is_stored();
-
-        if needs.chunks_confined > 0 {
-            // Keep the search running: the backlog may drop the group, and no index would find it
-            // again.
-            self.scans.entry(ScanRange::Confined).or_default();
-            self.found_confined = true;
-        }
     }
 
-    /// Makes the search for chunks with all replicas on one host (confined chunks) due now.
-    ///
-    /// The search is hurried during its first pass (before it has `ended` once), and later whenever
-    /// the backlog has space and no confined chunks left. Returns true in these cases, so that the
-    /// caller reads the next page without a pause.
-    pub fn hurry_confined(&mut self, backlog: &RepairBacklog) -> bool {
-        let is_idle = backlog.confined() == 0 && !backlog.is_full();
-        let Some(search) = self.scans.get_mut(&ScanRange::Confined) else { return false };
-        if search.ended.is_some() && !is_idle {
-            return false;
-        }
-
-        search.due = Duration::ZERO;
-        true
-    }
-
-    /// Summarises how well chunks are spread over hosts.
-    ///
-    /// `layout` is the current layout, which may be newer than the last observed one.
-    ///
-    /// A chunk is *confined* if all its replicas are on one host. The count `is_checked` once the
-    /// search for such chunks has finished, and no change of layout calls for another.
+    /// Returns true if the current or previous audit found a file with a replication factor of one.
     #[must_use]
-    pub fn spread(&self, layout: &HostLayout, backlog: &RepairBacklog) -> SpreadSummary {
-        SpreadSummary {
-            confined: backlog.confined(),
-            is_checked: !self.scans.contains_key(&ScanRange::Confined)
-                && !layout.may_have_confined(&self.layout),
-            has_single_copies: self.unreplicated_in_last_audit || self.unreplicated_in_this_audit,
-        }
+    pub fn has_single_copies(&self) -> bool {
+        self.unreplicated_in_last_audit || self.unreplicated_in_this_audit
     }
 
     /// Returns true if a scan for missing replicas has not finished its first pass.
@@ -259,13 +204,10 @@ impl ScanSchedule {
             return;
         }
 
-        // The pass is complete. The search for single-host chunks stops after a pass that found
-        // none.
+        // The pass is complete.
         progress.ended = Some(now);
         if page.range == ScanRange::All {
             self.unreplicated_in_last_audit = std::mem::take(&mut self.unreplicated_in_this_audit);
-        } else if page.range == ScanRange::Confined && !std::mem::take(&mut self.found_confined) {
-            self.scans.remove(&ScanRange::Confined);
         }
     }
 

@@ -5,13 +5,10 @@
 //! [`Balancer`](super::Balancer) then deletes the surplus replica.
 //!
 //! No index has these chunks, because a change of the nodes confines them without changing their
-//! records. So the leader reads all groups after its election, and after each change of the
-//! [`HostLayout`] that can confine chunks.
+//! records. The [`Census`](crate::survival::Census) finds them.
 
 use super::{ChunkFacts, KnownNodes};
-use crate::id::NodeId;
-use crate::location::{DomainKind, Domains};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::location::DomainKind;
 
 /// A chunk with all replicas on one host is as urgent as one with this many live replicas.
 ///
@@ -35,74 +32,4 @@ impl ChunkFacts {
                 .values()
                 .any(|node| node.mode.stays() && DomainKind::Host.of(node.domains) != host)
     }
-}
-
-/// The assignment of storage nodes to hosts, used to detect when replicas may share a host.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HostLayout {
-    nodes: BTreeMap<NodeId, NodeHost>,
-    /// The cluster setting `write_domains_max`. While it is low, uploads can put all replicas of a
-    /// chunk on one host.
-    write_domains_max: u64,
-}
-
-/// A storage node's entry in a [`HostLayout`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct NodeHost {
-    host: u64,
-    /// False if the node is leaving the cluster.
-    stays: bool,
-}
-
-impl HostLayout {
-    /// Creates the layout of all storage nodes that are not removed.
-    ///
-    /// Each node comes with its domains, and with whether it stays in the cluster.
-    pub fn new(
-        nodes: impl IntoIterator<Item = (NodeId, Domains, bool)>,
-        write_domains_max: u64,
-    ) -> HostLayout {
-        let nodes = nodes.into_iter().map(|(node, domains, stays)| {
-            (node, NodeHost { host: DomainKind::Host.of(domains), stays })
-        });
-        HostLayout { nodes: nodes.collect(), write_domains_max }
-    }
-
-    /// Returns true if a chunk could needlessly have all its replicas on one host.
-    ///
-    /// That requires several hosts, one of which has several nodes.
-    fn can_confine(&self) -> bool {
-        let all_hosts: BTreeSet<_> = self.nodes.values().map(|node| node.host).collect();
-        let staying_hosts: BTreeSet<_> =
-            self.nodes.values().filter(|node| node.stays).map(|node| node.host).collect();
-        staying_hosts.len() > 1 && all_hosts.len() < self.nodes.len()
-    }
-
-    /// Returns true if the change from `before` may have left chunks with all replicas on one host.
-    #[must_use]
-    pub fn may_have_confined(&self, before: &HostLayout) -> bool {
-        let has_moved = |(node, new): (&NodeId, &NodeHost)| {
-            before.nodes.get(node).is_some_and(|old| old.host != new.host)
-        };
-
-        // Such chunks need several hosts, one with several nodes (`can_confine`). They can appear
-        // when that first becomes true, when the write quorum's setting changes, or when a node
-        // changes hosts.
-        self.can_confine()
-            && (!before.can_confine()
-                || self.write_domains_max != before.write_domains_max
-                || self.nodes.iter().any(has_moved))
-    }
-}
-
-/// What the leader knows about the chunks that a single failure would make unavailable.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SpreadSummary {
-    /// Number of chunks in the repair backlog that have all their replicas on one host.
-    pub confined: u64,
-    /// True if a complete search found no chunk with all replicas on one host, and no later change
-    /// of hosts can have created one.
-    pub is_checked: bool,
-    /// True if the current or previous full scan found a file with a replication factor of one.
-    pub has_single_copies: bool,
 }

@@ -9,6 +9,7 @@ use crate::erasure::{
 use crate::id::{ChunkId, GroupIndex, NodeId};
 use crate::limit::CHUNK_BYTES_MAX;
 use crate::location::Domains;
+use crate::survival::Tolerance;
 use crate::wire::metadata::Health;
 use std::sync::Arc;
 
@@ -221,7 +222,7 @@ impl GroupFacts {
     }
 
     /// Returns true if the group is fully erasure-coded, so that each shard needs only one replica.
-    pub(super) fn is_coded(&self) -> bool {
+    pub(crate) fn is_coded(&self) -> bool {
         self.coding().is_some_and(|facts| facts.coding.stage == CodingStage::Coded)
     }
 
@@ -234,6 +235,18 @@ impl GroupFacts {
             Some((stripe, index)) => margin(&stripe.holders(usable), index),
             // Treat a chunk without parity as a stripe with a single shard, at index 0.
             None => margin(&[chunk.holders(|_| true, usable)], 0),
+        }
+    }
+
+    /// Returns the [margin](Self::margin) that can be promised, for all kinds of failure domains.
+    ///
+    /// Parity counts only once two hosts have agreed on it.
+    #[must_use]
+    pub fn tolerance(&self, chunk: &ChunkFacts, usable: Usable<'_>) -> Option<Tolerance> {
+        let agreed_coding = self.coding().filter(|facts| facts.coding.is_agreed());
+        match agreed_coding.and_then(|facts| facts.stripe_of(chunk.chunk)) {
+            Some((stripe, index)) => Tolerance::of_chunk(&stripe.holders(usable), index),
+            None => Tolerance::of_chunk(&[chunk.holders(|_| true, usable)], 0),
         }
     }
 

@@ -1,11 +1,12 @@
 //! The overview's cards about chunk redundancy and the progress of repair.
 
-use super::command::advice;
+use super::command::{advice, capitalised};
 use super::element::{bar, card, counted, facts, rounded, time_of_day, with_commas};
 use super::tone::Tone;
 use crate::observation::LeaderReport;
 use crate::route::Route;
-use dfs_client::report::words;
+use dfs_client::report::{survival_text, words};
+use dfs_core::health::ProblemKind;
 use dfs_core::time::{WallTime, whole_milliseconds};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::ClusterSummary;
@@ -25,9 +26,10 @@ pub fn copies(summary: &ClusterSummary) -> Markup {
 
     // The first row counts all chunks except the known under-replicated ones (`lacking`). Label
     // them as fully replicated only if the leader has finished a scan (`swept`), and has counted
-    // all that it found (`!more`).
+    // all that it found (`!more`), and all nodes have checked their disks.
     let other_chunks = total_chunks.saturating_sub(repair.lacking.total());
-    let is_search_complete = repair.swept.is_some() && !repair.more;
+    let is_search_complete =
+        repair.swept.is_some() && !repair.more && !summary.has(ProblemKind::StorageNodesUnchecked);
     let first_row = if is_search_complete {
         row("All copies", other_chunks, Tone::Good)
     } else {
@@ -50,7 +52,12 @@ pub fn copies(summary: &ClusterSummary) -> Markup {
         }
     }
 
-    let body = html! { div.copies { @for row in rows { (row) } } };
+    let body = html! {
+        div.copies { @for row in rows { (row) } }
+        @if let Some(text) = survival_text("stored data", summary.survival.all) {
+            p.soft { (capitalised(&text)) "." }
+        }
+    };
     card(
         "Chunks by live copies",
         html! { (counted(total_chunks, "chunk", "chunks")) ", including the trash" },

@@ -5,7 +5,9 @@
 
 use super::StoreError;
 use super::index::{ChunkIndex, Location};
+use super::record::{PAGE_BYTES, Position, ZERO_PAGE};
 use super::segment;
+use super::tail::GROWTH_BYTES_MAX;
 use crate::disk::Disk;
 use std::collections::BTreeMap;
 use std::io;
@@ -13,11 +15,17 @@ use std::io;
 /// Number of records that are read from the index at once.
 const PAGE_RECORDS: usize = 1000;
 
-/// The file length of each segment that had lost records when the store was opened.
-///
-/// A missing file has length zero.
+/// The segments that ended earlier than the index expected when the store was opened.
 #[derive(Debug, Default)]
-pub struct ShortSegments(BTreeMap<u32, u64>);
+pub struct ShortSegments {
+    /// The file length of each segment that had lost records. A missing file has length zero.
+    lengths: BTreeMap<u32, u64>,
+    /// Where the zeros at the end of the newest segment begin.
+    ///
+    /// Files grow ahead of their records. So in a copy of a running node's directory, the newest
+    /// segment can be long enough, and still lack records that the index has.
+    blank_tail: Option<Position>,
+}
 
 impl ShortSegments {
     /// Finds missing and truncated segments by comparing the index with the files.
@@ -26,15 +34,19 @@ impl ShortSegments {
     pub fn find(disk: &dyn Disk, index: &ChunkIndex) -> Result<ShortSegments, StoreError> {
         // Find the files that are shorter than the index expects. A missing file has length zero.
         let mut short_segments = ShortSegments::default();
+        let mut newest_end = None;
         for (number, usage) in index.segment_uses()? {
             let create_if_missing = false;
             let length = match disk.open(&segment::path(number), create_if_missing) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
                 file => file.and_then(|file| file.length()),
             };
+            if let Ok(length @ 1..) = length {
+                newest_end = Some(Position { segment: number, offset: length.min(usage.end) });
+            }
             match length {
                 Ok(length) if length < usage.end => {
-                    short_segments.0.insert(number, length);
+                    short_segments.lengths.insert(number, length);
                 }
                 Ok(_) => {}
                 Err(error) => {
@@ -45,7 +57,7 @@ impl ShortSegments {
 
         // Report the segments that have lost records, and correct the index for the others.
         let lost_counts = short_segments.count_lost(index)?;
-        for (number, length) in &short_segments.0 {
+        for (number, length) in &short_segments.lengths {
             match lost_counts.get(number) {
                 Some(chunks) => {
                     let path = segment::path(*number);
@@ -61,7 +73,10 @@ impl ShortSegments {
             }
         }
 
-        short_segments.0.retain(|number, _| lost_counts.contains_key(number));
+        short_segments.lengths.retain(|number, _| lost_counts.contains_key(number));
+
+        // Ignore a read error. The reads of the affected chunks report it.
+        short_segments.blank_tail = newest_end.and_then(|end| find_blank_tail(disk, end).ok());
         Ok(short_segments)
     }
 
@@ -89,10 +104,36 @@ impl ShortSegments {
 
     /// Returns true if the record's segment file is missing, or ends before the record does.
     pub fn has_lost(&self, location: &Location) -> bool {
-        self.0.get(&location.position.segment).is_some_and(|length| *length < location.end())
+        let Position { segment, offset } = location.position;
+
+        // The last page of an intact record can be blank, if it has only the end of a CRC.
+        let is_blank = self.blank_tail.is_some_and(|tail| {
+            tail.segment == segment
+                && (offset >= tail.offset || location.end() > tail.offset + PAGE_BYTES)
+        });
+        is_blank || self.lengths.get(&segment).is_some_and(|length| *length < location.end())
     }
 
+    /// Returns true if no missing or truncated file has lost a record.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.lengths.is_empty()
     }
+}
+
+/// Returns where the pages of zeros before `end` begin. Searches as far as a file grows at once.
+fn find_blank_tail(disk: &dyn Disk, end: Position) -> io::Result<Position> {
+    let create_if_missing = false;
+    let file = disk.open(&segment::path(end.segment), create_if_missing)?;
+    let search_start = end.offset.saturating_sub(GROWTH_BYTES_MAX);
+
+    let mut offset = end.offset.next_multiple_of(PAGE_BYTES);
+    let mut page = [0; PAGE_BYTES as usize];
+    while offset > search_start {
+        let length = file.read_at(offset - PAGE_BYTES, &mut page)?;
+        if page[..length] != ZERO_PAGE[..length] {
+            break;
+        }
+        offset -= PAGE_BYTES;
+    }
+    Ok(Position { offset, ..end })
 }

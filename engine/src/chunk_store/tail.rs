@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Arc;
 
 /// Maximum number of bytes by which a segment file is extended at once.
-const GROWTH_BYTES_MAX: u64 = 64 * 1024 * 1024;
+pub(super) const GROWTH_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// The end of the last segment file, where a chunk store writes new records. The methods block the
 /// thread.

@@ -29,6 +29,7 @@ use dfs_core::meta::{
 use dfs_core::model::Signer;
 use dfs_core::position::{LeadershipId, LogPosition};
 use dfs_core::refusal::Refusal;
+use dfs_core::repair::GroupId;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::ClusterTime;
 use dfs_core::token::TokenSecret;
@@ -448,6 +449,15 @@ impl RaftHandle {
     #[must_use]
     pub fn storage_nodes(&self) -> Arc<StorageNodes> {
         self.local.network.machine.storage_nodes()
+    }
+
+    /// Returns the groups of data chunks that have changed since the last call.
+    ///
+    /// Returns `None` if any group may have: on the first call, after too many changes, and after
+    /// a snapshot has replaced the state. Only one task may call this.
+    #[must_use]
+    pub fn take_changed_groups(&self) -> Option<BTreeSet<GroupId>> {
+        self.local.network.machine.take_changed_groups()
     }
 
     /// Returns the name and length of two queues: log writes, and jobs that apply entries.

@@ -42,9 +42,11 @@ use crate::disk::Disk;
 use crate::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView};
 use dfs_core::format::FormatLevel;
 use dfs_core::id::ClusterIdentity;
+use dfs_core::limit::CHANGED_GROUPS_MAX;
 use dfs_core::meta::{
     self, HistoryProgress, Outcome, SECRET_KEY, StateError, StateOverlay, StorageNodes,
 };
+use dfs_core::repair::GroupId;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::ClusterTime;
 use dfs_transport::lock::Mutex;
@@ -52,6 +54,7 @@ use dfs_transport::world::{Scope, Worker};
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use snapshot_check::SnapshotRequests;
+use std::collections::BTreeSet;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -114,6 +117,8 @@ struct Shared {
     state: Mutex<Option<Arc<StateStore>>>,
     /// The view of the state that readers get. It changes together with `summary`.
     view: Mutex<StateView>,
+    /// The groups that have changed since they were last taken; `None` if they are not tracked.
+    changed_groups: Mutex<Option<BTreeSet<GroupId>>>,
     /// Stores that a snapshot has replaced, but that are still being read.
     retired: Mutex<Vec<Arc<StateStore>>>,
     snapshot: Mutex<Option<CurrentSnapshot>>,
@@ -163,7 +168,19 @@ impl StateMachine {
     }
 
     /// Makes the store's current content visible to readers. `summary` must describe it.
-    fn publish(&self, summary: StateSummary) {
+    ///
+    /// `changed_groups` is `None` if any group may have changed.
+    fn publish(&self, summary: StateSummary, changed_groups: Option<Vec<GroupId>>) {
+        // Hold the lock until the view is replaced, so that whoever takes a group reads its change.
+        // Tracking stops when nobody takes the groups, as on a former leader.
+        let mut tracked_groups = self.0.changed_groups.lock();
+        match (tracked_groups.as_mut(), changed_groups) {
+            (Some(groups), Some(changes)) if groups.len() < CHANGED_GROUPS_MAX => {
+                groups.extend(changes)
+            }
+            _ => *tracked_groups = None,
+        }
+
         let mut view = self.0.view.lock();
         *view = StateView::new(self.0.state.lock().clone(), summary.storage_nodes.clone());
         self.0.summary.send_replace(summary);
@@ -172,6 +189,11 @@ impl StateMachine {
     /// Returns the registered storage nodes.
     pub(super) fn storage_nodes(&self) -> Arc<StorageNodes> {
         self.0.summary.borrow().storage_nodes.clone()
+    }
+
+    /// Returns the groups that have changed since the last call, or `None` if that is not known.
+    pub(super) fn take_changed_groups(&self) -> Option<BTreeSet<GroupId>> {
+        self.0.changed_groups.lock().replace(BTreeSet::new())
     }
 
     /// Returns the length of the revocation list.
@@ -252,11 +274,10 @@ impl StateMachine {
         // The worker returns each entry's result, the state's new summary, and the updated
         // `checkpoints`: recent digests that nodes compare to detect divergence.
         let job = self.0.worker.run(move || {
-            let (answers, summary) =
-                apply(&*state.store, &entries, &old_summary, &level, &mut checkpoints)?;
-            Ok((answers, summary, checkpoints))
+            let batch = apply(&*state.store, &entries, &old_summary, &level, &mut checkpoints)?;
+            Ok((batch, checkpoints))
         });
-        let (answers, summary, checkpoints) = job.await?.map_err(|error: ApplyError| {
+        let (batch, checkpoints) = job.await?.map_err(|error: ApplyError| {
             tracing::error!(%error, "cannot apply a log entry; this node must stop");
             self.record_failure(error.failure());
             io::Error::other(error)
@@ -265,8 +286,8 @@ impl StateMachine {
         // Publish the new state before responding, so that a read after an acknowledged write sees
         // that write.
         *self.0.checkpoints.lock() = checkpoints;
-        self.publish(summary);
-        for (responder, answer) in responders.into_iter().zip(answers) {
+        self.publish(batch.summary, Some(batch.changed_groups));
+        for (responder, answer) in responders.into_iter().zip(batch.answers) {
             if let Some(responder) = responder {
                 responder.send(answer);
             }
@@ -345,16 +366,24 @@ impl ApplyError {
     }
 }
 
+/// The result of applying some log entries.
+struct AppliedBatch {
+    /// Each entry's result.
+    answers: Vec<Applied>,
+    summary: StateSummary,
+    changed_groups: Vec<GroupId>,
+}
+
 /// Applies log entries in order, and commits their changes as one batch.
 ///
-/// Returns each entry's result and the new summary. Runs on the worker thread.
+/// Runs on the worker thread.
 fn apply(
     store: &dyn KeyValue,
     entries: &[LogEntry],
     old_summary: &StateSummary,
     level: &DirectoryLevel,
     checkpoints: &mut Checkpoints,
-) -> Result<(Vec<Applied>, StateSummary), ApplyError> {
+) -> Result<AppliedBatch, ApplyError> {
     let view = StoreView(store);
     let mut overlay = StateOverlay::new(&view);
     let mut answers = Vec::with_capacity(entries.len());
@@ -388,6 +417,7 @@ fn apply(
     } else {
         old_summary.storage_nodes.clone()
     };
+    let changed_groups = meta::changed_groups(&overlay)?;
     let mut summary = summarise(&overlay, storage_nodes)?;
     // Raise the directory's format level before the store contains records of that level.
     level.raise(summary.level)?;
@@ -413,7 +443,7 @@ fn apply(
     }
 
     store.commit(batch, Durability::Buffered)?;
-    Ok((answers, summary))
+    Ok(AppliedBatch { answers, summary, changed_groups })
 }
 
 /// Reads the summary of a metadata state.

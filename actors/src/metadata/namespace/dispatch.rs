@@ -156,7 +156,7 @@ impl NamespaceServer {
             ExplainChunks => self.explain(request, level, deadline),
             ListDegradedFiles => self.degraded_files(client, deadline),
             CountCopies => self.count_copies(request, client, deadline),
-            SurveyCoding => raft.read(move |view| meta::survey_coding(view, request)),
+            SurveyCoding => self.survey_coding(request, deadline),
             DiscardUnknown => self.discard_unknown(request, client),
             ReadBackup => self.read_backup(request, inbound.peer.clone()),
             TakeSnapshot => self.take_snapshot(request),

@@ -14,7 +14,6 @@ use dfs_core::location::Domains;
 use dfs_core::meta::{self, Access, Caller, NodeRecord, StateError, StorageNodes};
 use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
-use dfs_core::repair::HostLayout;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::{ClusterTime, whole_milliseconds};
 use dfs_core::wire::NodeAddress;
@@ -141,8 +140,14 @@ impl NamespaceServer {
             return Err(Refusal::Unavailable);
         }
 
-        let live_nodes =
-            nodes.iter().zip(status).filter(|(_, status)| status.health == Health::Alive);
+        // A disk that hangs, or that may be an older copy, cannot make another one dispensable.
+        let is_doubtful = |node: NodeId, status: &NodeStatus| {
+            request.without.is_some_and(|leaving_node| leaving_node != node)
+                && status.load.is_some_and(|load| load.is_unchecked || load.disk_hangs)
+        };
+        let live_nodes = nodes.iter().zip(status).filter(|(record, status)| {
+            status.health == Health::Alive && !is_doubtful(record.node, status)
+        });
         let registry = self.raft.storage_nodes();
         let time = self.raft.cluster_time();
         let live_nodes = live_nodes
@@ -248,17 +253,15 @@ impl NamespaceServer {
 
         // Add the problems of repair, of the cluster as a whole, and of mirrors.
         let registry = self.raft.storage_nodes();
-        let hosts = records
-            .iter()
-            .map(|record| (record.node, registry.domains(record.node), record.mode.stays()));
-        let RepairStatus { summary: repair, spread, coding_problems } = self
-            .repair
-            .summary(HostLayout::new(hosts, settings.write_domains_max), deadline)
-            .await?;
+        let RepairStatus { summary: repair, confined_chunks, has_single_copies, coding_problems } =
+            self.repair.summary(deadline).await?;
+        let (survival, spread_problems) =
+            self.survival(observed_hosts.storage, confined_chunks, deadline).await?;
         let nodes = ClusterNodes { metadata: &metadata, registered: &records, status: &storage };
         let mut problems = [
             host_problems.problems,
-            self.problems(nodes, spread, deadline).await?,
+            spread_problems,
+            self.problems(nodes, has_single_copies, deadline).await?,
             coding_problems,
         ]
         .concat();
@@ -337,6 +340,7 @@ impl NamespaceServer {
             disks: Default::default(),
             gateways: gateways.into(),
             excused_members,
+            survival: survival.into(),
             mirrors: mirrors.into(),
             coding: (settings.is_coding() || totals.coding.has_parity())
                 .then_some(*totals.coding)

@@ -10,7 +10,6 @@ use dfs_core::meta::{self, NodeRecord, StateError};
 use dfs_core::placement;
 use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
-use dfs_core::repair::SpreadSummary;
 use dfs_core::wire::metadata::{Health, MetadataNodeInfo, QuotaInfo, StorageLoad};
 use dfs_engine::raft::StateView;
 use dfs_transport::lock::Mutex;
@@ -58,11 +57,11 @@ impl NamespaceServer {
     /// Returns the cluster's problems that need extra queries, such as full quotas or expiring
     /// keys.
     ///
-    /// `spread` is the repair scheduler's report on how well replicas are spread over hosts.
+    /// `has_single_copies` is true if repair has found a file with a replication factor of one.
     pub(super) async fn problems(
         &self,
         nodes: ClusterNodes<'_>,
-        spread: SpreadSummary,
+        has_single_copies: bool,
         deadline: Instant,
     ) -> Result<Vec<Problem>, Refusal> {
         let read = |view: &StateView| {
@@ -91,10 +90,7 @@ impl NamespaceServer {
             totals.history.outdated_by.map(Problem::MetadataOutdated),
             (refusing_nodes > 0).then_some(Problem::HistoryRefused(refusing_nodes)),
             self.upload_refusal(quorum, deadline).await?.map(Problem::UploadsRefused),
-            (spread.confined > 0).then_some(Problem::ChunksOnOneHost(spread.confined)),
-            (spread.confined == 0 && !spread.is_checked).then_some(Problem::CopiesUnchecked),
-            (spread.has_single_copies || settings.replication == 1)
-                .then_some(Problem::SingleCopies),
+            (has_single_copies || settings.replication == 1).then_some(Problem::SingleCopies),
             (level < newest_level).then_some(Problem::UpgradeNotFinalized(newest_level)),
         ];
         let mut problems: Vec<Problem> = checks.into_iter().flatten().collect();
@@ -143,6 +139,11 @@ impl NamespaceServer {
         let applied = self.raft.state().applied;
         let mut problems =
             health::member_problems(nodes.metadata, &members_with_full_disks, applied, &hosts);
+
+        let locations: Vec<_> =
+            nodes.registered.iter().map(|node| (node.address.ip(), &node.location)).collect();
+        problems.extend(health::indispensable_domain(nodes.metadata, &locations));
+
         let loads: Vec<_> = nodes
             .alive()
             .map(|(record, load)| health::LiveDisk { node: record.node, mode: record.mode, load })

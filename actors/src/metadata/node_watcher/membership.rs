@@ -7,7 +7,7 @@ use super::{ReceivedHeartbeat, WatcherArguments, WatcherMessage};
 use crate::metadata::key_gate::Sender;
 use crate::metadata::repair_scheduler::{NodeOrders, OtherNodes, RepairMessage};
 use crate::metadata::token_issuer::TokenIssuer;
-use dfs_core::format::Behaviour;
+use dfs_core::format::{Behaviour, FormatLevel};
 use dfs_core::id::{Incarnation, NodeId};
 use dfs_core::limit::{
     CODING_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX,
@@ -442,6 +442,9 @@ impl WatcherArguments {
             self.handle.0.ask(|port| WatcherMessage::Probed(node, port), inbound.deadline).await?;
         let probed = TokenIssuer::new(&self.raft)?.addresses(probed);
 
+        // A node of 0.2.0 checks its disk ten minutes after its start, unless chunks are lacking.
+        let delays_check = load.is_unchecked && inbound.build.levels.newest < FormatLevel::THIRD;
+
         Ok(HeartbeatReply {
             cluster_time,
             position,
@@ -457,7 +460,7 @@ impl WatcherArguments {
             settings,
             revocations: self.raft.revocations(),
             level: state.level,
-            lacks_chunks: self.repair.lacks_chunks().into(),
+            lacks_chunks: (self.repair.lacks_chunks() || delays_check).into(),
         })
     }
 

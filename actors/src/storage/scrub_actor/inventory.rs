@@ -14,8 +14,8 @@ use dfs_core::limit::{
     DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, LEADER_ATTEMPT_MS, REPORTS_PER_HEARTBEAT_MAX,
 };
 use dfs_core::wire::membership::{
-    CheckInventory, CopyOrder, CopyReason, DropCopies, InventoryRecord, OrderMark, OrderOutcome,
-    Receipt, Report,
+    CheckInventory, CheckedInventory, CopyOrder, CopyReason, DropCopies, InventoryRecord,
+    OrderMark, OrderOutcome, Receipt, Report,
 };
 use dfs_engine::chunk_store::{ClaimedRecords, RecordKey, StoreError, StoredChunk};
 use dfs_transport::exchange::CallError;
@@ -30,6 +30,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 const FIRST_INVENTORY: Duration = Duration::from_secs(10 * 60);
 /// Time between two inventories.
 const INVENTORY_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+/// Where the back-off after a failed inventory or disk check starts.
+pub(super) const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Pause between two requests of an inventory.
 const INVENTORY_PAUSE: Duration = Duration::from_secs(1);
 /// How long a request of an inventory may take, including the search for the leader.
@@ -67,8 +69,16 @@ enum RemainingWork {
     Recheck,
 }
 
+/// A page of the chunks on the disk, with the leader's verdicts.
+pub(super) struct ComparedPage {
+    chunks: Vec<StoredChunk>,
+    reply: CheckedInventory,
+    /// The key after which the next page starts; absent on the last page.
+    pub next: Option<RecordKey>,
+}
+
 /// An inventory in progress.
-struct Inventory<'a> {
+pub(super) struct Inventory<'a> {
     arguments: &'a ScrubArguments,
     leader: MetadataLeader,
     incarnation: Incarnation,
@@ -94,8 +104,9 @@ impl ScrubArguments {
     ///
     /// If an inventory reported differences, the next one runs sooner, because the reports may make
     /// some replicas surplus.
-    pub(super) async fn take_inventories(self) -> Infallible {
+    pub(super) async fn take_inventories(&self) -> Infallible {
         let mut pause = FIRST_INVENTORY;
+        let mut retry_pause = RETRY_PAUSE_MIN;
 
         loop {
             self.delete_surplus_until(Instant::now() + self.node.entropy.jitter(pause)).await;
@@ -109,9 +120,12 @@ impl ScrubArguments {
                 }
                 Err(error) => {
                     tracing::debug!(%error, "the inventory was not completed; trying again later");
-                    FIRST_INVENTORY
+                    retry_pause = FIRST_INVENTORY.min(2 * retry_pause);
+                    pause = retry_pause;
+                    continue;
                 }
             };
+            retry_pause = RETRY_PAUSE_MIN;
         }
     }
 
@@ -164,7 +178,7 @@ impl ScrubArguments {
     }
 
     /// Prepares an inventory. Fails if the node has not registered yet.
-    fn new_inventory(&self) -> Result<Inventory<'_>, InventoryError> {
+    pub(super) fn new_inventory(&self) -> Result<Inventory<'_>, InventoryError> {
         Ok(Inventory {
             arguments: self,
             leader: self.leader(),
@@ -183,17 +197,11 @@ impl ScrubArguments {
     async fn take_inventory(&self) -> Result<RemainingWork, InventoryError> {
         let mut inventory = self.new_inventory()?;
         inventory.compare().await?;
-        self.handle.set_checked();
+        inventory.log_missing();
 
         let Inventory { unknown, deleted, kept, missing, .. } = inventory;
         if deleted > 0 {
             tracing::info!(chunks = deleted, "deleted chunks that were left over");
-        }
-        if missing > 0 {
-            tracing::warn!(
-                chunks = missing,
-                "the metadata counts chunks that are not on the disk; repair replaces them"
-            );
         }
         if unknown.chunks > 0 {
             tracing::warn!(
@@ -226,16 +234,7 @@ impl Inventory<'_> {
         let mut after = None;
 
         loop {
-            let chunks = store.list(after, INVENTORY_PAGE_MAX).await?;
-            // Report before the next `await`. Repair could replace a lost replica meanwhile, which
-            // would make the report wrong.
-            self.report_damaged(&chunks);
-
-            let is_last = chunks.len() < INVENTORY_PAGE_MAX;
-            let records = chunks.iter().map(|chunk| to_inventory_record(&chunk.key)).collect();
-            let request =
-                CheckInventory { after: after.as_ref().map(to_inventory_record), records, is_last };
-            let reply = self.leader.call(&request, |_| REQUEST_WITHIN).await?;
+            let ComparedPage { chunks, reply, next } = self.compare_page(after).await?;
             self.drops = reply.drops;
             self.is_partial |= reply.is_partial;
 
@@ -263,14 +262,44 @@ impl Inventory<'_> {
                 self.drop_copies(surplus.iter().map(|chunk| chunk.key).collect()).await?;
             }
 
-            self.report_all_missing(request, reply.missing).await?;
-            self.until_reports_fit().await;
-
-            if is_last {
+            if next.is_none() {
                 return Ok(());
             }
-            after = chunks.last().map(|chunk| chunk.key);
+            after = next;
             sleep(INVENTORY_PAUSE).await;
+        }
+    }
+
+    /// Compares the page of chunks that follows `after`, and reports the replicas that it lacks.
+    pub(super) async fn compare_page(
+        &mut self,
+        after: Option<RecordKey>,
+    ) -> Result<ComparedPage, InventoryError> {
+        let chunks = self.arguments.node.store.list(after, INVENTORY_PAGE_MAX).await?;
+        // Report before the next `await`. Repair could replace a lost replica meanwhile, which
+        // would make the report wrong.
+        self.report_damaged(&chunks);
+
+        let is_last = chunks.len() < INVENTORY_PAGE_MAX;
+        let records = chunks.iter().map(|chunk| to_inventory_record(&chunk.key)).collect();
+        let request =
+            CheckInventory { after: after.as_ref().map(to_inventory_record), records, is_last };
+        let mut reply = self.leader.call(&request, |_| REQUEST_WITHIN).await?;
+
+        self.report_all_missing(request, std::mem::take(&mut reply.missing)).await?;
+        self.until_reports_fit().await;
+
+        let next = if is_last { None } else { chunks.last().map(|chunk| chunk.key) };
+        Ok(ComparedPage { chunks, reply, next })
+    }
+
+    /// Logs a warning if replicas were missing.
+    pub(super) fn log_missing(&self) {
+        if self.missing > 0 {
+            tracing::warn!(
+                chunks = self.missing,
+                "the metadata counts chunks that are not on the disk; repair replaces them"
+            );
         }
     }
 

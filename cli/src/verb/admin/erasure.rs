@@ -8,9 +8,9 @@ use crate::view::table::labelled;
 use clap::{Args, Subcommand};
 use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::report::{ErasureReport, coding_shortage};
-use dfs_core::health::Problem;
+use dfs_client::report::{ErasureReport, coding_forecast, coding_shortage, survival_text};
 use dfs_core::settings::{SettingChange, SettingKey};
+use dfs_core::survival::Survival;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::StorageNodeInfo;
 use dfs_transport::world::World;
@@ -74,6 +74,8 @@ struct StatusArgs {
 struct ErasureState {
     report: ErasureReport,
     nodes: Vec<StorageNodeInfo>,
+    /// The failures that the data survives that is coded already.
+    survival: Survival,
     /// True if chunks lack replicas, or stripes lack shards.
     is_degraded: bool,
     /// Data is erasure-coded once it is this old.
@@ -109,16 +111,13 @@ impl ErasureState {
         let nodes = client.admin().nodes().await?.storage;
         let status = client.admin().status().await?;
 
-        let obstacle = status.problems.into_iter().find_map(|problem| match problem {
-            Problem::CodingHeldBack(obstacle) => Some(obstacle),
-            _ => None,
-        });
         let report =
-            ErasureReport::new(&client.admin().survey_coding().await?, &settings, &nodes, obstacle);
+            ErasureReport::new(&client.admin().survey_coding().await?, &settings, &nodes, &status);
 
         Ok(ErasureState {
             report,
             nodes,
+            survival: status.survival.coded,
             is_degraded: status.repair.chunks_below > 0,
             age: Duration::from_millis(settings.erasure_after_ms),
         })
@@ -128,7 +127,7 @@ impl ErasureState {
     fn text(&self) -> String {
         let report = &self.report;
         let state = match (report.on, self.is_degraded) {
-            (true, false) => format!("on; coded data survives {}", report.survival()),
+            (true, false) => "on".to_owned(),
             (true, true) => "on; some data is degraded, see `dfs-cli status`".to_owned(),
             (false, _) => "off".to_owned(),
         };
@@ -168,6 +167,7 @@ impl ErasureState {
         };
         let lines = [
             ("erasure", state),
+            ("margin", survival_text("coded data", self.survival).unwrap_or_default()),
             ("held back", obstacle),
             ("coded", savings),
             (
@@ -211,9 +211,14 @@ impl OnArgs {
                 "saves",
                 format!("{} of disk space, by coding {data}", ByteCount(report.saving_bytes)),
             ),
-            ("survives", report.survival()),
+            ("will survive", coding_forecast(&state.nodes).to_owned()),
             ("takes", state.duration()),
         ]))?;
+        if report.coded_bytes > 0
+            && let Some(text) = survival_text("data that is coded already", state.survival)
+        {
+            note(text);
+        }
         if report.leaving_bytes > 0 {
             note(format_args!(
                 "further {} are getting their copies back first",

@@ -8,6 +8,7 @@ use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::Args;
 use dfs_client::failure::Failure;
+use dfs_client::report::survival_text;
 use dfs_client::{MetadataCheck, ReferencesAtRisk};
 use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
 
@@ -77,9 +78,12 @@ fn text(check: &MetadataCheck) -> String {
         ),
     };
     let chunks = count(chunks, "chunk", "chunks");
+    let survival =
+        survival_text("stored data", check.survival).map_or(String::new(), |text| text + "\n");
 
     format!(
         "{table}{truncation_note}checked {chunks} with {copies}: {under_replicated} \
-         under-replicated, {unavailable} unavailable, {misplaced} misplaced\n{unchecked_note}"
+         under-replicated, {unavailable} unavailable, {misplaced} misplaced\n\
+         {survival}{unchecked_note}"
     )
 }

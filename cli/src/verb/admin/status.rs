@@ -26,7 +26,7 @@ Examples:
 
 The verdict is one of:
   healthy       uploads work, a recent backup exists, and every chunk has its copies, on several \
-                        hosts if there are any
+                        hosts, racks and zones if there are any
   degraded      redundancy or a safeguard is reduced, or was not checked yet
   data at risk  some data cannot be read, or one more failure can lose it
   unavailable   the cluster serves no requests, or accepts no uploads

@@ -7,6 +7,7 @@ use super::Admin;
 use crate::files::error::ClientError;
 use dfs_core::id::{InodeId, NodeName};
 use dfs_core::refusal::Refusal;
+use dfs_core::survival::Survival;
 use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk, Health, StorageNodeInfo};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +22,8 @@ pub type ReferencesAtRisk = BTreeMap<String, FileAtRisk>;
 pub struct MetadataCheck {
     /// The chunk totals, without the references in `others`.
     pub totals: ChunkTotals,
+    /// The failures that all chunks survive.
+    pub survival: Survival,
     /// The references at risk that count in `totals`.
     pub files: ReferencesAtRisk,
     /// The other references at risk, such as the trash.
@@ -56,6 +59,7 @@ impl Admin<'_> {
         // the count is still named.
         let unchecked_nodes = unchecked_nodes(&self.nodes().await?.storage);
         let totals = self.count_all_copies(None, add).await?;
+        let survival = self.status().await?.survival.all;
 
         // Only administrators may check the usage, so skip that part for other callers.
         let wrong_usage = match self.check_usage().await {
@@ -63,7 +67,7 @@ impl Admin<'_> {
             result => Some(result?),
         };
 
-        Ok(MetadataCheck { totals, files, others, unchecked_nodes, wrong_usage })
+        Ok(MetadataCheck { totals, survival, files, others, unchecked_nodes, wrong_usage })
     }
 }
 

@@ -86,7 +86,11 @@ impl Admin<'_> {
                 example = Some(Box::new(file));
             }
         };
-        let totals = self.count_copies(Some(node.id), remember_example).await?;
+        let totals = if force {
+            self.count_copies(Some(node.id), remember_example).await?
+        } else {
+            self.count_remaining_copies(node.id, remember_example).await?
+        };
 
         let info = self.storage_node(node).await?;
         let is_drained = info.mode == NodeMode::Draining && totals.under_replicated == 0;

@@ -8,7 +8,10 @@ use dfs_core::erasure::SpreadShortage;
 use dfs_core::health::Problem;
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
-use dfs_core::maintenance::{check_left, find_member_risk, find_risk, members_on_hosts};
+use dfs_core::maintenance::{
+    MaintenanceRisk, check_left, find_member_risk, find_risk, members_on_hosts,
+    other_unchecked_node,
+};
 use dfs_core::quorum::{Topology, WriteQuorum};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{ClusterTime, whole_milliseconds};
@@ -21,6 +24,10 @@ use tokio::time::{Instant, sleep};
 
 /// The pause between two checks whether the metadata nodes respond.
 const MEMBER_POLL: Duration = Duration::from_millis(100);
+/// How long a command waits for nodes that are checking their disks.
+const DISK_CHECK_WAIT: Duration = Duration::from_secs(3);
+/// The pause between two questions whether they have finished.
+const DISK_CHECK_POLL: Duration = Duration::from_millis(200);
 /// An end time in the past, which ends a maintenance at once.
 const MAINTENANCE_ENDED: ClusterTime = ClusterTime(0);
 
@@ -44,6 +51,8 @@ pub struct DrainProgress {
     /// The node may have chunks of open uploads that it has not reported yet. Or it is silent but
     /// not yet dead, and has the only replicas of data that an operator has given up as lost.
     pub awaits_heartbeat: bool,
+    /// Another node, whose replicas do not count until it has checked its disk.
+    pub unchecked_node: Option<NodeId>,
 }
 
 impl DrainProgress {
@@ -208,6 +217,7 @@ impl Admin<'_> {
             oversized,
             staying: remaining_nodes,
             awaits_heartbeat,
+            unchecked_node: other_unchecked_node(node, &nodes),
         })
     }
 
@@ -447,8 +457,44 @@ impl Admin<'_> {
         }
     }
 
+    /// Gives the nodes other than `node` a moment to check their disks. Returns one that has not.
+    async fn await_disk_checks(self, node: NodeId) -> Result<Option<NodeId>, ClientError> {
+        let deadline = Instant::now() + DISK_CHECK_WAIT;
+        loop {
+            let unchecked_node = other_unchecked_node(node, &self.nodes().await?.storage);
+            if unchecked_node.is_none() || Instant::now() >= deadline {
+                return Ok(unchecked_node);
+            }
+            sleep(DISK_CHECK_POLL).await;
+        }
+    }
+
+    /// Counts the replicas of a node's chunks on other nodes, before its disk is given up for good.
+    ///
+    /// # Errors
+    /// [`ClientError::NodeIndispensable`] if chunks seem to have no other replica while another
+    /// node is checking its disk. Nobody can tell then what would be lost.
+    pub async fn count_remaining_copies(
+        self,
+        node: NodeId,
+        at_risk: impl FnMut(FileAtRisk),
+    ) -> Result<ChunkTotals, ClientError> {
+        let unchecked_node = self.await_disk_checks(node).await?;
+        let totals = self.count_copies(Some(node), at_risk).await?;
+
+        match unchecked_node {
+            Some(other) if totals.unavailable > 0 => Err(ClientError::NodeIndispensable {
+                node: NodeName::storage(node),
+                risk: MaintenanceRisk::Unchecked(other),
+            }),
+            _ => Ok(totals),
+        }
+    }
+
     /// Checks that chunks can still be read and written while a storage node is offline.
     async fn check_maintenance(self, node: NodeId) -> Result<(), ClientError> {
+        self.await_disk_checks(node).await?;
+
         // Count the replicas as if the node were offline. Only the totals matter, so drop the
         // affected files.
         let totals = self.count_copies(Some(node), drop).await?;

@@ -4,13 +4,15 @@ use super::Problem;
 use crate::operator::report::moment::span;
 use crate::operator::report::words::{argument, disk_failure};
 use crate::operator::report::{mirror_name, rfc3339};
+use dfs_core::erasure::{PARITY_SHARDS, SHARDS};
 use dfs_core::health::{HostOutage, MirrorFault};
 use dfs_core::health::{MACHINES_MIN, Problem as Reported, ProblemKind, SPACE_LOW_PERCENT};
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::limit::{REPLICATION_MAX, SESSIONS_MAX};
 use dfs_core::refusal::Refusal;
-use dfs_core::repair::WaitReason;
+use dfs_core::repair::{BalanceState, WaitReason};
 use dfs_core::settings::write_quorum;
+use dfs_core::survival::Exposure;
 use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{
     ClusterSummary, Health, MemberFault, MetadataNodeInfo, MirrorStatus, UnhealthyNode,
@@ -189,9 +191,7 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             (format!("uploads cannot be acknowledged: {reason}"), refused_uploads(reason, summary))
         }
         Reported::FewHosts(1) => (
-            "all storage nodes are on one host: files survive the loss of a disk, but not of the \
-             host"
-                .to_owned(),
+            "all storage nodes are on one host: files do not survive its loss".to_owned(),
             advise("for production, add storage nodes on other hosts"),
         ),
         Reported::FewHosts(hosts) => (
@@ -271,6 +271,19 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             ),
             advise("add a metadata node on another host, and then remove one of this host")
                 .run("meta --help"),
+        ),
+        Reported::ChunksNeedOneDomain(exposure) => exposed_chunks(*exposure, summary),
+        Reported::MajorityInOneDomain(kind, name) => (
+            format!(
+                "the cluster stops without the {} \"{name}\", because the metadata nodes elsewhere \
+                 are no majority",
+                kind.word()
+            ),
+            advise("add a metadata node elsewhere, and then remove one there").run("meta --help"),
+        ),
+        Reported::StorageNodesUnchecked(nodes) => (
+            format!("the copies on {} are not confirmed yet", storage_names(nodes, summary)),
+            advise("wait, and stop no other node: each node checks its disk after it starts"),
         ),
         Reported::NoRecentBackup => no_recent_backup(summary),
         Reported::MetadataDisksFull(nodes) => (
@@ -566,6 +579,28 @@ fn stuck_drain(summary: &ClusterSummary) -> Remedy {
     }
     advise("start the storage nodes that are down, add one, or cancel the drain; see their state")
         .run("nodes")
+}
+
+/// Describes chunks that depend on one zone, rack or host.
+fn exposed_chunks(exposure: Exposure, summary: &ClusterSummary) -> (String, Remedy) {
+    let domain = exposure.kind.word();
+    let noun = if exposure.is_coded { "coded chunk" } else { "chunk" };
+    let chunks = count(exposure.chunks, noun, &format!("{noun}s"));
+
+    let remedy = if exposure.is_coded {
+        advise(format!(
+            "repair spreads them if {} {domain}s have {PARITY_SHARDS} disks with free space each; \
+             otherwise add disks, or turn erasure coding off",
+            SHARDS / PARITY_SHARDS
+        ))
+        .run("erasure status")
+    } else if summary.repair.balance.state == BalanceState::Off {
+        advise("rebalancing would spread them; set rebalance_mib_per_s above 0").run("settings")
+    } else {
+        advise(format!("rebalancing spreads them if another {domain} has free space"))
+            .run("rebalance")
+    };
+    (format!("{chunks} would not survive the loss of one {domain}"), remedy)
 }
 
 /// Describes a cluster that has too few machines to survive the loss of one.

@@ -4,6 +4,7 @@ use crate::files::cluster::ClusterFileError;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::operator::failure::{Failure, FailureKind};
 use dfs_core::health::RefusalCause;
+use dfs_core::maintenance::MaintenanceRisk;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::SnapshotRefusal;
@@ -133,6 +134,9 @@ fn hint(error: &ClientError) -> Option<String> {
             "add a storage node there first, or accept the risk with the setting write_domains_max"
         }
         ClientError::UploadGone { .. } => "if no other run is active, run the same command again",
+        ClientError::NodeIndispensable { risk: MaintenanceRisk::Unchecked(_), .. } => {
+            "try again when `dfs-cli status` no longer lists that node"
+        }
         ClientError::NodeIndispensable { .. } => {
             "bring other nodes back first (see `dfs-cli nodes`), or accept the outage with --force"
         }

@@ -1,14 +1,14 @@
 //! The report about erasure coding.
 
+use super::SurvivedFailures;
 use super::moment::span;
-use dfs_core::erasure::{
-    CodingObstacle, CodingTotals, Margin, SHARDS, SpreadLimit, SpreadShortage,
-};
+use dfs_core::erasure::{CodingTotals, SHARDS, SpreadLimit, SpreadShortage};
+use dfs_core::health::Problem;
 use dfs_core::location::Domains;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::whole_milliseconds;
-use dfs_core::unit::{ByteCount, count};
-use dfs_core::wire::metadata::{CodingSurvey, StorageNodeInfo};
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::{ClusterSummary, CodingSurvey, Health, NodeMode, StorageNodeInfo};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::time::Duration;
@@ -18,8 +18,10 @@ use std::time::Duration;
 pub struct ErasureReport {
     /// True if erasure coding is enabled.
     pub on: bool,
-    /// Number of host failures that coded data survives. It also survives any two disk failures.
-    pub survives_hosts: u8,
+    /// The failures that coded data survives; null if that is unknown, or if there is none.
+    pub survives: Option<SurvivedFailures>,
+    /// The same as `survives.hosts`, or 0 if `survives` is null.
+    pub survives_hosts: u32,
     /// The size of the data that is erasure coded.
     pub coded_bytes: u64,
     /// The size of the data whose parity is being built.
@@ -68,31 +70,24 @@ pub fn coding_shortage(nodes: &[StorageNodeInfo]) -> Option<SpreadShortage> {
     SpreadShortage::of(&usable_domains(nodes))
 }
 
-/// Returns how many host failures an erasure-coded stripe on these nodes survives.
+/// Describes the failures that data would survive if it were coded on these nodes now.
 ///
-/// A stripe tolerates the loss of two shards. That is two hosts if each shard has its own host, and
-/// otherwise one.
+/// A stripe tolerates the loss of two shards. That is two hosts only if each shard gets a host of
+/// its own, which depends on the free space at the time of its conversion.
 #[must_use]
-pub fn survived_hosts(nodes: &[StorageNodeInfo]) -> u8 {
+pub fn coding_forecast(nodes: &[StorageNodeInfo]) -> &'static str {
+    let has_space = |node: &&StorageNodeInfo| {
+        node.health == Health::Alive
+            && node.mode == NodeMode::Active
+            && node.load.is_some_and(|load| !load.refuses_chunks)
+    };
+    let targets = nodes.iter().filter(has_space).map(|node| node.location.domains());
     let limit = SpreadLimit::of(usable_domains(nodes).into_iter()).one_per_host();
-    let fits_one_shard_per_host = limit.shards_on(usable_domains(nodes).into_iter()) == SHARDS;
-    if fits_one_shard_per_host { 2 } else { 1 }
-}
 
-/// Describes how many more disk or host failures a chunk survives.
-#[must_use]
-pub fn margin_text(Margin { disks, hosts }: Margin) -> String {
-    match (disks, hosts) {
-        (0, _) => "has no margin left".to_owned(),
-        (_, 0) => format!(
-            "survives the loss of any {}, but not of any host",
-            count(disks.into(), "disk", "disks")
-        ),
-        _ => format!(
-            "survives the loss of any {} or {}",
-            count(disks.into(), "disk", "disks"),
-            count(hosts.into(), "host", "hosts")
-        ),
+    if limit.shards_on(targets) == SHARDS {
+        "the loss of any 2 disks or 1 host; of 2 hosts if six stay online with free space"
+    } else {
+        "the loss of any 2 disks or 1 host"
     }
 }
 
@@ -113,14 +108,20 @@ pub fn coding_line(totals: CodingTotals) -> String {
 }
 
 impl ErasureReport {
-    /// Builds the report. `obstacle` is the leader's reason why coding is blocked, if any.
+    /// Builds the report.
     #[must_use]
     pub fn new(
         survey: &CodingSurvey,
         settings: &ClusterSettings,
         nodes: &[StorageNodeInfo],
-        obstacle: Option<CodingObstacle>,
+        status: &ClusterSummary,
     ) -> ErasureReport {
+        let survives = SurvivedFailures::of(status.survival.coded);
+        let obstacle = status.problems.iter().find_map(|problem| match problem {
+            Problem::CodingHeldBack(obstacle) => Some(obstacle),
+            _ => None,
+        });
+
         let held_back = match coding_shortage(nodes) {
             Some(shortage) => Some(shortage.to_string()),
             None => obstacle.map(|obstacle| obstacle.to_string()),
@@ -143,7 +144,8 @@ impl ErasureReport {
 
         ErasureReport {
             on: settings.is_coding(),
-            survives_hosts: survived_hosts(nodes),
+            survives,
+            survives_hosts: survives.map_or(0, |failures| failures.hosts),
             coded_bytes: survey.totals.coded_bytes,
             building_bytes: survey.totals.building_bytes,
             leaving_bytes: survey.totals.leaving_bytes,
@@ -156,13 +158,6 @@ impl ErasureReport {
             old_clients: survey.old_clients.iter().map(|(name, _)| name.clone()).collect(),
             disagreements: survey.totals.disagreements,
         }
-    }
-
-    /// Describes the failures that coded data survives.
-    #[must_use]
-    pub fn survival(&self) -> String {
-        let hosts = if self.survives_hosts > 1 { "any two hosts" } else { "one host" };
-        format!("the loss of any two disks, or of {hosts}")
     }
 
     /// Describes how long coding will take, and the age that data must reach first.

@@ -50,6 +50,7 @@ pub fn all(summary: &ClusterSummary, listen_ms: u64) -> Vec<(&'static str, Strin
         ("copies", format!("replication {}; {copies} pending", summary.replication)),
         ("erasure", summary.coding.map(super::coding_line).unwrap_or_default()),
         ("domains", domains(summary)),
+        ("margin", super::survival_text("stored data", summary.survival.all).unwrap_or_default()),
         ("balance", words::balance_progress(&summary.repair)),
         ("backups", backups(summary)),
         ("mirrors", mirrors.collect::<Vec<_>>().join("\n")),

@@ -1,9 +1,10 @@
 //! The report about files that lack replicas, according to the metadata.
 
-use super::ReferenceReport;
+use super::{ReferenceReport, SurvivedFailures};
 use crate::admin::cluster::ReferencesAtRisk;
 use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
+use dfs_core::survival::Survival;
 use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -20,6 +21,8 @@ pub struct FsckReport {
     /// Number of replicas on storage nodes that are alive. Each is confirmed by its node, and not
     /// known to be damaged or missing.
     pub copies: u64,
+    /// The failures that all data survives; null if that is unknown, or if there is none.
+    pub survives: Option<SurvivedFailures>,
     /// True if `files` has reached its limit of a million files.
     pub truncated: bool,
     /// The storage nodes that have not compared their chunks with the metadata since their start.
@@ -47,6 +50,7 @@ impl FsckReport {
     #[must_use]
     pub fn new(
         totals: ChunkTotals,
+        survival: Survival,
         files: &ReferencesAtRisk,
         others: &ReferencesAtRisk,
         truncated: bool,
@@ -57,6 +61,7 @@ impl FsckReport {
             at_risk: totals.into(),
             chunks: totals.chunks,
             copies: totals.copies,
+            survives: SurvivedFailures::of(survival),
             truncated,
             unchecked_nodes: unchecked_nodes.to_vec(),
             wrong_usage: wrong_usage

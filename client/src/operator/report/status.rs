@@ -1,5 +1,6 @@
 //! The report about the state of a whole cluster.
 
+use super::SurvivedFailures;
 use super::diagnosis::DiagnosisReport;
 use crate::operator::diagnosis::Diagnosis;
 use dfs_core::capacity::UsableSpace;
@@ -61,6 +62,8 @@ pub struct StatusReport {
     pub replication: u8,
     /// The failure domains.
     pub domains: DomainCounts,
+    /// The failures that all data survives; null if that is unknown, or if there is none.
+    pub survives: Option<SurvivedFailures>,
     /// The progress of rebalancing.
     pub balance: BalanceStatus,
     /// Number of replicas of uploaded chunks that storage nodes still have to make.
@@ -101,6 +104,7 @@ impl StatusReport {
             usable: has_storage.then(|| SpaceStatus::from(&summary.usable)),
             replication: summary.replication,
             domains: DomainCounts { zones, racks, hosts },
+            survives: SurvivedFailures::of(summary.survival.all),
             balance: BalanceStatus {
                 left_bytes: summary.repair.balance_left.map(|backlog| backlog.bytes),
                 eta_ms: summary.repair.balance_left.map(|backlog| whole_milliseconds(backlog.time)),

@@ -11,6 +11,7 @@ impl MetadataCheck {
     pub fn report(&self) -> FsckReport {
         FsckReport::new(
             self.totals,
+            self.survival,
             &self.files,
             &self.others,
             // True if the list of files was truncated.

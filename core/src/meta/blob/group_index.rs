@@ -158,7 +158,7 @@ pub fn scan_groups(
         ScanRange::Needing(need) => {
             page.read(REPAIR_NEEDS, [(need, FIRST)..=(need, LAST)], |key| key.1)
         }
-        ScanRange::All | ScanRange::Confined => page.read(GROUPS, [FIRST..=LAST], |key| key),
+        ScanRange::All => page.read(GROUPS, [FIRST..=LAST], |key| key),
     }
 }
 

@@ -15,7 +15,7 @@ use crate::erasure::{
     coded_bytes, parity_epoch,
 };
 use crate::format::Behaviour;
-use crate::id::{BlobNumber, ChunkIndex, NodeId};
+use crate::id::{BlobNumber, ChunkIndex, GroupIndex, NodeId};
 use crate::limit::{CODING_STEPS_MAX, OLD_CLIENT_KEPT_MS, OLD_CLIENTS_MAX, SURVEYED_BLOBS_MAX};
 use crate::mask::ChunkMask;
 use crate::meta::blob::generation::StoreGenerations;
@@ -346,36 +346,54 @@ pub fn survey_coding(
     };
 
     for (number, blob) in blobs {
+        // An unsuitable blob needs no further reads.
         let Some(bytes) = blob.length() else { continue };
-        let coded_size = match coded_bytes(bytes, blob.chunk_size, blob.copies()) {
-            Ok(coded_size) => coded_size,
-            Err(reason) => {
-                *survey.unsuitable_bytes.entry(reason).or_default() += bytes;
-                continue;
-            }
-        };
+        if let Err(reason) = coded_bytes(bytes, blob.chunk_size, blob.copies()) {
+            *survey.unsuitable_bytes.entry(reason).or_default() += bytes;
+            continue;
+        }
 
         let is_visible = needs.of(view, number, &blob)?.status == FileStatus::Visible;
-        for index in (0..blob.groups()).map(crate::id::GroupIndex) {
-            // Divide the blob's coded size among its groups, in proportion to their sizes.
-            let group_bytes = GroupShape::of(bytes, blob.chunk_size, index).bytes();
-            let coded_group_bytes =
-                (u128::from(coded_size) * u128::from(group_bytes) / u128::from(bytes)) as u64;
-            let saving = (group_bytes * u64::from(blob.copies())).saturating_sub(coded_group_bytes);
-
-            // `saved_bytes` is the space saved already, and `saving_bytes` the space still to be
-            // saved.
-            match GROUPS.referred(view, (number, index))?.coding.map(|coding| coding.stage) {
-                Some(CodingStage::Coded) => survey.saved_bytes += saving,
-                Some(CodingStage::Building) => survey.saving_bytes += saving,
-                Some(CodingStage::Leaving) => {}
-                None if is_visible => {
-                    survey.waiting_bytes += group_bytes;
-                    survey.saving_bytes += saving;
-                }
-                None => survey.deleted_bytes += group_bytes,
-            }
+        for index in (0..blob.groups()).map(GroupIndex) {
+            let stage = GROUPS.referred(view, (number, index))?.coding.map(|coding| coding.stage);
+            survey_group(&mut survey, &blob, index, stage, is_visible);
         }
     }
     Ok(survey)
+}
+
+/// Adds one group of data chunks to the byte counts of `survey`, if its blob is committed.
+pub(super) fn survey_group(
+    survey: &mut CodingSurvey,
+    blob: &BlobRecord,
+    index: GroupIndex,
+    stage: Option<CodingStage>,
+    is_visible: bool,
+) {
+    let Some(bytes) = blob.length().filter(|_| index.0 < blob.groups()) else { return };
+    let group_bytes = GroupShape::of(bytes, blob.chunk_size, index).bytes();
+    let coded_size = match coded_bytes(bytes, blob.chunk_size, blob.copies()) {
+        Ok(coded_size) => coded_size,
+        Err(reason) => {
+            *survey.unsuitable_bytes.entry(reason).or_default() += group_bytes;
+            return;
+        }
+    };
+
+    // Divide the blob's coded size among its groups, in proportion to their sizes.
+    let coded_group_bytes =
+        (u128::from(coded_size) * u128::from(group_bytes) / u128::from(bytes)) as u64;
+    let saving = (group_bytes * u64::from(blob.copies())).saturating_sub(coded_group_bytes);
+
+    // `saved_bytes` is the space saved already, and `saving_bytes` the space still to be saved.
+    match stage {
+        Some(CodingStage::Coded) => survey.saved_bytes += saving,
+        Some(CodingStage::Building) => survey.saving_bytes += saving,
+        Some(CodingStage::Leaving) => {}
+        None if is_visible => {
+            survey.waiting_bytes += group_bytes;
+            survey.saving_bytes += saving;
+        }
+        None => survey.deleted_bytes += group_bytes,
+    }
 }

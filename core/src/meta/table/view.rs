@@ -60,12 +60,9 @@ impl<'v> StateOverlay<'v> {
         self.changes.into_iter().collect()
     }
 
-    /// Returns true if a key in `start..end` was changed.
-    pub(in crate::meta) fn changes_within(&self, start: &[u8], end: &[u8]) -> bool {
-        self.changes
-            .range::<[u8], _>((Bound::Included(start), Bound::Excluded(end)))
-            .next()
-            .is_some()
+    /// Returns the changed keys of the table with this number.
+    pub(in crate::meta) fn changed_keys(&self, table: u8) -> impl Iterator<Item = &[u8]> {
+        self.changes.range(vec![table]..vec![table + 1]).map(|(key, _)| key.as_slice())
     }
 
     /// Returns true if any key that this overlay wrote has a different value in `earlier`.

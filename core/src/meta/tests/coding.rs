@@ -16,6 +16,7 @@ use crate::repair::{
     Balancer, ChunkFacts, ClusterView, CodingProgress, Converter, GroupFacts, KnownNodes,
     OrderLeases, ScanRange, assess, needs_six_hosts, plan,
 };
+use crate::survival::{Census, CensusReport, Exposure, Tolerance};
 use crate::wire::membership::{
     CheckInventory, CheckedInventory, CopyOrder, CopyReason, InventoryRecord, OrderMark,
     OrderOutcome, OrderTask, Receipt,
@@ -496,6 +497,52 @@ fn with_avoided_host() -> Leader {
     // Recent read failures make the leader avoid the new node for every chunk.
     leader.unreadable = leader.chunks().into_iter().map(|chunk| (NodeId(8), chunk)).collect();
     leader
+}
+
+/// Reads all groups into a new census, and returns its report.
+fn take_census(machine: &Machine) -> CensusReport {
+    let layout = StorageNodes::read(&machine.state).unwrap().layout();
+    let mut census = Census::default();
+    while let Some(request) = census.next_page(&layout, Duration::ZERO) {
+        census.handle_page(&census_page(&machine.state, request, &layout).unwrap());
+    }
+    census.report(&layout)
+}
+
+#[test]
+fn stripes_survive_two_hosts_only_once_they_are_on_six() {
+    let mut leader = Leader::coded(&["a", "a", "b", "c", "d", "e"]);
+    join_at(&mut leader.machine, 7, Location { host: "f".to_owned(), ..Location::default() });
+
+    let report = take_census(&leader.machine);
+    let one_host = Tolerance { disks: 2, hosts: 1, racks: 0, zones: 0 };
+    assert_eq!(report.recorded.coded.tolerance(), Some(one_host));
+    assert_eq!(report.problems(0), []);
+
+    // The census has the same sums as a walk over all blobs.
+    let request = crate::wire::metadata::SurveyCoding { after: None };
+    let survey = survey_coding(&leader.machine.state, request).unwrap();
+    assert_eq!(report.survey.unwrap().saved_bytes, survey.saved_bytes);
+
+    let report = take_census(&Leader::coded(&["a", "b", "c", "d", "e", "f"]).machine);
+    assert_eq!(report.recorded.coded.tolerance(), Some(Tolerance { hosts: 2, ..one_host }));
+}
+
+#[test]
+fn stripes_in_two_zones_are_a_problem_that_a_new_census_finds() {
+    let mut machine = Leader::coded(&THREE_HOSTS).machine;
+    let old_layout = StorageNodes::read(&machine.state).unwrap().layout();
+    let annex = Location { zone: "annex".to_owned(), host: "c".to_owned(), ..Location::default() };
+
+    // Node 7 is new, and has no replicas.
+    for (node, is_invalid) in [(7, false), (5, true), (6, true)] {
+        join_at(&mut machine, node, annex.clone());
+        let layout = StorageNodes::read(&machine.state).unwrap().layout();
+        assert_eq!(invalidates_census(&machine.state, &old_layout, &layout).unwrap(), is_invalid);
+    }
+
+    let exposures = take_census(&machine).exposures;
+    assert!(matches!(exposures[..], [Exposure { is_coded: true, .. }]), "{exposures:?}");
 }
 
 /// A shard stays on a draining node until a host without another shard of its stripe is usable.

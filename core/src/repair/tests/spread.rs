@@ -13,14 +13,6 @@ fn on_hosts(hosts: &[u64]) -> KnownNodes {
     )
 }
 
-/// Returns a layout with one node for each entry of `hosts`, on that host. No node is leaving.
-fn layout(hosts: &[u64], write_domains_max: u64) -> HostLayout {
-    HostLayout::new(
-        on_hosts(hosts).iter().map(|(node, facts)| (*node, facts.domains, true)),
-        write_domains_max,
-    )
-}
-
 /// Returns a group of one chunk with replicas on nodes 1, 2 and 3.
 fn on_first_nodes(blob: u64) -> (GroupFacts, Duration) {
     group(blob, vec![chunk(blob, 0, &[on(1), on(2), on(3)])])
@@ -76,53 +68,4 @@ fn a_confined_chunk_waits_while_the_other_host_is_full() {
     nodes.entry(NodeId(5)).and_modify(|full| full.takes_chunks = false);
     let plan = plan_for(&[on_first_nodes(1)], &nodes, &mut OrderLeases::default());
     assert_eq!((copies(&plan), reasons(&plan)), (vec![], vec![WaitReason::NoTarget]));
-}
-
-/// Only some layout changes require a search for chunks with all replicas on one host.
-#[test]
-fn only_some_changes_of_the_hosts_can_confine_chunks() {
-    // Each list gives every node's host. The 8 is `write_domains_max`.
-    let needs_search =
-        |before: &[u64], after: &[u64]| layout(after, 8).may_have_confined(&layout(before, 8));
-    assert!(needs_search(&[], &[1, 1, 2]), "a new leader knows nothing");
-    assert!(needs_search(&[1, 1], &[1, 1, 2]) && needs_search(&[1, 1, 2, 3], &[1, 1, 1, 3]));
-    assert!(
-        !needs_search(&[], &[1, 2, 3])
-            && !needs_search(&[], &[1, 1, 1])
-            && !needs_search(&[1, 1, 2], &[1, 1, 2, 3, 3])
-    );
-
-    // Raising `write_domains_max` from 1 also requires a search.
-    assert!(layout(&[1, 1, 2], 8).may_have_confined(&layout(&[1, 1, 2], 1)));
-}
-
-/// After a second host joins, replicas count as spread over hosts only once a full search finds no
-/// chunk that is confined to one host.
-#[test]
-fn the_spread_is_checked_only_after_a_whole_search_has_found_nothing() {
-    let mut schedule = ScanSchedule::default();
-    let backlog = RepairBacklog::default();
-    // A layout takes each node's host, and `write_domains_max`.
-    let two_hosts = layout(&[1, 1, 1, 2], 8);
-
-    schedule.observe_layout(layout(&[1, 1, 1], 8));
-    assert!(schedule.spread(&layout(&[1, 1, 1], 8), &backlog).is_checked);
-    assert!(
-        !schedule.spread(&two_hosts, &backlog).is_checked,
-        "the second host is not observed yet"
-    );
-
-    schedule.observe_layout(two_hosts.clone());
-    let group = on_first_nodes(1).0;
-    let page = GroupScan { range: ScanRange::Confined, after: None, number: 0 };
-
-    // The first search finds a group with all replicas on one host. The test leaves it out of the
-    // repair backlog, so another search is due at once.
-    schedule.note(&group, &assess(&group, &on_hosts(&[1, 1, 1, 2])));
-    schedule.read(&page, None, HOUR);
-    assert!(!schedule.spread(&two_hosts, &backlog).is_checked && schedule.hurry_confined(&backlog));
-
-    // The second search finds nothing.
-    schedule.read(&page, None, HOUR);
-    assert!(schedule.spread(&two_hosts, &backlog).is_checked && !schedule.hurry_confined(&backlog));
 }

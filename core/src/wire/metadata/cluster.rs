@@ -249,6 +249,12 @@ impl StorageNodeInfo {
         HostDisk::label(self.disk.as_ref(), self.address.node)
     }
 
+    /// Returns true if the node is alive, but its disk may lack replicas that the metadata counts.
+    #[must_use]
+    pub fn is_unchecked(&self) -> bool {
+        self.health == Health::Alive && self.load.is_some_and(|load| load.is_unchecked)
+    }
+
     /// Returns the reported fault of the node's disk, unless the node is alive and accepts chunks.
     #[must_use]
     pub fn disk_fault(&self) -> Option<&DiskFault> {
@@ -282,8 +288,8 @@ pub struct StorageLoad {
     pub refuses_chunks: bool,
     /// True if the node's disk does not respond.
     pub disk_hangs: bool,
-    /// True if the node has not compared its chunks with the metadata since its start. Some may be
-    /// missing.
+    /// True if the node has not compared its chunks with the metadata since its start, or since a
+    /// recovery. Some may be missing.
     pub is_unchecked: bool,
     /// Size of the node's last backup of the metadata in bytes; zero if its process has not stored
     /// any.
@@ -447,6 +453,8 @@ pub struct ClusterSummary {
     pub mirrors: Added<2, Vec<super::MirrorStatus>>,
     /// The amount of erasure-coded data. Absent if erasure coding is off and no group has parity.
     pub coding: Added<2, Option<crate::erasure::CodingTotals>>,
+    /// The failures that the chunks survive, besides the nodes that are offline or in maintenance.
+    pub survival: Added<3, crate::survival::DataSurvival>,
 }
 
 impl ClusterSummary {

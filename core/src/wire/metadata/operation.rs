@@ -15,6 +15,7 @@ pub struct CountCopies {
     /// If present, checks only the chunks on this storage node, as if the node were gone.
     ///
     /// Replicas on other draining nodes then count as available, but not towards full replication.
+    /// Those on nodes that have not checked their disks yet do not count at all.
     pub without: Option<NodeId>,
     /// Where the previous page ended; absent for the first page.
     pub after: Option<ScanCursor>,

@@ -110,6 +110,23 @@ async fn a_segment_that_is_cut_short_costs_only_what_is_cut() {
     assert_eq!(store.load().chunk_count, 2);
 }
 
+/// In a copy of a running node's directory, the index can be newer than the last segment.
+#[tokio::test]
+async fn a_start_finds_the_records_that_a_segment_of_full_length_lacks() {
+    let world = World::production("test");
+    let machine = Machine::new();
+    store_with_four_chunks(&machine, &world).await.close().await;
+    open(machine.place(&world)).await.close().await;
+
+    // The segment was copied in the middle of chunk 2.
+    machine.with_file(&path(0), |bytes| bytes[50_000..].fill(0));
+
+    let store = open(machine.place(&world)).await;
+    let records = store.list(None, 9).await.unwrap();
+    let losses: Vec<bool> = records.iter().map(|record| record.is_lost).collect();
+    assert_eq!(losses, [false, false, true, true]);
+}
+
 /// At startup, the store marks the records of a missing or truncated segment as lost.
 #[tokio::test]
 async fn a_start_finds_the_records_of_a_missing_or_shortened_segment() {

@@ -80,6 +80,7 @@ impl StateMachine {
                 requests: Default::default(),
                 checkpoints: Mutex::default(),
                 has_diverged,
+                changed_groups: Mutex::new(None),
                 files: AtomicU64::new(0),
                 summary: watch::Sender::new(summary),
                 failure: Mutex::default(),
@@ -128,7 +129,7 @@ impl StateMachine {
         write_pointer(&*self.0.disk, number)?;
         let applied = summary.applied;
         *self.0.state.lock() = Some(Arc::new(StateStore::new(number, store, self.0.disk.clone())));
-        self.publish(summary);
+        self.publish(summary, None);
         // Drop the digests that were kept for comparison with other nodes. They belong to the
         // replaced state.
         self.0.checkpoints.lock().clear();

@@ -5,8 +5,8 @@
 
 use super::member_copies::roles;
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
-use crate::cluster::fault::FaultKind::{Crash, EmptyDisk, FullDisk, PowerCut};
-use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Follower, Host, Leader};
+use crate::cluster::fault::FaultKind::{Crash, EmptyDisk, FullDisk, OlderDisk, PowerCut};
+use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Follower, Host, Leader, Storage};
 use dfs_core::health::{Problem, ProblemKind};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::SettingKey::{
@@ -20,6 +20,10 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             "Chunks with all replicas on one host are reported, and repair spreads them without \
              rebalancing (180).",
         ),
+        scripted("copies-in-one-zone", 3, 4, copies_in_one_zone)
+            .shows("The status says what the data survives where it is now (180)."),
+        scripted("older-disks-are-not-counted", 3, 3, older_disks_are_not_counted)
+            .shows("Disks that return as older copies make no other disk dispensable (90)."),
         scripted("full-metadata-is-not-healthy", 3, 3, full_metadata).shows(
             "Nearly full metadata disks are a problem, and the reason for refused uploads (181).",
         ),
@@ -74,6 +78,60 @@ async fn copies_on_one_host(stage: &Stage<'_>) {
     stage.inject(EmptyDisk, Host(1)).await;
     stage.read_back("a").await;
     stage.read_back("b").await;
+}
+
+/// Checks that the status follows the replicas when zones are named after the upload.
+async fn copies_in_one_zone(stage: &Stage<'_>) {
+    let survives_zones = |status: &ClusterSummary, zones: u32| {
+        status.survival.all.tolerance().is_some_and(|tolerance| tolerance.zones == zones)
+    };
+    let is_reported = |status: &ClusterSummary| {
+        status.has(ProblemKind::ChunksNeedOneDomain) && survives_zones(status, 0)
+    };
+
+    // Store a file on nodes 1 to 3, and then give node 4 a zone of its own.
+    stage.change_settings(&[(RebalanceMibPerS, 0)]).await;
+    stage.inject(PowerCut, Storage(4)).await;
+    stage.expect_health(Storage(4), Health::Dead).await;
+    stage.upload("a", kib(300)).await;
+    stage.recover(Storage(4)).await;
+    stage.move_to_zone(Storage(4), 2).await;
+    stage.expect_status("the file needs one zone", is_reported).await;
+
+    let old_leader = stage.inject(Crash, Leader).await;
+    stage.recover(old_leader).await;
+    stage.expect_status("the next leader knows it too", is_reported).await;
+
+    stage.change_settings(&[(RebalanceMibPerS, 10)]).await;
+    stage.until_balanced().await;
+    let is_spread = |status: &ClusterSummary| status.is_healthy() && survives_zones(status, 1);
+    stage.expect_status("the file survives a zone", is_spread).await;
+}
+
+/// Checks that two disks that lack a file do not count for it, also under a new leader.
+async fn older_disks_are_not_counted(stage: &Stage<'_>) {
+    let older_disks = [Storage(1), Storage(2)];
+    for node in older_disks {
+        stage.snapshot(node).await;
+    }
+    stage.upload("a", kib(300)).await;
+    stage.expect_copies("a", 3).await;
+
+    for node in older_disks {
+        stage.inject(OlderDisk, node).await;
+    }
+    stage.inject(Crash, Leader).await;
+    stage.recover_all().await;
+    stage.ask_for_maintenance(Storage(3), 0, Some("no copy")).await;
+
+    // As soon as the status says that two disks can fail, they can.
+    let survives_two_disks = |status: &ClusterSummary| {
+        status.survival.all.tolerance().is_some_and(|tolerance| tolerance.disks == 2)
+    };
+    stage.expect_status("the file survives two disks", survives_two_disks).await;
+    stage.inject(PowerCut, Storage(2)).await;
+    stage.inject(PowerCut, Storage(3)).await;
+    stage.read_back("a").await;
 }
 
 /// Checks that one full metadata disk is only a warning, while uploads stop when all are full.

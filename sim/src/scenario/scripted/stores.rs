@@ -125,15 +125,14 @@ async fn lost_segments(stage: &Stage<'_>) {
         stage.recover(Storage(node)).await;
     }
 
-    // Nodes 1 and 2 run an inventory at once. Only node 3 waits for its regular one.
+    // Each node checks its disk as soon as it has started.
     stage.wait(minutes(2)).await;
     stage.expect_damaged("a", 0).await;
-    stage.expect_inventory_pending(&[3]).await;
+    stage.expect_inventory_pending(&[]).await;
 
     stage.inject(Stop, Storage(3)).await;
     stage.read_back("a").await;
     stage.recover(Storage(3)).await;
-    stage.wait(minutes(16)).await;
     stage.expect_inventory_pending(&[]).await;
 }
 

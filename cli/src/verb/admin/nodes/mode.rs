@@ -8,7 +8,7 @@ use crate::view::output::{NOTES, note};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::{parse_span, span};
-use dfs_client::report::survived_hosts;
+use dfs_client::report::survival_text;
 use dfs_client::{Client, NodeChoice, PreparedDescent};
 use dfs_core::descent::{Ancestor, Descendant, Fate};
 use dfs_core::id::{NodeId, NodeName, Role};
@@ -238,7 +238,7 @@ impl MaintenanceArgs {
                 ));
             }
             if !nodes.is_empty() {
-                warn_about_stripe_margin(client).await?;
+                note_remaining_margin(client).await?;
             }
             for member in members.into_iter().map(NodeName::metadata) {
                 note(format_args!(
@@ -416,17 +416,14 @@ async fn activate(client: &Client, nodes: &[NodeName]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Warns if the cluster has erasure-coded data that can survive only one host failure.
-///
-/// While a host is in maintenance, such data survives no further failure.
-async fn warn_about_stripe_margin(client: &Client) -> Result<(), Failure> {
-    let has_coded_data =
-        client.admin().status().await?.coding.is_some_and(|totals| totals.coded_bytes > 0);
-    if has_coded_data && survived_hosts(&client.admin().nodes().await?.storage) < 2 {
-        note(
-            "warning: with fewer than six hosts, erasure-coded files have no margin left while a \
-             whole host is away",
-        );
+/// Says what the data survives while the nodes in maintenance are offline.
+async fn note_remaining_margin(client: &Client) -> Result<(), Failure> {
+    let survival = client.admin().status().await?.survival.all;
+    let has_margin = survival.tolerance().is_some_and(|tolerance| tolerance.disks > 0);
+
+    if let Some(text) = survival_text("stored data", survival) {
+        let prefix = if has_margin { "" } else { "warning: " };
+        note(format_args!("{prefix}during the maintenance, {text}"));
     }
     Ok(())
 }

@@ -1,0 +1,202 @@
+//! Says which failures the stored data survives, from where its replicas are. See ADR 0074.
+//!
+//! A [`Tolerance`] is computed for one chunk. The leader's [`Census`] keeps the lowest of all
+//! chunks, and [`NodeDoubts`] subtracts the nodes that cannot be counted on now. Every tool shows
+//! the resulting [`Survival`].
+//!
+//! Deliberately absent: the metadata nodes, whose majority [`health`](crate::health) checks.
+
+mod census;
+mod tally;
+
+#[cfg(test)]
+mod tests;
+
+pub use census::{Census, CensusPage, CensusReport, PageRequest};
+pub use tally::{CountedGroup, DiskLayout, Exposure, PlacedDisk, Tally};
+
+use crate::erasure::{Holder, survived_failures};
+use crate::id::NodeId;
+use crate::location::{DomainKind, Domains};
+use crate::unit::count;
+use crate::wire::metadata::{Health, NodeMode, StorageNodeInfo};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// How many failure domains can fail at once, in the worst case, while data stays readable.
+///
+/// The numbers are alternatives: two disks *or* one host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Tolerance {
+    /// The number of disks.
+    pub disks: u32,
+    /// The number of hosts.
+    pub hosts: u32,
+    /// The number of racks.
+    pub racks: u32,
+    /// The number of zones.
+    pub zones: u32,
+}
+
+impl Tolerance {
+    /// Returns the tolerance of a chunk, or `None` if it cannot be read.
+    ///
+    /// The arguments are those of [`margin`](crate::erasure::margin).
+    #[must_use]
+    pub fn of_chunk(shards: &[Vec<Holder>], chunk: usize) -> Option<Tolerance> {
+        let domains =
+            |kind: DomainKind| survived_failures(shards, chunk, |holder| kind.of(holder.domains));
+
+        Some(Tolerance {
+            disks: survived_failures(shards, chunk, |holder| holder.node.0)?,
+            hosts: domains(DomainKind::Host)?,
+            racks: domains(DomainKind::Rack)?,
+            zones: domains(DomainKind::Zone)?,
+        })
+    }
+
+    /// Returns how many domains of this kind can fail.
+    #[must_use]
+    pub fn of(self, kind: DomainKind) -> u32 {
+        match kind {
+            DomainKind::Zone => self.zones,
+            DomainKind::Rack => self.racks,
+            DomainKind::Host => self.hosts,
+        }
+    }
+
+    /// Returns each number with the name of what it counts, from disks to zones.
+    #[must_use]
+    pub fn by_name(self) -> [(&'static str, u32); 4] {
+        [("disk", self.disks), ("host", self.hosts), ("rack", self.racks), ("zone", self.zones)]
+    }
+
+    /// Returns the failures that both tolerances allow.
+    fn intersection(self, other: Tolerance) -> Tolerance {
+        Tolerance {
+            disks: self.disks.min(other.disks),
+            hosts: self.hosts.min(other.hosts),
+            racks: self.racks.min(other.racks),
+            zones: self.zones.min(other.zones),
+        }
+    }
+
+    /// Returns a lower bound for what is left after these disks have failed.
+    fn without(self, disks: &[Domains]) -> Tolerance {
+        let remaining = |kind: DomainKind| self.of(kind).saturating_sub(kind.count(disks) as u32);
+        let hosts = remaining(DomainKind::Host);
+
+        Tolerance {
+            // Data that survives the loss of a host also survives the loss of one of its disks.
+            disks: self.disks.saturating_sub(disks.len() as u32).max(hosts),
+            hosts,
+            racks: remaining(DomainKind::Rack),
+            zones: remaining(DomainKind::Zone),
+        }
+    }
+}
+
+/// Continues a sentence whose subject is the data: "survives the loss of any 2 disks or 1 host".
+impl fmt::Display for Tolerance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let losses: Vec<String> = self
+            .by_name()
+            .into_iter()
+            .filter(|(_, number)| *number > 0)
+            .map(|(name, number)| count(number.into(), name, &format!("{name}s")))
+            .collect();
+
+        match &losses[..] {
+            [] => f.write_str("may not survive the loss of a disk"),
+            [disks] => write!(f, "survives the loss of any {disks}, but maybe not of a host"),
+            [others @ .., last] => {
+                write!(f, "survives the loss of any {} or {last}", others.join(", "))
+            }
+        }
+    }
+}
+
+/// What is known about the failures that a set of chunks survives.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Survival {
+    /// The leader has not read all locations yet, or a disk has not confirmed its replicas.
+    #[default]
+    Unknown,
+    /// There are no such chunks.
+    NoData,
+    /// Every chunk survives at least these failures. All zeros guarantee nothing.
+    Tolerates(Tolerance),
+}
+
+impl Survival {
+    /// Returns the failures that are survived, if there is data and they are known.
+    #[must_use]
+    pub fn tolerance(self) -> Option<Tolerance> {
+        match self {
+            Survival::Tolerates(tolerance) => Some(tolerance),
+            Survival::Unknown | Survival::NoData => None,
+        }
+    }
+}
+
+/// The failures that a cluster's chunks survive, including those of uploads and the trash.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataSurvival {
+    /// What all chunks survive.
+    pub all: Survival,
+    /// What the chunks survive that are erasure coded, or are getting their replicas back.
+    pub coded: Survival,
+}
+
+/// The storage nodes whose recorded replicas cannot be counted on now.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeDoubts {
+    /// The live nodes that have not compared their disks with the metadata yet.
+    pub unchecked: Vec<NodeId>,
+    /// The domains of each node that does not serve reads, or may be switched off at any moment.
+    offline: Vec<Domains>,
+    /// True if a node has not reported to this leader yet.
+    awaits_report: bool,
+}
+
+impl NodeDoubts {
+    /// Returns true if a node's recorded replicas cannot be counted on.
+    #[must_use]
+    pub fn applies_to(node: &StorageNodeInfo) -> bool {
+        node.is_unchecked() || is_offline(node)
+    }
+
+    /// Collects the doubts about these nodes. Leave out the nodes without replicas.
+    pub fn of<'n>(holders: impl IntoIterator<Item = &'n StorageNodeInfo>) -> NodeDoubts {
+        let mut doubts = NodeDoubts::default();
+        for node in holders {
+            doubts.awaits_report |= node.health == Health::Unknown;
+            if node.is_unchecked() {
+                doubts.unchecked.push(node.address.node);
+            }
+            if is_offline(node) {
+                doubts.offline.push(node.location.domains());
+            }
+        }
+        doubts
+    }
+
+    /// Returns what data survives now, given what it would survive with all recorded replicas.
+    #[must_use]
+    pub fn reduce(&self, recorded: Survival) -> Survival {
+        let Survival::Tolerates(tolerance) = recorded else { return recorded };
+        if self.awaits_report || !self.unchecked.is_empty() {
+            return Survival::Unknown;
+        }
+
+        Survival::Tolerates(tolerance.without(&self.offline))
+    }
+}
+
+/// Returns true if a node does not serve reads, or may be switched off at any moment.
+fn is_offline(node: &StorageNodeInfo) -> bool {
+    node.health != Health::Alive
+        || node.unreachable.is_some()
+        || node.load.is_some_and(|load| load.disk_hangs)
+        || matches!(node.mode, NodeMode::Maintenance { .. })
+}

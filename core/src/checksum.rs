@@ -22,6 +22,11 @@ use std::fmt;
 pub struct Digest(pub [u8; 32]);
 
 impl Digest {
+    /// Stands for the checksum of a parity chunk that no node has found since a recovery.
+    ///
+    /// No data has this digest, so nothing passes a check against it.
+    pub const UNKNOWN: Digest = Digest([0; 32]);
+
     /// Returns the SHA-256 of `bytes`.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Digest {

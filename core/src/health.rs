@@ -34,7 +34,6 @@ use crate::erasure::CodingObstacle;
 use crate::format::FormatLevel;
 use crate::id::{InodeId, NodeId, NodeName};
 use crate::location::DomainKind;
-use crate::location::DomainKind;
 use crate::refusal::Refusal;
 use crate::repair::WaitReason;
 use crate::survival::Exposure;

@@ -9,6 +9,7 @@
 //! crate has no dependency that provides them.
 
 pub mod backoff;
+pub mod backup;
 pub mod build;
 pub mod capacity;
 pub mod checksum;

@@ -164,7 +164,7 @@ pub const DISK_HANGS_AFTER_MS: u64 = 20_000;
 /// Maximum number of storage nodes that a client can exclude from a group's placement.
 pub const EXCLUDED_NODES_MAX: usize = 64;
 
-/// Number of storage nodes that keep backups of the metadata.
+/// Number of storage nodes that keep backups of the metadata, unless the write quorum is larger.
 pub const BACKUP_NODES: usize = 3;
 /// Maximum number of storage nodes that a summary names as the limit of the usable space.
 pub const LIMITING_NODES_MAX: usize = 5;

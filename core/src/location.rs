@@ -4,7 +4,6 @@
 //! first, then over racks, then over hosts.
 
 use crate::checksum::Digest;
-use crate::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -163,27 +162,6 @@ pub fn is_temporary_replica(
     let duplicates = replicas.len() - DomainKind::Host.count(replicas);
     let unavoidable_duplicates = replication.saturating_sub(hosts);
     duplicates >= unavoidable_duplicates
-}
-
-/// Chooses up to `count` of the `nodes`, spread over as many failure domains as possible.
-///
-/// Ties go to the lowest id. `used_domains` holds the domains of earlier choices, and the new ones
-/// are appended to it.
-pub fn spread(
-    mut nodes: Vec<(NodeId, Domains)>,
-    count: usize,
-    used_domains: &mut Vec<Domains>,
-) -> Vec<NodeId> {
-    let mut chosen_nodes = Vec::new();
-    while chosen_nodes.len() < count
-        && let Some(best) = (0..nodes.len())
-            .min_by_key(|index| (nodes[*index].1.overlap(used_domains), nodes[*index].0))
-    {
-        let (node, domains) = nodes.swap_remove(best);
-        chosen_nodes.push(node);
-        used_domains.push(domains);
-    }
-    chosen_nodes
 }
 
 /// Returns true if moving one replica to one of the `candidates` would improve the spread.

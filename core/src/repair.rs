@@ -44,6 +44,7 @@ mod spread;
 mod stripe;
 mod stripe_plan;
 mod temporary_replica;
+mod timeline;
 mod working_space;
 
 #[cfg(test)]

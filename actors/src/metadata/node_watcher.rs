@@ -323,11 +323,12 @@ impl WatcherState {
                 Some(self.arguments.scope.spawn_transient(TaskName::AutomaticDrain, task).owned());
         }
 
+        self.arguments.backups.observe(&nodes, settings);
         self.arguments.repair.observed(Observation {
             listened: tracker.has_listened(now),
             nodes,
             settings: settings.clone(),
-            backed_up: self.arguments.freed.backed_up(),
+            backed_up: self.arguments.backups.coverage().for_coding,
         });
     }
 }
@@ -384,6 +385,7 @@ impl Actor for NodeWatcher {
             (WatcherMessage::LostLeadership, _) => {
                 state.leadership = None;
                 state.arguments.events.clear();
+                state.arguments.backups.reset();
                 state.arguments.repair.reset_progress();
             }
             (WatcherMessage::SettingsChanged(settings), Some(tracker)) => {

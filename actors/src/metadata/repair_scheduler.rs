@@ -28,6 +28,7 @@ use dfs_core::checksum::Digest;
 use dfs_core::health::Problem;
 use dfs_core::id::{ChunkId, NodeId};
 use dfs_core::limit::REPAIR_PAGE_MAX;
+use dfs_core::meta::StorageNodes;
 use dfs_core::repair::{
     Balancer, ChunkExplanation, ClusterView, Converter, DegradedBlobs, GroupFacts, GroupId,
     KnownNodes, NodeFacts, OrderLeases, OrderOutbox, RepairBacklog, RepairSummary, ScanSchedule,
@@ -68,7 +69,7 @@ pub struct Observation {
     pub nodes: KnownNodes,
     /// The settings of the cluster.
     pub settings: ClusterSettings,
-    /// The index of the last log entry that a backup of the metadata contains.
+    /// The index of the last log entry that metadata backups on W hosts contain.
     pub backed_up: Option<u64>,
 }
 
@@ -313,6 +314,19 @@ impl RepairProgress {
         self.observation.as_ref().is_some_and(|observation| observation.listened)
     }
 
+    /// Updates each node's counter of deletion permits, which may have risen since the observation.
+    ///
+    /// A replica that is ordered with an old counter is never recorded, and wastes space until its
+    /// node's next inventory.
+    fn update_drops(&mut self, registry: &StorageNodes) {
+        let Some(observation) = &mut self.observation else { return };
+        for (node, facts) in &mut observation.nodes {
+            if let Some(record) = registry.get(*node) {
+                facts.drops = record.drops;
+            }
+        }
+    }
+
     /// Returns the next pages for rebalancing and erasure coding, unless repair has priority.
     fn background_scans(&self) -> BackgroundScans {
         let has_found_all_losses = self.has_listened() && !self.schedule.is_urgent();
@@ -457,6 +471,8 @@ impl RepairState {
         let now = self.now();
         let progress = &mut self.progress;
         progress.reading = None;
+        progress.update_drops(&self.arguments.raft.storage_nodes());
+
         // Stop if this node no longer leads, or if the read failed.
         let (Some(observation), Some(contents)) = (&progress.observation, round.found) else {
             return;

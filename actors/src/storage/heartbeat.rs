@@ -414,6 +414,9 @@ impl HeartbeatArguments {
             let directory = self.level.clone();
             if let Ok(Err(error)) = self.node.scope.blocking(move || directory.raise(level)).await {
                 tracing::warn!(%error, "cannot store the format level of the cluster");
+            } else if self.scrub.unknown_chunks().chunks > 0 {
+                // The new level may be able to adopt parity that a recovery left unknown.
+                self.scrub.take_inventory();
             }
         }
     }

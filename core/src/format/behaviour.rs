@@ -53,6 +53,8 @@ pub enum Behaviour {
     UserSettings,
     /// A session that expires leaves a record of its locks, from which it can be resumed.
     ResumesSessions,
+    /// After a recovery, parity that a storage node finds on its disk is recorded again.
+    AdoptsParity,
     /// Erasure coding no longer waits for the 0.1.0 clients that a 0.2.0 leader recorded.
     IgnoresOldClients,
     /// Every damaged replica stays recorded until its chunk gets a new one, not only the last.
@@ -74,7 +76,8 @@ impl Behaviour {
     #[must_use]
     pub const fn level(self) -> FormatLevel {
         match self {
-            Behaviour::KeepsDamagedReplicas
+            Behaviour::AdoptsParity
+            | Behaviour::KeepsDamagedReplicas
             | Behaviour::HomesKeepTheirQuota
             | Behaviour::GroupReadTokens => FormatLevel::THIRD,
             Behaviour::EventsInApply => FormatLevel::SECOND,

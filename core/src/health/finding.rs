@@ -357,7 +357,10 @@ impl ClusterSummary {
         let is_new_cluster = self.backup_age_ms.is_none() && self.cluster_time.0 < BACKUP_LATE_MS;
         // Storage nodes hold the metadata backups, so report a missing backup only if some are
         // alive.
-        let lacks_backup = self.backups == 0 && self.storage_alive > 0 && !is_new_cluster;
+        let lacks_backup = self.backups == 0
+            && self.storage_alive > 0
+            && !is_new_cluster
+            && !self.has(ProblemKind::NoRecentBackup);
 
         let free_bytes = u128::from(self.usable.free_bytes);
         let total_bytes = u128::from(self.usable.total_bytes);

@@ -4,6 +4,7 @@ pub mod census;
 pub mod coding;
 pub mod copies;
 pub mod copy_count;
+pub mod found_parity;
 pub mod group_facts;
 pub mod inventory;
 pub mod receipt;

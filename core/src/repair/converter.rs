@@ -9,6 +9,7 @@
 
 use super::stripe::{StripeFacts, strictest_limit};
 use super::stripe_plan::sources;
+use super::timeline::ParityTimeline;
 use super::working_space::{ConversionBudget, can_begin, can_finish, has_nodes_for_stripe};
 use super::{
     Balancer, ClusterView, CodingFacts, FileStatus, GroupFacts, GroupId, GroupScan, KnownNodes,
@@ -85,10 +86,10 @@ struct Search {
 pub struct Converter {
     settings: ClusterSettings,
     latest: CodingProgress,
-    /// Samples of earlier states, oldest first. They show how old a blob is, and which parity a
-    /// backup contains.
+    /// Samples of earlier states, oldest first. They show how old a blob is.
     samples: VecDeque<CodingProgress>,
-    /// All parity with an epoch below this one is recorded in a metadata backup.
+    timeline: ParityTimeline,
+    /// All parity with an epoch below this one is recorded in metadata backups on W hosts.
     backed_up_before: Option<Epoch>,
     /// The highest parity epoch seen in a group at the stage `Building`.
     newest_parity: Option<Epoch>,
@@ -117,7 +118,7 @@ pub struct Converter {
 impl Converter {
     /// Updates the converter, and starts or stops its search for groups. Call this every second.
     ///
-    /// `backed_up` is the index of the last log entry that a metadata backup contains.
+    /// `backed_up` is the index of the last log entry that metadata backups on W hosts contain.
     pub fn observe(
         &mut self,
         nodes: &KnownNodes,
@@ -131,13 +132,7 @@ impl Converter {
             self.next_search = now;
         }
 
-        // `samples` maps log indexes to times, and a parity's epoch is derived from its creation
-        // time. So the newest sample within the backup gives the epoch below which all parity is
-        // backed up.
-        let has_backup = |sample: &&CodingProgress| Some(sample.applied) <= backed_up;
-        let backup_epoch =
-            self.samples.iter().rfind(has_backup).map(|sample| parity_epoch(sample.time));
-        self.backed_up_before = self.backed_up_before.max(backup_epoch);
+        self.backed_up_before = backed_up.and_then(|index| self.timeline.advance_to(index));
 
         // Check whether the cluster has enough disks for a stripe, and enough in service.
         if settings.is_coding() {
@@ -178,6 +173,7 @@ impl Converter {
             self.samples.drain(..self.samples.len().saturating_sub(MARKS_MAX));
         }
 
+        self.timeline.note(state.applied, state.time);
         self.latest = state;
     }
 
@@ -375,7 +371,7 @@ impl Converter {
                 && !stripe.needs_verify_or_delete(coding.stage, group.replication, nodes)
         };
 
-        // The data may rely on parity once a metadata backup records the parity, no old client
+        // The data may rely on parity once backups on W hosts record the parity, no old client
         // prevents coding, and two hosts have computed the same parity (`is_agreed`).
         let is_backed_up = Some(coding.epoch) < self.backed_up_before;
         let may_complete = is_backed_up && self.latest.may_code && coding.is_agreed();

@@ -273,14 +273,16 @@ impl GroupFacts {
 
         // A chunk relies on its replicas while parity is being built, and on its stripe once it is
         // coded. While it returns to replication (`Leaving`), either is enough, provided that a
-        // stripe is as safe as the replicas would be.
+        // stripe is as safe as the replicas would be, and that two hosts agreed on its parity.
         let is_spread = || facts.limit.is_met(&stripe.holders(usable));
         let is_replicated = without_parity.missing() == 0;
         let is_healthy = match facts.coding.stage {
             CodingStage::Building => is_replicated,
             CodingStage::Coded => is_spread(),
             CodingStage::Leaving => {
-                is_replicated || (self.replication <= LIKE_COPIES && is_spread())
+                let may_rely_on_parity =
+                    self.replication <= LIKE_COPIES && facts.coding.is_agreed();
+                is_replicated || (may_rely_on_parity && is_spread())
             }
         };
         let goal = u32::from(if self.is_coded() { LIKE_COPIES } else { self.replication });

@@ -87,6 +87,7 @@ impl NamespaceServer {
 
         let checks = [
             (late_schedules > 0).then_some(Problem::SnapshotsLate(late_schedules)),
+            self.backups.is_overdue().then_some(Problem::NoRecentBackup),
             totals.history.outdated_by.map(Problem::MetadataOutdated),
             (refusing_nodes > 0).then_some(Problem::HistoryRefused(refusing_nodes)),
             self.upload_refusal(quorum, deadline).await?.map(Problem::UploadsRefused),

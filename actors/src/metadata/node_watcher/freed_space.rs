@@ -4,8 +4,8 @@
 //! (`reclaim` in the state machine). Storage nodes receive its entries in heartbeat replies, and
 //! delete the chunks. [`FreedSpace`] *releases* an entry to them only when both conditions hold:
 //!
-//! - A metadata backup contains the entry. Otherwise, a recovery could bring back files whose
-//!   chunks are deleted.
+//! - Enough metadata backups contain the entry ([`dfs_core::backup`]). Otherwise, a recovery could
+//!   bring back files whose chunks are deleted.
 //! - All earlier repair orders have ended. Otherwise, they could still copy the chunks.
 //!
 //! When storage nodes are low on space, deleted files and stalled uploads are freed early, oldest
@@ -83,7 +83,7 @@ struct Progress {
     needs_backups: bool,
     /// The position in the freed list after the last urgent entry (purged or overwritten data).
     urgent_before: u64,
-    /// The last Raft log index in the newest reported backup.
+    /// The last Raft log index that enough backups contain.
     backed_up: Option<u64>,
     /// The size of the largest reported backup, in bytes.
     backup_bytes: u64,
@@ -142,25 +142,26 @@ struct Part {
 impl FreedSpace {
     /// Records a heartbeat, and returns how far into the list of freed blobs nodes may now delete.
     ///
-    /// `deleted_before` is the node's position in the freed list, and `backup` is the last log
-    /// index in its backup. `no_copies_at` is the last time at which repair was known to be idle.
+    /// `deleted_before` is the node's position in the freed list, and `backed_up` is the last log
+    /// index that enough backups contain. `no_copies_at` is the last time at which repair was known
+    /// to be idle.
     pub fn record(
         &self,
         node: NodeId,
         deleted_before: u64,
-        backup: Option<u64>,
+        backed_up: Option<u64>,
         no_copies_at: Option<Instant>,
     ) -> u64 {
         let mut progress = self.progress.lock();
         progress.deleted.insert(node, deleted_before);
-        progress.backed_up = progress.backed_up.max(backup);
+        progress.backed_up = backed_up;
 
-        // A part of the list may be deleted once repair can no longer be copying its chunks, and a
-        // metadata backup lists it as freed.
+        // A part of the list may be deleted once repair can no longer be copying its chunks, and the
+        // metadata backups list it as freed.
         let is_ready = |part: &&Part| {
             let orders_ended = no_copies_at.is_some_and(|at| at >= part.since)
                 || part.since.elapsed() >= ORDERS_END_AFTER;
-            orders_ended && backup.is_some_and(|backup| backup >= part.index)
+            orders_ended && backed_up >= Some(part.index)
         };
         let ready_count = progress.parts.iter().take_while(is_ready).count();
         let last_ready = progress.parts.drain(..ready_count).next_back();
@@ -177,11 +178,6 @@ impl FreedSpace {
         let mut progress = self.progress.lock();
         progress.space.insert(node, (Instant::now(), space));
         progress.backup_bytes = progress.backup_bytes.max(load.backup_bytes);
-    }
-
-    /// Returns the index of the last log entry that a reported backup contains.
-    pub fn backed_up(&self) -> Option<u64> {
-        self.progress.lock().backed_up
     }
 
     /// Returns the size of the largest backup that a storage node has reported to this leader, in
@@ -403,7 +399,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn nodes_delete_what_a_backup_lists_as_freed_and_repair_no_longer_copies() {
         let freed = FreedSpace::default();
-        // Reports a node's position in the freed list, and its backup's log index. Returns the
+        // Reports a node's position in the freed list, and the backed-up log index. Returns the
         // position up to which nodes may delete.
         let heartbeat = |node, deleted, backup| freed.record(NodeId(node), deleted, backup, None);
 
@@ -445,7 +441,7 @@ mod tests {
 
     /// A backup allows deleting the blobs freed before it, even after their ranges were merged.
     #[tokio::test(start_paused = true)]
-    async fn one_backup_is_enough_for_all_content_that_was_listed_before() {
+    async fn a_backup_covers_all_content_that_was_listed_before() {
         let freed = FreedSpace::default();
         let count = 10 * PARTS_MAX as u64;
         // Entry n is freed at log index 1000 + n.
@@ -478,7 +474,7 @@ mod tests {
         assert!(!is_asked(Some(90)), "the content was deleted under an earlier leader");
 
         // More urgent entries follow, up to position 9 at log index 120. `record` takes a node's
-        // position and its backup's index, and returns how far nodes may delete.
+        // position and the backed-up index, and returns how far nodes may delete.
         freed.progress.lock().urgent_before = 9;
         freed.listed(9, 120);
         freed.listed(11, 130);

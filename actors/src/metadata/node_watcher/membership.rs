@@ -398,13 +398,8 @@ impl WatcherArguments {
         } = heartbeat;
 
         // Record the node's health, space and reports.
-        let is_staying_in_cluster =
-            self.raft.storage_nodes().get(node).is_some_and(|node| node.mode.stays());
-        let keeps_backups = self.backups.choose(
-            node,
-            self.raft.storage_nodes().domains(node),
-            is_staying_in_cluster && !load.refuses_chunks,
-        );
+        self.backups.record(node, &self.raft.storage_nodes(), load, backup);
+        let keeps_backups = self.backups.is_chosen(node);
         let health_report =
             ReceivedHeartbeat { node, incarnation, load, working_bytes, leaving, slow, unreached };
         let _ = watcher.send_message(WatcherMessage::Heartbeat(health_report));
@@ -417,8 +412,9 @@ impl WatcherArguments {
         let NodeOrders { orders, surplus } =
             self.repair.orders(node, copying, inbound.deadline).await?;
         let orders = self.add_tokens(node, &inbound.peer, orders)?;
+        let backed_up = self.backups.coverage().for_freeing;
         let released_before =
-            self.freed.record(node, deleted_before, backup, self.repair.no_copies_at());
+            self.freed.record(node, deleted_before, backed_up, self.repair.no_copies_at());
         let freed = if released_before > deleted_before && !is_deleting {
             self.raft
                 .read_local(move |view| meta::freed_blobs(view, deleted_before, released_before))

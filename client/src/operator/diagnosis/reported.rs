@@ -475,6 +475,10 @@ fn gateways_down(nodes: &[NodeId], summary: &ClusterSummary) -> (String, Remedy)
 /// Returns the message and the remedy for a metadata backup that is missing or too old.
 fn no_recent_backup(summary: &ClusterSummary) -> (String, Remedy) {
     let message = match summary.backup_age_ms {
+        Some(_) if summary.backups > 0 => {
+            "too few hosts or disks have a recent backup of the metadata, so no space is freed"
+                .to_owned()
+        }
         Some(age_ms) => format!(
             "the latest backup of the metadata is {} old, and freeing space needs a newer one",
             rough_time(age_ms)

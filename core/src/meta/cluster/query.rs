@@ -48,11 +48,12 @@ pub fn token_secret(view: &dyn StateReader) -> Result<Option<TokenSecret>, State
 ///
 /// Kept request results and open uploads expire by cluster time, so it must advance. Cluster time
 /// must also stay close to the leader's clock, so that a new request is never mistaken for an old
-/// retry.
+/// retry. New parity counts as backed up only once a backup has an entry from a later second.
 pub fn needs_ticks(view: &dyn StateReader, now: ClusterTime) -> Result<bool, StateError> {
     let counters = counters(view)?;
     let is_behind = now.since(counters.time) >= Duration::from_millis(STATE_TIME_BEHIND_MAX_MS);
-    Ok(is_behind || counters.oldest_request.is_some() || counters.open_uploads > 0)
+    let has_deadlines = counters.oldest_request.is_some() || counters.open_uploads > 0;
+    Ok(is_behind || has_deadlines || counters.coding.building_bytes > 0)
 }
 
 /// Returns the counters of the cluster, such as the number of files.

@@ -184,6 +184,13 @@ impl GroupRecord {
     ///
     /// It replaces any earlier chunk at this position, whose replicas are forgotten.
     pub fn put_chunk(&mut self, slot: u32, checksum: Digest) {
+        self.put_chunk_in(self.current().epoch, slot, checksum);
+    }
+
+    /// Records a chunk that was written in any epoch, like [`GroupRecord::put_chunk`].
+    ///
+    /// An epoch that the group does not know gets a placement without assigned nodes.
+    pub fn put_chunk_in(&mut self, epoch: Epoch, slot: u32, checksum: Digest) {
         let index = self.checksum_index(slot);
         if self.known().has(slot) {
             self.checksums[index] = checksum;
@@ -192,17 +199,22 @@ impl GroupRecord {
         }
         self.forget(slot, |_| true);
 
-        // Move the chunk to the current placement, and drop older placements that become empty.
+        // Move the chunk to the epoch's placement.
         let mask = ChunkMask::of(slot);
-        let current_epoch = self.current().epoch;
         for placement in &mut self.placements {
             placement.chunks = placement.chunks.without(mask);
         }
+        match self.placements.binary_search_by_key(&epoch, |placement| placement.epoch) {
+            Ok(index) => self.placements[index].chunks = self.placements[index].chunks.union(mask),
+            Err(index) => {
+                self.placements.insert(index, Placement { epoch, nodes: Vec::new(), chunks: mask });
+            }
+        }
+
+        // Drop the older placements that became empty.
+        let current_epoch = self.current().epoch;
         self.placements
             .retain(|placement| placement.epoch == current_epoch || !placement.chunks.is_empty());
-        if let Some(placement) = self.placements.last_mut() {
-            placement.chunks = placement.chunks.union(mask);
-        }
     }
 
     /// Adds replicas of the chunk at position `slot`.

@@ -6,6 +6,8 @@
 //!     └──────────────────Finish──────────────────┘
 //! ```
 //!
+//! After a recovery, [`found_parity`](super::found_parity) also leads from no parity to `Leaving`.
+//!
 //! No step deletes a chunk. [`surplus`](super::surplus) does that, and checks the stripe again for
 //! each replica.
 
@@ -50,8 +52,8 @@ pub enum CodingStep {
         /// The checksums of the parity chunks, in order.
         checksums: Vec<Digest>,
     },
-    /// Makes the extra replicas of the data chunks surplus. The leader first checks that a metadata
-    /// backup includes the parity.
+    /// Makes the extra replicas of the data chunks surplus. The leader first checks that metadata
+    /// backups on W hosts include the parity.
     Complete,
     /// Starts the return to replication: repair restores the replicas of the data chunks.
     Leave,
@@ -89,7 +91,8 @@ struct ShardReplica {
 impl RecordedStripe {
     /// Reads the stripe that contains `chunk`.
     ///
-    /// `group` is the chunk's group record, which may have changes that are not written yet.
+    /// `group` is the chunk's group record, which may have changes that are not written yet. If the
+    /// group has no parity, the stripe's parity shards have no replicas.
     pub fn read(
         view: &dyn StateReader,
         generations: &mut StoreGenerations,
@@ -105,13 +108,18 @@ impl RecordedStripe {
         // pass.
         let partner_index =
             if own_index.is_parity() { own_index.data() } else { own_index.parity() };
-        let partner_group = GROUPS.referred(view, (blob, partner_index))?;
+        let partner_group = match *group.coding {
+            Some(_) => Some(GROUPS.referred(view, (blob, partner_index))?),
+            None => None,
+        };
 
         let mut shards = Vec::new();
         for chunk in stripe.shards().map(|shard| stripe.chunk(shard)) {
-            let record = if chunk.group() == own_index { group } else { &partner_group };
+            let record =
+                if chunk.group() == own_index { Some(group) } else { partner_group.as_ref() };
+            let holders = record.into_iter().flat_map(GroupRecord::holders);
             let mut replicas = Vec::new();
-            for holder in record.holders().iter().filter(|holder| holder.held.has(chunk.slot())) {
+            for holder in holders.filter(|holder| holder.held.has(chunk.slot())) {
                 // `None` means that the node has replaced the data directory that held the replica.
                 if let Some(verified_chunks) = generations.verified(view, holder)? {
                     let domains = generations.domains(view, holder.node)?;

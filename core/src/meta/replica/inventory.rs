@@ -12,10 +12,11 @@
 //! therefore also ask about their recent writes ([`check_writes`]).
 //!
 //! Chunks with ids that the current metadata history never issued belong to another history, which
-//! an operator may still want to recover. They are kept until the operator discards them. So is
-//! parity whose record was lost in a recovery.
+//! an operator may still want to recover. They are kept until the operator discards them. Parity
+//! whose record was lost in a recovery is recorded again ([`super::found_parity`]).
 
-use super::surplus::{OtherCopies, is_surplus};
+use super::found_parity;
+use super::surplus::{OtherCopies, is_surplus, is_unrecorded_parity_surplus};
 use crate::erasure::parity_epoch;
 use crate::id::{BlobNumber, ChunkId, GroupIndex, NodeId};
 use crate::limit::{INVENTORY_PAGE_MAX, REPAIR_PAGE_MAX};
@@ -41,7 +42,7 @@ enum Verdict {
     ReadBack,
     /// The chunk has enough other replicas.
     Surplus,
-    /// The chunk may still be recorded, as a small file or as parity. A later inventory decides.
+    /// The chunk may still be recorded, or is parity that is still needed. A later inventory decides.
     Undecided,
     /// No file can ever use the chunk.
     Garbage,
@@ -193,7 +194,8 @@ impl<'v> InventoryChecker<'v> {
         let placement =
             self.group.as_ref().and_then(|(_, group)| group.as_ref()?.placement_of(index.slot()));
         if index.group().is_parity() && placement.is_none_or(|placement| placement.epoch != epoch) {
-            return Ok(self.judge_unrecorded_parity(replica));
+            let record = record.clone();
+            return self.judge_unrecorded_parity(replica, &record);
         }
 
         let Some((_, Some(group))) = &self.group else {
@@ -258,24 +260,42 @@ impl<'v> InventoryChecker<'v> {
         }
     }
 
-    /// Judges a parity chunk that has no record.
+    /// Judges a parity chunk of `blob` that has no record.
     ///
-    /// Parity from before the last recovery is kept, because it may be all that protects a file in
-    /// a newer backup. Other parity was abandoned.
-    fn judge_unrecorded_parity(&self, replica: &InventoryRecord) -> Verdict {
+    /// Parity from before the last recovery may be all that protects a file. It is adopted if
+    /// possible. Otherwise it stays until an operator has discarded it and its stripe does not need
+    /// it. Other parity was abandoned when its data had all replicas.
+    fn judge_unrecorded_parity(
+        &mut self,
+        replica: &InventoryRecord,
+        blob: &BlobRecord,
+    ) -> Result<Verdict, StateError> {
+        let shape = found_parity::shape_of(blob, replica.chunk.index);
+        if shape.is_some() && found_parity::can_adopt(self.view, &mut self.generations, replica)? {
+            return Ok(Verdict::ReadBack);
+        }
+
         let last_recovery = self.cluster.as_ref().and_then(|cluster| cluster.skipped_time.last());
         let is_discarded = replica.chunk.blob.number < self.counters.history.discarded_before;
-
         let predates_recovery =
             last_recovery.is_some_and(|gap| replica.epoch <= parity_epoch(gap.end));
         if predates_recovery && !is_discarded {
-            Verdict::Unknown
-        } else if replica.epoch >= parity_epoch(self.counters.time) {
-            // This epoch can still be recorded.
-            Verdict::Undecided
-        } else {
-            Verdict::Garbage
+            return Ok(Verdict::Unknown);
         }
+
+        let is_needed = match shape {
+            Some(shape) if predates_recovery => !is_unrecorded_parity_surplus(
+                self.view,
+                &mut self.generations,
+                replica.chunk,
+                shape,
+                blob.copies(),
+                self.others,
+            )?,
+            _ => false,
+        };
+        let can_be_recorded = replica.epoch >= parity_epoch(self.counters.time);
+        Ok(if is_needed || can_be_recorded { Verdict::Undecided } else { Verdict::Garbage })
     }
 
     /// Returns the replicas that the node should have in the request's range, but did not list.

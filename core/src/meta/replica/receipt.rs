@@ -9,6 +9,8 @@
 //! data of chunks.
 
 use super::coding::RecordedStripe;
+use super::found_parity;
+use crate::checksum::Digest;
 use crate::erasure::{Coding, CodingStage};
 use crate::format::Behaviour;
 use crate::id::{ChunkId, Incarnation, NodeId};
@@ -19,7 +21,7 @@ use crate::meta::blob::generation::StoreGenerations;
 use crate::meta::record::{CopyChange, GroupRecord, NodeRecord, PlacedNode, ReceiptRecord};
 use crate::meta::state::{BLOBS, GROUPS, RECEIPTS, Transaction};
 use crate::meta::table::{MetadataError, QueueBounds, StateError, StateReader};
-use crate::model::{CopyOrder, CopyReason, OrderMark, OrderOutcome, Receipt};
+use crate::model::{CopyOrder, CopyReason, InventoryRecord, OrderMark, OrderOutcome, Receipt};
 use crate::refusal::Refusal;
 use crate::wire::metadata::{FindReceipts, FoundReceipts, ReceiptFilter};
 use serde::{Deserialize, Serialize};
@@ -62,11 +64,18 @@ fn apply_receipt(
     let index = receipt.chunk.index.group();
     let slot = receipt.chunk.index.slot();
 
-    // Ignore the receipt if the chunk no longer exists, or was written again.
+    // Ignore the receipt if the blob no longer exists.
     let record = tx.get(BLOBS, number)?;
     let Some(record) = record.filter(|record| record.random == receipt.chunk.blob.random) else {
         return Ok(false);
     };
+
+    if let Some(checksum) = found_checksum(source, receipt) {
+        let replica = InventoryRecord { chunk: receipt.chunk, epoch: receipt.epoch };
+        found_parity::adopt(tx, &record, &replica, checksum, source.node)?;
+    }
+
+    // Ignore the receipt if the chunk no longer exists, or was written again.
     let Some(mut group) = tx.get(GROUPS, (number, index))? else { return Ok(false) };
     let is_current_epoch =
         group.placement_of(slot).is_some_and(|placement| placement.epoch == receipt.epoch);
@@ -147,6 +156,19 @@ fn apply_receipt(
         record_change(tx, source.node, receipt, change)?;
     }
     Ok(true)
+}
+
+/// Returns the checksum of a replica that `source` found on its disk and cannot have deleted since.
+fn found_checksum(source: &NodeRecord, receipt: &Receipt) -> Option<Digest> {
+    let OrderOutcome::Done { read_back } = receipt.outcome else { return None };
+    let current_find = CopyOrder {
+        target: source.node,
+        incarnation: source.incarnation,
+        drops: source.drops,
+        replaces: None,
+        reason: CopyReason::Found,
+    };
+    (receipt.copy == Some(current_find)).then_some(read_back)
 }
 
 /// Counts a change to a chunk's replicas, and appends it to the queue of receipts.

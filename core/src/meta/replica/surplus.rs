@@ -14,9 +14,9 @@
 //! receipts of earlier orders obsolete.
 
 use super::coding::RecordedStripe;
-use crate::erasure::CodingStage;
+use crate::erasure::{Coding, CodingStage, GroupShape};
 use crate::format::Behaviour;
-use crate::id::{ChunkId, Incarnation, NodeId};
+use crate::id::{ChunkId, ChunkIndex, Incarnation, NodeId};
 use crate::limit::DROPPED_COPIES_MAX;
 use crate::meta::blob::generation::StoreGenerations;
 use crate::meta::record::GroupRecord;
@@ -85,27 +85,18 @@ pub fn is_surplus(
     group: &GroupRecord,
     replication: u8,
     node: NodeId,
-    OtherCopies { alive, is_one_per_host }: OtherCopies<'_>,
+    others: OtherCopies<'_>,
 ) -> Result<bool, StateError> {
+    let alive = others.alive;
     let blob = chunk.blob.number;
     let slot = chunk.index.slot();
 
-    match group.coding.map(|coding| (coding.stage, coding.shape)) {
-        Some((CodingStage::Building, _)) => return Ok(false),
-        Some((CodingStage::Coded, shape)) => {
-            let stripe = RecordedStripe::read(view, generations, blob, chunk.index, group, shape)?;
-            let stays = |shard, holder, is_verified| {
-                is_verified && alive.contains(&holder) && (shard, holder) != (chunk.index, node)
-            };
-            let limit = generations.spread_limit(view)?;
-            let limit = if is_one_per_host { limit.one_per_host() } else { limit };
-            return Ok(limit.is_met(&stripe.holders(stays)));
-        }
-        Some((CodingStage::Leaving, shape)) if chunk.index.group().is_parity() => {
-            let stripe = RecordedStripe::read(view, generations, blob, chunk.index, group, shape)?;
-            return Ok(stripe.has_copies(replication, alive));
-        }
-        Some((CodingStage::Leaving, _)) | None => {}
+    if let Some(Coding { stage, shape, .. }) = *group.coding
+        && (stage != CodingStage::Leaving || chunk.index.group().is_parity())
+    {
+        let stripe = RecordedStripe::read(view, generations, blob, chunk.index, group, shape)?;
+        let is_deleted = |shard, holder| (shard, holder) == (chunk.index, node);
+        return stays_protected(view, generations, &stripe, stage, replication, others, is_deleted);
     }
 
     let mut other_holders = Vec::new();
@@ -128,6 +119,53 @@ pub fn is_surplus(
         domains.push(generations.domains(view, holder)?);
     }
     Ok(keeps_spread(replication, &domains, &domains[1..]))
+}
+
+/// Returns true if a stripe does not need a parity chunk that the metadata does not record.
+pub(super) fn is_unrecorded_parity_surplus(
+    view: &dyn StateReader,
+    generations: &mut StoreGenerations,
+    chunk: ChunkId,
+    shape: GroupShape,
+    replication: u8,
+    others: OtherCopies<'_>,
+) -> Result<bool, StateError> {
+    let blob = chunk.blob.number;
+    let first_chunk = shape.stripe_of(chunk.index).0.chunk(0);
+    let group = GROUPS.referred(view, (blob, first_chunk.group()))?;
+    let stripe = RecordedStripe::read(view, generations, blob, first_chunk, &group, shape)?;
+
+    // A group without recorded parity must have all its replicas, like one that drops its parity.
+    let stage = group.coding.map_or(CodingStage::Leaving, |coding| coding.stage);
+    stays_protected(view, generations, &stripe, stage, replication, others, |_, _| false)
+}
+
+/// Returns true if a stripe's data stays fully protected after a deletion.
+///
+/// This guards every deletion of parity, and of replicas that parity replaces. `is_deleted` selects
+/// the recorded replicas that will go, by shard and node. In the stage `Leaving`, it must select
+/// only parity.
+fn stays_protected(
+    view: &dyn StateReader,
+    generations: &mut StoreGenerations,
+    stripe: &RecordedStripe,
+    stage: CodingStage,
+    replication: u8,
+    OtherCopies { alive, is_one_per_host }: OtherCopies<'_>,
+    is_deleted: impl Fn(ChunkIndex, NodeId) -> bool,
+) -> Result<bool, StateError> {
+    match stage {
+        CodingStage::Building => Ok(false),
+        CodingStage::Coded => {
+            let stays = |shard, holder, is_verified| {
+                is_verified && alive.contains(&holder) && !is_deleted(shard, holder)
+            };
+            let limit = generations.spread_limit(view)?;
+            let limit = if is_one_per_host { limit.one_per_host() } else { limit };
+            Ok(limit.is_met(&stripe.holders(stays)))
+        }
+        CodingStage::Leaving => Ok(stripe.has_copies(replication, alive)),
+    }
 }
 
 /// Removes a storage node's surplus replicas from the records, so that the node can delete them.

@@ -2,6 +2,7 @@
 //!
 //! The storage nodes are simulated, and complete each order at once.
 
+mod found_parity;
 mod space;
 
 use super::domains::{at_level_on_hosts, join_at, on_hosts};
@@ -676,20 +677,16 @@ fn copies_stay_until_a_backup_has_the_parity() {
     assert_eq!(leader.replica_count(), 30);
 }
 
-/// After a recovery from an older backup, newer parity chunks count as unknown, not as garbage.
 #[test]
-fn parity_that_a_recovery_has_forgotten_is_kept() {
-    let mut recovered = Leader::on(on_hosts(&THREE_HOSTS));
-    let mut lost_history = recovered.clone();
-    lost_history.run();
-    let parity = lost_history.chunks().into_iter().find(ChunkFacts::is_parity).unwrap();
+fn a_long_minimum_age_does_not_delay_a_conversion_that_has_begun() {
+    let mut leader = Leader::on(on_hosts(&THREE_HOSTS));
+    leader.set("erasure_after_ms=168h");
+    leader.run();
+    assert_eq!(leader.stages(), [None; 2]);
 
-    recovery::recover(&mut recovered.machine, 1_800_000_000);
-    recovered.machine.wait(60_000);
-
-    // The verdict lists positions in the inventory, which has only this chunk.
-    let verdict = recovered.inventory(lost_history.holders(&parity)[0], &parity);
-    assert_eq!((verdict.unknown, verdict.garbage), (vec![0], vec![]));
+    leader.machine.wait(168 * 60 * 60 * 1000);
+    leader.run();
+    assert_eq!(leader.replica_count(), 30);
 }
 
 #[test]

@@ -52,6 +52,11 @@ pub fn check_stripes(
             continue;
         }
 
+        // After a recovery, the metadata learns of the parity on the disks one chunk at a time.
+        if state.tables.was_recovered && !coding.is_agreed() && coding.stage != CodingStage::Coded {
+            continue;
+        }
+
         // Returns the nodes that have a shard, or `None` if the metadata does not list it.
         let holders_of = |chunk: u32| -> Option<BTreeSet<NodeId>> {
             let chunk_info = state.chunk(blob, ChunkIndex(chunk))?;

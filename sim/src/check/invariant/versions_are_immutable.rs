@@ -258,6 +258,11 @@ impl VersionsAreImmutable {
                 continue;
             }
 
+            // After a recovery, parity has no checksum until a node finds it.
+            if chunk.checksum == Digest::UNKNOWN {
+                continue;
+            }
+
             let id = chunk.chunk;
             let Some((old_epoch, old_checksum)) =
                 self.chunks.insert(id, (chunk.epoch, chunk.checksum))
@@ -266,7 +271,9 @@ impl VersionsAreImmutable {
             };
 
             // Parity that is deleted and recomputed gets a later epoch, but has the same bytes.
-            let is_new_parity = id.index.group().is_parity() && old_epoch < chunk.epoch;
+            // Parity that is found after a recovery can have any epoch.
+            let is_new_parity = id.index.group().is_parity()
+                && (old_epoch < chunk.epoch || state.tables.was_recovered);
             let is_valid_epoch = old_epoch == chunk.epoch || is_new_parity;
             if old_checksum != chunk.checksum || !is_valid_epoch {
                 return Err(format!(

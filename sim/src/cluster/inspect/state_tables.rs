@@ -38,6 +38,8 @@ pub struct StateTables {
     pub write_domains_max: Option<u64>,
     /// The `backup_interval_ms` setting. `None` until the cluster is initialised.
     pub backup_interval_ms: Option<u64>,
+    /// True if the metadata has been through a recovery.
+    pub was_recovered: bool,
     /// The ids of files by directory and name.
     pub file_entries: BTreeMap<(InodeId, NameBytes), InodeId>,
     /// The ids of directories by parent directory and name.
@@ -309,6 +311,7 @@ impl StateTables {
         match record(key, value)? {
             Some(StateRecord::Cluster((), cluster)) => {
                 self.write_domains_max = exists.then_some(cluster.settings.write_domains_max);
+                self.was_recovered = exists && !cluster.skipped_time.is_empty();
                 self.backup_interval_ms = exists.then_some(cluster.settings.backup_interval_ms);
                 self.skipped = if exists { cluster.skipped } else { Vec::new() };
             }

@@ -16,7 +16,8 @@ Example:
 After `meta recover`, storage nodes keep the chunks of files that the recovered metadata does not \
                         know, because a newer backup could bring these files back. `dfs-cli \
                         status` shows their size. This command deletes them for good. Use it when \
-                        you have checked the result of the recovery.";
+                        you have checked the result of the recovery. Parity stays for as long as a \
+                        known file needs it.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

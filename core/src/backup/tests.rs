@@ -1,0 +1,146 @@
+//! Tests the choice of backup nodes, and how far their backups permit deletions.
+
+use super::*;
+
+/// Storage nodes that are numbered from 1, and their leader's tracker.
+#[derive(Default)]
+struct Cluster {
+    tracker: BackupTracker,
+    nodes: BTreeMap<NodeId, BackupCandidate>,
+    settings: ClusterSettings,
+    now: Duration,
+}
+
+impl Cluster {
+    /// Puts one node on each listed host. Hosts 0 to 9 are in zone 0, hosts 10 to 19 in zone 1.
+    fn on_hosts(hosts: &[u64]) -> Cluster {
+        let mut cluster = Cluster::default();
+        for (id, host) in (1..).zip(hosts) {
+            let domains = Domains([host / 10, host / 10, *host]);
+            let node = BackupCandidate { domains, health: Health::Alive, is_draining: false };
+            cluster.nodes.insert(NodeId(id), node);
+            cluster.report(id, StorageLoad::default(), None);
+        }
+        cluster
+    }
+
+    fn observe(&mut self) {
+        self.now += Duration::from_secs(1);
+        self.tracker.observe(&self.nodes, &self.settings, self.now);
+    }
+
+    fn report(&mut self, id: u64, load: StorageLoad, last_index: Option<u64>) {
+        let id = NodeId(id);
+        self.tracker.handle_heartbeat(id, self.nodes[&id], load, last_index, self.now);
+        self.observe();
+    }
+
+    fn back_up(&mut self, id: u64, last_index: u64) {
+        let load = StorageLoad { backup_age_ms: Some(0), ..StorageLoad::default() };
+        self.report(id, load, Some(last_index));
+    }
+
+    fn run_out_of_space(&mut self, id: u64) {
+        let load = StorageLoad { lacks_space_for_backup: true, ..StorageLoad::default() };
+        self.report(id, load, None);
+    }
+
+    fn set_health(&mut self, id: u64, health: Health) {
+        self.nodes.get_mut(&NodeId(id)).unwrap().health = health;
+        self.observe();
+    }
+
+    fn chosen(&self) -> Vec<u64> {
+        self.nodes.keys().filter(|id| self.tracker.is_chosen(**id)).map(|id| id.0).collect()
+    }
+
+    #[track_caller]
+    fn expect_coverage(&self, for_coding: Option<u64>, for_freeing: Option<u64>) {
+        assert_eq!(self.tracker.coverage(), BackupCoverage { for_coding, for_freeing });
+    }
+}
+
+#[test]
+fn backups_are_spread_over_hosts_and_zones() {
+    assert_eq!(Cluster::on_hosts(&[1, 1, 2, 3, 11, 11]).chosen(), [1, 3, 5]);
+}
+
+#[test]
+fn backups_on_one_host_permit_no_deletion() {
+    let mut cluster = Cluster::on_hosts(&[1, 1, 2, 2, 3, 3]);
+    cluster.back_up(1, 100);
+    cluster.back_up(2, 100);
+    cluster.expect_coverage(None, None);
+
+    cluster.back_up(3, 50);
+    cluster.back_up(5, 70);
+    cluster.expect_coverage(Some(70), Some(70));
+
+    cluster.set_health(5, Health::Dead);
+    cluster.expect_coverage(Some(50), Some(50));
+    assert_eq!(cluster.chosen(), [1, 3, 6]);
+}
+
+#[test]
+fn a_single_host_needs_backups_on_two_disks() {
+    let mut cluster = Cluster::on_hosts(&[1, 1, 1]);
+    cluster.back_up(1, 100);
+    cluster.back_up(2, 50);
+    cluster.expect_coverage(Some(50), Some(50));
+}
+
+#[test]
+fn a_larger_write_quorum_needs_backups_on_more_hosts() {
+    let mut cluster = Cluster::on_hosts(&[1, 2, 3, 4, 5]);
+    cluster.settings.replication = 7;
+    for id in 1..=4 {
+        cluster.back_up(id, 10 * id);
+    }
+
+    assert_eq!(cluster.chosen(), [1, 2, 3, 4]);
+    cluster.expect_coverage(Some(10), Some(10));
+}
+
+#[test]
+fn only_freeing_does_without_hosts_that_are_dead_or_too_full_for_a_backup() {
+    let mut cluster = Cluster::on_hosts(&[1, 2, 3, 3]);
+    cluster.back_up(1, 100);
+    cluster.set_health(2, Health::Dead);
+
+    // The other disk of host 3 may still have space.
+    cluster.run_out_of_space(3);
+    cluster.expect_coverage(None, None);
+
+    cluster.run_out_of_space(4);
+    cluster.expect_coverage(None, Some(100));
+
+    cluster.back_up(4, 110);
+    cluster.back_up(1, 120);
+    cluster.expect_coverage(Some(110), Some(110));
+}
+
+#[test]
+fn a_new_leader_waits_for_the_backups_of_nodes_that_have_not_reported() {
+    let mut cluster = Cluster { tracker: BackupTracker::default(), ..Cluster::on_hosts(&[1, 2]) };
+    let node = cluster.nodes[&NodeId(1)];
+    cluster.tracker.handle_heartbeat(NodeId(1), node, StorageLoad::default(), Some(9), cluster.now);
+    cluster.expect_coverage(None, None);
+
+    cluster.set_health(2, Health::Unknown);
+    cluster.expect_coverage(None, None);
+}
+
+#[test]
+fn overdue_backups_move_to_other_nodes_and_are_reported_if_that_does_not_help() {
+    let mut cluster = Cluster::on_hosts(&[1, 2, 3, 4]);
+    let three_intervals = Duration::from_millis(3 * cluster.settings.backup_interval_ms);
+    cluster.back_up(1, 100);
+
+    cluster.now += three_intervals;
+    cluster.observe();
+    assert!(cluster.chosen().contains(&4) && !cluster.tracker.is_overdue());
+
+    cluster.now += three_intervals;
+    cluster.observe();
+    assert!(cluster.tracker.is_overdue());
+}

@@ -35,7 +35,8 @@ use dfs_core::refusal::Refusal;
 use dfs_core::task::TaskName;
 use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::membership::{
-    ExtendedHeartbeat, Heartbeat, HeartbeatReply, OrderMark, Register, Registered, Report,
+    CopyReason, ExtendedHeartbeat, Heartbeat, HeartbeatReply, OrderMark, Register, Registered,
+    Report,
 };
 use dfs_core::wire::metadata::StorageLoad;
 use dfs_engine::chunk_store::{StoreError, StoreMembership};
@@ -447,10 +448,17 @@ impl HeartbeatArguments {
         };
         let reports = reports.batch(is_obsolete);
 
-        // New replicas count as pending until the leader has acknowledged their reports.
-        let unacknowledged_count =
-            reports.iter().filter(|report| matches!(report, Report::Copies { .. })).count();
-        let pending_copies = replicator.pending() + unacknowledged_count as u64;
+        // New and found replicas count as pending until the leader has acknowledged their reports.
+        let is_pending = |report: &&Report| match report {
+            Report::Copies { .. } => true,
+            Report::Receipt { receipt, .. } => {
+                receipt.copy.is_some_and(|copy| copy.reason == CopyReason::Found)
+            }
+            Report::Written { .. } | Report::Damaged { .. } | Report::Encoded { .. } => false,
+        };
+        let unacknowledged_count = reports.iter().filter(is_pending).count() as u64;
+        let pending_copies =
+            replicator.pending() + self.scrub.unrecorded_replicas() + unacknowledged_count;
 
         let backup_age_ms = self.backups.age().map(whole_milliseconds);
         let UnknownChunks { chunks: unknown_chunks, bytes: unknown_bytes } =

@@ -72,6 +72,8 @@ pub struct ScrubHandle {
     surplus: watch::Sender<Vec<InventoryRecord>>,
     /// The progress of the search for missing replicas.
     check: watch::Sender<DiskCheck>,
+    /// A lower bound on the replicas that recovered metadata lacks, until all are read back.
+    unrecorded: Arc<AtomicU64>,
     /// Wakes the inventory task before its next run is due.
     hurry: Arc<Notify>,
 }
@@ -85,6 +87,7 @@ impl Default for ScrubHandle {
             discarded_before: Arc::default(),
             period_ms,
             check: watch::Sender::default(),
+            unrecorded: Arc::default(),
             hurry: Arc::default(),
             surplus: watch::Sender::default(),
         }
@@ -128,6 +131,12 @@ impl ScrubHandle {
     /// Records that this process has compared its disk with the metadata and reported any losses.
     pub fn set_checked(&self) {
         self.check.send_replace(DiskCheck::Done);
+    }
+
+    /// Returns a lower bound on the replicas that this node must report because of a recovery.
+    #[must_use]
+    pub fn unrecorded_replicas(&self) -> u64 {
+        self.unrecorded.load(Ordering::Relaxed)
     }
 
     /// Starts a search for missing replicas. The node is unchecked until it has ended.

@@ -10,6 +10,7 @@ use super::ScrubArguments;
 use super::inventory::{InventoryError, RETRY_PAUSE_MIN};
 use dfs_engine::chunk_store::RecordKey;
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -63,10 +64,20 @@ impl ScrubArguments {
     /// Checks the keys after `position`, and advances it with each page.
     async fn check_pages(&self, position: &mut Option<RecordKey>) -> Result<(), InventoryError> {
         let mut inventory = self.new_inventory()?;
+        let is_recovered =
+            self.endpoint.cluster().is_some_and(|cluster| cluster.history.number() > 0);
 
         loop {
             let start = Instant::now();
             let page = inventory.compare_page(*position).await?;
+
+            // After a recovery, an unrecorded replica may be the only one, so report it soon.
+            let unrecorded_count = page.reply.unverified.len() as u64;
+            if is_recovered && unrecorded_count > 0 {
+                self.handle.unrecorded.fetch_max(unrecorded_count, Ordering::Relaxed);
+                self.handle.take_inventory();
+            }
+
             if page.next.is_none() {
                 inventory.log_missing();
                 return Ok(());

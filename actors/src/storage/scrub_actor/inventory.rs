@@ -21,6 +21,7 @@ use dfs_engine::chunk_store::{ClaimedRecords, RecordKey, StoreError, StoredChunk
 use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -72,7 +73,7 @@ enum RemainingWork {
 /// A page of the chunks on the disk, with the leader's verdicts.
 pub(super) struct ComparedPage {
     chunks: Vec<StoredChunk>,
-    reply: CheckedInventory,
+    pub reply: CheckedInventory,
     /// The key after which the next page starts; absent on the last page.
     pub next: Option<RecordKey>,
 }
@@ -223,6 +224,9 @@ impl ScrubArguments {
         };
 
         inventory.read_back().await;
+        if remaining_work != RemainingWork::ReadBacks {
+            self.handle.unrecorded.store(0, Ordering::Relaxed);
+        }
         Ok(remaining_work)
     }
 }

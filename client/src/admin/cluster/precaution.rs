@@ -1,5 +1,6 @@
 //! Safety checks before commands that the cluster would accept, but that can do harm.
 
+use super::retirement::may_hold_unrecorded;
 use super::{Admin, NodeLookupError};
 use crate::admin::joining::Joining;
 use crate::files::error::ClientError;
@@ -78,6 +79,10 @@ impl Admin<'_> {
         node: NodeName,
         force: bool,
     ) -> Result<Option<LastCopies>, PrecautionError> {
+        if may_hold_unrecorded(&self.storage_node(node).await?, &self.status().await?) {
+            return Err(PrecautionError::NotDrained(node));
+        }
+
         // Count the replicas as if the node were already gone, and keep one affected file as an
         // example.
         let mut example = None;

@@ -5,6 +5,7 @@ use crate::admin::joining::Joining;
 use crate::files::error::{ClientError, Subject};
 use dfs_core::capacity::{self, NodeSpace};
 use dfs_core::erasure::SpreadShortage;
+use dfs_core::format::Behaviour;
 use dfs_core::health::Problem;
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
@@ -16,7 +17,8 @@ use dfs_core::quorum::{Topology, WriteQuorum};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{ClusterTime, whole_milliseconds};
 use dfs_core::wire::metadata::{
-    ChunkTotals, ExcuseMembers, FileAtRisk, Health, MetadataNodeInfo, NodeMode, StorageNodeInfo,
+    ChunkTotals, ClusterSummary, ExcuseMembers, FileAtRisk, Health, MetadataNodeInfo, NodeMode,
+    StorageNodeInfo,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -48,8 +50,9 @@ pub struct DrainProgress {
     pub staying: usize,
     /// True if the drain must wait for the node's next heartbeat, or for its death.
     ///
-    /// The node may have chunks of open uploads that it has not reported yet. Or it is silent but
-    /// not yet dead, and has the only replicas of data that an operator has given up as lost.
+    /// The node may have chunks of open uploads that it has not reported yet, or replicas whose
+    /// records a recovery lost. Or it is silent but not yet dead, and has the only replicas of data
+    /// that an operator has given up as lost.
     pub awaits_heartbeat: bool,
     /// Another node, whose replicas do not count until it has checked its disk.
     pub unchecked_node: Option<NodeId>,
@@ -175,7 +178,8 @@ impl Admin<'_> {
         node: NodeId,
         began: Instant,
     ) -> Result<DrainProgress, ClientError> {
-        let has_uploads = self.status().await?.open_uploads > 0;
+        let status = self.status().await?;
+        let has_uploads = status.open_uploads > 0;
         let draining_for = began.elapsed();
         let nodes = self.nodes().await?.storage;
         let info = find(&nodes, node)?.clone();
@@ -208,7 +212,9 @@ impl Admin<'_> {
         // behind only once the node is dead.
         let must_wait_for_death = has_uncounted_chunks
             && find(&self.nodes().await?.storage, node)?.health != Health::Dead;
-        let awaits_heartbeat = may_have_unreported_chunks || must_wait_for_death;
+        let awaits_heartbeat = may_have_unreported_chunks
+            || must_wait_for_death
+            || may_hold_unrecorded(&info, &status);
 
         Ok(DrainProgress {
             node: info,
@@ -507,6 +513,21 @@ impl Admin<'_> {
     }
 }
 
+/// Returns true if files may need replicas or parity on a node whose records a recovery lost.
+///
+/// Counts of the node's chunks miss those, so call this with data from before the count.
+pub(super) fn may_hold_unrecorded(node: &StorageNodeInfo, status: &ClusterSummary) -> bool {
+    if status.history.number() == 0 || node.health == Health::Dead {
+        return false;
+    }
+    let Some(load) = node.load else { return true };
+
+    let may_need_unknown_parity = !status.level.has(Behaviour::AdoptsParity)
+        && load.unknown_chunks > 0
+        && (!status.repair.listened || status.repair.chunks_below > 0);
+    load.is_unchecked || load.pending_copies > 0 || may_need_unknown_parity
+}
+
 /// Adds a reference to a list of examples, unless the list already has it or is full.
 fn add_example(examples: &mut Vec<FileAtRisk>, file: &FileAtRisk) {
     let is_listed =
@@ -521,4 +542,27 @@ fn find(nodes: &[StorageNodeInfo], node: NodeId) -> Result<&StorageNodeInfo, Cli
         .iter()
         .find(|info| info.address.node == node)
         .ok_or(ClientError::Refused(Refusal::UnknownNode))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sample;
+    use dfs_core::time::WallTime;
+    use dfs_core::wire::metadata::StorageLoad;
+
+    #[test]
+    fn after_a_recovery_a_node_is_needed_until_it_has_reported_its_replicas() {
+        let node_with = |pending_copies| StorageNodeInfo {
+            health: Health::Alive,
+            load: Some(StorageLoad { pending_copies, ..StorageLoad::default() }),
+            ..sample::storage_node(1)
+        };
+        let mut status = sample::summary();
+        assert!(!may_hold_unrecorded(&node_with(1), &status));
+
+        status.history = status.history.next([], WallTime(1_000_000), 7);
+        assert!(may_hold_unrecorded(&node_with(1), &status));
+        assert!(!may_hold_unrecorded(&node_with(0), &status));
+    }
 }

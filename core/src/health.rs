@@ -404,11 +404,6 @@ impl ClusterSummary {
                 self.problems.push(substitute);
             }
         }
-
-        // Also translate the reasons for which repairs wait, and merge their chunk counts.
-        for (reason, chunks) in std::mem::take(&mut self.repair.held_back) {
-            *self.repair.held_back.entry(reason.limited_to(level)).or_default() += chunks;
-        }
         self
     }
 }

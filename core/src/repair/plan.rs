@@ -10,7 +10,6 @@ use super::{
     OrderLeases,
 };
 use crate::erasure::CodingStage;
-use crate::format::FormatLevel;
 use crate::id::{ChunkId, NodeId};
 use crate::limit::{
     PENDING_COPY_LEASE_MS, REPAIR_BYTES_PER_NODE_MAX, REPAIR_COPIES_MAX,
@@ -97,8 +96,6 @@ pub enum WaitReason {
     /// The last replica of the chunk is damaged or missing.
     LastCopyBad,
     /// The missing replicas are on a host that seems to be rebooting.
-    ///
-    /// Added in format level 2; see [`WaitReason::limited_to`].
     HostAway,
 }
 
@@ -117,17 +114,6 @@ impl WaitReason {
                 | WaitReason::HostsTooFull
                 | WaitReason::HostAway
         )
-    }
-
-    /// Returns the closest reason that a client at format level `level` can decode.
-    #[must_use]
-    pub fn limited_to(self, level: FormatLevel) -> WaitReason {
-        // The first format level has no variant for a rebooting host (`HostAway`).
-        if self == WaitReason::HostAway && level == FormatLevel::FIRST {
-            WaitReason::Maintenance
-        } else {
-            self
-        }
     }
 
     /// Returns true if the wait ends as soon as a running copy finishes.

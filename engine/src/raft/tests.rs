@@ -5,6 +5,7 @@ mod members;
 mod older_copy;
 mod reads;
 mod recovery;
+mod stored_level;
 
 use super::wire::AskVote;
 use super::*;
@@ -98,13 +99,14 @@ impl Dispatch for ToRaft {
 impl Cluster {
     /// Starts the nodes 1 to `count`, and initialises the cluster.
     async fn start(count: u64) -> Cluster {
+        Cluster::start_with(Build::default(), count).await
+    }
+
+    /// Like [`Cluster::start`], at the newest format level of `build`.
+    async fn start_with(build: Build, count: u64) -> Cluster {
         let authority = Authority::create(&World::production("authority")).unwrap();
-        let mut cluster = Cluster {
-            authority,
-            directories: BTreeMap::new(),
-            nodes: BTreeMap::new(),
-            build: Build::default(),
-        };
+        let mut cluster =
+            Cluster { authority, directories: BTreeMap::new(), nodes: BTreeMap::new(), build };
         for id in 1..=count {
             cluster.directories.insert(NodeId(id), NodeData::empty());
             cluster.start_node(NodeId(id), ([127, 0, 0, 1], 0).into()).await;
@@ -235,7 +237,7 @@ async fn open(
     let disk = Arc::new(DirectoryDisk::open(directory).unwrap());
     let peers = endpoint.peers();
     let open = OpenRaft {
-        levels: Default::default(),
+        levels: endpoint.build().levels,
         world,
         node,
         address,
@@ -539,7 +541,7 @@ async fn a_disk_that_fails_ends_raft() {
         disk: machine.disk(),
         stores: Arc::new(MemoryStores::default()),
         snapshot_entries: 20_000,
-        levels: Default::default(),
+        levels: endpoint.build().levels,
     };
     let raft = RaftEngine::open(open).await.unwrap();
     raft.initialise(BTreeMap::from([(node, address)]), CLUSTER, ClusterSettings::default(), SECRET)

@@ -153,7 +153,7 @@ impl NamespaceServer {
             Once<ChangeSettings> => raft.write_for(client, request),
             ListEvents => self.read(client, move |access| access.events(request.first, level)),
             FindReceipts => raft.read(move |view| meta::find_receipts(view, &request)),
-            ExplainChunks => self.explain(request, level, deadline),
+            ExplainChunks => self.explain(request, deadline),
             ListDegradedFiles => self.degraded_files(client, deadline),
             CountCopies => self.count_copies(request, client, deadline),
             SurveyCoding => self.survey_coding(request, deadline),

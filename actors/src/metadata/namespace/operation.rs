@@ -2,10 +2,8 @@
 
 use super::NamespaceServer;
 use crate::metadata::repair_scheduler::RepairMessage;
-use dfs_core::format::FormatLevel;
 use dfs_core::meta::{self, Caller, DiscardChunks, RecordRequest};
 use dfs_core::refusal::Refusal;
-use dfs_core::repair::ChunkExplanation;
 use dfs_core::wire::metadata::{
     AddMetadataNode, Decision, DiscardUnknown, ExplainChunks, ExplainedChunks, Once,
     RemoveMetadataNode, RequestKey,
@@ -76,18 +74,11 @@ impl NamespaceServer {
     pub(super) async fn explain(
         &self,
         request: ExplainChunks,
-        level: FormatLevel,
         deadline: Instant,
     ) -> Result<ExplainedChunks, Refusal> {
         let (groups, next) = self.raft.read(move |view| meta::chunk_facts(view, &request)).await?;
         let worst =
             self.repair.slot.ask(|port| RepairMessage::Explain(groups, port), deadline).await?;
-
-        // Use only wait reasons that the client's format level can decode.
-        let worst = worst.map(|explanation| ChunkExplanation {
-            waits: explanation.waits.map(|reason| reason.limited_to(level)),
-            ..explanation
-        });
         Ok(ExplainedChunks { worst, next })
     }
 }

@@ -87,10 +87,7 @@ impl VerifyArgs {
         );
 
         let report = results.report();
-        // The report has results if it differs from an empty one in more than its `is_partial`
-        // flag.
-        let has_results =
-            report != VerificationReport { is_partial: report.is_partial, ..Default::default() };
+        let has_results = report != VerificationReport::default();
         if outcome.is_ok()
             && !has_results
             && let Some(prefix) = self.target.prefix

@@ -253,6 +253,7 @@ impl HeartbeatArguments {
         loop {
             let sent_at = Instant::now();
             let heartbeat = self.heartbeat(registration, position, is_leaving, &deletion, &probes);
+            let was_unchecked = heartbeat.load.is_unchecked;
             let outcome = if self.level.get() >= FormatLevel::THIRD {
                 let working_bytes = self.node.store.working_bytes();
                 leader.call(&ExtendedHeartbeat { heartbeat, working_bytes }, |_| CALL_WITHIN).await
@@ -264,7 +265,7 @@ impl HeartbeatArguments {
                 return Ok(());
             }
 
-            let leader_awaits_check = outcome.is_ok() && heartbeat.load.is_unchecked;
+            let leader_awaits_check = outcome.is_ok() && was_unchecked;
             let mut next_heartbeat_at = Instant::now() + self.retry_delay();
             match outcome {
                 Ok(reply) => {

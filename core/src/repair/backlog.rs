@@ -342,7 +342,7 @@ impl RepairBacklog {
         Some(since)
     }
 
-    /// Adds a group that may need repair, so that it is read and assessed without waiting for a scan.
+    /// Adds a group that may need repair, so that it is assessed without waiting for a scan.
     ///
     /// Does nothing while many groups wait for a check.
     pub fn add_suspect(&mut self, id: GroupId, now: Duration) {

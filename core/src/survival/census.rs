@@ -46,7 +46,7 @@ pub struct CensusReport {
     pub exposures: Vec<Exposure>,
     /// True if `exposures` is complete.
     pub is_spread_checked: bool,
-    /// The byte counts of erasure coding; absent until all groups are read. They lag behind changes.
+    /// The byte counts of erasure coding; absent until all groups are read. They can lag.
     pub survey: Option<CodingSurvey>,
 }
 

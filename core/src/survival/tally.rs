@@ -49,12 +49,14 @@ impl DiskLayout {
     }
 
     /// Returns the disks that are moved, replaced or removed in the layout `newer`.
-    pub fn changed_in(&self, newer: &DiskLayout) -> impl Iterator<Item = (NodeId, PlacedDisk)> {
+    #[must_use]
+    pub fn changed_in(&self, newer: &DiskLayout) -> Vec<(NodeId, PlacedDisk)> {
         let disks = self.disks.iter().map(|(node, disk)| (*node, *disk));
-        disks.filter(move |(node, old)| {
+        let changed_disks = disks.filter(|(node, old)| {
             let new = newer.disks.get(node);
             new.is_none_or(|new| new.domains != old.domains || new.generation != old.generation)
-        })
+        });
+        changed_disks.collect()
     }
 
     /// Returns true if a chunk could depend on one of several domains, because disks share one.

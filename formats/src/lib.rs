@@ -176,11 +176,11 @@ impl Catalog {
         changed_lines.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Adds the lines that differ in `later`, with `suffix` appended to their names.
+    /// Adds the lines of `later` that differ from `earlier`, with `suffix` appended to their names.
     ///
-    /// `later` is the same catalog at a later format level.
-    pub fn add_changes(&mut self, later: &Catalog, suffix: &str) {
-        for name in later.changed_from(self) {
+    /// Both are this catalog, at two consecutive format levels.
+    pub fn add_changes(&mut self, earlier: &Catalog, later: &Catalog, suffix: &str) {
+        for name in later.changed_from(earlier) {
             self.text(format!("{name} {suffix}"), &later.lines[&name]);
         }
     }

@@ -346,9 +346,9 @@ impl Machine {
     /// Registers a storage node. `boot` identifies its process start, and `store` its data on disk.
     pub fn register(&mut self, node: u64, boot: u128, store: u128) -> Result<Incarnation, Refusal> {
         let address = SocketAddr::from(([10, 0, 0, 1], 7000));
-        // Claim all released levels, so that the node can also register at the first one.
+        // A cluster at a level that this build no longer runs has nodes of an older build.
         let mut build = crate::build::Build::default();
-        build.levels.oldest = FormatLevel::FIRST;
+        build.levels.oldest = build.levels.oldest.min(self.level);
 
         self.apply(RegisterNode {
             build,

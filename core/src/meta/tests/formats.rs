@@ -54,7 +54,9 @@ fn encodings_are_those_of_the_releases() {
 
     let mut catalog = catalog_at(FormatLevel::FIRST, add_all);
     for level in FormatLevel::SECOND.0..=FormatLevel::NEWEST.0 {
-        catalog.add_changes(&catalog_at(FormatLevel(level), add_all), &format!("at level {level}"));
+        let earlier = catalog_at(FormatLevel(level - 1), add_all);
+        let later = catalog_at(FormatLevel(level), add_all);
+        catalog.add_changes(&earlier, &later, &format!("at level {level}"));
     }
 
     catalog.check("core");

@@ -228,6 +228,14 @@ fn the_replay_line_of_a_failure_replays_it_to_the_same_trace() {
     assert_eq!(hash(&other_build.stderr), failed_run["trace"]);
 }
 
+/// S3 requests take longer with an audit log, which a log filter must not turn on or off.
+#[test]
+fn a_log_filter_does_not_change_the_run() {
+    let command = "replay --scenario parts-are-freed --seed 1 --until 5s";
+    let with_filter = run(&format!("{command} --log warn"));
+    assert_eq!(hash(&with_filter.stderr), hash(&run(command).stderr));
+}
+
 #[test]
 fn a_replay_shows_the_logs_of_nodes_without_changing_the_run() {
     let output = run("run --json --scenario files --seed 2");

@@ -2,8 +2,7 @@
 //!
 //! Two runs are equal if their hashes are equal. The hash covers the time, kind and text of every
 //! event and the bytes of every packet, so even different ciphertext is noticed. The nodes' log
-//! lines are part of the trace, but not of the hash. Still, compare only runs with the same
-//! `--log` option: it can change the course of a run.
+//! lines are part of the trace, but not of the hash.
 //!
 //! The latest lines stay in memory, to show what preceded a failure. Packets, by far the most
 //! frequent events, are written as lines only to a [`TraceReader`] that asks for them.

@@ -82,7 +82,7 @@ impl DataLayout {
 
             if key.chunk.index.0 < FIRST_PARITY_CHUNK {
                 let other_shards = other_shards(state, key.chunk);
-                let is_coded = state.copies_wanted(key.chunk) == Some(1);
+                let is_coded = state.is_coded(key.chunk);
                 chunks.push(DataChunk { key, other_shards, is_coded });
             }
         }

@@ -36,7 +36,7 @@ impl Action {
         Some(match words[..] {
             // These only show something.
             [.., "--help"]
-            | ["df" | "doctor" | "du" | "locks" | "nodes" | "quota"]
+            | ["df" | "doctor" | "du" | "locks" | "nodes" | "quota" | "rebalance" | "settings"]
             | ["fsck" | "list" | "why", ..]
             | ["nodes", _]
             | ["certs", "admit"]

@@ -23,7 +23,7 @@ pub const FREE_SPACE_IS_REAL: &str = "free-space-is-real";
 pub const REPAIR_LEAVES_SPACE: &str = "repair-leaves-space";
 
 /// The space that each disk has left before the cluster is filled, in bytes.
-const SPACE_TO_FILL: RangeInclusive<u64> = 1 << 20..=3 << 20;
+const SPACE_TO_FILL: RangeInclusive<u64> = 1 << 20..=4 << 20;
 /// The space that each disk has left when a host fails, in bytes. The host's data needs more.
 const SPACE_BEFORE_OUTAGE: RangeInclusive<u64> = 128 << 10..=384 << 10;
 /// The share of the free space that must fit. Record headers and backups may take the rest.
@@ -75,6 +75,11 @@ pub async fn write_what_fits(
         names.push(name);
     }
     judge.shared.tally.checked(FREE_SPACE_IS_REAL, names.len() as u64);
+
+    // Take the rest of the space too, once the files have all their replicas.
+    cluster.lift_space_limits();
+    restore_redundancy(cluster, judge).await?;
+    cluster.leave_free_space(judge.user, |_| Some(0)).await?;
 
     follow_advice(cluster, judge, random).await?;
     if can_code(judge).await? {

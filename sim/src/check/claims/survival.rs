@@ -8,7 +8,7 @@ use crate::cluster::operator::{can_code_without, restore_redundancy, write_coded
 use crate::cluster::test_cluster::{Disks, FailureDomains, TestCluster};
 use crate::workload::checked_user::CheckedUser;
 use crate::world::random::Random;
-use dfs_client::report::ErasureReport;
+use dfs_client::report::{ErasureReport, SurvivedFailures};
 use dfs_client::{Client, ClientError, FileName};
 use dfs_core::health::ProblemKind;
 use dfs_core::id::BlobNumber;
@@ -166,21 +166,26 @@ async fn checked_status(client: &Client) -> Result<ClusterSummary, ClientError> 
     let deadline = Instant::now() + CHECKED_WITHIN;
     loop {
         let status = client.admin().status().await?;
-        if !status.has(ProblemKind::CopiesUnchecked) || Instant::now() > deadline {
+        let is_checking = status.has(ProblemKind::CopiesUnchecked)
+            || status.has(ProblemKind::StorageNodesUnchecked);
+        if !is_checking || Instant::now() > deadline {
             return Ok(status);
         }
         sleep(Duration::from_secs(1)).await;
     }
 }
 
-/// Returns the losses that `status` calls survivable: if it is healthy, any one failure domain.
+/// Returns the losses that `status` calls survivable.
 async fn ask_status(client: &Client, domains: &FailureDomains) -> Result<Vec<Disks>, AnyError> {
-    if !checked_status(client).await?.is_healthy() {
-        return Ok(Vec::new());
-    }
+    let status = checked_status(client).await?;
+    let mut losses = largest_losses(domains, SurvivedFailures::of(status.survival.all));
 
-    let kinds = [&domains.disks, &domains.hosts, &domains.zones];
-    Ok(kinds.into_iter().filter(|domains| domains.len() > 1).flatten().cloned().collect())
+    // The verdict "healthy" is a claim too: it covers any one of several failure domains.
+    if status.is_healthy() {
+        let kinds = [&domains.disks, &domains.hosts, &domains.zones];
+        losses.extend(kinds.into_iter().filter(|domains| domains.len() > 1).flatten().cloned());
+    }
+    Ok(losses)
 }
 
 /// Returns the losses that coded data survives according to `erasure status`.
@@ -188,16 +193,26 @@ async fn ask_erasure_status(
     client: &Client,
     domains: &FailureDomains,
 ) -> Result<Vec<Disks>, AnyError> {
-    let admin = client.admin();
-    let status = checked_status(client).await?;
-    let nodes = admin.nodes().await?.storage;
-    let report =
-        ErasureReport::new(&admin.survey_coding().await?, &admin.settings().await?, &nodes, None);
-    if !report.on || report.coded_bytes == 0 || status.repair.chunks_below > 0 {
-        return Ok(Vec::new());
-    }
+    let survey = client.admin().survey_coding().await?;
+    let settings = client.admin().settings().await?;
+    let nodes = client.admin().nodes().await?.storage;
 
-    Ok([unions(&domains.disks, 2), unions(&domains.hosts, report.survives_hosts.into())].concat())
+    let report = ErasureReport::new(&survey, &settings, &nodes, &checked_status(client).await?);
+    Ok(largest_losses(domains, report.survives))
+}
+
+/// Returns every way to lose as many disks, hosts or zones as a report allows.
+fn largest_losses(domains: &FailureDomains, claim: Option<SurvivedFailures>) -> Vec<Disks> {
+    let Some(claim) = claim else { return Vec::new() };
+    let kinds = [
+        (&domains.disks, claim.disks),
+        (&domains.hosts, claim.hosts),
+        (&domains.zones, claim.zones),
+    ];
+    kinds
+        .into_iter()
+        .flat_map(|(domains, count)| unions(domains, count.min(domains.len() as u32)))
+        .collect()
 }
 
 /// Requests maintenance for one disk after the other, and returns those for which it began.

@@ -49,6 +49,11 @@ impl Invariant for OneContentPerRecord {
 
         for chunk_info in evidence.view.newest_state.iter().flat_map(|state| state.chunks.values())
         {
+            // After a recovery, parity has no checksum until a node finds it.
+            if chunk_info.checksum == Digest::UNKNOWN {
+                continue;
+            }
+
             let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
             self.compare(key, chunk_info.checksum, "the metadata nodes")?;
             comparisons += 1;

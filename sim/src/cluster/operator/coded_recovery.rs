@@ -86,9 +86,11 @@ pub async fn recover_after_coding(
         client.admin().skip_revocation_lists(lost_disks.iter().copied().collect()).await.ok()
     };
     cluster.cluster.wait_for("the recovered metadata", skip_lost_disks).await?;
-    until_readable(judge, &layout, &lost_disks, "a recovery").await?;
 
-    // No file is missing, so the runbook says to discard the unknown chunks.
+    // The runbook says to check the files before discarding unknown chunks. Not everybody does.
+    if random.chance(700_000) {
+        until_readable(judge, &layout, &lost_disks, "a recovery").await?;
+    }
     discard_unknown_chunks(judge).await?;
     if let Some(last_disk) = choose_last_loss(cluster, &mut layout, &lost_disks, random).await? {
         cluster.inject_on(FaultKind::PowerCut, &last_disk).await?;

@@ -28,7 +28,7 @@ async fn a_node_at_level_1_starts_only_after_the_other_members_were_finalized() 
     assert!(matches!(outcome, Err(RaftOpenError::NotFinalized(_))), "{outcome:?}");
 
     let first_tried = cluster.node(1).state().cluster_time;
-    let key = RequestKey { first_tried, ..Catalog::default().sample().value };
+    let key = RequestKey { first_tried, session: None, ..Catalog::default().sample().value };
     cluster.write(key.of(RaiseLevel { level: FormatLevel::SECOND })).await;
     cluster.start_node(node, address).await;
     wait_until("the node catches up", || cluster.node(3).state().level == FormatLevel::SECOND)

@@ -4,6 +4,9 @@ use crate::admin::boundary::{BoundaryKind, CrossedBoundary, CrossingDirection, C
 use crate::operator::failure::{Failure, FailureKind};
 use dfs_core::name::FileName;
 
+/// The command that copies a directory. Unlike `cp -r`, it keeps hard links.
+const COPY_TREE: &str = "sync dfs:SOURCE dfs:TARGET";
+
 /// Returns the failure for a move of `from` that `boundary` has stopped.
 #[must_use]
 pub fn of_crossing(from: &FileName, boundary: &CrossedBoundary) -> Failure {
@@ -20,9 +23,11 @@ pub fn of_crossing(from: &FileName, boundary: &CrossedBoundary) -> Failure {
         BoundaryKind::Grants => "has grants",
     };
     let (obstacle, command) = match boundary.item {
-        CrossingItem::Directory => ("only files can cross its boundary, not directories", "cp -r"),
+        CrossingItem::Directory => {
+            ("only files can cross its boundary, not directories", COPY_TREE)
+        }
         CrossingItem::DirectoryWithLinks => {
-            ("the moved directory contains files with several names (hard links)", "cp -r")
+            ("the moved directory contains files with several names (hard links)", COPY_TREE)
         }
         CrossingItem::LinkedFile => ("the file has several names (hard links)", "cp"),
     };

@@ -135,6 +135,8 @@ impl FileSystem {
         let old_size = self.volume.file(target)?.inode.size();
         let mut position = span.offset;
         let mut data_bytes = 0;
+        let mut buffer = Bytes::new();
+        let mut buffer_span = FileSpan::from(0..0);
 
         while position < span.end() && data_bytes < SPARSE_COPY_BYTES_MAX {
             // Skip the next hole. Punch it only if the target has data there: that takes a commit.
@@ -151,20 +153,27 @@ impl FileSystem {
                 return Ok(span.length as u32);
             }
 
-            // Read at least one byte, in case the data has become a hole meanwhile.
-            let piece = FileSpan::from(start..span.end().min(start + SPARSE_READ_BYTES));
-            let end = self.find_within(source, piece, SpanKind::Hole).await?.max(start + 1);
-            let bytes = self.read(source, (start..end).into()).await?;
-            if bytes.is_empty() {
+            // Read ahead, so that neighbouring ranges of data share one request.
+            if start >= buffer_span.end() {
+                buffer = self
+                    .read(source, (start..span.end().min(start + SPARSE_READ_BYTES)).into())
+                    .await?;
+                buffer_span = FileSpan { offset: start, length: buffer.len() as u64 };
+            }
+            if buffer.is_empty() {
                 break;
             }
 
+            // Write at least one byte, in case the data has become a hole meanwhile.
+            let rest = FileSpan::from(start..buffer_span.end());
+            let end = self.find_within(source, rest, SpanKind::Hole).await?.max(start + 1);
+            let bytes = &buffer[(start - buffer_span.offset) as usize..][..(end - start) as usize];
             let origin = WriteOrigin::Call(libc::O_WRONLY);
-            self.write(target, in_target(start), self.receive(&bytes), origin).await?;
+            self.write(target, in_target(start), self.receive(bytes), origin).await?;
             // These bytes did not pass through the kernel's cache.
             self.volume.file(target)?.inode.state.lock().outdate_pages();
-            position = start + bytes.len() as u64;
-            data_bytes += bytes.len() as u64;
+            position = end;
+            data_bytes += end - start;
         }
 
         Ok((position - span.offset) as u32)

@@ -65,7 +65,7 @@ const STOP_WITHIN: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Time between two checks of the invariants in [`TestCluster::check_for`].
-const CHECK_INTERVAL: Duration = Duration::from_secs(8);
+pub const CHECK_INTERVAL: Duration = Duration::from_secs(8);
 
 /// A probability of one half, in parts per million.
 const HALF_PPM: u32 = 500_000;

@@ -281,6 +281,11 @@ impl<'w> CommonFiles<'w> {
 
             for (index, checksum) in &blob.parity {
                 let Some(record) = state.chunk(*number, *index) else { continue };
+                // After a recovery, parity that no node has found has no checksum.
+                if record.checksum == Digest::UNKNOWN && record.holders.is_empty() {
+                    continue;
+                }
+
                 tally.checked(PARITY_EQUALS_FORMULA, 1);
                 if record.checksum != *checksum {
                     let detail = format!("{} has the checksum {}", record.chunk, record.checksum);

@@ -58,8 +58,9 @@ struct NewReplies {
     deletions: Vec<(ClusterTime, Option<InodeId>)>,
     /// The base names that moves and links gave to files.
     names: BTreeSet<(InodeId, NameBytes)>,
-    /// The completion times of multipart uploads.
-    completions: Vec<ClusterTime>,
+    /// Number of replies that can have begun a version without naming it: those to completed
+    /// multipart uploads, and to pages of extent maps.
+    unnamed_versions: usize,
 }
 
 impl NewReplies {
@@ -86,7 +87,7 @@ impl NewReplies {
             Outcome::AbandonReference(result) if result.fate == ReferenceFate::Deleted => {
                 self.deletions.push((at, Some(result.place.inode)));
             }
-            Outcome::CompleteMultipart(_) => self.completions.push(at),
+            Outcome::CompleteMultipart(_) | Outcome::MapUpload(_) => self.unnamed_versions += 1,
             Outcome::MoveName(MovedName::File(file)) | Outcome::MakeLink(ListEntry::File(file)) => {
                 self.names.insert((file.inode, file.name.base().into()));
             }
@@ -207,21 +208,22 @@ impl RequestsTakeEffectOnce {
     ) -> Result<(), String> {
         let is_new = |commit: &CommitNumber| *commit >= self.counters.next_commit;
         for version in tables.versions().filter(|version| is_new(&version.record.commit)) {
-            // Match a completed multipart upload by time, because its reply does not name the
-            // revision.
-            if version.record.object.as_ref().is_some_and(|object| object.upload.is_some())
-                && let Some(index) =
-                    new_replies.completions.iter().position(|at| *at == version.record.stored_at)
-            {
-                new_replies.completions.swap_remove(index);
-                continue;
+            // If no commit has begun the version, use up a reply that names no revision.
+            let first = Revision { inode: version.id.inode, commit: version.record.created };
+            if is_new(&first.commit) && !self.causes.contains_key(&Effect::Commit(first)) {
+                if new_replies.unnamed_versions == 0 {
+                    return Err(format!(
+                        "revision {first} exists, and there is no reply to its commit"
+                    ));
+                }
+                new_replies.unnamed_versions -= 1;
             }
 
             // The version's revisions are its current one, and the one before each edit.
             let commits = tables.changes_of(version.id).map(|change| change.before);
             for commit in commits.chain([version.record.commit]).filter(is_new) {
                 let revision = Revision { inode: version.id.inode, commit };
-                if !self.causes.contains_key(&Effect::Commit(revision)) {
+                if revision != first && !self.causes.contains_key(&Effect::Commit(revision)) {
                     return Err(format!(
                         "revision {revision} exists, and there is no reply to its commit"
                     ));

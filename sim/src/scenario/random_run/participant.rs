@@ -17,10 +17,7 @@ use futures_util::future::LocalBoxFuture;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::SetOnce;
-use tokio::time::{Instant, sleep, timeout};
-
-/// Virtual time between two checks of the invariants.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(8);
+use tokio::time::timeout;
 
 /// Is set when the last fault of a round has been undone.
 pub(super) type FaultsOver = SetOnce<()>;
@@ -109,6 +106,10 @@ impl<'w> Run<'w> {
     /// Checks the invariants, and the parity of the common files.
     pub fn check_invariants(&mut self) -> Verdict {
         self.cluster.check_invariants(&self.judge.shared.oracle, InspectionDepth::Changes)?;
+        self.check_parity()
+    }
+
+    fn check_parity(&self) -> Verdict {
         match self.cluster.newest_state() {
             Some(state) => self.files.check_parity(state),
             None => Ok(()),
@@ -117,14 +118,8 @@ impl<'w> Run<'w> {
 
     /// Waits for `time`, and checks the invariants at regular intervals and at the end.
     pub async fn watch(&mut self, time: Duration) -> Verdict {
-        let end = Instant::now() + time;
-        loop {
-            sleep(CHECK_INTERVAL.min(end.saturating_duration_since(Instant::now()))).await;
-            self.check_invariants()?;
-            if Instant::now() >= end {
-                return Ok(());
-            }
-        }
+        self.cluster.check_for(&self.judge.shared.oracle, time).await?;
+        self.check_parity()
     }
 
     /// Undoes all faults, and waits until all nodes are running and up to date.

@@ -3,6 +3,7 @@
 use dfs_core::limit::PART_BYTES_MIN;
 use dfs_tests::cluster::bytes;
 use dfs_tests::s3::{Response, S3, etag};
+use std::os::unix::fs::FileExt;
 
 /// The ETag of an object that consists of [`first_part`] and [`LAST_PART`].
 const ETAG: &str = "\"dc2bc882b07e1e67a48bed8997ce6caf-2\"";
@@ -219,4 +220,32 @@ fn open_uploads_are_listed_in_pages_until_they_are_aborted() {
     put_part(&s3, &uploads[0], 2, "x").fails(404, "NoSuchUpload");
     complete(&s3, &uploads[0], &[(1, &part)], &[]).fails(404, "NoSuchUpload");
     s3.delete(&uploads[0]).send().fails(404, "NoSuchUpload");
+}
+
+/// The part lacks the first byte of the source's blob, so another bucket cannot share that blob.
+#[test]
+fn a_part_that_is_copied_into_another_bucket_keeps_its_holes() {
+    let s3 = S3::shared();
+    let source = format!("{}/image", s3.bucket("holes-from"));
+    let bucket = s3.bucket("holes-to");
+    s3.cluster.run(&["quota", &bucket, "--bytes", "512KiB"]).succeeds();
+
+    let scratch = s3.cluster.scratch();
+    let path = scratch.path().join("image");
+    let file = std::fs::File::create(&path).unwrap();
+    file.write_all_at(b"first", 0).unwrap();
+    file.write_all_at(b"last", 1_000_000).unwrap();
+    s3.cluster.run(&["upload", "-f", path.to_str().unwrap(), "-n", &source]).succeeds();
+
+    let object = format!("/{bucket}/image");
+    let upload = &start(&s3, &object, &[]);
+    let part = s3
+        .put(&format!("{upload}&partNumber=1"))
+        .header("x-amz-copy-source", &source)
+        .header("x-amz-copy-source-range", "bytes=1-1000003")
+        .send()
+        .succeeds()
+        .value("ETag");
+    complete(&s3, upload, &[(1, &part)], &[]).succeeds();
+    assert!(s3.get(&object).send().succeeds().body == std::fs::read(path).unwrap()[1..]);
 }

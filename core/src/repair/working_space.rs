@@ -14,6 +14,10 @@ use std::time::Duration;
 
 /// Unfinished conversions take at most 1/N of the space that is free for uploads.
 const FREE_SPACE_PART: u64 = 4;
+/// On a nearly full disk they may still take this many bytes, if its working space is as large.
+///
+/// Each batch waits for a metadata backup, so smaller batches would free space too slowly.
+const SHARE_BYTES_MIN: u64 = 1 << 30;
 /// The assumed bytes of data per byte of a shard. A full stripe has four, and a short one fewer.
 const DATA_PER_SHARD: u64 = 2;
 /// How long it takes until the metadata's totals include a proposed conversion.
@@ -40,7 +44,8 @@ impl ConversionBudget {
         let mut shares = Vec::new();
         for (node, facts) in nodes.iter().filter(|(_, facts)| conversion_bytes(facts) > 0) {
             let bytes = if facts.takes_chunks {
-                facts.available_bytes / FREE_SPACE_PART
+                (facts.available_bytes / FREE_SPACE_PART)
+                    .max(facts.working_bytes.min(SHARE_BYTES_MIN))
             } else {
                 facts.working_bytes
             };

@@ -91,3 +91,14 @@ fn a_failing_disk_is_not_drained_if_stripes_need_it() {
     assert_eq!(drain(&["a", "a", "b", "b", "c", "c", "c"], "erasure=1"), None);
     assert_eq!(drain(&["a", "a", "b", "b", "c", "c", "a"], "erasure=1"), Some(true));
 }
+
+#[test]
+fn nearly_full_disks_convert_as_much_at_once_as_full_ones() {
+    let mut leader = Leader::on(on_hosts(&THREE_HOSTS));
+    leader.fill = |_, facts| {
+        facts.available_bytes = CHUNK.into();
+        facts.working_bytes = 512 << 20;
+    };
+    leader.round();
+    assert_eq!(leader.stages(), [Some(CodingStage::Building); 2]);
+}

@@ -1,7 +1,10 @@
 //! Runs a command in a single-threaded Tokio runtime, and cancels it on signals such as Ctrl-C.
 
+use crate::view::output::note;
+use crate::view::table::count;
 use dfs_client::Client;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_core::limit::COMMIT_HOLES_MAX;
 use dfs_machine::interrupt::Interrupt;
 use dfs_transport::world::World;
 use futures_util::future::LocalBoxFuture;
@@ -99,9 +102,22 @@ pub fn run_with_client<T>(
     run_interruptible(async |world| {
         let client = connect(&world)?;
         let outcome = command(&world, &client).await;
+        warn_of_filled_holes(&client);
         client.close().await;
         outcome
     })
+}
+
+/// Tells the user if the uploads and copies of `client` could not keep all holes.
+pub fn warn_of_filled_holes(client: &Client) {
+    let files = client.files_with_filled_holes();
+    if files > 0 {
+        note(format_args!(
+            "warning: holes of {} were sent as zeros, which need space; until `dfs-cli upgrade \
+             finalize`, a file keeps only its {COMMIT_HOLES_MAX} largest holes",
+            count(files, "file", "files")
+        ));
+    }
 }
 
 /// Disables transparent huge pages for this process.

@@ -37,6 +37,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::io::AsyncRead;
 
 /// A handle for reading and writing the files of one cluster.
@@ -524,6 +525,12 @@ impl Client {
     /// Returns true if erasure coding is on in the cluster. The result can be half a minute old.
     pub async fn is_coding(&self) -> Result<bool, ClientError> {
         self.context.leader.is_coding().await
+    }
+
+    /// Returns how many uploads and copies sent holes as zeros, because of the format level.
+    #[must_use]
+    pub fn files_with_filled_holes(&self) -> u64 {
+        self.context.files_with_filled_holes.load(Ordering::Relaxed)
     }
 
     /// Closes all connections and notifies the nodes.

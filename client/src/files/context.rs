@@ -21,6 +21,7 @@ use dfs_transport::endpoint::Endpoint;
 use dfs_transport::peers::Peers;
 use dfs_transport::world::World;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -49,6 +50,8 @@ pub(crate) struct ClientContext {
     pub(crate) endpoint: Endpoint,
     pub(crate) upkeep: Option<Arc<Upkeep>>,
     pub(crate) sessions: Arc<OwnSessions>,
+    /// Number of written files that had more holes than the cluster's format level can keep.
+    pub(crate) files_with_filled_holes: Arc<AtomicU64>,
 }
 
 impl ClientContext {
@@ -71,6 +74,7 @@ impl ClientContext {
             peer_health: Arc::new(PeerHealth::new()),
             hedging: Arc::default(),
             sessions: Arc::default(),
+            files_with_filled_holes: Arc::default(),
             sending: Arc::new(TransferWindow::new(settings.bytes_per_second_max)),
             receiving: Arc::new(TransferWindow::new(settings.bytes_per_second_max)),
             threads: Arc::new(TransferThreads::new(world, settings.threads)),

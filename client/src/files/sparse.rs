@@ -19,6 +19,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::fs::File;
 use std::io::{self, Cursor, Read, Seek};
+use std::sync::atomic::Ordering;
 
 /// Number of bytes to read at once where zeros are expected.
 const ZEROS_BYTES: u64 = 256 * 1024;
@@ -145,6 +146,7 @@ impl SparseLayout {
                     "until the upgrade of the cluster is finalized, a file keeps only its \
                      {COMMIT_HOLES_MAX} largest holes"
                 );
+                client.files_with_filled_holes.fetch_add(1, Ordering::Relaxed);
                 Ok(false)
             }
             reply => reply.map(|()| true),

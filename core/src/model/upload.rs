@@ -71,7 +71,7 @@ pub struct FinishedUpload {
 /// Adds a page to an open upload's extent map, which says where its bytes belong in a sparse file.
 ///
 /// A file needs a map if it has more ranges than one commit can list. See
-/// [`RangeSource::Mapped`](super::RangeSource::Mapped).
+/// [`RangeSource::Mapped`](super::RangeSource::Mapped). The upload must have announced its size.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapUpload {
     /// The random id of the upload.

@@ -21,6 +21,7 @@ mod packets;
 mod references;
 mod repair;
 mod retirement;
+mod sparse;
 mod task_panic;
 mod tenants;
 mod upgrade;

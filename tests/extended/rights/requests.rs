@@ -126,7 +126,7 @@ fn create_blob(nonce: UploadNonce, target: UploadTarget) -> CreateBlob {
         target,
         chunk_size: ChunkSize::default(),
         replication: None,
-        size_hint: None,
+        size_hint: Some(1),
         source_time: None,
     }
 }

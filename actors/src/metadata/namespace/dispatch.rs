@@ -62,7 +62,10 @@ impl NamespaceServer {
             PrepareBlobs => self.prepare(request.first, request.more, client, deadline),
             ResumeUpload => self.resume(request, client),
             LocateUpload => self.locate_upload(request, client),
-            Once<MapUpload> => raft.write_for(client, request),
+            Once<MapUpload> => async move {
+                self.check_space_for(request.key).await?;
+                raft.write_for(client, request).await
+            },
             AbortUpload => raft.write_for(client, request),
             LocateGroups => self.locate(request, client),
             OpenEntry => self.open(client, move |access| access.open_entry(&request.target)),

@@ -10,7 +10,7 @@ use super::upload::UploadArgs;
 use crate::command::bandwidth::TransferArgs;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
-use crate::command::runtime::run_with_client;
+use crate::command::runtime::{run_with_client, warn_of_filled_holes};
 use crate::view::output::note;
 use crate::view::progress::ProgressDisplay;
 use crate::view::table::count;
@@ -154,6 +154,7 @@ impl CopyArgs {
                 let target_client = target_cluster.client(world)?;
                 let clients = CopyClients { source: client, target: &target_client };
                 let outcome = self.copy_all(world, clients, sources, target).await;
+                warn_of_filled_holes(&target_client);
                 target_client.close().await;
                 outcome
             },

@@ -3,7 +3,7 @@
 pub mod report;
 
 use crate::command::bandwidth::TransferArgs;
-use crate::command::runtime::run_interruptible;
+use crate::command::runtime::{run_interruptible, warn_of_filled_holes};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::location::Location;
@@ -150,6 +150,9 @@ pub async fn synchronise(
     };
     let outcome = transfer.run().await;
 
+    if let Side::Cluster(side) = &target {
+        warn_of_filled_holes(&side.client);
+    }
     tokio::join!(source.close(), target.close());
     view.conclude(outcome.err())
 }

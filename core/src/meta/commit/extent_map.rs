@@ -5,7 +5,9 @@
 //! keep no blob, and nothing reads them. See ADR 0077.
 
 use crate::id::{InodeId, UploadNonce};
-use crate::limit::{COMMIT_RANGES_MAX, EDITED_FILE_BYTES_MAX, FREED_EXTENTS_PER_ENTRY_MAX};
+use crate::limit::{
+    COMMIT_RANGES_MAX, EDITED_FILE_BYTES_MAX, FREED_EXTENTS_PER_ENTRY_MAX, HOLES_MAX,
+};
 use crate::meta::inode::extent_editor::ExtentEditor;
 use crate::meta::inode::extent_removal;
 use crate::meta::record::{ExtentMap, ExtentRecord, VersionId};
@@ -16,7 +18,8 @@ use crate::refusal::Refusal;
 
 /// Adds a page of extents to an upload's map.
 ///
-/// Fails with [`Refusal::InconsistentCommit`] unless the page continues the map in file order.
+/// Fails with [`Refusal::InconsistentCommit`] unless the page continues the map in file order, and
+/// with [`Refusal::TooLarge`] if the map has too many extents, or more bytes than the upload.
 pub fn add_page(tx: &mut Transaction<'_>, request: &MapUpload) -> Result<(), MetadataError> {
     if request.spans.is_empty() {
         return Ok(());
@@ -48,6 +51,11 @@ pub fn add_page(tx: &mut Transaction<'_>, request: &MapUpload) -> Result<(), Met
         map.count += 1;
         map.data_bytes += span.length;
         map.end = end;
+    }
+
+    // Tie the rows to reserved quota, or an upload without any data could fill the metadata.
+    if map.data_bytes > upload.charge.reserved_bytes || map.count > HOLES_MAX as u64 + 1 {
+        return Err(Refusal::TooLarge.into());
     }
     editor.finish_page(tx)?;
 

@@ -174,9 +174,15 @@ impl Machine {
     /// Opens an upload of at most one group, and returns it with replicas reported on nodes 1
     /// and 2.
     pub fn stage_bytes(&mut self, size: u64) -> CheckedUpload {
+        self.stage_with_hint(size, None)
+    }
+
+    /// Like [`Self::stage_bytes`], for an upload that reserves `size_hint` bytes.
+    pub fn stage_with_hint(&mut self, size: u64, size_hint: Option<u64>) -> CheckedUpload {
         let nonce = 1_000_000 + self.log.len() as u128;
         let bytes = u32::try_from(size).unwrap();
-        let upload = self.create(replace_request(nonce, "staged"), &[1, 2, 3]).unwrap();
+        let request = CreateBlob { size_hint, ..replace_request(nonce, "staged") };
+        let upload = self.create(request, &[1, 2, 3]).unwrap();
 
         let chunks = (0..bytes.div_ceil(CHUNK))
             .map(|index| chunk(index, CHUNK.min(bytes - index * CHUNK), 0, &[1, 2]));

@@ -8,7 +8,8 @@ use std::ops::Range;
 impl Machine {
     /// Uploads half of a commit's size, for a file in which every other byte is a hole.
     pub(super) fn stage_sparse(&mut self, commit: CheckedCommit) -> CheckedCommit {
-        let upload = Some(self.stage_bytes(commit.size / 2));
+        let bytes = commit.size / 2;
+        let upload = Some(self.stage_with_hint(bytes, Some(bytes)));
         Commit { upload, ranges: vec![EditedRange::mapped(commit.size)], ..commit }
     }
 
@@ -46,6 +47,16 @@ fn a_mapped_file_appears_whole_and_outlives_its_upload() {
     machine.remove("a");
     machine.expire_all();
     assert_eq!(machine.row_count(EXTENTS.number()), 0);
+}
+
+#[test]
+fn a_map_cannot_outgrow_the_quota_that_its_upload_reserved() {
+    let mut machine = Machine::checked();
+    let commit = machine.stage_sparse(new_file("a", Expect::Absent, 6));
+    machine.map(&commit, 0..3).unwrap();
+
+    assert_eq!(machine.map(&commit, 3..4), Err(Refusal::TooLarge));
+    assert_eq!(machine.row_count(EXTENTS.number()), 3);
 }
 
 #[test]

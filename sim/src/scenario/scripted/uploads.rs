@@ -35,6 +35,8 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         ),
         scripted("replies-lost", 3, 3, replies_lost)
             .shows("Uploads and deletes take effect once, whichever reply is lost (20)."),
+        scripted("map-replies-lost", 3, 3, map_replies_lost)
+            .shows("An upload with an extent map keeps its holes although replies are lost (20)."),
         scripted("late-commit", 3, 3, late_commit)
             .shows("A commit that is retried after a delete leaves the file deleted (21)."),
         scripted("another-source", 3, 4, another_source).shows(
@@ -254,6 +256,22 @@ async fn replies_lost(stage: &Stage<'_>) {
         stage.deliver_replies(leader).await;
         delete.await;
         stage.expect_missing(name).await;
+    }
+}
+
+/// Drops the leader's replies at several moments of an upload that sends its extents ahead.
+async fn map_replies_lost(stage: &Stage<'_>) {
+    stage.upload("warm", kib(100)).await;
+    let leader = stage.leader().await;
+
+    for (name, delay_ms) in [("a", 20), ("b", 50), ("c", 80)] {
+        let lose_replies = async {
+            stage.wait(milliseconds(delay_ms)).await;
+            stage.lose_replies(leader).await;
+            stage.wait(milliseconds(900)).await;
+            stage.deliver_replies(leader).await;
+        };
+        tokio::join!(stage.round_trip_sparse(name), lose_replies);
     }
 }
 

@@ -249,12 +249,14 @@ impl HeartbeatArguments {
         // True if the node was offline for so long that repair may have replaced its replicas.
         // Assume so at first, because the downtime before the start is unknown.
         let mut was_offline = true;
+        // After a recovery from an older backup, this can be below the data directory's level.
+        let mut cluster_level = registration.level;
 
         loop {
             let sent_at = Instant::now();
             let heartbeat = self.heartbeat(registration, position, is_leaving, &deletion, &probes);
             let was_unchecked = heartbeat.load.is_unchecked;
-            let outcome = if self.level.get() >= FormatLevel::THIRD {
+            let outcome = if cluster_level >= FormatLevel::THIRD {
                 let working_bytes = self.node.store.working_bytes();
                 leader.call(&ExtendedHeartbeat { heartbeat, working_bytes }, |_| CALL_WITHIN).await
             } else {
@@ -284,6 +286,12 @@ impl HeartbeatArguments {
                     if *reply.lacks_chunks && std::mem::take(&mut was_offline) {
                         self.scrub.take_inventory();
                     }
+
+                    // A higher level may be able to adopt parity that a recovery left unknown.
+                    if reply.level > cluster_level && registration.cluster.history.number() > 0 {
+                        self.scrub.check_disk();
+                    }
+                    cluster_level = cluster_level.max(reply.level);
 
                     interval = reply.settings.heartbeat_interval();
                     last_reply_at = Instant::now();
@@ -416,9 +424,6 @@ impl HeartbeatArguments {
             let directory = self.level.clone();
             if let Ok(Err(error)) = self.node.scope.blocking(move || directory.raise(level)).await {
                 tracing::warn!(%error, "cannot store the format level of the cluster");
-            } else if self.scrub.unknown_chunks().chunks > 0 {
-                // The new level may be able to adopt parity that a recovery left unknown.
-                self.scrub.take_inventory();
             }
         }
     }

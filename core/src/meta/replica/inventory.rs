@@ -42,8 +42,12 @@ enum Verdict {
     ReadBack,
     /// The chunk has enough other replicas.
     Surplus,
-    /// The chunk may still be recorded, or is parity that is still needed. A later inventory decides.
+    /// The chunk may still be recorded, as a small file or as parity. A later inventory decides.
     Undecided,
+    /// The chunk is discarded parity that its stripe still needs. A later inventory decides.
+    ///
+    /// It counts as unknown meanwhile, which keeps its node from being drained or removed.
+    NeededParity,
     /// No file can ever use the chunk.
     Garbage,
     /// The chunk may belong to a file whose metadata was lost in a recovery.
@@ -75,6 +79,10 @@ pub fn check_inventory(
         match checker.judge(record)? {
             Verdict::Keep | Verdict::Pending => {}
             Verdict::Undecided => reply.is_partial = true,
+            Verdict::NeededParity => {
+                reply.is_partial = true;
+                reply.unknown.push(position);
+            }
             Verdict::ReadBack => reply.unverified.push(position),
             Verdict::Surplus => reply.surplus.push(position),
             Verdict::Garbage => reply.garbage.push(position),
@@ -104,7 +112,9 @@ pub fn check_writes(
     for (position, record) in (0..).zip(&request.records) {
         match checker.judge(record)? {
             Verdict::Garbage => reply.left_over.push(position),
-            Verdict::Pending | Verdict::Undecided => reply.undecided.push(position),
+            Verdict::Pending | Verdict::Undecided | Verdict::NeededParity => {
+                reply.undecided.push(position)
+            }
             Verdict::Keep | Verdict::ReadBack | Verdict::Surplus | Verdict::Unknown => {}
         }
     }
@@ -294,8 +304,12 @@ impl<'v> InventoryChecker<'v> {
             )?,
             _ => false,
         };
+        if is_needed {
+            return Ok(Verdict::NeededParity);
+        }
+
         let can_be_recorded = replica.epoch >= parity_epoch(self.counters.time);
-        Ok(if is_needed || can_be_recorded { Verdict::Undecided } else { Verdict::Garbage })
+        Ok(if can_be_recorded { Verdict::Undecided } else { Verdict::Garbage })
     }
 
     /// Returns the replicas that the node should have in the request's range, but did not list.

@@ -163,7 +163,9 @@ fn discarded_parity_stays_until_the_replicas_are_verified() {
 
     // The backup lists three replicas of each chunk, of which at most one exists.
     leader.discard_unknown();
-    assert!(leader.inventory(holder, parity).garbage.is_empty());
+    let reply = leader.inventory(holder, parity);
+    assert!(reply.garbage.is_empty() && reply.is_partial);
+    assert_eq!(reply.unknown, [0], "drains wait only for chunks that count as unknown");
     leader.take_inventories(&shards);
 
     leader.run();

@@ -116,6 +116,7 @@ fn a_refused_move_names_the_boundary_that_is_in_the_way() {
         fails "which has snapshots: the file has several names" move linked/a t/a
         fails "into $PREFIX/q, which has a quota: the moved directory contains" move linked q/new/linked
         fails "into $PREFIX/g, which has grants: the file has several names" move linked/a g/a
+        fails "snapshots are not copied" move plain/d t/e
         mv plain/d t/moved; is f cat t/moved/f"#;
     Mounted::new(Cluster::start(1, 1), &[]).run(script);
 }
@@ -226,5 +227,17 @@ fn a_restore_makes_space_in_a_quota_and_goes_on_after_a_name_that_it_cannot_rest
         fails 'not restored: a: ' $DFS snapshot restore $PREFIX/t s --yes; is z $DFS cat $PREFIX/t/z; soon diff -r t/q $LOCAL/q
         fails 'a name' $DFS sync dfs:$PREFIX/t/.snapshots/s $LOCAL/synced; is z cat $LOCAL/synced/z
         $DFS snapshot create $PREFIX/t later; fails 'earlier snapshot first' $DFS snapshot diff $PREFIX/t later s; $DFS du $PREFIX/t/.snapshots/s"#;
+    Mounted::new(Cluster::start(1, 1), &[]).run(script);
+}
+
+#[test]
+fn a_restore_names_the_directories_that_come_back_without_their_settings() {
+    needs!();
+    let script = r#"$DFS s3 bucket create bucket; $DFS put - bucket/o <<<o; $DFS put - team/f <<<f
+        $DFS quota team --bytes 1MiB; $DFS grant team --group everyone --allow list; $DFS snapshot create dfs:/ s
+        $DFS rm -r team --yes; $DFS rm bucket/o; $DFS s3 bucket remove bucket
+        report=$($DFS snapshot restore dfs:/ s --yes 2>&1)
+        grep -q 'team is restored without its grants, quota' <<<"$report"
+        grep -q 'bucket is restored without its .*bucket settings' <<<"$report""#;
     Mounted::new(Cluster::start(1, 1), &[]).run(script);
 }

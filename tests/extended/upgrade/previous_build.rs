@@ -2,6 +2,7 @@
 //! this.
 
 use dfs_core::format::FormatLevel;
+use dfs_core::limit::{COMMIT_HOLES_MAX, KEPT_HOLE_BYTES_MIN};
 use dfs_tests::cluster::{
     Cluster, CommandResult, build, bytes, this_build, wait_until, wait_within,
 };
@@ -9,7 +10,7 @@ use dfs_tests::s3::{Request, key_in};
 use dfs_tests::site::Site;
 use serde_json::Value;
 use std::fs;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -489,6 +490,15 @@ fn a_local_cluster_is_upgraded_node_by_node() {
         assert_eq!(executable.unwrap(), fs::canonicalize(this_build()).unwrap());
         assert_eq!(cluster.get("a"), b"content");
     }
+
+    // Until the upgrade is finalized, a file with too many holes loses some, with a warning.
+    let path = cluster.path().join("image");
+    let image = fs::File::create(&path).unwrap();
+    for index in 0..COMMIT_HOLES_MAX as u64 + 2 {
+        image.write_all_at(b"data", 2 * index * KEPT_HOLE_BYTES_MIN).unwrap();
+    }
+    let upload = cluster.run(&["upload", "-f", path.to_str().unwrap(), "-n", "image"]).succeeds();
+    assert!(upload.stderr.contains("sent as zeros"), "{}", upload.stderr);
 
     cluster
         .run(&["upgrade", "finalize", "--backup", cluster.path().join("backup").to_str().unwrap()])

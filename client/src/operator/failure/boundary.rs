@@ -35,6 +35,7 @@ pub fn of_crossing(from: &FileName, boundary: &CrossedBoundary) -> Failure {
     let message =
         format!("cannot move {from} {direction} {directory}, which {property}: {obstacle}");
     Failure::new(FailureKind::Refused, message).hint(format_args!(
-        "copy it with `dfs-cli {command}`, and delete the source once that has succeeded"
+        "copy it with `dfs-cli {command}`, and delete the source once that has succeeded; grants, \
+         quotas and snapshots are not copied"
     ))
 }

@@ -4,8 +4,9 @@
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::{COMMIT_HOLES_MAX, KEPT_HOLE_BYTES_MIN};
 use dfs_tests::cluster::{
-    Cluster, CommandResult, build, bytes, this_build, wait_until, wait_within,
+    Cluster, CommandResult, TIMEOUT, build, bytes, this_build, wait_until, wait_within,
 };
+use dfs_tests::recovery::{recover, text};
 use dfs_tests::s3::{Request, key_in};
 use dfs_tests::site::Site;
 use serde_json::Value;
@@ -504,4 +505,54 @@ fn a_local_cluster_is_upgraded_node_by_node() {
         .run(&["upgrade", "finalize", "--backup", cluster.path().join("backup").to_str().unwrap()])
         .succeeds();
     assert_eq!(cluster.get("a"), b"content");
+}
+
+/// The recovery takes the metadata back to level 2, while the storage directories stay at level 3.
+#[test]
+#[ignore = "needs another build; run scripts/upgrade"]
+fn finalizing_again_after_a_recovery_adopts_the_parity() {
+    let cluster = Cluster::empty();
+    let mut start = build(&previous_build());
+    start.args("cluster up -d -m 1 -s 6 -g 0 --hosts 3 --dir".split(' ')).arg(cluster.path());
+    CommandResult::run(start).succeeds();
+    cluster.launcher(&["restart", "metadata-1"]).succeeds();
+    for number in 1..=6 {
+        cluster.launcher(&["restart", &format!("storage-{number}")]).succeeds();
+    }
+
+    cluster
+        .run(&["settings", "set", "heartbeat_interval_ms=1s", "backup_interval_ms=2s"])
+        .succeeds();
+    cluster.run(&["settings", "set", "suspect_after_ms=5s", "dead_after_ms=8s"]).succeeds();
+    cluster.run(&["erasure", "on", "--yes"]).succeeds();
+
+    let content = bytes(2 << 20, 221);
+    cluster.put_replicated("file", &content);
+    let backup = cluster.path().join("first.backup");
+    cluster.run(&["upgrade", "finalize", "--backup", text(&backup)]).succeeds();
+
+    // Code the file, and find the only disk that still has its first chunk.
+    cluster.run(&["settings", "set", "erasure_after_ms=0s"]).succeeds();
+    let first_group = || cluster.json(&["stat", "file"])["groups"][0].clone();
+    let holders = || first_group()["chunks"][0]["holders"].clone();
+    wait_within(3 * TIMEOUT, "the chunk has one replica", || holders()[1].is_null());
+    let dead_node = format!("storage-{}", holders()[0]);
+
+    for node in [dead_node.as_str(), "metadata-1"] {
+        cluster.launcher(&["kill", node]).succeeds();
+        fs::remove_dir_all(cluster.data(node)).expect("its data");
+    }
+    recover(&cluster, &["--from", text(&backup)]).succeeds();
+    cluster.launcher(&["restart", "metadata-1"]).succeeds();
+    cluster.run(&["certs", "admit", "--without", &dead_node]).succeeds();
+    wait_within(3 * TIMEOUT, "the chunk counts as lost", || {
+        cluster.run(&["status"]).stdout.contains("cannot be read")
+    });
+
+    let second_backup = cluster.path().join("second.backup");
+    cluster.run(&["upgrade", "finalize", "--backup", text(&second_backup)]).succeeds();
+    wait_within(3 * TIMEOUT, "repair has decoded the chunk", || {
+        !first_group()["chunks"][0]["verified"][0].is_null()
+    });
+    assert_eq!(cluster.get("file"), content);
 }

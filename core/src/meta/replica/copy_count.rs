@@ -12,7 +12,9 @@ use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::model::{NodeMode, ReferenceRole};
 use crate::refusal::Refusal;
-use crate::repair::{DegradedBlobs, FileStatus, GroupFacts, GroupId, GroupScan, ScanRange};
+use crate::repair::{
+    ChunkFacts, DegradedBlobs, FileStatus, GroupFacts, GroupId, GroupScan, ScanRange,
+};
 use crate::wire::metadata::{
     ChunkTotals, CountCopies, CountedCopies, DegradedFile, DegradedFiles, FileAtRisk, FileKind,
     ReferenceAtRisk,
@@ -200,7 +202,10 @@ fn count(
         groups.iter().flat_map(|group| group.chunks.iter().map(move |chunk| (group, chunk)))
     {
         let holders = || chunk.copies.iter().filter(|copy| copy.counts).map(|copy| copy.node);
-        if without.is_some_and(|without| holders().all(|node| node != without)) {
+        if let Some(node) = without
+            && !chunk.is_on(node)
+            && !may_need_damaged_replica(group, chunk, node, live)
+        {
             continue;
         }
 
@@ -249,6 +254,23 @@ fn count(
         };
     }
     totals
+}
+
+/// Returns true if `node` has a damaged replica whose intact blocks a salvage may need.
+fn may_need_damaged_replica(
+    group: &GroupFacts,
+    chunk: &ChunkFacts,
+    node: NodeId,
+    live: &BTreeMap<NodeId, (NodeMode, Domains)>,
+) -> bool {
+    let bad_replicas = || chunk.copies.iter().filter(|copy| copy.bad.is_some());
+    let has_other_sources = group.coding().is_some() || bad_replicas().count() > 1;
+    let live_domains = |holder: NodeId| live.get(&holder).map(|(_, domains)| *domains);
+
+    group.purpose == FileStatus::Visible
+        && has_other_sources
+        && bad_replicas().any(|copy| copy.node == node)
+        && group.worth(chunk, &live_domains).copies == 0
 }
 
 /// Describes up to [`NAMES_PER_CONTENT_MAX`] references to an endangered group's blob.

@@ -22,6 +22,7 @@ use crate::wire::membership::{
     CheckInventory, CheckedInventory, CopyOrder, CopyReason, InventoryRecord, OrderMark,
     OrderOutcome, OrderTask, Receipt,
 };
+use crate::wire::metadata::CountCopies;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -734,6 +735,24 @@ fn damaged_shards_are_sources_of_a_rebuild() {
 
         leader.run();
         assert_eq!(leader.replica_count(), replicas);
+    }
+}
+
+#[test]
+fn a_disk_is_needed_while_a_salvage_needs_its_damaged_shard() {
+    let mut leader = Leader::coded(&THREE_HOSTS);
+    let shards = leader.chunks();
+    let live_nodes =
+        leader.nodes().into_iter().map(|(id, facts)| (id, (facts.mode, facts.domains))).collect();
+
+    // The first shard can be rebuilt from whole ones until a third is damaged.
+    for (shard, unavailable_chunks) in shards.iter().zip([0, 0, 1]) {
+        let holder = leader.holders(shard)[0];
+        record(&mut leader.machine, holder, vec![Receipt::of_damage(shard.chunk, shard.epoch)]);
+
+        let request = CountCopies { without: Some(shards[0].copies[0].node), after: None };
+        let page = leader.machine.access().count_copies(request, &live_nodes).unwrap();
+        assert_eq!(page.totals.unavailable, unavailable_chunks);
     }
 }
 

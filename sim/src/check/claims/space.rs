@@ -27,7 +27,7 @@ const SPACE_TO_FILL: RangeInclusive<u64> = 1 << 20..=4 << 20;
 /// The space that each disk has left when a host fails, in bytes. The host's data needs more.
 const SPACE_BEFORE_OUTAGE: RangeInclusive<u64> = 128 << 10..=384 << 10;
 /// The share of the free space that must fit. Record headers and backups may take the rest.
-const USABLE_PERCENT: u64 = 75;
+const USABLE_PERCENT: u64 = 90;
 /// The time that repair gets after a host is declared dead.
 const REPAIR_TIME: Duration = Duration::from_secs(40);
 /// The time after which a storage node has reported that its disk hangs.
@@ -54,15 +54,19 @@ pub async fn write_what_fits(
         .await?;
 
     let free_bytes = free_bytes(judge).await?;
-    let target_bytes = free_bytes * USABLE_PERCENT / 100;
+    let required_bytes = free_bytes * USABLE_PERCENT / 100;
     let directory = FileName::new(format!("filling/{round}"))?;
     let mut names = Vec::new();
     let mut large_files = Vec::new();
     let mut written_bytes = 0;
-    while written_bytes < target_bytes {
+    while written_bytes < free_bytes {
         let name = FileName::new(format!("{directory}/{}", names.len()))?;
-        let size = random.within(CODED_FILE_BYTES).min(target_bytes - written_bytes);
+        let goal = if written_bytes < required_bytes { required_bytes } else { free_bytes };
+        let size = random.within(CODED_FILE_BYTES).min(goal - written_bytes);
         if let Some(error) = try_upload(judge, &name, size).await? {
+            if written_bytes >= required_bytes {
+                break;
+            }
             let detail =
                 format!("`df` showed {free_bytes} bytes, but after {written_bytes}: {error}");
             return Err(Failure::correctness(FREE_SPACE_IS_REAL, detail).into());
@@ -73,6 +77,9 @@ pub async fn write_what_fits(
             large_files.push(name.clone());
         }
         names.push(name);
+
+        // Let the leader see the space shrink, as it would with disks of a real size.
+        cluster.until_loads_are_reported(judge.user).await?;
     }
     judge.shared.tally.checked(FREE_SPACE_IS_REAL, names.len() as u64);
 

@@ -99,7 +99,7 @@ impl RevisionHistory {
                 let describe = |problem: String| {
                     format!("{id:?} was {:?}, and is {record:?}: {problem}", known.record)
                 };
-                check_edits(known, record, extents, new_commits.start).map_err(describe)?;
+                check_edits(tables, known, record, extents, new_commits.start).map_err(describe)?;
 
                 // Undoing the edits must give the old bytes. That needs the overwritten extents,
                 // which the metadata keeps only for a limited time.
@@ -165,6 +165,7 @@ impl RevisionHistory {
 ///
 /// `first_new` is the first commit number that was assigned since the last check.
 fn check_edits(
+    tables: &StateTables,
     known: &KnownVersion,
     record: &VersionRecord,
     extents: &[ExtentRecord],
@@ -176,7 +177,7 @@ fn check_edits(
     }
 
     // Without a commit, only the extent layout and S3 properties such as the object lock may
-    // change. The digests may not.
+    // change. Only a mirror may set the digests, which it does after it has copied the bytes.
     let digests =
         |record: &VersionRecord| record.object.as_ref().and_then(|object| object.digests.clone());
     let expected = VersionRecord {
@@ -184,7 +185,8 @@ fn check_edits(
         object: record.object.clone(),
         ..known.record.clone()
     };
-    if *record != expected || digests(record) != digests(&known.record) {
+    let has_mirror = *tables.counters.mirrors > 0;
+    if *record != expected || (!has_mirror && digests(record) != digests(&known.record)) {
         return Err("it has changed without a commit".to_owned());
     }
 

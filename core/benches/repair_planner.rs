@@ -34,6 +34,7 @@ const NOW: Duration = Duration::from_secs(3600);
 fn nodes() -> KnownNodes {
     let facts = |node| NodeFacts {
         is_awaited: Default::default(),
+        disk_hangs: false,
         chunk_bytes: 0,
         domains: Default::default(),
         address: SocketAddr::from(([10, 0, 0, 1], 7000)),

@@ -104,6 +104,8 @@ pub struct NodeFacts {
     pub writes: u32,
     /// True if the node accepts new chunks.
     pub takes_chunks: bool,
+    /// True if the node's disk does not respond.
+    pub disk_hangs: bool,
     /// False if other storage nodes cannot reach the node. It is then chosen last.
     pub is_reachable: bool,
     /// True if the node is silent but expected back, because its host seems to be rebooting.
@@ -119,6 +121,12 @@ impl NodeFacts {
     #[must_use]
     pub fn is_in_service(&self) -> bool {
         self.health == Health::Alive && self.mode == NodeMode::Active
+    }
+
+    /// Returns true if the node's replicas can justify the deletion of other replicas or of parity.
+    #[must_use]
+    pub fn is_dependable(&self) -> bool {
+        self.is_in_service() && !self.disk_hangs
     }
 
     /// Describes the node, whose id is `node`, for the functions of [`crate::capacity`].

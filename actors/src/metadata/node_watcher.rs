@@ -307,6 +307,7 @@ impl WatcherState {
                 domains: nodes.domains(record.node),
                 is_awaited: tracker.awaited_for(record.node).is_some(),
                 takes_chunks: !load.refuses_chunks,
+                disk_hangs: load.disk_hangs,
                 is_reachable: tracker.unreachable(record.node, now).is_none(),
             };
             (record.node, facts)

@@ -76,7 +76,7 @@ pub struct Observation {
 /// The nodes whose replicas count when another node wants to delete a surplus replica.
 #[derive(Clone, Debug, Default)]
 pub struct OtherNodes {
-    /// The nodes that are alive and active.
+    /// The nodes that are alive and active, and whose disks respond.
     pub alive: BTreeSet<NodeId>,
     /// True if six hosts have free space, so that each shard of a stripe needs its own host.
     pub has_six_hosts: bool,
@@ -649,7 +649,7 @@ impl RepairState {
         // True if each of a stripe's six shards must be on its own host.
         let has_six_hosts =
             self.progress.converter.has_parity() && needs_six_hosts(&observation.nodes);
-        let nodes = observation.nodes.iter().filter(|(_, facts)| facts.is_in_service());
+        let nodes = observation.nodes.iter().filter(|(_, facts)| facts.is_dependable());
         OtherNodes { alive: nodes.map(|(node, _)| *node).collect(), has_six_hosts }
     }
 

@@ -207,7 +207,10 @@ pub async fn chunk(
     let references = client.admin().references_of(blob).await?;
 
     let is_undecodable = explanation.stripe.as_ref().is_some_and(|stripe| stripe.margin.is_none());
-    let next_step = if is_undecodable {
+    let are_all_alive = storage_nodes.iter().all(|node| node.health == Health::Alive);
+    let next_step = if is_undecodable && are_all_alive {
+        "keep the disks: repair tries to combine damaged shards; if it fails, upload the file again"
+    } else if is_undecodable {
         "start a node that has any member of the stripe; `dfs-cli stat --chunks` lists them"
     } else {
         words::next_for_chunk(explanation)

@@ -411,7 +411,7 @@ impl Converter {
         let steps = std::iter::from_fn(|| self.steps.pop_first()).take(CODING_STEPS_MAX).collect();
         let alive = nodes
             .iter()
-            .filter(|(_, facts)| facts.is_in_service())
+            .filter(|(_, facts)| facts.is_dependable())
             .map(|(node, _)| *node)
             .collect();
         Some(AdvanceCoding { steps, alive })

@@ -22,6 +22,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 fn alive() -> NodeFacts {
     NodeFacts {
         is_awaited: Default::default(),
+        disk_hangs: false,
         chunk_bytes: 0,
         domains: Default::default(),
         address: SocketAddr::from(([10, 0, 0, 1], 7000)),

@@ -13,7 +13,9 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::GiveUpReport;
 use dfs_client::{Client, FileName, LostReference};
-use dfs_core::wire::metadata::{BlobReference, ObjectVersion, ReferenceFate, ReferenceRole};
+use dfs_core::wire::metadata::{
+    BlobReference, Health, ObjectVersion, ReferenceFate, ReferenceRole,
+};
 use dfs_transport::world::World;
 use std::collections::BTreeSet;
 
@@ -121,6 +123,7 @@ impl GiveUpArgs {
                 return losses.iter().try_for_each(|loss| self.show(loss, None));
             }
 
+            check_inventories(client).await?;
             if !self.yes && !confirmed(world, question(&losses)).await? {
                 return Err(Failure::new(FailureKind::Other, "these were not given up"));
             }
@@ -194,6 +197,25 @@ fn question(losses: &[LostReference]) -> String {
         String::new()
     };
     format!("{lines}{remainder}give these up, and delete those that are not locked? [y/N] ")
+}
+
+/// Fails while a storage node may still report replicas or parity whose records a recovery lost.
+async fn check_inventories(client: &Client) -> Result<(), Failure> {
+    let was_recovered = client.admin().status().await?.history.number() != 0;
+    if !was_recovered {
+        return Ok(());
+    }
+
+    let nodes = client.admin().nodes().await?.storage;
+    let may_report_more = nodes
+        .iter()
+        .filter(|node| node.health == Health::Alive)
+        .any(|node| node.load.is_none_or(|load| load.is_unchecked || load.pending_copies > 0));
+    if may_report_more {
+        let message = "storage nodes are still reporting their chunks, so lost files may return";
+        return Err(Failure::new(FailureKind::Refused, message).hint("wait, and try again"));
+    }
+    Ok(())
 }
 
 /// Returns the JSON name and the description of an outcome of `give-up`.

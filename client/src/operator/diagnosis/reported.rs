@@ -147,7 +147,7 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         ),
         Reported::ChunksUnavailable(chunks) => (
             format!("{at_least}{} cannot be read", count(*chunks, "chunk", "chunks")),
-            advise("start the storage nodes that are down, and keep their disks; list the files")
+            advise("start any storage node that is down, and keep all disks; list the files")
                 .run("fsck --unavailable"),
         ),
         Reported::ChunksWithLastCopy(chunks) => {

@@ -44,7 +44,7 @@ enum Verdict {
     Surplus,
     /// The chunk may still be recorded, as a small file or as parity. A later inventory decides.
     Undecided,
-    /// The chunk is discarded parity that its stripe still needs. A later inventory decides.
+    /// The chunk is unrecorded parity that its stripe still needs. A later inventory decides.
     ///
     /// It counts as unknown meanwhile, which keeps its node from being drained or removed.
     NeededParity,
@@ -274,7 +274,7 @@ impl<'v> InventoryChecker<'v> {
     ///
     /// Parity from before the last recovery may be all that protects a file. It is adopted if
     /// possible. Otherwise it stays until an operator has discarded it and its stripe does not need
-    /// it. Other parity was abandoned when its data had all replicas.
+    /// it. Without a recovery, the parity was abandoned when its data had all replicas.
     fn judge_unrecorded_parity(
         &mut self,
         replica: &InventoryRecord,
@@ -293,8 +293,11 @@ impl<'v> InventoryChecker<'v> {
             return Ok(Verdict::Unknown);
         }
 
+        // A later epoch can belong to a lost history too: if a backup is restored twice, both
+        // histories may start at the same cluster time.
+        let was_recovered = last_recovery.is_some();
         let is_needed = match shape {
-            Some(shape) if predates_recovery => !is_unrecorded_parity_surplus(
+            Some(shape) if was_recovered => !is_unrecorded_parity_surplus(
                 self.view,
                 &mut self.generations,
                 replica.chunk,

@@ -277,7 +277,7 @@ impl Leader {
         let nodes = self.nodes();
         let alive = nodes
             .iter()
-            .filter(|(_, facts)| facts.is_in_service())
+            .filter(|(_, facts)| facts.is_dependable())
             .map(|(node, _)| *node)
             .collect();
         let command = UncountCopies {
@@ -416,7 +416,12 @@ fn a_copy_stays_while_another_shard_is_on_a_dead_disk() {
     leader.dead = leader.holders(&chunks[1]);
     assert_eq!(leader.delete(spare_node, vec![stored(&chunks[0])]), 0);
 
+    // A disk that hangs counts like a dead one. The stripe has a shard on node 1 or 2.
     leader.dead.clear();
+    leader.fill = |node, facts| facts.disk_hangs = node.0 <= 2;
+    assert_eq!(leader.delete(spare_node, vec![stored(&chunks[0])]), 0);
+
+    leader.fill = |_, _| {};
     assert_eq!(leader.delete(spare_node, vec![stored(&chunks[0])]), 1);
 }
 

@@ -176,6 +176,7 @@ pub fn known_nodes(machine: &Machine, dead: &[u64]) -> KnownNodes {
     let facts = |node: NodeRecord| {
         let facts = NodeFacts {
             is_awaited: Default::default(),
+            disk_hangs: false,
             chunk_bytes: 0,
             domains: Default::default(),
             mode: Default::default(),

@@ -126,7 +126,7 @@ fn the_verdict_comes_first_and_each_problem_says_what_to_do() {
     let expected = [
         "data at risk: 2 problems",
         "critical 1 chunk cannot be read",
-        "what to do: start the storage nodes that are down, and keep their disks; list the files:",
+        "what to do: start any storage node that is down, and keep all disks; list the files:",
         "dfs-cli fsck --unavailable",
         "warning 11 chunks have too few copies",
         "what to do: no other node can take a copy: start the storage nodes that are down, or add \

@@ -171,3 +171,19 @@ fn discarded_parity_stays_until_the_replicas_are_verified() {
     leader.run();
     assert_eq!(leader.inventory(holder, parity).garbage, [0]);
 }
+
+#[test]
+fn needed_parity_stays_if_the_lost_history_was_ahead_in_time() {
+    let mut leader = Leader::on(at_level_on_hosts(FormatLevel::SECOND, &THREE_HOSTS));
+    let mut parity = leader.forget_conversion().remove(4);
+    let holder = leader.holders(&parity)[0];
+
+    // Date the parity after the recovery.
+    parity.epoch = crate::erasure::parity_epoch(counters(&leader.machine.state).unwrap().time);
+    parity.epoch.0 += 1;
+    leader.discard_unknown();
+
+    let reply = leader.inventory(holder, &parity);
+    assert!(reply.garbage.is_empty());
+    assert_eq!(reply.unknown, [0]);
+}

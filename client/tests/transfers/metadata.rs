@@ -557,6 +557,12 @@ impl Dispatch for Member {
                     answer(inbound, metadata, required_leader, |request| metadata.prepare(&request))
                         .await
                 }
+                PrepareBlobs::METHOD => {
+                    // Prepare no spare blobs, so that each upload reaches this server.
+                    let prepare =
+                        |request: PrepareBlobs| Ok(vec![metadata.prepare(&request.first)?]);
+                    answer(inbound, metadata, required_leader, prepare).await
+                }
                 Once::<Commit>::METHOD => {
                     answer(inbound, metadata, required_leader, |request| metadata.commit(request))
                         .await

@@ -172,8 +172,10 @@ fn hosts_are_drained_and_removed_as_a_whole() {
     let nodes = site.admin("nodes").succeeds().stdout;
     assert!(nodes.lines().any(|line| line.starts_with("west/m4") && line.contains("2 of 2")));
 
-    // The command prints one line for each of the zone's two disks.
-    assert_eq!(site.admin("maintenance --zone west").succeeds().stderr.lines().count(), 2);
+    // The command prints one line for each of the zone's two disks, and then what the data survives.
+    let output = site.admin("maintenance --zone west").succeeds().stderr;
+    let disk_lines = output.lines().filter(|line| !line.contains("during the maintenance"));
+    assert_eq!(disk_lines.count(), 2, "{output}");
     site.admin("maintenance --host m4 --cancel").succeeds();
 
     // The host m5 does not exist, and m4 can be removed only after a drain.

@@ -22,9 +22,12 @@ impl SourceFile {
         layer.unwrap_or_else(|| panic!("{} must be in one of {LAYERS:?}", self.path))
     }
 
-    /// Returns the lines that are not comments. A doc comment may link to a higher layer.
+    /// Returns the lines that are neither comments nor the unit tests at the end of the file.
+    ///
+    /// A doc comment may link to a higher layer, and a test may use the samples.
     fn code(&self) -> impl Iterator<Item = &str> {
-        self.text.lines().filter(|line| !line.trim_start().starts_with("//"))
+        let lines = self.text.lines().take_while(|line| *line != "mod tests {");
+        lines.filter(|line| !line.trim_start().starts_with("//"))
     }
 
     /// Returns the word after each occurrence of `prefix` in the code.

@@ -52,7 +52,7 @@ impl CodedCluster {
                 .run(&["erasure", "on", "--yes"])
                 .succeeds()
                 .stdout
-                .contains("any two disks, or of one host")
+                .contains("any 2 disks or 1 host")
         );
 
         let files = vec![

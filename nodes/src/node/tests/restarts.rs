@@ -7,8 +7,9 @@ use dfs_engine::disk::{DiskFile, DiskLock, DiskSpace};
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Creating a store takes two renames: one for its identity file, and one for that file's copy.
-const CREATION_RENAMES: u32 = 2;
+/// Creating a store takes three renames: for its format level, its identity file, and that file's
+/// copy.
+const CREATION_RENAMES: u32 = 3;
 
 /// A disk on which the renames that create a store succeed, and the next `failures` renames fail.
 struct FailingDisk {

@@ -18,7 +18,7 @@ use super::{
     ChunkFacts, ClusterView, CopyFacts, GroupFacts, NodeFacts, OrderLeases, RepairPlan, WaitReason,
     WaitingChunk,
 };
-use crate::erasure::{Coding, CodingStage, Holder, SpreadLimit, margin};
+use crate::erasure::{Coding, CodingStage, Holder, SHARDS, SpreadLimit, margin};
 use crate::id::NodeId;
 use crate::limit::{
     REPAIR_COPIES_MAX, STAND_IN_DELAY_MS, TEMPORARY_FILL_PERCENT, TEMPORARY_FILL_PERCENT_MAX,
@@ -233,6 +233,17 @@ impl StripeNeed<'_> {
             self.coding.stage == CodingStage::Coded && has_no_holder && !needs_own_host;
         if !is_temporary {
             candidates.retain(|(node, facts, _)| meets_limit(*node, facts.domains));
+
+            if may_be_temporary && self.crowds_remaining_hosts(shard, view) {
+                candidates.retain(|(_, facts, workload)| {
+                    leaves_space_for_uploads(
+                        facts,
+                        *workload,
+                        shard.length,
+                        TEMPORARY_FILL_PERCENT_MAX,
+                    )
+                });
+            }
         } else if !may_be_temporary || candidates.is_empty() {
             return Err(WaitReason::NoTarget);
         } else {
@@ -290,6 +301,20 @@ impl StripeNeed<'_> {
             holder: Holder { node, domains: view.nodes[&node].domains },
             is_temporary,
         })
+    }
+
+    /// Returns true if a dead node's shard can be replaced only because its stripe is short.
+    ///
+    /// A stripe of four shards fits on two hosts. Small files could thus fill the hosts on which
+    /// whole stripes get only temporary replicas, so they must leave the same space for uploads.
+    fn crowds_remaining_hosts(&self, shard: &ChunkFacts, view: &ClusterView<'_>) -> bool {
+        let is_on_dead_node =
+            shard.live(view.nodes) == 0 && shard.copies.iter().any(|copy| copy.counts);
+        let serving_nodes = view.nodes.values().filter(|node| node.is_in_service());
+
+        is_on_dead_node
+            && self.stripe.shards.len() < SHARDS
+            && least_limit(view.nodes).shards_on(serving_nodes.map(|node| node.domains)) < SHARDS
     }
 
     /// Orders a copy of a shard, or a rebuild if no node can send it.

@@ -53,7 +53,12 @@ struct Leader {
 
 impl Leader {
     /// Uploads the file `f` with replicas on nodes 1, 2 and 6, and enables erasure coding.
-    fn on(mut machine: Machine) -> Leader {
+    fn on(machine: Machine) -> Leader {
+        Leader::with_chunks(machine, CHUNKS)
+    }
+
+    /// Like [`Leader::on`], with a file of 17 to 32 chunks.
+    fn with_chunks(mut machine: Machine, chunk_count: u32) -> Leader {
         // The file has two groups of chunks. `create` places group 0, and `allocate` places
         // group 1.
         let blob = machine.create(create_request(1, "f"), &[1, 2, 6]).unwrap().blob;
@@ -61,8 +66,8 @@ impl Leader {
         let report_group = |group: u32, chunks: Range<u32>| {
             report(group, 1, chunks.map(|index| chunk(index, CHUNK, 0, &[1, 2, 6])).collect())
         };
-        let reports = vec![report_group(0, 0..16), report_group(1, 16..CHUNKS)];
-        machine.commit(finished_upload(blob, 1, (CHUNKS * CHUNK).into(), reports)).unwrap();
+        let reports = vec![report_group(0, 0..16), report_group(1, 16..chunk_count)];
+        machine.commit(finished_upload(blob, 1, (chunk_count * CHUNK).into(), reports)).unwrap();
 
         let mut leader = Leader {
             machine,

@@ -73,6 +73,27 @@ fn temporary_shards_leave_space_for_uploads() {
 }
 
 #[test]
+fn short_stripes_leave_space_for_uploads_too() {
+    // The last stripe has two data shards, so its four shards would fit on two hosts.
+    let mut coded = Leader::with_chunks(on_hosts(&THREE_HOSTS), 18);
+    coded.run();
+    assert_eq!(coded.replica_count(), 28);
+
+    for dead_host in [[1, 2], [3, 4], [5, 6]] {
+        let mut leader = coded.clone();
+        leader.dead = dead_host.into();
+        leader.fill = |_, facts| set_percent(facts, 75);
+        let remaining_replicas = leader.replica_count();
+        leader.run();
+        assert_eq!(leader.replica_count(), remaining_replicas);
+
+        leader.fill = |_, facts| set_percent(facts, 70);
+        leader.run();
+        assert!(leader.replica_count() > remaining_replicas);
+    }
+}
+
+#[test]
 fn a_failing_disk_is_not_drained_if_stripes_need_it() {
     // Returns `None` without a drain, and otherwise whether stripes fit on the other disks.
     let drain = |hosts: &[&str], setting: &str| {

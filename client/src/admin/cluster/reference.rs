@@ -41,21 +41,23 @@ impl Admin<'_> {
         let mut references = BTreeMap::<BlobReference, LostReference>::new();
 
         // Sum the lost chunks of each reference.
-        let add = |FileAtRisk { found, totals, .. }, _| match found.0 {
-            Some(ReferenceAtRisk { reference, lost: Some(group), is_given_up: false })
-                if is_wanted(&reference) =>
-            {
-                if references.len() < limit || references.contains_key(&reference) {
-                    let entry = references.entry(reference.clone()).or_insert(LostReference {
-                        reference,
-                        chunks: 0,
-                        group,
-                    });
-                    entry.chunks += totals.unavailable;
-                }
+        let add = |FileAtRisk { found, totals, .. }, _| {
+            let Some(ReferenceAtRisk { reference, lost: Some(group), is_given_up: false }) =
+                found.0
+            else {
+                // The reference has no lost chunk, or is already abandoned.
+                return;
+            };
+
+            let is_within_limit = references.len() < limit || references.contains_key(&reference);
+            if is_within_limit && is_wanted(&reference) {
+                let entry = references.entry(reference.clone()).or_insert(LostReference {
+                    reference,
+                    chunks: 0,
+                    group,
+                });
+                entry.chunks += totals.unavailable;
             }
-            // The reference has no lost chunk, is already abandoned, or is not wanted.
-            _ => {}
         };
         self.count_all_copies(None, add).await?;
 

@@ -57,8 +57,7 @@ pub async fn recover_after_coding(
     restore_redundancy(cluster, judge).await?;
 
     let status = client.admin().status().await?;
-    let before_coding =
-        StoredBackup { history: status.history.number().into(), last: status.applied };
+    let before_coding = StoredBackup { history: status.history.number(), last: status.applied };
     let stored_chunks = cluster.stored_chunks()?;
     let mut backup = read_backup(client).await?;
 

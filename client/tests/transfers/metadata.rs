@@ -545,6 +545,10 @@ impl Dispatch for Member {
                     answer::<ShowTime>(inbound, metadata, required_leader, |_| Ok(metadata.time()))
                         .await
                 }
+                ShowSettings::METHOD => {
+                    let settings = |_| Ok(Default::default());
+                    answer::<ShowSettings>(inbound, metadata, required_leader, settings).await
+                }
                 CreateBlob::METHOD => {
                     answer(inbound, metadata, required_leader, |request| metadata.create(request))
                         .await

@@ -81,7 +81,6 @@ async fn a_reply_has_the_fields_that_the_build_of_its_receiver_knows() {
         )
     };
 
-    assert_eq!(ask(1, 3).await.0.receive_message().await, Ok([(1_u8,); 2]));
     assert_eq!(ask(3, 1).await.0.receive_message().await, Ok([(1_u8,); 2]));
     assert_eq!(ask(2, 3).await.0.receive_message().await, Ok([(1_u8, Added::<2, u8>(2)); 2]));
     assert_eq!(

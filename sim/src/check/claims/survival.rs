@@ -68,6 +68,8 @@ pub async fn inflict_survivable_loss(
 
             cluster.inject_on(FaultKind::OlderDisk, host).await?;
             cluster.recover_all().await?;
+            // The leader learns of the restart only when the nodes register again.
+            cluster.until_loads_are_reported(judge.user).await?;
             cluster.until_healthy(judge.user).await?;
 
             test_claims(cluster, judge, &BTreeSet::new(), random).await?;

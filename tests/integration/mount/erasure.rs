@@ -85,7 +85,13 @@ impl CodedCluster {
         CommandResult::wait(upload).succeeds();
 
         match self.mount() {
-            Some(mounted) => fs::write(mounted.path("written"), &self.files[2].1).unwrap(),
+            Some(mounted) => {
+                // Another process must write the file. A descriptor of this one would be closed by
+                // each program that another test starts. That splits the file into several blobs,
+                // of which the small ones are never coded.
+                let mut writer = mounted.writer("written", &self.files[2].1);
+                assert!(writer.wait().unwrap().success());
+            }
             None => self.cluster().put(&format!("{BUCKET}/written"), &self.files[2].1),
         }
     }

@@ -254,7 +254,14 @@ impl HeartbeatArguments {
 
         loop {
             let sent_at = Instant::now();
-            let heartbeat = self.heartbeat(registration, position, is_leaving, &deletion, &probes);
+            let heartbeat = self.heartbeat(
+                registration,
+                position,
+                cluster_level,
+                is_leaving,
+                &deletion,
+                &probes,
+            );
             let was_unchecked = heartbeat.load.is_unchecked;
             let outcome = if cluster_level >= FormatLevel::THIRD {
                 let working_bytes = self.node.store.working_bytes();
@@ -439,18 +446,18 @@ impl HeartbeatArguments {
         &self,
         registration: &Registered,
         position: &KnownPosition,
+        cluster_level: FormatLevel,
         leaving: bool,
         deletion: &Deletion,
         probes: &Probes,
     ) -> Heartbeat {
         let StorageNode { store, reports, replicator, latencies, .. } = &self.node;
-        // Skip damage reports for replicas that are no longer damaged.
+        // Skip damage reports for replicas that are no longer damaged, and what a leader of the
+        // previous release could not decode.
         let is_obsolete = |report: &Report| match report {
             Report::Damaged { chunk, epoch } => !store.is_damaged(*chunk, *epoch),
-            Report::Copies { .. }
-            | Report::Written { .. }
-            | Report::Receipt { .. }
-            | Report::Encoded { .. } => false,
+            Report::Receipt { receipt, .. } => receipt.outcome.level() > cluster_level,
+            Report::Copies { .. } | Report::Written { .. } | Report::Encoded { .. } => false,
         };
         let reports = reports.batch(is_obsolete);
 

@@ -1,6 +1,7 @@
 //! Storage nodes' reports about their replicas, and the results of repair orders.
 
 use crate::checksum::Digest;
+use crate::format::FormatLevel;
 use crate::id::{ChunkId, Epoch, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -116,7 +117,12 @@ impl Receipt {
     /// Returns true if the reporting node's own replica is missing or damaged.
     #[must_use]
     pub fn reports_loss(&self) -> bool {
-        matches!(self.outcome, OrderOutcome::SourceMissing | OrderOutcome::SourceDamaged)
+        matches!(
+            self.outcome,
+            OrderOutcome::SourceMissing
+                | OrderOutcome::SourceDamaged
+                | OrderOutcome::FoundDamaged { .. }
+        )
     }
 
     /// Creates a storage node's report of a damaged replica that it found on its own.
@@ -172,4 +178,23 @@ pub enum OrderOutcome {
     ///
     /// Added in format level 2.
     Disagrees,
+    /// The node found a replica on its disk that is not recorded, and that has damaged blocks.
+    ///
+    /// Added in format level 3.
+    FoundDamaged {
+        /// The checksum that is stored with the replica.
+        checksum: Digest,
+    },
+}
+
+impl OrderOutcome {
+    /// Returns the lowest format level whose builds can decode the outcome.
+    #[must_use]
+    pub fn level(&self) -> FormatLevel {
+        match self {
+            OrderOutcome::FoundDamaged { .. } => FormatLevel::THIRD,
+            OrderOutcome::Disagrees => FormatLevel::SECOND,
+            _ => FormatLevel::FIRST,
+        }
+    }
 }

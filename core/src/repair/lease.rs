@@ -385,6 +385,7 @@ impl OrderLeases {
             // The node reported the loss on its own, so no order failed. It may receive a new
             // replica at once.
             OrderOutcome::SourceMissing if receipt.mark == OrderMark::NONE => {}
+            OrderOutcome::FoundDamaged { .. } => return None,
             OrderOutcome::SourceMissing
             | OrderOutcome::SourceDamaged
             | OrderOutcome::SourceUnreadable

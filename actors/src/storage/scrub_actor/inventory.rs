@@ -13,6 +13,7 @@ use dfs_core::id::Incarnation;
 use dfs_core::limit::{
     DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, LEADER_ATTEMPT_MS, REPORTS_PER_HEARTBEAT_MAX,
 };
+use dfs_core::refusal::Refusal;
 use dfs_core::wire::membership::{
     CheckInventory, CheckedInventory, CopyOrder, CopyReason, DropCopies, InventoryRecord,
     OrderMark, OrderOutcome, Receipt, Report,
@@ -414,9 +415,8 @@ impl Inventory<'_> {
 
         for replica in &self.unverified {
             let start = Instant::now();
-            if let Ok(read_back) = read_from_disk(node, replica.key, None, RETRY_PAUSE).await {
+            if let Some(outcome) = self.examine(replica.key).await {
                 let RecordKey { chunk, epoch } = replica.key;
-                let outcome = OrderOutcome::Done { read_back };
                 let receipt =
                     Receipt { mark: OrderMark::NONE, chunk, epoch, copy: Some(copy), outcome };
                 node.reports.add(receipt.into());
@@ -424,6 +424,19 @@ impl Inventory<'_> {
 
             // Pause for as long as the read took, to leave disk time for clients and repair.
             sleep(start.elapsed()).await;
+        }
+    }
+
+    /// Reads a replica from disk. Returns `None` if no part of it is usable now.
+    async fn examine(&self, key: RecordKey) -> Option<OrderOutcome> {
+        let node = &self.arguments.node;
+        match read_from_disk(node, key, None, RETRY_PAUSE).await {
+            Ok(read_back) => Some(OrderOutcome::Done { read_back }),
+            Err(Refusal::ChunkDamaged) => {
+                let reader = node.store.read_cold(key.chunk, key.epoch).await.ok()?;
+                Some(OrderOutcome::FoundDamaged { checksum: reader.sums().checksum() })
+            }
+            Err(_) => None,
         }
     }
 }

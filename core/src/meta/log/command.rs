@@ -69,9 +69,7 @@ use crate::model::{
     SetClaim, SetIssuer, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota,
     SetReferenceCopies, SetReplication, SkipRevocationLists, StoredObject,
 };
-use crate::model::{
-    AdvanceMirror, ChangeMirror, MirrorGoal, OrderOutcome, SetMirroredFacts, TakeMirrorSnapshot,
-};
+use crate::model::{AdvanceMirror, ChangeMirror, MirrorGoal, SetMirroredFacts, TakeMirrorSnapshot};
 use crate::model::{
     ChangeSnapshot, CreateSnapshot, PrepareSnapshots, RootReadiness, SetSnapshotSchedule,
     SnapshotInfo,
@@ -286,11 +284,8 @@ impl Command {
             Command::RecordRevocations(RecordRevocations { entries }) => {
                 entries.iter().map(Revoked::level).max().unwrap_or_default()
             }
-            // The command is older, but the outcome `Disagrees` was added at the second level.
-            Command::RecordReceipts(RecordReceipts { receipts, .. })
-                if receipts.iter().any(|receipt| receipt.outcome == OrderOutcome::Disagrees) =>
-            {
-                FormatLevel::SECOND
+            Command::RecordReceipts(RecordReceipts { receipts, .. }) => {
+                receipts.iter().map(|receipt| receipt.outcome.level()).max().unwrap_or_default()
             }
             Command::CheckedCommit(commit) if commit.is_mapped() => FormatLevel::THIRD,
             _ => self.level_of_row(),

@@ -232,17 +232,32 @@ impl GroupRecord {
             self.forget_bad(slot);
         }
 
+        for placed in nodes {
+            self.add_holder(slot, *placed);
+        }
+    }
+
+    /// Adds a damaged replica of the chunk at position `slot`. Returns false if it is recorded.
+    pub fn add_bad(&mut self, slot: u32, placed: PlacedNode) -> bool {
+        if self.recorded_on(slot, placed).is_some() {
+            return false;
+        }
+
+        self.add_holder(slot, placed);
+        self.mark_bad(slot, placed, None);
+        true
+    }
+
+    fn add_holder(&mut self, slot: u32, placed: PlacedNode) {
         let mask = ChunkMask::of(slot);
         // A higher generation means a newer store.
-        for placed in nodes {
-            match self.holders.iter_mut().find(|holder| holder.node == placed.node) {
-                Some(holder) if holder.generation > placed.generation => {}
-                Some(holder) if holder.generation == placed.generation => {
-                    holder.held = holder.held.union(mask)
-                }
-                Some(holder) => *holder = NodeCopies::new(*placed, mask),
-                None => self.holders.push(NodeCopies::new(*placed, mask)),
+        match self.holders.iter_mut().find(|holder| holder.node == placed.node) {
+            Some(holder) if holder.generation > placed.generation => {}
+            Some(holder) if holder.generation == placed.generation => {
+                holder.held = holder.held.union(mask)
             }
+            Some(holder) => *holder = NodeCopies::new(placed, mask),
+            None => self.holders.push(NodeCopies::new(placed, mask)),
         }
     }
 

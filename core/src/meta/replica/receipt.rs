@@ -18,7 +18,9 @@ use crate::limit::{RECEIPTS_KEPT_MAX, REPAIR_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX
 use crate::location::DomainKind;
 use crate::mask::ChunkMask;
 use crate::meta::blob::generation::StoreGenerations;
-use crate::meta::record::{CopyChange, GroupRecord, NodeRecord, PlacedNode, ReceiptRecord};
+use crate::meta::record::{
+    BlobRecord, CopyChange, GroupRecord, NodeRecord, PlacedNode, ReceiptRecord,
+};
 use crate::meta::state::{BLOBS, GROUPS, RECEIPTS, Transaction};
 use crate::meta::table::{MetadataError, QueueBounds, StateError, StateReader};
 use crate::model::{CopyOrder, CopyReason, InventoryRecord, OrderMark, OrderOutcome, Receipt};
@@ -70,9 +72,17 @@ fn apply_receipt(
         return Ok(false);
     };
 
-    if let Some(checksum) = found_checksum(source, receipt) {
+    if is_current_find(source, receipt) {
         let replica = InventoryRecord { chunk: receipt.chunk, epoch: receipt.epoch };
-        found_parity::adopt(tx, &record, &replica, checksum, source.node)?;
+        match receipt.outcome {
+            OrderOutcome::Done { read_back } => {
+                found_parity::adopt(tx, &record, &replica, read_back, source.node)?;
+            }
+            OrderOutcome::FoundDamaged { checksum } => {
+                return add_damaged_replica(tx, &record, &replica, checksum, source);
+            }
+            _ => {}
+        }
     }
 
     // Ignore the receipt if the chunk no longer exists, or was written again.
@@ -158,9 +168,8 @@ fn apply_receipt(
     Ok(true)
 }
 
-/// Returns the checksum of a replica that `source` found on its disk and cannot have deleted since.
-fn found_checksum(source: &NodeRecord, receipt: &Receipt) -> Option<Digest> {
-    let OrderOutcome::Done { read_back } = receipt.outcome else { return None };
+/// Returns true if `source` reports a replica that it found on its disk, and cannot have deleted.
+fn is_current_find(source: &NodeRecord, receipt: &Receipt) -> bool {
     let current_find = CopyOrder {
         target: source.node,
         incarnation: source.incarnation,
@@ -168,7 +177,42 @@ fn found_checksum(source: &NodeRecord, receipt: &Receipt) -> Option<Digest> {
         replaces: None,
         reason: CopyReason::Found,
     };
-    (receipt.copy == Some(current_find)).then_some(read_back)
+    receipt.copy == Some(current_find)
+}
+
+/// Records a damaged replica that `finder` has on its disk, if its chunk has no intact one.
+///
+/// The replica never counts, but its intact blocks can be salvaged (ADR 0075). Returns false if
+/// nothing changes.
+fn add_damaged_replica(
+    tx: &mut Transaction<'_>,
+    blob: &BlobRecord,
+    replica: &InventoryRecord,
+    checksum: Digest,
+    finder: &NodeRecord,
+) -> Result<bool, MetadataError> {
+    let number = replica.chunk.blob.number;
+    let index = replica.chunk.index.group();
+    let slot = replica.chunk.index.slot();
+    let has_chunk = |group: &GroupRecord| {
+        let epoch = group.placement_of(slot).map(|placement| placement.epoch);
+        epoch == Some(replica.epoch) && group.checksum(slot) == Some(checksum)
+    };
+
+    match tx.get(GROUPS, (number, index))? {
+        Some(group) if count_replicas(tx, &group, slot)? > 0 => return Ok(false),
+        Some(group) if has_chunk(&group) => {}
+        _ => found_parity::adopt(tx, blob, replica, checksum, finder.node)?,
+    }
+
+    let Some(mut group) = tx.get(GROUPS, (number, index))?.filter(has_chunk) else {
+        return Ok(false);
+    };
+    let is_new = group.add_bad(slot, placed(finder));
+    if is_new {
+        tx.put_group(number, index, &group, blob.copies())?;
+    }
+    Ok(is_new)
 }
 
 /// Counts a change to a chunk's replicas, and appends it to the queue of receipts.

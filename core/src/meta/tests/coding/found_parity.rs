@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::format::FormatLevel;
+use crate::id::Epoch;
 use crate::meta::tests::domains::at_level_on_hosts;
 use crate::meta::tests::recovery::recover;
 
@@ -48,6 +49,10 @@ impl Leader {
 
     /// Lets a shard's holder report that it found the shard on its disk.
     fn report_found(&mut self, shard: &ChunkFacts) {
+        self.report_found_as(shard, OrderOutcome::Done { read_back: shard.checksum });
+    }
+
+    fn report_found_as(&mut self, shard: &ChunkFacts, outcome: OrderOutcome) {
         let target = shard.copies[0].node;
         let facts = self.nodes()[&target];
         let copy = CopyOrder {
@@ -58,7 +63,7 @@ impl Leader {
             reason: CopyReason::Found,
         };
         let receipt = Receipt::of_intact(shard.chunk, shard.epoch, shard.checksum);
-        record(&mut self.machine, target.0, vec![Receipt { copy: Some(copy), ..receipt }]);
+        record(&mut self.machine, target.0, vec![Receipt { copy: Some(copy), outcome, ..receipt }]);
     }
 
     fn discard_unknown(&mut self) {
@@ -82,6 +87,25 @@ fn an_old_backup_and_a_dead_host_lose_no_coded_file() {
         leader.run();
         assert_eq!((leader.stages(), leader.replica_count()), (vec![None; 2], 60));
     }
+}
+
+#[test]
+fn damaged_parity_is_recorded_as_a_source_that_does_not_count() {
+    let mut leader = Leader::on(on_hosts(&THREE_HOSTS));
+    let parity = leader.forget_conversion().swap_remove(4);
+    let damaged = OrderOutcome::FoundDamaged { checksum: parity.checksum };
+
+    leader.report_found_as(&parity, damaged);
+    let recorded = leader.chunks().swap_remove(4);
+    assert_eq!((recorded.chunk, recorded.checksum), (parity.chunk, parity.checksum));
+    assert!(matches!(recorded.copies[..], [copy] if copy.bad.is_some() && !copy.counts));
+    consistency::check(&leader.machine.state);
+
+    // Damaged parity of another conversion does not displace an intact replica.
+    leader.report_found(&parity);
+    let later_parity = ChunkFacts { epoch: Epoch(parity.epoch.0 + 1), ..parity };
+    leader.report_found_as(&later_parity, damaged);
+    assert!(matches!(leader.chunks()[4].copies[..], [copy] if copy.counts));
 }
 
 #[test]

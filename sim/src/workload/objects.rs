@@ -18,8 +18,7 @@ mod version;
 pub use contents::digests;
 use dfs_core::limit::RETENTION_DAYS_MAX;
 use dfs_core::wire::metadata::ChangeUser;
-pub use key::all_keys;
-pub use multipart::Ending;
+pub use multipart::{Ending, abort_all_uploads};
 pub use vault::Attack;
 
 use crate::check::history::History;

@@ -3,12 +3,12 @@
 use super::{COLLEAGUE, CommonUser, ROOT, Turn};
 use crate::check::verdict::{AnyError, Verdict};
 use crate::cluster::Gateway;
-use crate::workload::objects::{all_keys, digests};
+use crate::workload::objects::{abort_all_uploads, digests};
 use bytes::Bytes;
 use dfs_client::{Client, ClientError, DownloadRequest, StageRequest};
 use dfs_core::wire::metadata::{
     BucketInfo, CommitTarget, CompleteMultipart, CreateBucket, CreateMultipart, Digests, Etag,
-    KeyItem, Multipart, NewPart, ObjectKey, OpenObject, UploadTarget,
+    Multipart, NewPart, ObjectKey, OpenObject, UploadTarget,
 };
 
 /// An S3 user who reads ranges of objects, and replaces objects with multipart uploads.
@@ -106,13 +106,6 @@ impl CommonUser for ObjectUser {
 
     /// Aborts the multipart uploads that faults have interrupted.
     async fn reset(&mut self) -> Verdict {
-        let page = self.client.objects().list_multiparts(all_keys(&self.bucket), None).await?;
-        for item in page.items {
-            // A listing without a delimiter has no common prefixes, so each item is one upload.
-            let KeyItem::One(entry) = item else { continue };
-            let key = ObjectKey::new(self.bucket.directory, &entry.key)?;
-            self.client.objects().abort_multipart(&Multipart { key, id: entry.id }).await?;
-        }
-        Ok(())
+        abort_all_uploads(&self.client, &self.bucket).await
     }
 }

@@ -8,7 +8,8 @@ use crate::world::random::Random;
 use dfs_client::{Client, ClientError};
 use dfs_core::limit::PART_BYTES_MIN;
 use dfs_core::wire::metadata::{
-    CommitTarget, CompleteMultipart, CreateMultipart, Digests, Etag, KeyItem, Multipart, NewPart,
+    BucketInfo, CommitTarget, CompleteMultipart, CreateMultipart, Digests, Etag, KeyItem,
+    Multipart, NewPart,
 };
 
 /// How a multipart upload ends.
@@ -102,15 +103,7 @@ impl ObjectUsers<'_> {
     /// Aborts all multipart uploads that the listings show.
     pub(super) async fn abort_uploads(&self, client: &Client) -> Verdict {
         for bucket in [&self.plain, &self.versioned] {
-            for item in client.objects().list_multiparts(all_keys(bucket), None).await?.items {
-                // A listing without a delimiter has no common prefixes, so each item is one upload.
-                let KeyItem::One(entry) = item else { continue };
-                let upload = Multipart { key: Key::new(bucket, &entry.key)?.object, id: entry.id };
-                let result = client.objects().abort_multipart(&upload).await;
-                result.map_err(|error| {
-                    Failure::liveness(PARTS_ARE_FREED, format!("{upload:?}: {error}"))
-                })?;
-            }
+            abort_all_uploads(client, bucket).await?;
         }
         Ok(())
     }
@@ -135,4 +128,17 @@ async fn store_parts(
         key.store(client, body, CommitTarget::Part(part.into())).await?;
     }
     Ok(upload)
+}
+
+/// Aborts the open multipart uploads of a bucket. No fault may be active.
+pub async fn abort_all_uploads(client: &Client, bucket: &BucketInfo) -> Verdict {
+    for item in client.objects().list_multiparts(all_keys(bucket), None).await?.items {
+        // A listing without a delimiter has no common prefixes, so each item is one upload.
+        let KeyItem::One(entry) = item else { continue };
+        let upload = Multipart { key: Key::new(bucket, &entry.key)?.object, id: entry.id };
+        let result = client.objects().abort_multipart(&upload).await;
+        result
+            .map_err(|error| Failure::liveness(PARTS_ARE_FREED, format!("{upload:?}: {error}")))?;
+    }
+    Ok(())
 }

@@ -4,6 +4,7 @@ use super::{GETS_TEMPORARY_REPLICAS, JUDGED_BY_MARGIN, settle, tolerated_host_lo
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::NodeName;
 use crate::cluster::fault::{Fault, FaultKind};
+use crate::cluster::operator::override_settings;
 use crate::scenario::random_run::participant::Run;
 use dfs_client::{ClientSettings, Verification};
 use dfs_core::health::ProblemKind;
@@ -76,7 +77,11 @@ async fn damage_shards(run: &mut Run<'_>) -> Verdict {
     }
 
     read_with_new_client(run).await?;
-    count_bad_replicas(run).await?;
+    let bad_replicas = count_bad_replicas(run).await?;
+    if bad_replicas > 2 {
+        let detail = format!("{bad_replicas} replicas are damaged or missing after two bit flips");
+        return Err(Failure::correctness(JUDGED_BY_MARGIN, detail).into());
+    }
     require_repair(run).await
 }
 
@@ -90,7 +95,7 @@ async fn lose_host(run: &mut Run<'_>) -> Verdict {
     let lost_disks = run.plan.hosts[host].clone();
     let extra_disk = run.plan.hosts[(host + 1) % host_count][0];
 
-    run.set(SettingKey::HostRepairDelayMs, 0).await?;
+    let settings = override_settings(run.judge, &[(SettingKey::HostRepairDelayMs, 0)]).await?;
     inject_all(run, FaultKind::PowerCut, &lost_disks).await?;
     let dead_after = Duration::from_millis(run.client().admin().settings().await?.dead_after_ms);
     run.watch(dead_after + Duration::from_secs(60)).await?;
@@ -109,7 +114,7 @@ async fn lose_host(run: &mut Run<'_>) -> Verdict {
     read_with_new_client(run).await?;
 
     run.heal().await?;
-    run.set(SettingKey::HostRepairDelayMs, run.plan.settings.host_repair_delay_ms).await
+    settings.restore().await
 }
 
 /// Picks up to two disks, or all disks of as many hosts as a stripe can lose.

@@ -2,6 +2,7 @@
 
 use crate::command::machine_options::MachineArgs;
 use crate::command::own_client_file;
+use crate::view::output::note;
 use clap::Args;
 use dfs_client::cluster::FILE_NAME;
 use dfs_client::failure::Failure;
@@ -12,6 +13,7 @@ use dfs_client::{Client, ClientSettings};
 use dfs_machine::directory::HOST;
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::time::Duration;
 
 /// Environment variable that selects the cluster if `--cluster` is not given.
@@ -51,11 +53,24 @@ impl ClusterChoice {
     ///
     /// The default is the local cluster or, if there is none, the cluster that this user joined.
     /// The local cluster comes first, so that an experiment does not reach a production cluster by
-    /// accident.
+    /// accident. If both exist, prints which one is used.
     ///
     /// # Errors
     /// No cluster has the given name, or there is no home directory.
     pub fn path(&self) -> Result<PathBuf, Failure> {
+        let path = self.path_without_note()?;
+        if self.given().is_none()
+            && let Ok(joined) = own_client_file::default_path()
+            && joined != path
+            && joined.exists()
+        {
+            note_local_cluster(&path, &format!("the one you joined (--cluster {})", joined.display()));
+        }
+        Ok(path)
+    }
+
+    /// Returns the same as [`ClusterChoice::path`], for a command that does not use the cluster.
+    pub fn path_without_note(&self) -> Result<PathBuf, Failure> {
         let path = self.local_path()?;
         let is_given_or_local = self.given().is_some() || path.join(FILE_NAME).exists();
 
@@ -75,6 +90,14 @@ impl ClusterChoice {
             None => self.given().map_or_else(local_cluster, Ok),
         }
     }
+}
+
+/// Says, once per command, that the local cluster in `path` is used instead of `other`.
+fn note_local_cluster(path: &Path, other: &str) {
+    static NOTE: Once = Once::new();
+    NOTE.call_once(|| {
+        note(format_args!("using the local test cluster in {}, not {other}", path.display()));
+    });
 }
 
 /// Options of every command that connects to a cluster.
@@ -125,10 +148,17 @@ impl ClusterArgs {
         let options = ClusterArgs { timeout: Some(timeout), ..self.clone() };
 
         let machine = MachineArgs::default();
-        let has_cluster = self.choice.given().is_some()
-            || self.path().is_ok_and(|path| path.is_file() || path.join(FILE_NAME).exists());
-        if has_cluster || !machine.has_joined() {
+        if self.choice.given().is_some() || !machine.has_joined() {
             return options.client(world);
+        }
+
+        match self.path() {
+            Ok(path) if path.is_file() => return options.client(world),
+            Ok(path) if path.join(FILE_NAME).exists() => {
+                note_local_cluster(&path, "the one that this machine belongs to");
+                return options.client(world);
+            }
+            _ => {}
         }
 
         let directory = machine.open()?;

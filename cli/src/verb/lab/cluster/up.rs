@@ -2,6 +2,7 @@
 //! restart.
 
 use super::env;
+use crate::command::own_client_file;
 use crate::command::connect::ClusterChoice;
 use crate::view::output::{failure_text, note};
 use dfs_client::failure::{Failure, FailureKind};
@@ -41,7 +42,7 @@ pub async fn up(
     };
 
     // The suggested commands need `--cluster`, unless they would use this cluster anyway.
-    let is_current = ClusterChoice::default().path().is_ok_and(|path| path == root);
+    let is_current = ClusterChoice::default().path_without_note().is_ok_and(|path| path == root);
     let selector = name.map_or_else(|| root.display().to_string(), |name| name.to_string());
     let flag = if is_current { String::new() } else { format!(" --cluster {selector}") };
 
@@ -59,6 +60,14 @@ pub async fn up(
 
     if !is_current {
         note(format_args!("to use it: export DFS_CLUSTER={selector}"));
+    } else if ClusterChoice::default().given().is_none()
+        && let Ok(joined) = own_client_file::default_path()
+        && joined.exists()
+    {
+        note(format_args!(
+            "commands now use this cluster; for the one you joined: export DFS_CLUSTER={}",
+            joined.display()
+        ));
     }
     if shape.gateways() > 0 {
         note(format_args!("for S3 clients (`dfs-cli cluster env{flag}` prints this again):"));

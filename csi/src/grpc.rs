@@ -94,6 +94,7 @@ impl From<Failure> for Status {
             | FailureKind::LocalFile
             | FailureKind::SourceChanged
             | FailureKind::Incomplete
+            | FailureKind::Vanished
             | FailureKind::Interrupted => Code::INTERNAL.because(message),
         }
     }

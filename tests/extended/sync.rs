@@ -1,8 +1,9 @@
 //! Tests `sync`, and `copy` with paths such as `dfs:photos`.
 
+use dfs_client::failure::FailureKind;
 use dfs_client::{Client, FileName};
 use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileOwner, ListEntry};
-use dfs_tests::cluster::Cluster;
+use dfs_tests::cluster::{Cluster, CommandResult};
 use dfs_tests::metrics::metrics;
 use dfs_tests::s3::S3;
 use dfs_tests::sync::User;
@@ -13,7 +14,6 @@ use dfs_transport::world::World;
 use std::cell::RefCell;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
-use std::path::PathBuf;
 
 /// Tests guarantee A115 (`docs/GUARANTEES.md`).
 ///
@@ -143,22 +143,24 @@ fn overwrite_replaces_a_file_with_a_directory_and_back() {
     assert_eq!(user.tree("copy"), user.tree("two"));
 }
 
-/// Deletes a source file after the transfer is planned, and before it runs.
-struct Deleter {
-    file: PathBuf,
-    /// The path and the outcome of each finished entry.
+/// Changes a tree after a transfer is planned, and before it copies the first file.
+struct Disturbance<F> {
+    change: RefCell<Option<F>>,
+    /// The path and the outcome of each finished file.
     results: RefCell<Vec<String>>,
 }
 
-impl SaveObserver for Deleter {}
+impl<F> SaveObserver for Disturbance<F> {}
 
-impl Observer for Deleter {
-    /// Deletes the file once the transfer is planned, and records each entry's outcome.
+impl<F: FnOnce()> Observer for Disturbance<F> {
     fn report(&self, event: Event<'_>) {
         match event {
-            Event::Planned(_) => fs::remove_file(&self.file).unwrap(),
-            // The empty path is the root of the transfer.
-            Event::Done(done) if !done.path.is_empty() => {
+            Event::Planned(_) => {
+                if let Some(change) = self.change.take() {
+                    change();
+                }
+            }
+            Event::Done(done) if !done.path.is_empty() && !done.path.ends_with(b"/") => {
                 let outcome = done.result.as_ref().map(|report| report.outcome);
                 self.results.borrow_mut().push(format!("{} {outcome:?}", done.path));
             }
@@ -171,30 +173,125 @@ impl Observer for Deleter {
     }
 }
 
-#[tokio::test]
-async fn a_file_that_vanishes_from_the_source_is_only_reported() {
-    let cluster = Cluster::shared();
+/// Does what `sync --delete` does while `change` disturbs it. Returns the files' sorted outcomes.
+async fn disturbed_sync(
+    user: &User<'_>,
+    source: &str,
+    target: &str,
+    change: impl FnOnce(),
+) -> Result<String, FailureKind> {
     let world = &World::production("test");
+    let client = Client::connect(user.cluster.path()).await.unwrap();
+    let side = |path: &str| match path.strip_prefix("dfs:") {
+        Some(name) => Side::cluster(world, client.clone(), name.parse().ok(), String::new()),
+        None => Side::local(user.path(path)),
+    };
+
+    let source = &side(source);
+    let target = &side(target);
+    let options =
+        &Options::new(Goal::Mirror(Comparison { deletes: true, ..Comparison::default() }));
+    let observer = &Disturbance { change: RefCell::new(Some(change)), results: RefCell::default() };
+    let kept = &Kept::default();
+    let transfer = Transfer { world, source, target, options, observer, kept };
+    transfer.run().await.map_err(|failure| failure.kind)?;
+
+    let mut results = observer.results.take();
+    results.sort();
+    Ok(results.join(", "))
+}
+
+#[tokio::test]
+async fn nothing_is_deleted_if_a_file_vanishes_from_the_source() {
+    let cluster = Cluster::shared();
     let user = User::of(&cluster);
-    let client = Client::connect(cluster.path()).await.unwrap();
     user.write("source/a", "new bytes");
-    for name in ["a", "surplus"] {
+    user.write("source/replaced", "a file");
+    for name in ["a", "replaced/x", "surplus"] {
         cluster.put(&format!("vanish/{name}"), b"old");
     }
 
-    let source = &Side::local(user.path("source"));
-    let target = &Side::cluster(world, client, "vanish".parse().ok(), String::new());
-    let options =
-        &Options::new(Goal::Mirror(Comparison { deletes: true, ..Comparison::default() }));
-    // The observer deletes `source/a` after the transfer is planned, and before it is copied.
-    let observer = &Deleter { file: user.path("source/a"), results: RefCell::default() };
-    Transfer { world, source, target, options, observer, kept: &Kept::default() }
-        .run()
-        .await
-        .unwrap();
+    let remove = || fs::remove_file(user.path("source/a")).unwrap();
+    let results = disturbed_sync(&user, "source", "dfs:vanish", remove).await;
+    assert_eq!(results.unwrap(), "a Ok(Vanished)");
+    assert_eq!(cluster.get("vanish/replaced/x"), b"old");
 
-    assert_eq!(observer.results.take(), ["a Ok(Vanished)", "surplus Ok(Deleted)"]);
-    assert_eq!(cluster.get("vanish/a"), b"old");
+    // No copy fails here, because the file is up to date. Only the second pass misses it.
+    user.run("sync dfs:vanish copy").succeeds();
+    user.write("copy/only-here", "x");
+    let remove = || drop(user.run("rm vanish/a").succeeds());
+    let results = disturbed_sync(&user, "dfs:vanish", "copy", remove).await;
+    assert_eq!(results.unwrap(), "a Ok(Vanished)");
+}
+
+#[tokio::test]
+async fn files_that_the_first_scan_missed_are_not_lost() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    user.write("source/kept", "x");
+    user.run("sync source dfs:missed").succeeds();
+    for name in ["old-name", "returns"] {
+        cluster.put(&format!("missed/{name}"), b"x");
+    }
+
+    let add = || {
+        user.write("source/new-name", "x");
+        user.write("source/returns", "x");
+    };
+    let results = disturbed_sync(&user, "source", "dfs:missed", add).await;
+    assert_eq!(results.unwrap(), "new-name Ok(Copied), old-name Ok(Deleted)");
+}
+
+#[tokio::test]
+async fn a_lost_root_fails_the_run() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    user.write("disk/new", "x");
+    cluster.put("lost-root/old", b"x");
+    // Leaves an empty directory, as unmounting does.
+    let replace_disk = |new_name: &str| {
+        fs::rename(user.path("disk"), user.path(new_name)).unwrap();
+        fs::create_dir(user.path("disk")).unwrap();
+    };
+
+    let results = disturbed_sync(&user, "disk", "dfs:lost-root", || replace_disk("first")).await;
+    assert_eq!(results, Err(FailureKind::LocalFile));
+    assert_eq!(cluster.get("lost-root/old"), b"x");
+
+    let results = disturbed_sync(&user, "dfs:lost-root", "disk", || replace_disk("second")).await;
+    assert_eq!(results, Err(FailureKind::LocalFile));
+    assert!(user.tree("disk").is_empty());
+
+    let rename = || drop(user.run("mv lost-root lost-root-moved").succeeds());
+    let results = disturbed_sync(&user, "dfs:lost-root", "first", rename).await;
+    assert_eq!(results, Err(FailureKind::NotFound));
+    assert_eq!(user.read("first/new"), "x");
+}
+
+#[test]
+fn a_command_names_its_cluster_while_there_are_two() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    fs::create_dir_all(user.path("state/dfs")).unwrap();
+    symlink(cluster.path(), user.path("state/dfs/cluster")).unwrap();
+    user.write("source/a", "x");
+
+    let count_notes = || {
+        let mut command = cluster.command(&["sync", "source", "dfs:two-clusters"]);
+        command
+            .current_dir(user.home.path())
+            .env_remove("DFS_CLUSTER")
+            .env("XDG_STATE_HOME", user.path("state"))
+            .env("XDG_CONFIG_HOME", user.path("config"));
+        CommandResult::run(command).succeeds().stderr.matches("local test cluster").count()
+    };
+    assert_eq!(count_notes(), 0);
+
+    user.write("config/dfs/client.toml", "");
+    assert_eq!(count_notes(), 1);
+
+    // A user who has chosen a cluster needs no note.
+    assert!(!user.run("sync source dfs:two-clusters").succeeds().stderr.contains("local test"));
 }
 
 #[tokio::test]

@@ -29,7 +29,7 @@ pub enum Node {
     Excluded,
     /// A directory whose entries are unknown. Nothing below it is listed.
     Unreadable(Failure),
-    /// A directory that was deleted before the scan could read it. Nothing below it is listed.
+    /// An entry that was deleted before the scan could read it. Nothing below it is listed.
     Vanished(Failure),
 }
 

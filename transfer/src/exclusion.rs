@@ -68,6 +68,12 @@ impl Exclusions {
             && !path.is_empty()
             && patterns.is_match_candidate(&Candidate::new(OsStr::from_bytes(path.without_slash())))
     }
+
+    /// True if the directory with this path is excluded, or is below an excluded one.
+    pub fn covers(&self, directory: &NameBytes) -> bool {
+        let mut slashes = (0..directory.len()).filter(|index| directory[*index] == b'/');
+        slashes.any(|slash| self.matches(&NameBytes::from(&directory[..=slash])))
+    }
 }
 
 #[cfg(test)]

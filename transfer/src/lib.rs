@@ -15,10 +15,12 @@ pub mod operand;
 mod overlap;
 mod plan;
 mod relay;
+mod root;
 mod run;
 mod save;
 mod scan;
 mod side;
+mod surplus;
 mod update;
 mod upload;
 

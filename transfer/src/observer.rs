@@ -49,7 +49,7 @@ pub enum Event<'a> {
     Done(PathResult<'a>),
     /// This many files are up to date, and need no work.
     Unchanged(u64),
-    /// This many files and directories were not deleted, because an earlier step failed.
+    /// This many files and directories were not deleted, because a path failed or vanished.
     Spared(u64),
     /// A file from the source replaced this directory, which contained this many files.
     ReplacedDirectory(&'a FileName, u64),

@@ -44,12 +44,8 @@ fn directories(side: &Side, exclusions: &Exclusions) -> Vec<MountSource> {
     };
 
     // The transfer never enters a mount at or below an excluded directory.
-    let is_excluded = |below: &Path| {
-        let entry = |path: &Path| NameBytes::concat(&[path.as_os_str().as_bytes(), b"/"]);
-        below
-            .ancestors()
-            .any(|path| !path.as_os_str().is_empty() && exclusions.matches(&entry(path)))
-    };
+    let is_excluded =
+        |below: &Path| exclusions.covers(&NameBytes::concat(&[below.as_os_str().as_bytes(), b"/"]));
     let covered_directory = |mount: &MountPoint| match (
         root.strip_prefix(mount.path()),
         mount.path().strip_prefix(&root),

@@ -15,6 +15,8 @@ use std::collections::VecDeque;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rules {
     pub deletes: bool,
+    /// True if a directory that a file would replace is only listed as surplus, with its entries.
+    pub defers_replacements: bool,
     pub keeps_newer: bool,
     pub compares_contents: bool,
     /// True if the target does not get the set-user-ID and set-group-ID bits.
@@ -26,7 +28,7 @@ pub struct Rules {
 pub struct Plan {
     /// Paths that cannot be synchronised.
     pub failures: Vec<(NameBytes, Failure)>,
-    /// Directories that were gone before they could be read. The target keeps them.
+    /// Entries that were gone before they could be read. The target keeps them.
     pub vanished: Vec<(NameBytes, Failure)>,
     /// Entries to remove because the source has an entry of another type at their path.
     pub obstacles: Vec<Entry>,
@@ -218,6 +220,7 @@ impl Planner {
             // Only the target has this directory.
             (None, Some(Node::Directory(attributes))) => {
                 let fate = match same_name_file {
+                    _ if self.rules.defers_replacements => Fate::Surplus,
                     Some(LoneFile::Source(file)) => Fate::Replaced(file),
                     _ if self.rules.deletes => Fate::Surplus,
                     _ => return self.keep(path),

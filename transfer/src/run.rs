@@ -1,15 +1,19 @@
 //! Runs a transfer: scans the trees at the same time, and carries out the plan in batches.
 //!
-//! A failed path is reported and the transfer continues, unless a cluster does not respond. After
-//! the first failure, a mirror stops deleting: the file that failed to copy may have been renamed,
-//! and then the file under its old name is the target's only copy.
+//! A failed path is reported and the transfer continues, unless a cluster does not respond or a
+//! root is lost.
+//!
+//! A mirror deletes in a second pass, and only if no path has failed or vanished. Such a file may
+//! have been renamed, and then the file under its old name is the target's only copy.
 
 use crate::entry::{Entry, EntryAttributes, FileIdentity, Node, parent};
 use crate::exclusion::Exclusions;
 use crate::observer::{Event, Outcome, PathResult, Transferred, TreeSize};
 use crate::plan::{DirectoryStep, FileStep, Plan, Planner, Rules};
+use crate::root::RootGuard;
 use crate::scan::{Role, Scan};
 use crate::side::Side;
+use crate::surplus::{SURPLUS_PATHS_MAX, SurplusPaths};
 use crate::update::{FileUpdate, FileUpdates};
 use crate::{Comparison, Goal, Transfer, overlap};
 use dfs_client::InodeId;
@@ -20,7 +24,7 @@ use dfs_core::wire::metadata::FileType;
 use dfs_transport::world::World;
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
 use tokio::sync::mpsc;
 
@@ -45,8 +49,8 @@ impl<'a> Transfer<'a> {
     /// Runs the transfer. The failure of a single path goes to the observer, not the caller.
     ///
     /// # Errors
-    /// Fails if the source is not a directory, the trees overlap, a cluster does not respond, or a
-    /// mirror would delete files although its source has none.
+    /// Fails if the source is not a directory, the trees overlap, a cluster does not respond, a
+    /// root is lost, or a mirror would delete files although its source has none.
     #[must_use]
     pub fn run(self) -> LocalBoxFuture<'a, Result<(), Failure>> {
         async move {
@@ -57,6 +61,7 @@ impl<'a> Transfer<'a> {
 
             let exclusions = self.exclusions()?;
             let roots = self.find_roots().await?;
+            let source_root = RootGuard::new(world, source, &exclusions).await?;
             if options.is_mirror() {
                 overlap::check(source, target, &exclusions)?;
             }
@@ -69,14 +74,23 @@ impl<'a> Transfer<'a> {
             let run = Run {
                 transfer: self,
                 updates: FileUpdates::new(self),
+                exclusions,
+                source_root,
+                target_root: OnceCell::new(),
                 may_delete,
+                surplus: RefCell::default(),
                 planned: Cell::default(),
-                has_failed: Cell::new(false),
+                is_incomplete: Cell::new(false),
                 changed: RefCell::default(),
                 missing: RefCell::default(),
             };
-            run.compare(scan_source(), Scan::new(target, Role::Target, roots.target, &exclusions))
-                .await
+            run.compare(Pass::Copy, roots).await?;
+            run.delete_surplus().await?;
+
+            if let Some(limit) = run.updates.hard_links.exceeded_limit() {
+                self.observer.report(Event::TooManyHardLinks(limit));
+            }
+            Ok(())
         }
         .boxed_local()
     }
@@ -154,15 +168,30 @@ async fn has_file(world: &World, mut scan: Scan) -> Result<bool, Failure> {
     }
 }
 
+/// One comparison of the two trees.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    /// Copies files, and remembers the paths that only the target has.
+    Copy,
+    /// Deletes those paths, if the source still lacks them and no others.
+    Delete,
+}
+
 /// A transfer in progress.
 struct Run<'a> {
     transfer: Transfer<'a>,
     updates: FileUpdates<'a>,
+    exclusions: Exclusions,
+    source_root: RootGuard<'a>,
+    /// Empty until the root exists, and in a run that changes nothing.
+    target_root: OnceCell<RootGuard<'a>>,
+    surplus: RefCell<SurplusPaths>,
     /// False if the source has no files and the user did not pass `--allow-empty`.
     may_delete: bool,
     /// The running total of the files whose contents are copied or compared.
     planned: Cell<TreeSize>,
-    has_failed: Cell<bool>,
+    /// True once a path has failed or vanished.
+    is_incomplete: Cell<bool>,
     /// The unfinished directories of the target that are new, or whose entries have changed.
     changed: RefCell<BTreeSet<NameBytes>>,
     /// The unfinished directories that could not be created.
@@ -173,8 +202,14 @@ struct Run<'a> {
 
 impl Run<'_> {
     /// Feeds both scans to the planner, and carries out its plan in batches.
-    async fn compare(&self, source: Scan, target: Scan) -> Result<(), Failure> {
-        let Transfer { world, options, observer, .. } = self.transfer;
+    async fn compare(&self, pass: Pass, roots: Roots) -> Result<(), Failure> {
+        let Transfer { world, options, .. } = self.transfer;
+        if matches!(self.transfer.target, Side::Local(local) if local.root.exists()) {
+            self.guard_target_root().await?;
+        }
+
+        let source = self.transfer.scan_source(roots.source, &self.exclusions);
+        let target = Scan::new(self.transfer.target, Role::Target, roots.target, &self.exclusions);
         // Each `reading_*` future scans ahead, and fills the queue that the planner reads.
         let (mut source, reading_source) = Feed::new(world, source);
         let (mut target, reading_target) = Feed::new(world, target);
@@ -183,28 +218,127 @@ impl Run<'_> {
             options.comparison().unwrap_or_default();
         let ignores_set_id =
             matches!(self.transfer.target, Side::Local(_)) && !options.saving.privileged;
-        let mut planner =
-            Planner::new(Rules { deletes, keeps_newer, compares_contents, ignores_set_id });
+        let defers_replacements = deletes && pass == Pass::Copy && !options.is_dry_run();
+        let mut planner = Planner::new(Rules {
+            deletes,
+            defers_replacements,
+            keeps_newer,
+            compares_contents,
+            ignores_set_id,
+        });
         let steps_max = if options.is_mirror() { STEPS_MAX } else { ADDED_STEPS_MAX };
 
         let planning = async move {
             while planner.advance(source.entries().await?, target.entries().await?) {
                 if planner.plan.steps() >= steps_max {
-                    self.perform(std::mem::take(&mut planner.plan)).await?;
+                    self.perform(pass, std::mem::take(&mut planner.plan)).await?;
                 }
             }
-            self.perform(planner.plan).await
+            self.perform(pass, planner.plan).await
         };
         tokio::try_join!(reading_source, reading_target, planning)?;
 
-        if let Some(limit) = self.updates.hard_links.exceeded_limit() {
-            observer.report(Event::TooManyHardLinks(limit));
+        self.check_roots().await
+    }
+
+    /// Deletes the surplus that the first pass found, if that pass copied everything.
+    async fn delete_surplus(&self) -> Result<(), Failure> {
+        let count = self.surplus.borrow().count();
+        if count == 0 {
+            return Ok(());
+        }
+        if self.is_incomplete.get() {
+            self.transfer.observer.report(Event::Spared(count));
+            return Ok(());
+        }
+
+        self.compare(Pass::Delete, self.transfer.find_roots().await?).await?;
+
+        if self.surplus.borrow().has_overflowed() {
+            let message = format!("one run deletes at most {SURPLUS_PATHS_MAX} of {count} paths");
+            return Err(Failure::new(FailureKind::Other, message).hint("run the command again"));
+        }
+        Ok(())
+    }
+
+    /// Moves the deletions out of a batch of the first pass.
+    fn defer_deletions(&self, plan: &mut Plan) {
+        let mut surplus = self.surplus.borrow_mut();
+        let mut changed = self.changed.borrow_mut();
+
+        for Entry { path, .. } in plan.surplus.drain(..) {
+            surplus.insert(&path);
+            // The deletion explains the parent's other mtime, so that is no update to report.
+            changed.remove(&path);
+            changed.insert(parent(&path).into());
+        }
+    }
+
+    /// Reduces a batch of the second pass to confirmed deletions and missing files.
+    fn confirm_deletions(&self, plan: &mut Plan) -> Result<(), Failure> {
+        let surplus = self.surplus.borrow();
+        for entries in [&mut plan.obstacles, &mut plan.surplus] {
+            for entry in entries.extract_if(.., |entry| !surplus.contains(&entry.path)) {
+                if !surplus.has_overflowed() {
+                    self.record(&entry.path, Ok(Outcome::Vanished))?;
+                }
+            }
+        }
+
+        // Copy the files that the target still lacks. The first scan misses a file that moves to a
+        // path which it has passed, and takes the old name for surplus.
+        plan.files.retain(|step| {
+            let is_regular = step.source.attributes.file_type == FileType::Regular;
+            let replaces_directory = surplus.contains(&NameBytes::concat(&[&step.path, b"/"]));
+            step.target.is_none() && (is_regular || replaces_directory)
+        });
+
+        if self.is_incomplete.get() || !plan.failures.is_empty() || !plan.vanished.is_empty() {
+            // Spare the obstacles too, and create nothing that might need their paths.
+            plan.surplus.append(&mut plan.obstacles);
+            plan.new_directories.clear();
+            plan.files.clear();
+        }
+
+        // The first pass has reported these.
+        plan.unchanged = 0;
+        for step in &mut plan.finished_directories {
+            step.differs = false;
+        }
+        Ok(())
+    }
+
+    /// Remembers the target's root, once it exists.
+    async fn guard_target_root(&self) -> Result<(), Failure> {
+        let Transfer { world, target, .. } = self.transfer;
+        if self.target_root.get().is_none() && self.changes_target() {
+            let guard = RootGuard::new(world, target, &self.exclusions).await?;
+            self.target_root.get_or_init(|| guard);
+        }
+        Ok(())
+    }
+
+    /// Fails if either tree has lost its root, or a file system below it.
+    async fn check_roots(&self) -> Result<(), Failure> {
+        for root in std::iter::once(&self.source_root).chain(self.target_root.get()) {
+            root.check_with_mounts(self.transfer.world).await?;
         }
         Ok(())
     }
 
     /// Carries out one batch of steps.
-    async fn perform(&self, plan: Plan) -> Result<(), Failure> {
+    async fn perform(&self, pass: Pass, mut plan: Plan) -> Result<(), Failure> {
+        let has_surplus = !plan.surplus.is_empty();
+        match pass {
+            // A dry run has only one pass, which also lists the deletions.
+            Pass::Copy if self.transfer.options.is_dry_run() => {}
+            Pass::Copy => self.defer_deletions(&mut plan),
+            Pass::Delete => {
+                self.check_roots().await?;
+                self.confirm_deletions(&mut plan)?;
+            }
+        }
+
         let Plan {
             failures,
             vanished,
@@ -225,8 +359,7 @@ impl Run<'_> {
             self.record(&path, self.vanished(failure))?;
         }
 
-        // `surplus` lists the entries that exist only in the target.
-        if !surplus.is_empty() && !self.may_delete && !self.has_failed.get() {
+        if has_surplus && !self.may_delete && !self.is_incomplete.get() {
             let message = format!("{source} has no files; nothing is deleted from {target}");
             return Err(Failure::new(FailureKind::Refused, message).hint(
                 "check the path, the patterns and that its disk is mounted, or add --allow-empty",
@@ -248,12 +381,11 @@ impl Run<'_> {
             })
             .await?;
         }
+        self.guard_target_root().await?;
         run_concurrently(files, self.updates.at_once(), async |step| self.update(step).await)
             .await?;
 
-        // Delete nothing after a failure: if the file that failed was renamed in the source, its
-        // old name is the target's only copy.
-        if self.has_failed.get() {
+        if self.is_incomplete.get() {
             observer.report(Event::Spared(surplus.len() as u64));
         } else {
             self.remove(surplus).await?;
@@ -269,7 +401,7 @@ impl Run<'_> {
 
     /// Returns the result for a path that was deleted from the source after the scan.
     ///
-    /// Only a mirror tolerates this. Other transfers report `failure`.
+    /// A mirror has an outcome for this. Other transfers report `failure`.
     fn vanished(&self, failure: Failure) -> Result<Outcome, Failure> {
         if self.transfer.options.is_mirror() { Ok(Outcome::Vanished) } else { Err(failure) }
     }
@@ -322,14 +454,20 @@ impl Run<'_> {
 
     /// Updates one file in the target, and reports the result.
     async fn update(&self, step: FileStep) -> Result<(), Failure> {
+        let Transfer { world, source, target, .. } = self.transfer;
+        // Do not fill the directory under a disk that was unmounted.
+        if let (Side::Local(_), Some(root)) = (target, self.target_root.get()) {
+            root.check(world).await?;
+        }
+
         let progress = self.transfer.observer.begin_file();
-        let Transfer { world, source, .. } = self.transfer;
         let result = match self.updates.update(&step, &*progress).await {
             // The update failed because the source file was deleted after the scan.
             Err(failure)
                 if failure.kind != FailureKind::Unavailable
                     && source.is_gone(world, &step.path).await =>
             {
+                self.source_root.check(world).await?;
                 self.vanished(failure).map(|outcome| FileUpdate::new(None, outcome))
             }
             result => result,
@@ -460,7 +598,9 @@ impl Run<'_> {
             self.changed.borrow_mut().insert(parent(path).into());
         }
 
-        self.has_failed.set(self.has_failed.get() || result.is_err());
+        if matches!(result, Err(_) | Ok(Transferred { outcome: Outcome::Vanished, .. })) {
+            self.is_incomplete.set(true);
+        }
         self.transfer.observer.report(Event::Done(PathResult { path, id, bytes, result }));
 
         match result {

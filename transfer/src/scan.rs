@@ -189,12 +189,12 @@ impl LocalScan {
             let child = child?;
             let name = child.file_name();
             let metadata = child.metadata();
-            // Skip an entry that was just deleted, and a partial download in the source.
+            // Skip an entry just deleted from the target, and a partial download in the source.
             let has_vanished =
                 metadata.as_ref().is_err_and(|cause| cause.kind() == io::ErrorKind::NotFound);
             let is_unfinished_source =
                 self.role != Role::Target && is_unfinished(&name.to_string_lossy());
-            if has_vanished || is_unfinished_source {
+            if (has_vanished && self.role == Role::Target) || is_unfinished_source {
                 continue;
             }
 
@@ -216,6 +216,7 @@ impl LocalScan {
             let node = match (metadata, self.check_name(&path)) {
                 _ if self.exclusions.matches(&path) => Node::Excluded,
                 (_, Err(error)) => Node::Unreadable(Failure::new(FailureKind::LocalFile, error)),
+                (Err(cause), _) if has_vanished => Node::Vanished(self.unreadable(&path, &cause)),
                 (Err(cause), _) if is_followed => Node::Unreadable(self.unreadable(&path, &cause)),
                 (metadata, Ok(())) => node(&metadata?, is_followed)?,
             };

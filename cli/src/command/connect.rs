@@ -64,7 +64,10 @@ impl ClusterChoice {
             && joined != path
             && joined.exists()
         {
-            note_local_cluster(&path, &format!("the one you joined (--cluster {})", joined.display()));
+            note_local_cluster(
+                &path,
+                &format!("the one you joined (--cluster {})", joined.display()),
+            );
         }
         Ok(path)
     }

@@ -51,6 +51,8 @@ pub enum FailureKind {
     Denied,
     /// A quota is full.
     QuotaExceeded,
+    /// Paths vanished from the source while a tree was synchronised.
+    Vanished,
     /// The user has interrupted the work.
     Interrupted,
 }

@@ -3,8 +3,13 @@ use dfs_client::sample::file_info;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::FileAttributes;
 
-const KEEP: Rules =
-    Rules { deletes: false, keeps_newer: false, compares_contents: false, ignores_set_id: false };
+const KEEP: Rules = Rules {
+    deletes: false,
+    defers_replacements: false,
+    keeps_newer: false,
+    compares_contents: false,
+    ignores_set_id: false,
+};
 const DELETE: Rules = Rules { deletes: true, ..KEEP };
 
 /// Builds a sorted tree from words such as `a/`, `a/b` and `a/c=newer,larger`.

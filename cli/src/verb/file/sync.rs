@@ -24,7 +24,8 @@ TARGET gets what is in SOURCE, with or without a slash at the end of either. Fil
                         permissions, symbolic links, hard links and empty directories are kept. \
                         To resume, run the same command again.
 
---delete removes no excluded file, stops after the first error, and refuses a SOURCE without \
+--delete removes no excluded file, and nothing if a path has failed or vanished (exit code 24). \
+                        It refuses a SOURCE without \
                         files. A directory replaces a file of its name; a file replaces a \
                         directory that has entries only with --delete. What is deleted or \
                         replaced in a cluster can be restored for a day; local files cannot.

@@ -98,7 +98,7 @@ impl SyncView {
         }
     }
 
-    /// Prints the totals, and fails if any path failed.
+    /// Prints the totals, and fails if any path failed or vanished.
     ///
     /// `fatal_error` is the failure that stopped the run before it had tried all paths.
     pub fn conclude(self, fatal_error: Option<Failure>) -> Result<(), Failure> {
@@ -116,7 +116,7 @@ impl Observer for SyncView {
         // `record` takes the path, the action, the number of copied bytes and an error message.
         match event {
             Event::Unchanged(files) => journal.totals.unchanged += files,
-            // `--delete` left these paths in place because of an earlier failure.
+            // `--delete` left these paths in place because a path failed or vanished.
             Event::Spared(paths) => journal.spared += paths,
             Event::Done(PathResult { path, bytes, result: Ok(transfer), .. }) => match transfer
                 .outcome
@@ -161,7 +161,7 @@ impl Observer for SyncView {
 #[derive(Debug)]
 struct Journal {
     totals: SyncTotalsReport,
-    /// Number of files and directories that `--delete` did not delete because of a failure.
+    /// Number of files and directories that `--delete` kept because a path failed or vanished.
     spared: u64,
     /// The JSON output. `None` without `--json`, and after the totals are printed.
     lines: Option<JsonLines>,
@@ -216,7 +216,8 @@ impl Journal {
     /// Prints the summary and the totals, and returns the result of the command.
     fn conclude(mut self, target: &str, fatal_error: Option<Failure>) -> Result<(), Failure> {
         let changes = self.changes();
-        let is_complete = fatal_error.is_none() && self.totals.failed == 0;
+        let is_complete =
+            fatal_error.is_none() && self.totals.failed == 0 && self.totals.vanished == 0;
         // Without changes, the summary says "up to date", so print it then only if the run
         // succeeded.
         if !self.is_quiet && (!changes.is_empty() || is_complete) {
@@ -287,21 +288,28 @@ impl Journal {
         Some(lines)
     }
 
-    /// Fails if any path failed. If all failures have the same exit code, uses that code.
+    /// Fails if any path failed or vanished. If all failures have the same exit code, uses that.
     fn check_failures(&self) -> Result<(), Failure> {
-        let Some(&first_kind) = self.failure_kinds.first() else { return Ok(()) };
+        let SyncTotalsReport { failed, vanished, .. } = self.totals;
+        let consequence = match self.spared {
+            0 => String::new(),
+            spared => format!(", so {} not deleted", count(spared, "path was", "paths were")),
+        };
 
-        let mut message =
-            format!("{} not synced", count(self.totals.failed, "path was", "paths were"));
-        // `spared` counts the paths that `--delete` left in place because of the failures.
-        if self.spared > 0 {
-            message +=
-                &format!(", so {} not deleted", count(self.spared, "path was", "paths were"));
+        if let Some(&first_kind) = self.failure_kinds.first() {
+            let kind = if self.failure_kinds.len() == 1 { first_kind } else { FailureKind::Other };
+            let paths = count(failed, "path was", "paths were");
+            return Err(Failure::new(kind, format_args!("{paths} not synced{consequence}"))
+                .hint("the reasons are listed above; --exclude leaves paths out"));
         }
 
-        let kind = if self.failure_kinds.len() == 1 { first_kind } else { FailureKind::Other };
-        Err(Failure::new(kind, message)
-            .hint("the reasons are listed above; --exclude leaves paths out"))
+        if vanished > 0 {
+            let paths = count(vanished, "path", "paths");
+            let message = format!("{paths} vanished from the source during the run{consequence}");
+            return Err(Failure::new(FailureKind::Vanished, message)
+                .hint("check that the source is complete before you run the command again"));
+        }
+        Ok(())
     }
 }
 

@@ -2,8 +2,8 @@
 //! restart.
 
 use super::env;
-use crate::command::own_client_file;
 use crate::command::connect::ClusterChoice;
+use crate::command::own_client_file;
 use crate::view::output::{failure_text, note};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::cluster_name::ClusterName;

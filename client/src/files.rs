@@ -12,6 +12,7 @@ pub(crate) mod context;
 pub(crate) mod copying;
 pub(crate) mod download;
 pub(crate) mod error;
+pub(crate) mod facts;
 pub(crate) mod flow;
 pub(crate) mod hedging;
 pub(crate) mod leader;

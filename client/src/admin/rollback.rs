@@ -18,14 +18,16 @@ use dfs_core::refusal::Refusal;
 use dfs_core::unit::count;
 use dfs_core::wire::metadata::{
     AttributeChange, Difference, DifferenceKind, DirectoryInfo, DirectorySetting, FileAttributes,
-    FileInfo, FileMode, FileTarget, FileType, ListEntry, ListLevel, MoveName, SNAPSHOTS_DIRECTORY,
-    SetMirroredFacts, SnapshotRefusal,
+    FileInfo, FileMode, FileTarget, FileType, ListEntry, ListLevel, MoveName, PosixPermissions,
+    SNAPSHOTS_DIRECTORY, SetMirroredFacts, SnapshotRefusal,
 };
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of passes that move renamed directories back. Any left over are copied.
 const MOVE_ROUNDS_MAX: usize = 8;
+/// The mode of a file or directory while neither its past nor its live permissions are safe.
+const CLOSED_MODE: u32 = 0;
 /// The mode that a mount shows for a directory without one.
 const DEFAULT_DIRECTORY_MODE: u32 = 0o755;
 /// The mode that a mount shows for a file without one.
@@ -767,7 +769,17 @@ impl RollbackRun {
         live: &FileInfo,
         past: &FileInfo,
     ) -> Result<Option<FileInfo>, ClientError> {
-        match Box::pin(FileCopy::to_inode(&self.tree, past, live.inode).run()).await {
+        // Close a file whose permissions have changed, until the old ones are restored too.
+        let has_same_permissions = PosixPermissions::of_file(&live.attributes, &live.extended)
+            == PosixPermissions::of_file(&past.attributes, &past.extended);
+        let change = AttributeChange {
+            mode: (!has_same_permissions).then(|| CLOSED_MODE.into()),
+            owner: past.attributes.owner,
+            clears_set_id: true,
+            ..AttributeChange::default()
+        };
+
+        match Box::pin(FileCopy::to_inode(&self.tree, past, live.inode, change).run()).await {
             Ok(file) => Ok(Some(file)),
             // With hard links, do not fall back to a new file: it would have only one of the names.
             Err(error) if error.kind() == ErrorKind::Unavailable || live.links > 1 => Err(error),

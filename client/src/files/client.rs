@@ -325,8 +325,13 @@ impl Client {
     ) -> Result<FileInfo, ClientError> {
         let new_inode =
             NewInode { id: None, attributes: request.attributes, replication: request.replication };
-        let destination =
-            Destination::name(&self.tree, request.name.clone().into(), request.replace, new_inode);
+        let destination = Destination::name(
+            &self.tree,
+            request.name.clone().into(),
+            request.replace,
+            new_inode,
+            request.preserve,
+        );
         let layout = match request.replace {
             Replace::Append => None,
             _ => SparseLayout::of_source(&self.context, &mut source).await?,

@@ -3,6 +3,7 @@
 use crate::files::context::ClientContext;
 use crate::files::download::{list_all, list_page};
 use crate::files::error::{ClientError, ErrorKind, Subject};
+use crate::files::facts::Preserve;
 use crate::files::listing::{self, Listing};
 use crate::files::sparse::SparseLayout;
 use crate::files::writer::{FileCopy, Replace};
@@ -287,7 +288,19 @@ impl Tree {
         to: impl Into<FilePath>,
         replace: Replace,
     ) -> Result<FileInfo, ClientError> {
-        FileCopy::to_name(self, source, to.into(), replace).run().await
+        self.copy_preserving(source, to, replace, Preserve::Nothing).await
+    }
+
+    /// Like [`Tree::copy_revision`], but can override the mode and the owner of a replaced file.
+    pub async fn copy_preserving(
+        &self,
+        source: &FileInfo,
+        to: impl Into<FilePath>,
+        replace: Replace,
+        preserve: Preserve,
+    ) -> Result<FileInfo, ClientError> {
+        let attributes = preserve.change(source.attributes);
+        FileCopy::to_name(self, source, to.into(), replace, attributes).run().await
     }
 
     /// Returns the ranges around the `holes_max` largest holes of a file.

@@ -55,6 +55,11 @@ pub enum Behaviour {
     ResumesSessions,
     /// After a recovery, parity that a storage node finds on its disk is recorded again.
     AdoptsParity,
+    /// A replaced file keeps its owner, and its permissions can only shrink.
+    ///
+    /// New bytes drop capabilities, all S3 copies take their source's permissions, a sticky
+    /// directory passes on no write access, and the trash records each item's parents.
+    KeepsFilesPrivate,
     /// Erasure coding no longer waits for the 0.1.0 clients that a 0.2.0 leader recorded.
     IgnoresOldClients,
     /// Every damaged replica stays recorded until its chunk gets a new one, not only the last.
@@ -83,6 +88,7 @@ impl Behaviour {
             Behaviour::EventsInApply => FormatLevel::SECOND,
             Behaviour::SkipsReplacedBase | Behaviour::UndoSnapshots => FormatLevel::THIRD,
             Behaviour::IndexesReferences | Behaviour::FollowsReferences => FormatLevel::SECOND,
+            Behaviour::KeepsFilesPrivate => FormatLevel::THIRD,
             Behaviour::ReservedNames | Behaviour::UserSettings | Behaviour::ResumesSessions => {
                 FormatLevel::SECOND
             }

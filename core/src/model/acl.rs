@@ -251,6 +251,7 @@ impl ExtendedChange {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::PosixPermissions;
     use proptest::prelude::*;
 
     /// Generates ACLs with a mask, up to two named users and up to two named groups.
@@ -290,6 +291,24 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_narrowed_list_gives_nobody_more_than_either_list(
+            acl in lists(),
+            limit in lists(),
+            user in 1..5_u32,
+            groups in proptest::collection::vec(0..4_u32, 0..3),
+        ) {
+            let file = PosixPermissions { owner: None, acl };
+            let limit = PosixPermissions { owner: None, acl: limit };
+
+            for access in [1, 2, 4] {
+                let is_allowed = |acl: &Acl| allows(acl, user, &groups, access);
+                let both_allow = is_allowed(&file.acl) && is_allowed(&limit.acl);
+                prop_assert!(both_allow || !is_allowed(&file.narrowed(&limit)));
+                prop_assert_eq!(is_allowed(&file.narrowed(&file)), is_allowed(&file.acl));
+            }
+        }
+
         #[test]
         fn the_stored_mode_gives_nobody_more_than_the_list(
             acl in lists(),

@@ -6,6 +6,24 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
+/// The extended attribute that holds a program's capabilities. See capabilities(7).
+pub const CAPABILITY_ATTRIBUTE: &str = "security.capability";
+
+/// Returns true for the extended attributes that Linux lets only privileged programs set.
+#[must_use]
+pub fn is_privileged_attribute(name: &str) -> bool {
+    name.starts_with("security.") || name.starts_with("trusted.")
+}
+
+/// Returns true for an attribute that restricts access, such as an SELinux label or Samba's ACL.
+///
+/// Capabilities and signatures are not labels: they belong to a file's bytes.
+#[must_use]
+pub fn is_security_label(name: &str) -> bool {
+    name.starts_with("security.")
+        && ![CAPABILITY_ATTRIBUTE, "security.ima", "security.evm"].contains(&name)
+}
+
 /// The attributes that a client can give to a file or directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FileAttributes {
@@ -52,6 +70,11 @@ impl From<u32> for FileMode {
 }
 
 impl FileMode {
+    /// The mode that a mount shows for a file without one.
+    pub const DEFAULT_FILE: FileMode = FileMode(0o644);
+    /// The mode that a mount shows for a directory without one.
+    pub const DEFAULT_DIRECTORY: FileMode = FileMode(0o755);
+
     const SET_USER_ID: u32 = 0o4000;
     const SET_GROUP_ID: u32 = 0o2000;
     const GROUP_EXECUTE: u32 = 0o010;

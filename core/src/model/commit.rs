@@ -40,6 +40,8 @@ pub struct Commit<U> {
     /// For `Append`, the number of added bytes. For `Merge`, the size of the base.
     pub size: u64,
     /// Changes the attributes of the file, whether it is new or not.
+    ///
+    /// A mode or an owner given here overrides that of a replaced file.
     pub attributes: AttributeChange,
     /// The file that gets the bytes.
     pub target: CommitTarget,
@@ -104,7 +106,7 @@ pub enum CommitTarget {
 pub struct NewInode {
     /// An id from [`ReserveInodes`]; absent if the cluster chooses one.
     pub id: Option<InodeId>,
-    /// The file's attributes. A missing mode or owner is taken from the replaced file.
+    /// The file's attributes. A replaced file passes on its owner, and limits the mode.
     pub attributes: FileAttributes,
     /// The replication factor.
     ///

@@ -63,7 +63,8 @@ pub use crate::model::{
     acl::*, attribute::*, cluster::*, commit::*, directory::*, entry::*, event::*,
 };
 pub use crate::model::{
-    path::*, quota::*, replication::*, request_key::*, upgrade::*, upload::*, user::*,
+    path::*, permissions::*, quota::*, replication::*, request_key::*, upgrade::*, upload::*,
+    user::*,
 };
 
 /// A [commit](crate::model::Commit) as a client sends it, with the proofs of its upload.

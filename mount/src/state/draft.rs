@@ -104,7 +104,15 @@ impl InodeState {
         } else {
             self.file().map(|file| file.info.revision())
         };
-        Some(Commit { target, expect, base, ..template.clone() })
+        let mut commit = Commit { target, expect, base, ..template.clone() };
+
+        // Keep what the program has set, even if another client has taken the name since.
+        let origin = self.draft_to_publish().map(|draft| draft.origin);
+        if origin == Some(DraftOrigin::CreatedAndAdjusted) {
+            commit.attributes.mode = new_inode.attributes.mode;
+            commit.attributes.owner = new_inode.attributes.owner;
+        }
+        Some(commit)
     }
 
     /// Adjusts a new version's commit so that it inherits the mode and owner of `old_version`.
@@ -118,7 +126,10 @@ impl InodeState {
         let is_unchanged = attributes.mode == old_version.attributes.mode
             && attributes.owner == old_version.attributes.owner;
         let keeps_set_id = self.has_set_id() && is_unchanged;
-        if !keeps_set_id {
+        if keeps_set_id {
+            commit.attributes.mode = attributes.mode;
+            commit.attributes.owner = attributes.owner;
+        } else {
             attributes.mode = None;
             attributes.owner = None;
             commit.expect = Expect::Revision(old_version.revision());

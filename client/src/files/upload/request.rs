@@ -1,5 +1,6 @@
 //! The options of an upload.
 
+use crate::files::facts::Preserve;
 use crate::files::memory::TransferMemory;
 use crate::files::progress::Progress;
 use crate::files::writer::Replace;
@@ -26,6 +27,8 @@ pub struct UploadRequest<'a> {
     pub attributes: FileAttributes,
     /// Whether to replace an existing file that has this name.
     pub replace: Replace,
+    /// Which of `attributes` override those of a replaced file.
+    pub preserve: Preserve,
     /// Number of chunks to send at once, at most
     /// [`PARALLEL_MAX`](crate::files::settings::PARALLEL_MAX).
     ///
@@ -153,6 +156,7 @@ impl UploadRequest<'_> {
             replication: None,
             attributes: attributes.into(),
             replace: Replace::Never,
+            preserve: Preserve::Nothing,
             parallel: None,
             resume: Resume::Never,
             progress: &(),

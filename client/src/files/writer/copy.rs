@@ -13,7 +13,9 @@ use crate::files::tree::Tree;
 use crate::files::upload::{StageRequest, StagedUpload};
 use dfs_core::id::InodeId;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{Commit, CommitTarget, Expect, FileInfo, FilePath, UploadTarget};
+use dfs_core::wire::metadata::{
+    AttributeChange, Commit, CommitTarget, Expect, FileInfo, FilePath, UploadTarget,
+};
 
 /// A change that copies one revision.
 #[derive(Debug)]
@@ -21,6 +23,8 @@ pub(crate) struct FileCopy<'a> {
     tree: &'a Tree,
     source: &'a FileInfo,
     target: CopyTarget<'a>,
+    /// The attributes that are set together with the bytes.
+    attributes: AttributeChange,
     /// The ranges to upload. `None` if the copy shares the source's blobs.
     layout: Option<SparseLayout>,
     /// The finished upload, which later attempts reuse.
@@ -41,14 +45,27 @@ impl<'a> FileCopy<'a> {
         source: &'a FileInfo,
         path: FilePath,
         replace: Replace,
+        attributes: AttributeChange,
     ) -> FileCopy<'a> {
         let target = CopyTarget::Name(ExpectedName::new(tree, path, replace));
-        FileCopy { tree, source, target, layout: None, staged: None }
+        FileCopy { tree, source, target, attributes, layout: None, staged: None }
     }
 
     /// Prepares a copy that replaces the bytes of an existing file, under all of its names.
-    pub(crate) fn to_inode(tree: &'a Tree, source: &'a FileInfo, inode: InodeId) -> FileCopy<'a> {
-        FileCopy { tree, source, target: CopyTarget::Inode(inode), layout: None, staged: None }
+    pub(crate) fn to_inode(
+        tree: &'a Tree,
+        source: &'a FileInfo,
+        inode: InodeId,
+        attributes: AttributeChange,
+    ) -> FileCopy<'a> {
+        FileCopy {
+            tree,
+            source,
+            target: CopyTarget::Inode(inode),
+            attributes,
+            layout: None,
+            staged: None,
+        }
     }
 
     /// Makes the copy atomically, and returns it.
@@ -90,11 +107,13 @@ impl FileChange for FileCopy<'_> {
                 Err(ClientError::Refused(Refusal::InconsistentCommit))
             }
             CopyTarget::Name(name) => {
-                Ok(Commit::copy(self.source, name.path.clone(), name.expect().await?))
+                let copy = Commit::copy(self.source, name.path.clone(), name.expect().await?);
+                Ok(Commit { attributes: self.attributes, ..copy })
             }
             CopyTarget::Inode(inode) => Ok(Commit {
                 base: Some(self.source.revision()),
                 ranges: Vec::new(),
+                attributes: self.attributes,
                 ..Commit::whole(CommitTarget::Inode(*inode), Expect::Any, self.source.size)
             }),
         }

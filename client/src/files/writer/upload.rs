@@ -2,6 +2,7 @@
 
 use super::FileChange;
 use crate::files::error::ClientError;
+use crate::files::facts::Preserve;
 use crate::files::source::Source;
 use crate::files::sparse::SparseLayout;
 use crate::files::tree::Tree;
@@ -95,7 +96,7 @@ pub(crate) struct Destination<'a>(Place<'a>);
 /// The kinds of [`Destination`]. Its constructors describe them.
 #[derive(Debug)]
 enum Place<'a> {
-    Name(ExpectedName<'a>, NewInode),
+    Name(ExpectedName<'a>, NewInode, Preserve),
     Object(Box<NewObject>, FileAttributes),
     Range { file: &'a FileInfo, offset: u64, modified: FileTime },
 }
@@ -107,8 +108,9 @@ impl<'a> Destination<'a> {
         path: FilePath,
         replace: Replace,
         new: NewInode,
+        preserve: Preserve,
     ) -> Destination<'a> {
-        Destination(Place::Name(ExpectedName::new(tree, path, replace), new))
+        Destination(Place::Name(ExpectedName::new(tree, path, replace), new, preserve))
     }
 
     /// A new object with the times, the permissions and the owner in `attributes`.
@@ -162,7 +164,7 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
     /// Plans the commit as if the source were empty. `stage` adds the size once it is known.
     async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
         Ok(match &mut self.destination {
-            Place::Name(name, new) => {
+            Place::Name(name, new, preserve) => {
                 let whole = Commit::whole(
                     CommitTarget::Path(name.path.clone(), *new),
                     name.expect().await?,
@@ -170,7 +172,9 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
                 );
                 match name.replace {
                     Replace::Append => Commit { mode: CommitMode::Append, ..whole },
-                    Replace::Never | Replace::Unchanged | Replace::Any => whole,
+                    Replace::Never | Replace::Unchanged | Replace::Any => {
+                        Commit { attributes: preserve.change(new.attributes), ..whole }
+                    }
                 }
             }
             Place::Object(object, FileAttributes { modified, accessed, mode, owner, .. }) => {
@@ -205,7 +209,7 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
 
         // Complete the commit with the ranges and the size of the upload.
         let (offset, modified) = match self.destination {
-            Place::Name(_, new) => (0, new.attributes.modified),
+            Place::Name(_, new, _) => (0, new.attributes.modified),
             Place::Object(_, attributes) => (0, attributes.modified),
             Place::Range { offset, modified, .. } => (offset, modified),
         };
@@ -219,6 +223,9 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
             commit.attributes.modified = Some(modified);
         }
 
+        // Clear the set-ID bits of an edited file, as an unprivileged write does.
+        commit.attributes.clears_set_id = commit.mode != CommitMode::Replace && staged.size() > 0;
+
         Ok(staged)
     }
 
@@ -231,7 +238,7 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
     /// Handles a conflicting write. Only a write to a name that has become free can continue.
     async fn rebase(&mut self, conflict: ClientError) -> Result<(), ClientError> {
         match &mut self.destination {
-            Place::Name(name, _) => name.rebase(conflict).await,
+            Place::Name(name, ..) => name.rebase(conflict).await,
             Place::Object(..) => Err(conflict),
             Place::Range { file, .. } => Err(ClientError::Replaced { name: file.name.clone() }),
         }

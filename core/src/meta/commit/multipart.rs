@@ -5,12 +5,13 @@
 
 use super::checked::CheckedCommit;
 use super::new_content::NewContent;
-use super::new_file::{self, NewFile, NewPlace};
+use super::new_file::{self, CompletedUpload, NewFile, NewPlace};
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::{
     COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX, FREED_PARTS_PER_ENTRY_MAX, PART_BYTES_MIN, PARTS_MAX,
 };
+use crate::meta::inode::facts::NewAttributes;
 use crate::meta::inode::version::FoundVersion;
 use crate::meta::inode::{
     bucket, extent, extent_removal, facts, inodes, kept_index, mark, retention, usage,
@@ -195,8 +196,9 @@ pub fn complete(
         CheckedCommit::whole(CommitTarget::Object(Box::new(new_object.clone())), Expect::Any, size);
     let commit = CheckedCommit { ranges: Vec::new(), ..commit };
     let content = NewContent::new(tx, &commit, None)?.with_extents(extents);
-    let committed =
-        new_file::create_object(tx, &content, &new_object, Some((upload.id, parts.len() as u16)))?;
+    let source = common_source(tx, &parts)?;
+    let completed_upload = CompletedUpload { id: upload.id, parts: parts.len() as u16, source };
+    let committed = new_file::create_object(tx, &content, &new_object, Some(&completed_upload))?;
 
     // Record the parts with the new object, renumbered from 1.
     for (JoinedPart { id, info, content }, number) in parts.into_iter().zip(1..) {
@@ -217,6 +219,32 @@ pub fn complete(
     end(tx, row_of(upload), &record)?;
     free_parts(tx, upload.id)?;
     Ok(committed.object.ok_or(Refusal::Internal)?)
+}
+
+/// Returns the first copied part's owner, with the permissions that all copied parts share.
+fn common_source(
+    tx: &Transaction<'_>,
+    parts: &[JoinedPart],
+) -> Result<Option<NewAttributes>, StateError> {
+    if !tx.has(Behaviour::KeepsFilesPrivate) {
+        return Ok(None);
+    }
+
+    let mut common: Option<NewAttributes> = None;
+    for part in parts {
+        let record = inodes::referred(&tx.state, part.id)?;
+        // An uploaded part has no mode.
+        if record.attributes.mode.is_none() {
+            continue;
+        }
+
+        let source = NewAttributes { attributes: record.attributes, extended: record.extended };
+        match &mut common {
+            Some(common) => common.narrow(&source),
+            None => common = Some(source),
+        }
+    }
+    Ok(common)
 }
 
 /// One part of an upload that is being completed.

@@ -20,9 +20,9 @@ use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::object::FoundObject;
 use crate::meta::tree::{entries, object, path, removal, replication, versioning};
 use crate::model::{
-    BucketRefusal, CommitMode, Committed, Digests, ExtendedAttributes, FileAttributes, FileInfo,
-    FilePath, FileType, MultipartId, NewInode, NewObject, ObjectProperties, RemovalReason, Right,
-    S3_ATTRIBUTES,
+    ACCESS_ACL, BucketRefusal, CommitMode, Committed, Digests, ExtendedAttributes, FileAttributes,
+    FileInfo, FilePath, FileType, MultipartId, NewInode, NewObject, ObjectProperties,
+    RemovalReason, Right, S3_ATTRIBUTES,
 };
 use crate::name::FileName;
 use crate::quorum::Redundancy;
@@ -55,8 +55,17 @@ pub struct NewFile<'c> {
     pub digests: Option<&'c Digests>,
     /// The file's S3 properties. If absent, a copy takes the extended attributes of its source.
     pub properties: Option<&'c ObjectProperties>,
-    /// The multipart upload that creates it, and the number of its parts.
-    pub upload: Option<(MultipartId, u16)>,
+    /// The multipart upload that creates it.
+    pub upload: Option<&'c CompletedUpload>,
+}
+
+/// A multipart upload whose parts become an object.
+pub struct CompletedUpload {
+    pub id: MultipartId,
+    /// The number of parts.
+    pub parts: u16,
+    /// The owner and the common permissions of the files from which parts were copied, if any.
+    pub source: Option<NewAttributes>,
 }
 
 /// A file that a commit has created.
@@ -103,8 +112,8 @@ impl<'c> NewFile<'c> {
         // Write the content, and start the record of its S3 metadata.
         let NewVersion { mut version, crowded } =
             content.replace(tx, id, redundancy, base.as_ref())?;
-        let mut object =
-            ObjectRecord { upload: self.upload, ..*version.object.take().unwrap_or_default() };
+        let upload = self.upload.map(|upload| (upload.id, upload.parts));
+        let mut object = ObjectRecord { upload, ..*version.object.take().unwrap_or_default() };
         if let Some(digests) = self.digests {
             check_digests(digests)?;
             object.digests = Some(digests.clone());
@@ -146,8 +155,12 @@ impl<'c> NewFile<'c> {
 
                 let first = entries::add(tx, path, EntryTarget::File(id), None)?;
                 self.begin_version(tx, content, &first, file_type, &mut object)?;
-                let facts =
-                    initial_attributes.complete(tx, origin, first.directory, replaced.as_ref())?;
+                let parent = first.directory;
+                let overrides = content.commit.attributes;
+                let facts = match &replaced {
+                    Some(old) => initial_attributes.replace(tx, origin, parent, old, overrides)?,
+                    None => initial_attributes.complete(tx, origin, parent, None)?,
+                };
                 (InodePlace::Linked { first, count: 1 }, facts)
             }
         };
@@ -190,15 +203,16 @@ impl<'c> NewFile<'c> {
         let is_exact_copy = base.is_some_and(|base| content.is_whole_copy(base));
         let mut facts = NewAttributes::stated(commit.attributes.apply(self.inode.attributes));
 
-        // A plain file always takes attributes from its base revision. An S3 object, which has
-        // `properties`, does so only if it is an exact copy.
+        // A file takes attributes from its base revision. At older format levels, an S3 object,
+        // which has `properties`, does so only if it is an exact copy.
         let inherits_from_base = self.properties.is_none()
+            || tx.has(Behaviour::KeepsFilesPrivate)
             || is_exact_copy
                 && matches!(self.place, NewPlace::Name(..))
                 && tx.has(Behaviour::CommonFacts);
         let source = match commit.base {
             Some(revision) if inherits_from_base => attributes_at(tx, revision)?,
-            _ => None,
+            _ => self.upload.and_then(|upload| upload.source.clone()),
         };
         let origin = if source.is_some() { Origin::Copy } else { Origin::File };
 
@@ -218,7 +232,12 @@ impl<'c> NewFile<'c> {
                 if let Some(NewAttributes { attributes, mut extended }) = source {
                     facts.attributes.mode = attributes.mode.map(|mode| mode.without_set_id());
                     facts.attributes.owner = attributes.owner;
-                    extended.0.retain(|name, _| !name.starts_with(S3_ATTRIBUTES));
+                    extended.0.retain(|name, _| match self.place {
+                        // A part only carries the permissions to its object.
+                        NewPlace::Part => name == ACCESS_ACL,
+                        _ => !name.starts_with(S3_ATTRIBUTES),
+                    });
+                    facts::drop_capabilities(tx, &mut extended);
                     facts.extended = extended;
                 }
                 facts.extended.0.extend(properties.extended.0.clone());
@@ -292,13 +311,11 @@ fn attributes_at(
 }
 
 /// Creates an S3 object, replacing any current object with the same key.
-///
-/// If a multipart upload creates the object, `upload` has its id and its number of parts.
 pub fn create_object(
     tx: &mut Transaction<'_>,
     content: &NewContent<'_>,
     NewObject { key, condition, digests, properties }: &NewObject,
-    upload: Option<(MultipartId, u16)>,
+    upload: Option<&CompletedUpload>,
 ) -> Result<Committed, MetadataError> {
     let bucket = bucket::existing(&tx.state, key.bucket)?;
     let path = key.path();

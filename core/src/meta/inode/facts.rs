@@ -10,12 +10,17 @@ use crate::meta::record::InodeRecord;
 use crate::meta::state::{Transaction, USERS};
 use crate::meta::table::StateError;
 use crate::model::{
-    ACCESS_ACL, Acl, AttributeChange, DEFAULT_ACL, ExtendedAttributes, ExtendedChange,
-    FileAttributes, FileMode, FileOwner, FileType, depends_on_bytes,
+    ACCESS_ACL, Acl, AttributeChange, CAPABILITY_ATTRIBUTE, DEFAULT_ACL, ExtendedAttributes,
+    ExtendedChange, FileAttributes, FileMode, FileOwner, FileType, PosixPermissions,
+    depends_on_bytes, is_security_label,
 };
 use crate::refusal::Refusal;
 
 const SET_GROUP_ID: u32 = 0o2000;
+const STICKY: u32 = 0o1000;
+const GROUP_BITS: u32 = 0o070;
+const GROUP_AND_OTHER_WRITE: u32 = 0o022;
+const OTHER_SEARCH: u32 = 0o001;
 /// The read, write and execute bits for the owner, the group and others.
 const PERMISSION_BITS: u32 = 0o777;
 /// The mode bits that a new directory can inherit: all except set-user-ID.
@@ -25,6 +30,7 @@ const INHERITED_FILE_BITS: u32 = 0o666;
 
 /// The attributes of a new inode. The request sets some, and [`NewAttributes::complete`] adds the
 /// rest.
+#[derive(Clone)]
 pub struct NewAttributes {
     pub attributes: FileAttributes,
     pub extended: ExtendedAttributes,
@@ -45,6 +51,59 @@ impl NewAttributes {
     /// Returns the attributes that a request states, with no extended attributes.
     pub fn stated(attributes: FileAttributes) -> NewAttributes {
         NewAttributes { attributes, extended: ExtendedAttributes::default() }
+    }
+
+    /// Decides the attributes of a file that takes the name of the file `old`.
+    ///
+    /// The file keeps the old owner, and gives nobody more than the old file or its source does. A
+    /// mode or an owner in `overrides` is set regardless.
+    pub fn replace(
+        mut self,
+        tx: &Transaction<'_>,
+        origin: Origin,
+        directory: InodeId,
+        old: &InodeRecord,
+        overrides: AttributeChange,
+    ) -> Result<NewAttributes, StateError> {
+        let has_same_type = old.attributes.file_type == self.attributes.file_type;
+        if !tx.has(Behaviour::KeepsFilesPrivate) || !has_same_type {
+            return self.complete(tx, origin, directory, Some(old));
+        }
+
+        let source = self.attributes.mode.map(|_| self.permissions());
+        self.attributes.owner = overrides.owner.or(old.attributes.owner);
+
+        // Privileges stay only with an owner that the request has set.
+        if overrides.owner.is_none() {
+            self.attributes.mode = self.attributes.mode.map(FileMode::without_set_id);
+            self.extended.0.remove(CAPABILITY_ATTRIBUTE);
+
+            let labels = old.extended.0.iter().filter(|(name, _)| is_security_label(name));
+            self.extended.0.extend(labels.map(|(name, value)| (name.clone(), value.clone())));
+        }
+        if overrides.mode.is_some() || self.attributes.file_type == FileType::Symlink {
+            return self.complete(tx, origin, directory, Some(old));
+        }
+
+        self.attributes.mode = old.attributes.mode.map(FileMode::without_set_id);
+        let old_permissions = PosixPermissions::of_file(&old.attributes, &old.extended);
+        let acl = match source {
+            Some(source) => old_permissions.narrowed(&source),
+            None if old.attributes.mode.is_some() => old_permissions.acl,
+            None => return Ok(self),
+        };
+        acl.assign(&mut self.attributes, &mut self.extended);
+        Ok(self)
+    }
+
+    /// Removes the permissions that the file `limit` denies.
+    pub fn narrow(&mut self, limit: &NewAttributes) {
+        let acl = self.permissions().narrowed(&limit.permissions());
+        acl.assign(&mut self.attributes, &mut self.extended);
+    }
+
+    fn permissions(&self) -> PosixPermissions {
+        PosixPermissions::of_file(&self.attributes, &self.extended)
     }
 
     /// Fills in the attributes that the request did not set.
@@ -139,7 +198,13 @@ impl NewAttributes {
         }
         self.attributes.mode = mode;
 
-        let Some(default) = Acl::stored(&parent.extended, DEFAULT_ACL) else { return Ok(None) };
+        let Some(default) = Acl::stored(&parent.extended, DEFAULT_ACL) else {
+            if stated_mode.is_none() && tx.has(Behaviour::KeepsFilesPrivate) {
+                let excess = excess_bits(parent, self.attributes.owner);
+                self.attributes.mode = mode.map(|mode| (u32::from(mode) & !excess).into());
+            }
+            return Ok(None);
+        };
         if is_directory {
             self.extended.0.insert(DEFAULT_ACL.to_owned(), default.encode());
         }
@@ -150,6 +215,23 @@ impl NewAttributes {
     pub fn of(self, record: InodeRecord) -> InodeRecord {
         InodeRecord { attributes: self.attributes, extended: self.extended, ..record }
     }
+}
+
+/// Returns the bits of a directory's mode that would give more access on an entry with this owner.
+fn excess_bits(directory: &InodeRecord, owner: Option<FileOwner>) -> u32 {
+    let mode = directory.attributes.mode.map_or(0, u32::from);
+
+    // A sticky directory lets users add entries, but not change each other's.
+    let mut excess = if mode & STICKY == 0 { 0 } else { STICKY | GROUP_AND_OTHER_WRITE };
+
+    // If members of another group can reach the entry, give them only what everybody gets.
+    let has_other_group =
+        owner.map(|owner| owner.group) != directory.attributes.owner.map(|owner| owner.group);
+    let admits_others = mode & OTHER_SEARCH != 0 || directory.extended.0.contains_key(ACCESS_ACL);
+    if has_other_group && admits_others {
+        excess |= GROUP_BITS & !(mode << 3);
+    }
+    excess
 }
 
 /// Fills in a new file's missing mode and owner from the file that it replaces.
@@ -196,6 +278,14 @@ pub fn change_extended(
 pub fn drop_outdated(tx: &Transaction<'_>, extended: &mut ExtendedAttributes) {
     if tx.has(Behaviour::CommonFacts) {
         extended.0.retain(|name, _| !depends_on_bytes(name));
+    }
+    drop_capabilities(tx, extended);
+}
+
+/// Drops a program's capabilities.
+pub fn drop_capabilities(tx: &Transaction<'_>, extended: &mut ExtendedAttributes) {
+    if tx.has(Behaviour::KeepsFilesPrivate) {
+        extended.0.remove(CAPABILITY_ATTRIBUTE);
     }
 }
 

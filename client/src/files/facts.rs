@@ -1,0 +1,72 @@
+//! Gives a file or directory the owner, mode, ACLs and extended attributes of another one.
+
+use crate::files::error::ClientError;
+use crate::files::tree::Tree;
+use dfs_core::wire::metadata::{
+    ACCESS_ACL, AttributeChange, ExtendedAttributes, ExtendedChange, FileAttributes, FileTarget,
+    ListEntry, posix_mode,
+};
+
+/// Which attributes of its source a new file gets even if it replaces another file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Preserve {
+    /// The file keeps the old owner, and gives nobody more than the old file or the source does.
+    #[default]
+    Nothing,
+    /// The file keeps the old owner, and gets the source's mode without set-ID bits.
+    Mode,
+    /// The file gets the source's owner and mode.
+    All,
+}
+
+impl Preserve {
+    /// Returns the change with which a commit sets these attributes of `source`.
+    pub(crate) fn change(self, source: FileAttributes) -> AttributeChange {
+        AttributeChange {
+            mode: source.mode.filter(|_| self != Preserve::Nothing),
+            owner: source.owner.filter(|_| self == Preserve::All),
+            ..AttributeChange::default()
+        }
+    }
+}
+
+impl Tree {
+    /// Sets an entry's times, owner, mode and extended attributes. Returns true if any differed.
+    ///
+    /// Other extended attributes are removed. An absent owner, mode or access time stays as it is.
+    ///
+    /// # Errors
+    /// The entry no longer exists, an ACL is invalid, or the extended attributes are too large.
+    pub async fn set_facts(
+        &self,
+        entry: &ListEntry,
+        attributes: FileAttributes,
+        extended: &ExtendedAttributes,
+    ) -> Result<bool, ClientError> {
+        let change = AttributeChange {
+            modified: Some(attributes.modified),
+            accessed: attributes.accessed,
+            mode: posix_mode(&attributes, extended),
+            owner: attributes.owner,
+            clears_set_id: false,
+        };
+        let stored_attributes = entry.attributes();
+        let mode = posix_mode(&stored_attributes, entry.extended());
+        let old_attributes = FileAttributes { mode, ..stored_attributes };
+        if change.apply(old_attributes) == old_attributes && entry.extended() == extended {
+            return Ok(false);
+        }
+
+        // Set the owner, the mode and the ACL in one request: a mix of old and new could open the
+        // file. Always send a mode, or the mask of a removed ACL would become the group's rights.
+        let acl = extended.0.get(ACCESS_ACL);
+        let acl_change = (acl != entry.extended().0.get(ACCESS_ACL))
+            .then(|| ExtendedChange { name: ACCESS_ACL.to_owned(), value: acl.cloned() });
+        let change = AttributeChange { mode: change.mode.or(stored_attributes.mode), ..change };
+        let target = FileTarget::Inode(entry.inode());
+        let changed_entry = self.set_attributes(target.clone(), change, acl_change).await?;
+
+        self.set_extended(target, changed_entry.extended(), extended).await?;
+        Ok(true)
+    }
+}

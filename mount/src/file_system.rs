@@ -13,6 +13,7 @@ use crate::interface::{
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
 use crate::operation::OperationTable;
+use crate::permissions::ROOT_USER;
 use crate::state::{AttributeUpdate, Author};
 use crate::volume::{OpenDirectory, OpenFile, Volume};
 use crate::{MountSettings, MountSource, MountStatus};
@@ -20,8 +21,8 @@ use bytes::Bytes;
 use dfs_client::{Client, Right, SessionId, World};
 use dfs_core::id::OperationId;
 use dfs_core::wire::metadata::{
-    AttributeChange, DEFAULT_ACL, ExtendedChange, FileAttributes, FileMode, FileOwner, FileType,
-    is_acl,
+    AttributeChange, CAPABILITY_ATTRIBUTE, DEFAULT_ACL, ExtendedChange, FileAttributes, FileMode,
+    FileOwner, FileType, is_acl, is_privileged_attribute,
 };
 use dfs_transport::world::{OwnedTask, TaskFailure};
 use parking_lot::Mutex;
@@ -170,9 +171,10 @@ impl FileSystem {
             b"." => self.volume.find_by_handle(directory).await?,
             b".." => self.volume.find_parent(&self.inode(directory).await?).await?,
             _ => {
-                self.volume
-                    .look_up(&*self.inode(directory).await?, name, self.caller.thread)
-                    .await?
+                let parent = self.inode(directory).await?;
+                let inode = self.volume.look_up(&parent, name, self.caller.thread).await?;
+                self.volume.update_found(&inode).await?;
+                return Ok(self.entry_in(directory, &parent, &inode));
             }
         };
 
@@ -272,13 +274,14 @@ impl FileSystem {
             _ => None,
         };
         let update = self.plan_attribute_update(&inode, request);
+        let user = (!request.is_open_to_writers()).then_some(self.caller.user);
 
         // A truncation is a write, so it ends the process's group of removals for `undelete`.
         if request.size.is_some() {
             self.end_operation();
         }
         volume
-            .set_attributes(&inode, update, request.size, file.as_deref(), self.session()?)
+            .set_attributes(&inode, update, request.size, file.as_deref(), user, self.session()?)
             .await?;
         Ok(volume.attributes(&inode))
     }
@@ -317,26 +320,46 @@ impl FileSystem {
 
     /// Returns the value of an extended attribute.
     pub async fn extended(&self, inode: InodeNumber, name: &str) -> Result<Vec<u8>, Errno> {
-        check_namespace(name)?;
-        self.fresh_inode(inode)
-            .await?
-            .state
-            .lock()
-            .attributes()
-            .extended_value(name)
-            .ok_or(Errno::NODATA)
+        self.check_namespace(name)?;
+
+        // The kernel asks for capabilities before writes, which must not wait for the cluster.
+        let inode = if name == CAPABILITY_ATTRIBUTE {
+            self.volume.unverified_inode(inode, self.caller).await?
+        } else {
+            self.fresh_inode(inode).await?
+        };
+        // Only these attributes need the permission to read.
+        if name.starts_with("user.") {
+            self.volume.check_user(&inode, self.caller.user)?;
+        }
+
+        // After `ENODATA`, `ls -l` would look up every further file again for its label.
+        let absence = if name == "security.selinux" { Errno::NOTSUP } else { Errno::NODATA };
+        let state = inode.state.lock();
+        let attribute = state.shown_extended().find(|(stored_name, _)| *stored_name == name);
+        attribute.map(|(_, value)| value.clone()).ok_or(absence)
     }
 
-    /// Returns the names of the extended attributes.
+    /// Returns the names of the extended attributes. Only root sees `trusted.*`: xattr(7).
     pub async fn extended_names(&self, inode: InodeNumber) -> Result<Vec<String>, Errno> {
         let inode = self.fresh_inode(inode).await?;
         let state = inode.state.lock();
         Ok(state
-            .attributes()
-            .extended_names()
-            .filter(|name| check_namespace(name).is_ok())
-            .cloned()
+            .shown_extended()
+            .map(|(name, _)| name.clone())
+            .filter(|name| self.check_namespace(name).is_ok())
+            .filter(|name| self.caller.user == ROOT_USER || !name.starts_with("trusted."))
             .collect())
+    }
+
+    /// Fails with `EOPNOTSUPP` unless the mount has extended attributes with such a name.
+    ///
+    /// Only a shared mount has `security.*` and `trusted.*`.
+    fn check_namespace(&self, name: &str) -> Result<(), Errno> {
+        let is_supported = name.starts_with("user.")
+            || is_acl(name)
+            || (is_privileged_attribute(name) && !self.is_personal());
+        if is_supported { Ok(()) } else { Err(Errno::NOTSUP) }
     }
 
     /// Sets or removes an extended attribute.
@@ -349,12 +372,25 @@ impl FileSystem {
         change: ExtendedChange,
         must_exist: Option<bool>,
     ) -> Result<(), Errno> {
-        check_namespace(&change.name)?;
+        self.check_namespace(&change.name)?;
+
+        // The kernel also lets the root of a user namespace set capabilities. It removes them on
+        // behalf of any writer, so leave removals to its check.
+        let needs_root = is_privileged_attribute(&change.name) && change.value.is_some();
+        if needs_root && self.caller.user != ROOT_USER {
+            return Err(Errno::PERM);
+        }
 
         // Linux ignores `XATTR_CREATE` and `XATTR_REPLACE` for access control lists.
         let must_exist = if is_acl(&change.name) { None } else { must_exist };
         self.volume
-            .set_extended(&self.mutable(inode).await?, change, must_exist, self.session()?)
+            .set_extended(
+                &self.mutable(inode).await?,
+                change,
+                must_exist,
+                self.caller.user,
+                self.session()?,
+            )
             .await
     }
 
@@ -366,14 +402,14 @@ impl FileSystem {
         mode: u32,
         owner: FileOwner,
     ) -> Result<Entry, Errno> {
-        let directory = self.mutable(directory).await?;
-        let inherited_bits = u32::from(self.volume.attributes(&directory).mode) & libc::S_ISGID;
+        let parent = self.mutable(directory).await?;
+        let inherited_bits = u32::from(self.volume.attributes(&parent).mode) & libc::S_ISGID;
         // `FileType` has no variant for directories, so `Regular` is a placeholder.
         let attributes =
-            self.begin_creation(&directory, FileType::Regular, mode | inherited_bits, owner);
+            self.begin_creation(&parent, FileType::Regular, mode | inherited_bits, owner);
 
-        Ok(self
-            .entry(&self.volume.make_directory(&directory, name, attributes, &self.tree()?).await?))
+        let inode = self.volume.make_directory(&parent, name, attributes, &self.tree()?).await?;
+        Ok(self.entry_in(directory, &parent, &inode))
     }
 
     /// Creates and stores an empty file, a named pipe, a socket or a device: mknod(2).
@@ -535,6 +571,8 @@ impl FileSystem {
         let directory = self.mutable(directory).await?;
         let attributes = self.begin_creation(&directory, FileType::Regular, mode, owner);
         let file = self.create_file(&directory, name, attributes, flags).await?;
+        let creator = Caller { user: owner.user, group: owner.group, ..self.caller };
+        self.volume.record_opener(&file.inode, creator, flags | libc::O_CREAT);
 
         // Store an `O_EXCL` file at once, so that the cluster decides who created it first. In a
         // versioned bucket, defer that: the empty file would become a version.
@@ -574,7 +612,7 @@ impl FileSystem {
         let truncates = flags & libc::O_TRUNC != 0;
         let author = if truncates { self.begin_change(self.session()?) } else { Author::default() };
 
-        let file = self.volume.open(&self.inode(inode).await?, flags, author).await?;
+        let file = self.volume.open(&self.inode(inode).await?, flags, self.caller, author).await?;
         Ok(self.register_handle(file))
     }
 
@@ -582,7 +620,7 @@ impl FileSystem {
     pub async fn open_directory(&self, inode: InodeNumber) -> Result<HandleNumber, Errno> {
         // Record the listing in the table that groups a process's removals for `undelete`.
         self.operations.lock().handle_listing(self.caller.process, Instant::now());
-        Ok(self.volume.open_directory(self.inode(inode).await?, self.caller.thread))
+        self.volume.open_directory(inode, self.caller).await
     }
 
     /// Makes the names in a directory durable and visible: fsync(2).
@@ -599,7 +637,7 @@ impl FileSystem {
         offset: u64,
     ) -> Result<DirectoryPage, Errno> {
         let mut directory = self.volume.directory(handle)?.lock_owned().await;
-        self.volume.seek(&mut directory, offset).await?;
+        self.volume.seek(&mut directory, offset, self.caller).await?;
         Ok(DirectoryPage { volume: Arc::clone(&self.volume), directory })
     }
 
@@ -642,7 +680,7 @@ impl FileSystem {
 
     /// Returns the inode that the kernel knows by `number`, on behalf of the calling thread.
     async fn inode(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
-        self.volume.inode(number, self.caller.thread).await
+        self.volume.inode(number, self.caller).await
     }
 
     /// Returns an inode that is about to be changed. Fails with `EROFS` if it is in a snapshot.
@@ -654,10 +692,9 @@ impl FileSystem {
 
     /// Returns an inode with fresh attributes, for reading its extended attributes.
     async fn fresh_inode(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
-        // The kernel reads access control lists while it is still resolving the path. Pass thread 0
-        // (unknown), so that a name from a cached listing is verified by the caller's next request
-        // instead of this one.
-        let inode = self.volume.inode(number, 0).await?;
+        // The kernel reads access control lists while it is still resolving the path. So leave a
+        // name from a cached listing for the caller's next request to verify.
+        let inode = self.volume.unverified_inode(number, self.caller).await?;
         self.volume.update_attributes(&inode).await?;
         Ok(inode)
     }
@@ -743,6 +780,19 @@ impl FileSystem {
         Entry { attributes, attributes_valid: attributes.valid, name_valid }
     }
 
+    /// Returns the entry for a name in `parent`, which the kernel knows as `directory`.
+    ///
+    /// If `parent` is the successor of a vanished directory, the kernel must not cache the name.
+    /// Other programs could use it without the mount's check.
+    fn entry_in(&self, directory: InodeNumber, parent: &Inode, inode: &Arc<Inode>) -> Entry {
+        let entry = self.entry(inode);
+        if parent.number() == directory {
+            entry
+        } else {
+            Entry { name_valid: Duration::ZERO, ..entry }
+        }
+    }
+
     /// Assigns a handle to an open file, and returns the reply for the kernel.
     fn register_handle(&self, mut file: OpenFile) -> Opened {
         // Record who opened the file, to trace inherited locks. If the process id is unknown (0),
@@ -754,11 +804,4 @@ impl FileSystem {
         let keeps_cache = file.inode.state.lock().kernel().can_keep_pages();
         Opened { keeps_cache, is_direct: file.is_direct, handle: self.volume.add_handle(file) }
     }
-}
-
-/// Allows only `user.*` attributes and access control lists.
-///
-/// Other namespaces would let one client grant privileges on other clients' machines.
-fn check_namespace(name: &str) -> Result<(), Errno> {
-    if name.starts_with("user.") || is_acl(name) { Ok(()) } else { Err(Errno::NOTSUP) }
 }

@@ -50,6 +50,10 @@ pub struct Caller {
     pub process: u32,
     /// The thread id, or zero if it is unknown.
     pub thread: u32,
+    /// The user id with which the kernel checks permissions.
+    pub user: u32,
+    /// The id of the primary group.
+    pub group: u32,
     /// True if the caller's changes to a file must clear its set-ID bits.
     pub clears_set_id: bool,
     /// The umask. It is ignored in a directory with a default access control list.
@@ -135,6 +139,9 @@ pub trait ProcessTree: Send + Sync {
     /// Returns the parent of a process, its parent, and so on.
     fn ancestors(&self, process: u32) -> Vec<u32>;
 
+    /// Returns a thread's supplementary groups, or `None` if it does not run as `user` any more.
+    fn groups(&self, thread: u32, user: u32) -> Option<Vec<u32>>;
+
     /// Returns true if a process has a file open, or if that cannot be determined.
     fn has_open(&self, process: u32, inode: InodeNumber) -> bool;
 
@@ -164,6 +171,17 @@ pub struct AttributeRequest {
     pub accessed: Option<NewTime>,
     /// The open file through which the program makes the change.
     pub handle: Option<HandleNumber>,
+}
+
+impl AttributeRequest {
+    /// Returns true if any program with a writable handle may make this change.
+    pub(crate) fn is_open_to_writers(&self) -> bool {
+        let is_explicit = |time| matches!(time, Some(NewTime::At(_)));
+        let sets_time = is_explicit(self.modified) || is_explicit(self.accessed);
+        let sets_permissions = self.mode.or(self.user).or(self.group).is_some();
+        let truncates_path = self.size.is_some() && self.handle.is_none();
+        !(sets_time || sets_permissions || truncates_path)
+    }
 }
 
 /// A time that a program sets.

@@ -231,11 +231,22 @@ impl MountPoint {
         Errno::from_io_error(error) == Some(FAILED_STATUS)
     }
 
+    /// Returns true if the path still leads to this file system.
+    ///
+    /// Linux unmounts by path, and another mount may have replaced or covered this one.
+    pub(crate) fn is_current(&self) -> bool {
+        MountPoint::at(self.path.clone()).is_some_and(|mount| mount.device == self.device)
+    }
+
     /// Unmounts the directory. If `is_lazy`, detaches it even while programs use it.
     ///
     /// # Errors
-    /// Programs use the mount, or it belongs to another user.
+    /// Programs use the mount, it belongs to another user, or its path no longer leads to it.
     pub fn unmount(&self, is_lazy: bool) -> io::Result<()> {
+        if !self.is_current() {
+            return Err(io::Error::other("the mount was removed, replaced or covered meanwhile"));
+        }
+
         match rustix::mount::unmount(
             &self.path,
             if is_lazy { UnmountFlags::DETACH } else { UnmountFlags::empty() },

@@ -27,10 +27,21 @@ pub struct MountSettings {
     pub defers_exclusive_creates: bool,
     /// If true, programs cannot be started from the mount.
     pub refuses_programs: bool,
+    /// The size of inode numbers and of positions in directories.
+    pub number_width: NumberWidth,
     /// The directory for written bytes that do not fit in memory.
     pub temporary_directory: PathBuf,
     /// The memory for files and directories that are not in use, in bytes.
     pub inode_cache_bytes: usize,
     /// How long a commit is retried when it conflicts with other clients' changes.
     pub timeout: Duration,
+}
+
+/// The size of the inode numbers and the directory positions that programs see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NumberWidth {
+    /// For 32-bit programs without large-file support. The numbers can differ between mounts.
+    Bits32,
+    /// The numbers are the same in every mount.
+    Bits64,
 }

@@ -21,6 +21,7 @@ mod losses;
 mod pending;
 mod plan;
 mod space;
+mod substitution;
 mod write_back;
 
 pub use access::Access;
@@ -43,6 +44,7 @@ use losses::Losses;
 use pending::PendingChanges;
 use space::InodeSpace;
 use std::sync::Arc;
+use substitution::Substitution;
 use tokio::time::Instant;
 use write_back::WriteBack;
 
@@ -74,6 +76,7 @@ pub struct InodeState {
     losses: Losses,
     space: InodeSpace,
     kernel: KernelView,
+    substitution: Substitution,
 }
 
 impl InodeState {
@@ -99,6 +102,7 @@ impl InodeState {
             losses: Losses::NONE,
             space: InodeSpace::default(),
             kernel: KernelView::default(),
+            substitution: Substitution::default(),
         }
     }
 

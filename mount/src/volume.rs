@@ -25,6 +25,7 @@ mod read;
 mod session;
 mod space;
 mod store;
+mod substitution;
 mod supervision;
 mod write;
 mod write_back;
@@ -132,7 +133,7 @@ impl Volume {
 
         // Cache the root inode with one kernel reference.
         let mut inodes = InodeCache::new(settings.inode_cache_bytes);
-        let live = LiveInodes::new(entry.inode(), entry.in_snapshot());
+        let live = LiveInodes::new(entry.inode(), entry.in_snapshot(), settings.number_width);
         let root = live.get_or_create(&entry, asked_at);
         root.state.lock().adopt_access(&FoundEntry {
             entry: None,

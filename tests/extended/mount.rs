@@ -26,4 +26,5 @@ mod rights;
 mod semantics;
 mod sharing;
 mod snapshots;
+mod substitutes;
 mod write_back;

@@ -5,6 +5,8 @@ use crate::interface::InodeNumber;
 use crate::limit::{CACHE_TIME, FILE_READS_BYTES_MAX};
 use crate::names::{EntryName, NameTable};
 use crate::past_id::PastIds;
+use crate::settings::NumberWidth;
+use crate::small_numbers::SmallNumbers;
 use crate::state::{Access, InodeState};
 use crate::walk::{FoundName, Walk};
 use dfs_client::{InodeId, Revision};
@@ -26,6 +28,8 @@ pub struct LiveInodes {
     names: Mutex<NameTable>,
     inodes: Mutex<BTreeMap<InodeId, Weak<Inode>>>,
     numbering: Numbering,
+    /// Present if inode numbers must fit in 32 bits.
+    small_numbers: Option<Mutex<SmallNumbers>>,
 }
 
 /// How a mount numbers the inodes in snapshots.
@@ -52,7 +56,7 @@ impl LiveInodes {
     /// Creates an empty index for a mount of the directory `root`.
     ///
     /// `past_root` is the revision of that directory if it is in a snapshot.
-    pub fn new(root: InodeId, past_root: Option<Revision>) -> Arc<LiveInodes> {
+    pub fn new(root: InodeId, past_root: Option<Revision>, width: NumberWidth) -> Arc<LiveInodes> {
         // `NOW` marks the virtual directory that lists all snapshots.
         let numbering = match past_root {
             Some(Revision { commit, .. }) if commit != CommitNumber::NOW => {
@@ -66,6 +70,7 @@ impl LiveInodes {
             names: Mutex::default(),
             inodes: Mutex::default(),
             numbering,
+            small_numbers: (width == NumberWidth::Bits32).then(Mutex::default),
         })
     }
 
@@ -163,20 +168,44 @@ impl LiveInodes {
 
     /// Converts an id to the kernel's inode number.
     pub fn number(&self, id: InodeId) -> InodeNumber {
+        let number = self.full_number(id);
+        InodeNumber(
+            self.small_numbers.as_ref().map_or(number, |table| table.lock().shorten(number)),
+        )
+    }
+
+    /// Returns an inode's number in a mount with 64-bit numbers.
+    fn full_number(&self, id: InodeId) -> u64 {
         match self.numbering {
-            _ if id == self.root => InodeNumber::ROOT,
-            Numbering::Original(_) => InodeNumber(id.original().0),
-            Numbering::Synthetic(_) => InodeNumber(id.0),
+            _ if id == self.root => InodeNumber::ROOT.0,
+            Numbering::Original(_) => id.original().0,
+            Numbering::Synthetic(_) => id.0,
+        }
+    }
+
+    /// Returns the generation that an inode has until this mount removes it.
+    pub fn first_generation(&self, id: InodeId) -> u64 {
+        if self.small_numbers.is_some() {
+            SmallNumbers::generation(self.full_number(id))
+        } else {
+            0
         }
     }
 
     /// Converts the kernel's inode number to an id.
-    pub fn id(&self, number: InodeNumber) -> InodeId {
-        match self.numbering {
+    ///
+    /// Fails with `ESTALE` for a 32-bit number that only an earlier mount has assigned.
+    pub fn id(&self, number: InodeNumber) -> Result<InodeId, Errno> {
+        let full_number = match &self.small_numbers {
+            Some(table) => table.lock().expand(number.0).ok_or(Errno::STALE)?,
+            None => number.0,
+        };
+
+        Ok(match self.numbering {
             _ if number == InodeNumber::ROOT => self.root,
-            Numbering::Original(_) => InodeId(number.0).in_snapshots(),
-            Numbering::Synthetic(_) => InodeId(number.0),
-        }
+            Numbering::Original(_) => InodeId(full_number).in_snapshots(),
+            Numbering::Synthetic(_) => InodeId(full_number),
+        })
     }
 
     /// Returns the names of the files in a directory that the cluster does not know yet, sorted.

@@ -62,6 +62,12 @@ impl ProcessTree for ProcessCache {
         std::iter::successors(parent(&process), parent).take(ANCESTORS_MAX).collect()
     }
 
+    fn groups(&self, thread: u32, user: u32) -> Option<Vec<u32>> {
+        let status = std::fs::read(format!("/proc/{thread}/status")).ok()?;
+        // The last of the four ids is the one for file systems.
+        (ids(&status, "Uid:").last() == Some(&user)).then(|| ids(&status, "Groups:"))
+    }
+
     fn has_open(&self, process: u32, inode: InodeNumber) -> bool {
         match self.thread_info(process).open.get_or_insert_with(|| read_open(process)) {
             OpenInodes::Known(inodes) => inodes.contains(&inode.0),
@@ -97,9 +103,14 @@ impl ProcessTree for ProcessCache {
 /// Returns the supplementary groups of a thread.
 pub fn groups(thread: u32) -> Vec<u32> {
     let status = std::fs::read(format!("/proc/{thread}/status")).unwrap_or_default();
-    field::<String>(&status, "Groups:")
+    ids(&status, "Groups:")
+}
+
+/// Parses the list of ids on the line of a thread's status that starts with `name`.
+fn ids(status: &[u8], name: &str) -> Vec<u32> {
+    field::<String>(status, name)
         .unwrap_or_default()
-        .split(' ')
+        .split_whitespace()
         .filter_map(|id| id.parse().ok())
         .collect()
 }

@@ -1,7 +1,7 @@
 //! Receives the kernel's requests on `fuser`'s thread, and calls the [`FileSystem`] for each.
 
 use super::reply::XattrValue;
-use super::tasks::KernelRequests;
+use super::tasks::{KernelRequests, caller_of};
 use super::{lock, process};
 use crate::limit::REQUEST_BYTES_MAX;
 use crate::mount_point::{
@@ -86,7 +86,7 @@ impl Filesystem for KernelRequests {
         }
 
         // `FUSE_HANDLE_KILLPRIV_V2` stops the kernel from asking for file capabilities before each
-        // write; our files never have any. In return, the mount must clear set-ID bits itself.
+        // write. In return, the mount must clear set-ID bits itself.
         let optional_flags = InitFlags::FUSE_HANDLE_KILLPRIV_V2
             | InitFlags::FUSE_PARALLEL_DIROPS
             | InitFlags::FUSE_CACHE_SYMLINKS
@@ -385,7 +385,7 @@ impl Filesystem for KernelRequests {
         };
 
         let clears_set_id = kind.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
-        let caller = Caller { process, thread, clears_set_id, umask: 0 };
+        let caller = Caller { process, thread, clears_set_id, ..caller_of(request) };
         self.serve_thread(thread, reply, async move |files| {
             files
                 .called_by(caller)

@@ -18,6 +18,8 @@ use tokio::sync::Notify;
 pub struct Mount {
     files: FileSystem,
     scope: Scope,
+    /// This mount's entry in the kernel's table; absent without `/proc`.
+    mount_point: Option<MountPoint>,
     unmounter: SessionUnmounter,
     unmounted: Arc<Notify>,
     _session: OwnedTask<()>,
@@ -54,14 +56,15 @@ impl Mount {
         let cache =
             Arc::new(FuseCache { notifier: session.notifier(), is_served: AtomicBool::new(true) });
         files.connect(cache.clone());
-        if let Some(mount_point) = MountPoint::find(&path) {
+        let mount_point = MountPoint::find(&path);
+        if let Some(mount_point) = &mount_point {
             mount_point.raise_read_ahead();
         }
 
         let unmounted = Arc::new(Notify::new());
         let request_loop = serve(scope.worker(TaskName::Fuse), session, cache, unmounted.clone());
         let session = scope.spawn_permanent(TaskName::Fuse, request_loop);
-        Ok(Mount { files, scope, unmounter, unmounted, _session: session })
+        Ok(Mount { files, scope, mount_point, unmounter, unmounted, _session: session })
     }
 
     /// Waits until the directory is unmounted or the mount fails. Call [`Mount::stop`] next.
@@ -87,9 +90,19 @@ impl Mount {
     /// # Errors
     /// The mount has failed, or changes of some files could not be stored. The log names them.
     pub async fn stop(self) -> Result<(), MountError> {
-        let Mount { files, scope, mut unmounter, .. } = self;
+        let Mount { files, scope, mount_point, mut unmounter, .. } = self;
+
+        // A bind mount or an open file keeps this process running after an unmount, so the path may
+        // have another mount by now.
+        let unmount = move || {
+            if mount_point.is_none_or(|mount| mount.is_current()) {
+                unmounter.unmount()
+            } else {
+                Ok(())
+            }
+        };
         if !files.has_failed()
-            && let Ok(Err(error)) = scope.blocking(move || unmounter.unmount()).await
+            && let Ok(Err(error)) = scope.blocking(unmount).await
         {
             tracing::warn!(%error, "could not unmount");
         }

@@ -19,6 +19,16 @@ const UNKNOWN_PROCESS: &str = "a program outside of this PID namespace takes loc
                                changes go on; run the mount in the namespace of the host to fence \
                                whole processes";
 
+/// Returns the thread, user and group that made a request. A missing id matches no owner.
+pub(super) fn caller_of(request: &Request) -> Caller {
+    Caller {
+        thread: request.pid(),
+        user: request.uid().unwrap_or(u32::MAX),
+        group: request.gid().unwrap_or(u32::MAX),
+        ..Caller::default()
+    }
+}
+
 /// Dispatches FUSE requests to the [`FileSystem`].
 pub struct KernelRequests {
     pub(super) files: FileSystem,
@@ -62,7 +72,8 @@ impl KernelRequests {
     ) where
         F: Future<Output = Result<T, Errno>> + Send + 'static,
     {
-        self.serve_thread(request.pid(), reply, operation);
+        let caller = caller_of(request);
+        self.serve_thread(caller.thread, reply, |files| operation(files.called_by(caller)));
     }
 
     /// Looks up the caller's process id, runs an operation on its behalf, and replies.
@@ -82,7 +93,7 @@ impl KernelRequests {
         else {
             return;
         };
-        let caller = Caller { process, thread: request.pid(), clears_set_id, umask: 0 };
+        let caller = Caller { process, clears_set_id, ..caller_of(request) };
 
         self.serve(request, reply, |files| operation(files.called_by(caller)));
     }

@@ -4,12 +4,14 @@ use super::InodeState;
 use crate::interface::{Attributes, FileKind, InodeNumber};
 use crate::limit::CACHE_TIME;
 use crate::ownership::Ownership;
+use crate::permissions::{DEFAULT_DIRECTORY_MODE, DEFAULT_FILE_MODE};
 use dfs_client::{FileTarget, InodeId};
 use dfs_core::limit::LARGE_ATTRIBUTES_BYTES_MAX;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
-    ACCESS_ACL, Acl, AttributeChange, ChangeOwner, DEFAULT_ACL, ExtendedAttributes, ExtendedChange,
-    FileAttributes, FileMode, FileOwner, FileType, ListEntry, posix_mode,
+    ACCESS_ACL, Acl, AttributeChange, CAPABILITY_ATTRIBUTE, ChangeOwner, DEFAULT_ACL,
+    ExtendedAttributes, ExtendedChange, FileAttributes, FileMode, FileOwner, FileType, ListEntry,
+    posix_mode,
 };
 use rustix::io::Errno;
 use std::time::Duration;
@@ -70,16 +72,8 @@ impl CachedAttributes {
         self.stored.file_type == FileType::Regular
     }
 
-    pub(super) fn owner(&self) -> Option<FileOwner> {
-        self.stored.owner
-    }
-
-    pub fn extended_value(&self, name: &str) -> Option<Vec<u8>> {
-        self.extended.0.get(name).cloned()
-    }
-
-    pub fn extended_names(&self) -> impl Iterator<Item = &String> {
-        self.extended.0.keys()
+    pub(super) fn extended(&self) -> &ExtendedAttributes {
+        &self.extended
     }
 
     /// Returns the estimated memory of the extended attributes.
@@ -156,8 +150,8 @@ impl InodeState {
 
         let attributes = self.shown_attributes();
         let (kind, default_mode, device) = match attributes.file_type {
-            _ if self.is_directory() => (FileKind::Directory, 0o755, 0),
-            FileType::Regular => (FileKind::File, 0o644, 0),
+            _ if self.is_directory() => (FileKind::Directory, DEFAULT_DIRECTORY_MODE, 0),
+            FileType::Regular => (FileKind::File, DEFAULT_FILE_MODE, 0),
             FileType::Symlink => (FileKind::Link, 0o777, 0),
             FileType::Fifo => (FileKind::Fifo, 0o644, 0),
             FileType::Socket => (FileKind::Socket, 0o644, 0),
@@ -190,6 +184,14 @@ impl InodeState {
             valid: self.kernel_cache_time(),
             owner: ownership.shown_owner(attributes.owner),
         }
+    }
+
+    /// Returns the names and values of the extended attributes, as the next commit leaves them.
+    ///
+    /// The cluster drops a file's capabilities when it stores new bytes.
+    pub fn shown_extended(&self) -> impl Iterator<Item = (&String, &Vec<u8>)> {
+        let attributes = self.attributes.extended.0.iter();
+        attributes.filter(|(name, _)| *name != CAPABILITY_ATTRIBUTE || !self.has_new_bytes())
     }
 
     /// Returns how long the kernel may cache the attributes.

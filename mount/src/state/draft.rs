@@ -56,6 +56,7 @@ impl InodeState {
     /// `path`.
     pub(super) fn open_version(&mut self, path: FilePath) {
         self.links.move_to(path.start);
+        self.substitution.checked_version = Some(self.id);
         self.lifecycle.handle_version_opened(path);
         // Allow writes again, even if a failed write-back unlinked an earlier version.
         self.losses.forget_lost_name();
@@ -132,7 +133,6 @@ impl InodeState {
         } else {
             attributes.mode = None;
             attributes.owner = None;
-            commit.expect = Expect::Revision(old_version.revision());
         }
     }
 

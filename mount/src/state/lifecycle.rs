@@ -14,7 +14,7 @@
 //! affects.
 
 use dfs_client::{FilePath, FileRevision};
-use libc::{O_ACCMODE, O_EXCL, O_WRONLY};
+use libc::O_EXCL;
 use std::sync::Arc;
 
 /// Whether and how an inode is stored in the cluster. This decides where its next commit goes.
@@ -42,8 +42,6 @@ pub struct NewFile {
     pub path: FilePath,
     /// True if it was created with `O_EXCL`.
     pub is_exclusive: bool,
-    /// True if its creator has opened it for reading.
-    pub is_readable: bool,
 }
 
 #[derive(Debug)]
@@ -117,11 +115,7 @@ impl Lifecycle {
                 if is_exclusive { DraftOrigin::CreatedExclusively } else { DraftOrigin::Created };
             Lifecycle::Draft(Draft { path, origin, base: DraftBase::Empty })
         } else {
-            Lifecycle::New(NewFile {
-                path,
-                is_exclusive,
-                is_readable: flags & O_ACCMODE != O_WRONLY,
-            })
+            Lifecycle::New(NewFile { path, is_exclusive })
         }
     }
 

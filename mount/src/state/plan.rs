@@ -5,16 +5,11 @@ use crate::limit::STREAM_BYTES_MIN;
 use dfs_client::{FileInfo, FilePath, FileRevision};
 use dfs_core::merge::uploaded_bytes;
 use dfs_core::wire::metadata::{
-    Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileOwner, FileType,
-    NewInode, UploadTarget,
+    Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, NewInode, UploadTarget,
 };
 use rustix::io::Errno;
 use std::ops::Range;
 use tokio::time::Instant;
-
-/// The permission bits of one class in a mode: the owner, the group or others.
-const READ_BIT: u32 = 0o4;
-const WRITE_BIT: u32 = 0o2;
 
 impl InodeState {
     /// Returns true if a write-back has something to commit.
@@ -142,6 +137,9 @@ impl InodeState {
 
         let session = self.pending.session();
         self.id = file.inode;
+        if self.pending.publishes() {
+            self.substitution.checked_version = Some(file.inode);
+        }
         self.adopt_attributes(&file);
         self.lifecycle.handle_commit(FileRevision::new(file), self.pending.publishes());
         self.clear_pending();
@@ -182,8 +180,9 @@ impl InodeState {
 
         match self.draft_to_publish().map(|draft| draft.origin) {
             Some(DraftOrigin::CreatedExclusively) => Err(Errno::EXIST),
-            Some(_) => {
-                // A draft replaces any version, and inherits its mode and owner.
+            Some(DraftOrigin::CreatedAndAdjusted) => Ok(false),
+            Some(DraftOrigin::Created | DraftOrigin::Changed) => {
+                // A draft replaces that version, and inherits its mode and owner.
                 self.lifecycle.set_draft_origin(DraftOrigin::Changed);
                 Ok(false)
             }
@@ -194,36 +193,10 @@ impl InodeState {
     /// Rebases the pending changes onto `current_file`, with which their commit conflicted.
     ///
     /// If another client created a new file's name first, the inode now refers to that client's
-    /// file. This fails if opening that file would have failed. Files without an owner belong to
-    /// `default_owner`.
-    pub fn handle_conflict(
-        &mut self,
-        current_file: FileInfo,
-        default_owner: FileOwner,
-    ) -> Result<(), Errno> {
-        if let Lifecycle::New(new_file) = &self.lifecycle {
-            if new_file.is_exclusive || current_file.attributes.file_type != FileType::Regular {
-                return Err(Errno::EXIST);
-            }
-
-            // Check the permissions here, because the kernel never saw the other client's file.
-            let opener = self.attributes.owner().unwrap_or(default_owner);
-            let owner = current_file.attributes.owner.unwrap_or(default_owner);
-            if opener.user != 0 && opener.user != owner.user {
-                let mode = current_file.attributes.mode.map_or(0o644, u32::from);
-                let granted_bits = if opener.group == owner.group { mode >> 3 } else { mode };
-                let needed_bits =
-                    if new_file.is_readable { READ_BIT | WRITE_BIT } else { WRITE_BIT };
-                if granted_bits & needed_bits != needed_bits {
-                    return Err(Errno::ACCESS);
-                }
-                self.pending.clear_set_id();
-            }
-        }
-
+    /// file. [`InodeState::admit_substitute`] must have accepted it.
+    pub fn handle_conflict(&mut self, current_file: FileInfo) {
         self.pending.catch_up();
         self.rebase(current_file);
-        Ok(())
     }
 
     /// Records that the cluster refused a new file's id. The next commit lets it choose one.

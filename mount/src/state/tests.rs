@@ -1,7 +1,9 @@
 use super::Validity::{Current, Gone, Undecided};
 use super::*;
 use crate::dirty::DirtyBytes;
+use crate::interface::Caller;
 use crate::limit::{CACHE_TIME, STREAM_BYTES_MIN};
+use crate::permissions::Credentials;
 use dfs_client::{ChunkSize, FileName, FilePath, Revision};
 use dfs_core::id::CommitNumber;
 use dfs_core::wire::metadata::CommitMode::{Append, InPlace, Replace};
@@ -52,7 +54,7 @@ pub(super) fn stored_file() -> (InodeState, Instant) {
 /// Returns the state of a new file, inode 9, that is not committed yet.
 pub(super) fn created(is_exclusive: bool) -> InodeState {
     let path = FilePath::in_directory(InodeId::ROOT, name());
-    let lifecycle = Lifecycle::New(NewFile { path, is_exclusive, is_readable: false });
+    let lifecycle = Lifecycle::New(NewFile { path, is_exclusive });
     InodeState::new(
         InodeId(9),
         lifecycle,
@@ -171,6 +173,25 @@ fn each_kind_of_change_has_its_commit() {
     assert_eq!(plan(&state), None);
 }
 
+fn caller(user: u32) -> Caller {
+    Caller { user, group: user, ..Caller::default() }
+}
+
+fn credentials(Caller { user, group, .. }: Caller) -> Credentials {
+    Credentials { user, group, groups: Some(Vec::new()) }
+}
+
+#[test]
+fn every_opener_of_a_new_file_needs_permission_for_its_substitute() {
+    let mut private_file = info(10, 100);
+    private_file.attributes.mode = Some(0o600.into());
+
+    let mut state = created(false);
+    state.record_opener(caller(1000), libc::O_WRONLY);
+    state.record_opener(caller(1001), libc::O_RDONLY);
+    assert_eq!(state.admit_substitute(&private_file, USER, credentials), Err(Errno::ACCESS));
+}
+
 /// If a new file's name turns out to exist, its writes go to the existing file.
 ///
 /// This fails if the file was created with `O_EXCL`, or if the opener lacks write permission.
@@ -185,10 +206,13 @@ fn a_new_file_is_redirected_to_the_one_that_has_its_name_if_its_opener_may_write
 
         let is_append = true;
         state.handle_write(0..10, DirtyBytes::Spilled, is_append, FileTime(2));
-        state
-            .handle_conflict(existing_file, USER)
-            .map(|()| state.plan_commit())
-            .map(|commit| (commit.target, commit.mode, commit.size))
+        state.record_opener(caller(1000), libc::O_WRONLY);
+        state.handle_unexpected_file()?;
+        state.admit_substitute(&existing_file, USER, credentials)?;
+        state.handle_conflict(existing_file);
+
+        let commit = state.plan_commit();
+        Ok::<_, Errno>((commit.target, commit.mode, commit.size))
     };
 
     let append = Ok((CommitTarget::Inode(FILE), Append, 10));
@@ -308,7 +332,7 @@ fn extending_a_file_never_cuts_off_what_others_have_written() {
     assert!(state.has_changes() && state.size() == 110);
 
     // Meanwhile, another client has grown the file to 150 bytes.
-    state.handle_conflict(info(11, 150), USER).unwrap();
+    state.handle_conflict(info(11, 150));
     let commit = state.plan_commit();
     assert_eq!((commit.size, commit.ranges), (150, Vec::new()));
 }

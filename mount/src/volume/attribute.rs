@@ -7,10 +7,11 @@ use super::{OpenFile, Volume};
 use crate::error::stale_errno;
 use crate::inode::{Inode, WriteLock};
 use crate::interface::Attributes;
+use crate::permissions::ROOT_USER;
 use crate::state::{AttributeUpdate, Author, Draft, DraftOrigin, Lifecycle};
 use dfs_client::{ClientError, FileTarget, Right, SessionId};
 use dfs_core::wire::metadata::{
-    ACCESS_ACL, Acl, AttributeChange, ExtendedChange, FileOwner, ListEntry,
+    ACCESS_ACL, Acl, AttributeChange, CAPABILITY_ATTRIBUTE, ExtendedChange, FileOwner, ListEntry,
 };
 use rustix::io::Errno;
 use std::sync::Arc;
@@ -19,16 +20,22 @@ use tokio::time::Instant;
 impl Volume {
     /// Returns the attributes for the kernel, with the changes that are not stored yet.
     pub fn attributes(&self, inode: &Inode) -> Attributes {
-        inode.state.lock().show(inode.number(), self.ownership, Instant::now())
+        let mut attributes =
+            inode.state.lock().show(inode.number(), self.ownership, Instant::now());
+        attributes.generation += self.live.first_generation(inode.id);
+        attributes
     }
 
     /// Changes attributes and the size. `file` is the handle of `ftruncate`.
+    ///
+    /// `user` is the caller, or `None` if a writable handle is enough for the change.
     pub async fn set_attributes(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
         update: AttributeUpdate,
         size: Option<u64>,
         file: Option<&OpenFile>,
+        user: Option<u32>,
         session: Option<SessionId>,
     ) -> Result<(), Errno> {
         // truncate(2) has no handle, so make the checks that `open` would have made.
@@ -45,6 +52,19 @@ impl Volume {
             file.check()?;
         }
 
+        // Store a new file before the check, because that can lead to another machine's file.
+        let must_store = match size {
+            Some(_) => user.is_some() && inode.is_local() && inode.is_shared(),
+            None if update == AttributeUpdate::default() => return Ok(()),
+            None => inode.state.lock().must_store_before(update.change),
+        };
+        if must_store {
+            lock = self.store_early(inode, lock).await?;
+        }
+        if let Some(user) = user {
+            self.check_user(inode, user)?;
+        }
+
         if let Some(size) = size {
             // The cached owner is good enough here, because the kernel never changes the owner and
             // the size together.
@@ -53,19 +73,12 @@ impl Volume {
                 .truncate(inode, lock, size, change, Author { session, clears_set_id: false })
                 .await;
         }
-        if update == AttributeUpdate::default() {
-            return Ok(());
-        }
-
-        if inode.state.lock().must_store_before(update.change) {
-            lock = self.store_early(inode, lock).await?;
-        }
         if !inode.state.lock().has_private_changes() {
             return self.store_attributes(inode, &lock, update, None, session).await;
         }
 
         // No other machine can change this file, so add the update to its pending changes.
-        let inherited_owner = self.change_replaced_version(inode, update, session).await?;
+        let inherited_owner = self.change_replaced_version(inode, update, user, session).await?;
         self.session.check(session)?;
 
         let mut state = inode.state.lock();
@@ -101,11 +114,12 @@ impl Volume {
     /// Applies a chmod or chown of a draft (unpublished version) to the version that it replaces.
     ///
     /// The draft inherits that version's mode and owner when it is published. Returns the version's
-    /// owner, or `None` if no version was changed.
+    /// owner, or `None` if no version was changed. Fails with `EPERM` if `user` does not own it.
     async fn change_replaced_version(
         &self,
         inode: &Inode,
         update: AttributeUpdate,
+        user: Option<u32>,
         session: Option<SessionId>,
     ) -> Result<Option<FileOwner>, Errno> {
         let (path, origin) = match inode.state.lock().lifecycle() {
@@ -122,19 +136,27 @@ impl Volume {
             return Ok(None);
         }
 
-        if origin != DraftOrigin::Changed {
-            // The name was free when the draft was created, but another machine may have taken it
-            // since.
-            let entry = self.client.tree().find(path.clone()).await.map_err(stale_errno)?;
-            let is_name_taken = matches!(entry, Some(ListEntry::File(_)));
-            inode.state.lock().handle_draft_adjusted(is_name_taken);
-            if !is_name_taken {
-                return Ok(None);
+        // Another machine may have taken, replaced or removed the name since the draft was opened.
+        let entry = self.client.tree().find(path).await.map_err(stale_errno)?;
+        let Some(ListEntry::File(version)) = entry else {
+            if origin != DraftOrigin::Changed {
+                let is_name_taken = false;
+                inode.state.lock().handle_draft_adjusted(is_name_taken);
             }
-        }
+            return Ok(None);
+        };
 
+        // The kernel has checked only the draft's owner.
+        let owner = self.ownership.shown_owner(version.attributes.owner);
+        if user.is_some_and(|user| user != ROOT_USER && user != owner.user) {
+            return Err(Errno::PERM);
+        }
+        let is_name_taken = true;
+        inode.state.lock().handle_draft_adjusted(is_name_taken);
+
+        let target = FileTarget::Inode(version.inode);
         let change = AttributeChange { mode, clears_set_id, ..AttributeChange::default() };
-        match self.send_update(path, AttributeUpdate { change, ..update }, None, session).await {
+        match self.send_update(target, AttributeUpdate { change, ..update }, None, session).await {
             Ok(entry) => Ok(entry.attributes().owner),
             Err(ClientError::NotFound { .. }) => Ok(None),
             Err(error) => Err(stale_errno(error)),
@@ -150,6 +172,7 @@ impl Volume {
         inode: &Arc<Inode>,
         change: ExtendedChange,
         must_exist: Option<bool>,
+        user: u32,
         session: Option<SessionId>,
     ) -> Result<(), Errno> {
         // Treat an access control list without a mask as a change of mode. `cp -p` sets modes in
@@ -165,13 +188,21 @@ impl Volume {
                 change: AttributeChange { mode, ..Default::default() },
                 ..Default::default()
             };
-            return self.set_attributes(inode, update, None, None, session).await;
+            return self.set_attributes(inode, update, None, None, Some(user), session).await;
         }
 
         let mut lock = self.lock_inode(inode).await;
-        if inode.is_local() {
+
+        // A commit drops capabilities, so earlier writes must be stored first. A draft always has
+        // another commit ahead.
+        let is_capability = change.name == CAPABILITY_ATTRIBUTE;
+        if is_capability && change.value.is_some() && inode.is_draft() {
+            return Err(Errno::NOTSUP);
+        }
+        if inode.is_local() || is_capability {
             lock = self.store_early(inode, lock).await?;
         }
+        self.check_user(inode, user)?;
 
         let exists = inode.state.lock().attributes().has_extended(&change.name);
         match must_exist {

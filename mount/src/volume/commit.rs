@@ -8,7 +8,7 @@ use crate::names::EntryName;
 use crate::state::WriteBackProgress;
 use dfs_client::{ClientError, FileChange, FileTarget, Merging, StagedUpload};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{Commit, CommitTarget, ListEntry};
+use dfs_core::wire::metadata::{Commit, CommitTarget, Expect, ListEntry};
 use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -100,7 +100,13 @@ impl PendingCommit<'_> {
 
         let outcome = match self.volume.client.tree().find(target).await? {
             Some(ListEntry::File(file)) => {
-                self.inode.state.lock().handle_conflict(file, self.volume.ownership.stored())
+                if is_new {
+                    self.volume
+                        .admit_substitute(self.inode, &file)
+                        .map_err(WriteBackError::Final)?;
+                }
+                self.inode.state.lock().handle_conflict(file);
+                Ok(())
             }
             Some(ListEntry::Directory(_)) => Err(Errno::ISDIR),
             // The conflicting file was removed again, so the creation can be retried as it is.
@@ -114,15 +120,28 @@ impl PendingCommit<'_> {
 
     /// Makes a file's new version inherit the mode and the owner of the version that it replaces.
     ///
-    /// Fetches that version again, because another machine may have changed them.
+    /// Fetches that version again, because another machine may have changed or replaced it. The
+    /// commit then replaces only the version that was checked here.
     async fn inherit(&self, commit: &mut Commit<()>) -> Result<(), WriteBackError> {
-        let path = self.inode.state.lock().lifecycle().replaced_path().cloned();
-        if let Some(path) = path
-            && matches!(commit.target, CommitTarget::Path(..))
-            && let Some(ListEntry::File(old_version)) =
-                self.volume.client.tree().find(FileTarget::Path(path)).await?
-        {
-            self.inode.state.lock().plan_inheritance(commit, &old_version);
+        let path = match &commit.target {
+            CommitTarget::Path(path, _) if commit.expect != Expect::Absent => path.clone(),
+            _ => return Ok(()),
+        };
+        let old_version = match self.volume.client.tree().find(FileTarget::Path(path)).await? {
+            Some(ListEntry::File(file)) => file,
+            Some(ListEntry::Directory(_)) => return Err(WriteBackError::Final(Errno::ISDIR)),
+            None => {
+                commit.expect = Expect::Absent;
+                return Ok(());
+            }
+        };
+
+        self.volume.admit_substitute(self.inode, &old_version).map_err(WriteBackError::Final)?;
+        commit.expect = Expect::Revision(old_version.revision());
+
+        let state = self.inode.state.lock();
+        if state.lifecycle().replaced_path().is_some() {
+            state.plan_inheritance(commit, &old_version);
         }
         Ok(())
     }

@@ -166,7 +166,8 @@ impl FileChange for RangeCopy<'_> {
     async fn rebase(&mut self, _: ClientError) -> Result<(), Errno> {
         let target = FileTarget::Inode(self.inode.cluster_id());
         let file = self.volume.client.tree().stat(target).await.map_err(stale_errno)?;
-        self.inode.state.lock().handle_conflict(file, self.volume.owner())
+        self.inode.state.lock().handle_conflict(file);
+        Ok(())
     }
 
     /// Merges the target's extents, so that the commit fits the extent limit or the quota.

@@ -60,11 +60,17 @@ impl Volume {
     pub(super) async fn remove_draft(
         self: &Arc<Self>,
         inode: &Inode,
+        parent: &Inode,
         name: EntryName,
         tree: &Tree,
     ) -> Result<(), Errno> {
-        if inode.state.lock().lifecycle().replaced_path().is_some() {
-            match tree.delete(name.path()?, None).await {
+        // In a sticky directory, leave any version whose owner the kernel has not checked.
+        let is_sticky = self.is_sticky(parent);
+        let expected = inode.state.lock().checked_version().filter(|_| is_sticky);
+        let has_version = inode.state.lock().lifecycle().replaced_path().is_some();
+
+        if has_version && (expected.is_some() || !is_sticky) {
+            match tree.delete(name.path()?, expected).await {
                 Ok(_) | Err(ClientError::NotFound { .. }) => {}
                 Err(error) => return Err(stale_errno(error)),
             }

@@ -18,7 +18,7 @@ impl Volume {
     ///
     /// Fails with `ESTALE` if the inode has no name below the mounted directory.
     pub async fn find_by_handle(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
-        let id = self.live.id(number);
+        let id = self.live.id(number)?;
         let is_in_use = |inode: &Arc<Inode>| id == self.live.root() || inode.is_open();
         if let Some(inode) = self.live.get(id).filter(is_in_use) {
             return Ok(inode);

@@ -3,7 +3,7 @@
 use super::Volume;
 use super::read::ReadAhead;
 use crate::inode::Inode;
-use crate::interface::HandleNumber;
+use crate::interface::{Caller, HandleNumber};
 use crate::names::EntryName;
 use crate::state::{Author, InodeState, Lifecycle, SpaceEstimate, Validity};
 use dfs_client::{Right, Rights};
@@ -181,6 +181,7 @@ impl Volume {
         self: &Arc<Self>,
         inode: &Arc<Inode>,
         flags: i32,
+        caller: Caller,
         author: Author,
     ) -> Result<OpenFile, Errno> {
         // Revalidate the cached file, and check the user's rights.
@@ -191,6 +192,9 @@ impl Volume {
         // inode's write lock here.
         let draft_lock = self.prepare_draft(inode, flags).await?;
         let file = OpenFile::new(inode, flags, self.client.history());
+        self.check_user(inode, caller.user)?;
+        self.record_opener(inode, caller, flags);
+
         if let Some(lock) = draft_lock {
             // No invalidation is needed, because the kernel drops its pages itself after `O_TRUNC`.
             self.truncate(inode, lock, 0, AttributeChange::default(), author).await?;

@@ -5,15 +5,17 @@
 
 use super::Volume;
 use crate::inode::Inode;
-use crate::interface::{Entry, FileKind, HandleNumber};
+use crate::interface::{Caller, Entry, FileKind, HandleNumber, InodeNumber};
 use crate::limit::{CACHE_TIME, LISTED_ENTRIES_MAX};
 use crate::names::EntryName;
 use crate::position::{self, AFTER_DOT, AFTER_DOT_DOT};
+use crate::settings::NumberWidth;
 use crate::walk::Walk;
 use dfs_client::NameBytes;
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::wire::metadata::ListEntry;
 use rustix::io::Errno;
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
@@ -22,6 +24,8 @@ use tokio::time::Instant;
 
 /// The state of one directory handle.
 pub struct OpenDirectory {
+    /// The number that the kernel opened. `inode` has another one if it is a successor.
+    number: InodeNumber,
     inode: Arc<Inode>,
     walk: Option<Arc<Walk>>,
     /// The sorted names of the files that were not yet committed when the listing began.
@@ -55,8 +59,7 @@ struct StoredPage {
 impl OpenDirectory {
     /// Moves to a position in the current page. Returns false if it is not in the page.
     fn move_to(&mut self, position: u64) -> bool {
-        // A position is a hash of an entry's name, so two can collide. Search from the current
-        // entry onwards first, so that a collision cannot make the listing repeat itself.
+        // Search from the current entry onwards first, because most listings only move forwards.
         let mut indexes = (self.next..self.page.len()).chain(0..self.next);
 
         if let Some(index) = indexes.find(|index| self.page[*index].position == position) {
@@ -73,10 +76,15 @@ impl OpenDirectory {
     ///
     /// Returns the entries in order, each with its sort key: its name, plus a slash for a
     /// directory.
-    fn merge_new_files(&self, page: StoredPage, after: &NameBytes) -> Vec<(NameBytes, ListedName)> {
+    fn merge_new_files(
+        &self,
+        page: StoredPage,
+        after: &NameBytes,
+        width: NumberWidth,
+    ) -> Vec<(NameBytes, ListedName)> {
         let mut names = Vec::new();
         let mut add = |text: NameBytes, name: OsString, entry: Option<ListEntry>| {
-            let position = position::after(&text);
+            let position = position::after(&text, width);
             names.push((text, ListedName { position, name, entry }));
         };
 
@@ -104,10 +112,32 @@ impl OpenDirectory {
 }
 
 impl Volume {
-    pub fn open_directory(&self, inode: Arc<Inode>, thread: u32) -> HandleNumber {
+    /// Opens a directory. Fails with `ESTALE` if another machine has removed it.
+    ///
+    /// The kernel may have taken the name from its cache. It looks the name up again after `ESTALE`
+    /// from this request, but not from a later read of the entries.
+    pub async fn open_directory(
+        &self,
+        number: InodeNumber,
+        caller: Caller,
+    ) -> Result<HandleNumber, Errno> {
+        let mut inode = self.inode(number, caller).await?;
+
+        let has_name = number != InodeNumber::ROOT && !inode.state.lock().links().is_nameless();
+        if has_name {
+            self.refresh(&inode).await?;
+            inode = self.follow(inode, caller).await?;
+
+            let state = inode.state.lock();
+            if state.links().is_gone() && !state.is_vanished_directory() {
+                return Err(Errno::STALE);
+            }
+        }
+
         let directory = OpenDirectory {
+            number,
             inode,
-            walk: Walk::begin(thread),
+            walk: Walk::begin(caller.thread),
             new_files: Vec::new(),
             page: Vec::new(),
             start: None,
@@ -115,7 +145,7 @@ impl Volume {
             asked_at: Instant::now(),
             after: None,
         };
-        self.directories.insert(directory.into())
+        Ok(self.directories.insert(directory.into()))
     }
 
     /// Returns a handle's open directory, or fails with `EBADF`.
@@ -131,8 +161,15 @@ impl Volume {
     }
 
     /// Moves to a position, and loads the next entries unless the directory ends there.
-    pub async fn seek(&self, directory: &mut OpenDirectory, position: u64) -> Result<(), Errno> {
+    pub async fn seek(
+        &self,
+        directory: &mut OpenDirectory,
+        position: u64,
+        caller: Caller,
+    ) -> Result<(), Errno> {
         if position == 0 || !directory.move_to(position) {
+            // Switch to the directory's new inode if it vanished and was recreated.
+            directory.inode = self.follow(Arc::clone(&directory.inode), caller).await?;
             self.restart_listing(directory, position).await?;
         }
 
@@ -148,7 +185,10 @@ impl Volume {
             // entry is removed.
             let mut texts = Vec::new();
             let mut page = Vec::new();
-            for (text, name) in directory.merge_new_files(stored_page, &after) {
+            let mut used_positions = BTreeSet::from([position]);
+            let width = self.settings.number_width;
+            for (text, mut name) in directory.merge_new_files(stored_page, &after, width) {
+                name.position = position::claim(name.position, &mut used_positions);
                 texts.push((name.position, text));
                 page.push(name);
             }
@@ -170,8 +210,6 @@ impl Volume {
         directory: &mut OpenDirectory,
         position: u64,
     ) -> Result<(), Errno> {
-        // Switch to the directory's new inode if it vanished and was recreated.
-        directory.inode = self.follow(Arc::clone(&directory.inode)).await?;
         let after = if position <= AFTER_DOT_DOT {
             NameBytes::default()
         } else {
@@ -204,6 +242,7 @@ impl Volume {
         let limit =
             (LISTED_ENTRIES_MAX / self.directories.count().max(1)).clamp(1, LIST_PAGE_MAX) as u32;
 
+        let is_removable = directory.id != self.live.root() && !directory.id.is_in_snapshots();
         let page = match self.request_entries(directory.id, after, limit).await {
             // An implied directory that disappeared with its last file is listed as empty.
             Err(Errno::STALE | Errno::NOENT)
@@ -211,6 +250,9 @@ impl Volume {
             {
                 return Ok(StoredPage { entries: Vec::new(), next_after: None });
             }
+            // Report a directory that was removed while it was open as Linux does. The C library
+            // takes that for the end of the listing.
+            Err(Errno::STALE) if is_removable => return Err(Errno::NOENT),
             page => page?,
         };
 
@@ -233,7 +275,8 @@ impl Volume {
 
         // The position contains the name's first bytes, which for a short name is all of it.
         let prefix = position::prefix(position);
-        if position::after(&prefix) == position {
+        let width = self.settings.number_width;
+        if position::after(&prefix, width) == position {
             return Ok(prefix);
         }
 
@@ -245,7 +288,7 @@ impl Volume {
                 .entries
                 .iter()
                 .map(ListEntry::text)
-                .find(|text| position::after(text) == position)
+                .find(|text| position::after(text, width) == position)
             {
                 return Ok(text);
             }
@@ -268,6 +311,8 @@ impl Volume {
         let parent = &directory.inode;
         let now = Instant::now();
         let is_outdated = parent.state.lock().is_listing_outdated(directory.asked_at);
+        // Cached names would let other programs enter a successor without the mount's check.
+        let can_cache_names = !is_outdated && parent.number() == directory.number;
 
         for ListedName { position, name, entry } in self.entries(directory) {
             let entry = entry.as_ref();
@@ -287,7 +332,7 @@ impl Volume {
 
             // Let the kernel cache only the names of directories, and only while the page is fresh.
             let is_cached =
-                !is_outdated && entry.is_some() && attributes.kind == FileKind::Directory;
+                can_cache_names && entry.is_some() && attributes.kind == FileKind::Directory;
             let remaining_time = (directory.asked_at + CACHE_TIME).saturating_duration_since(now);
             let name_valid = if is_cached { remaining_time } else { Duration::ZERO };
 

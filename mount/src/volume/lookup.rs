@@ -3,7 +3,7 @@
 
 use super::Volume;
 use crate::inode::Inode;
-use crate::interface::InodeNumber;
+use crate::interface::{Caller, InodeNumber};
 use crate::limit::LISTED_AHEAD_ENTRIES;
 use crate::names::EntryName;
 use crate::state::Validity;
@@ -16,15 +16,15 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 impl Volume {
-    /// Returns the inode with this number, for a request from `thread`.
+    /// Returns the inode with this number, for a request from `caller`.
     ///
     /// Fails with `ESTALE` if the inode is gone, or if the thread found it in an outdated listing.
     /// The kernel then looks up the name again.
-    pub async fn inode(&self, number: InodeNumber, thread: u32) -> Result<Arc<Inode>, Errno> {
-        let id = self.live.id(number);
+    pub async fn inode(&self, number: InodeNumber, caller: Caller) -> Result<Arc<Inode>, Errno> {
+        let id = self.live.id(number)?;
 
         // If a listing answered this thread's lookup, verify the name now.
-        let guessed_name = self.walks.lock().take_guess(thread, id);
+        let guessed_name = self.walks.lock().take_guess(caller.thread, id);
         if let Some(name) = guessed_name {
             let asked_at = Instant::now();
             let reply = self.find(&name).await?;
@@ -35,9 +35,23 @@ impl Volume {
                 .ok_or(Errno::STALE);
         }
 
+        self.unverified_inode(number, caller).await
+    }
+
+    /// Like [`Volume::inode`], but leaves a guessed name for the thread's next request to verify.
+    pub async fn unverified_inode(
+        &self,
+        number: InodeNumber,
+        caller: Caller,
+    ) -> Result<Arc<Inode>, Errno> {
+        self.follow(self.load(self.live.id(number)?).await?, caller).await
+    }
+
+    /// Returns the inode with this id, from the cache or else from the cluster.
+    pub(super) async fn load(&self, id: InodeId) -> Result<Arc<Inode>, Errno> {
         let cached_inode = self.inodes.lock().get(id);
         if let Some(inode) = cached_inode.or_else(|| self.live.get(id)) {
-            return self.follow(inode).await;
+            return Ok(inode);
         }
 
         // The mount has evicted the inode, so fetch it again.
@@ -51,8 +65,13 @@ impl Volume {
     /// Returns `inode`, or its successor if it is an implied directory that was recreated.
     ///
     /// An implied directory disappears with its last file, and returns as a new inode. A program
-    /// that stays in it sees an empty directory, and later the new files.
-    pub(super) async fn follow(&self, inode: Arc<Inode>) -> Result<Arc<Inode>, Errno> {
+    /// that stays in it sees an empty directory, and later the new files. Fails with `ESTALE` if
+    /// `caller` could gain access in that way.
+    pub(super) async fn follow(
+        &self,
+        inode: Arc<Inode>,
+        caller: Caller,
+    ) -> Result<Arc<Inode>, Errno> {
         let Some(name) = inode.state.lock().links().implied_name() else { return Ok(inode) };
         if inode.state.lock().may_have_disappeared(Instant::now()) {
             self.refresh(&inode).await?;
@@ -62,8 +81,7 @@ impl Volume {
         }
 
         // Look up the directory's name again in its parent, which may have been recreated too.
-        let unknown_thread = 0;
-        let parent = Box::pin(self.inode(self.live.number(name.directory), unknown_thread)).await?;
+        let parent = Box::pin(self.follow(self.load(name.directory).await?, caller)).await?;
         if parent.state.lock().links().is_gone() {
             return Ok(inode);
         }
@@ -77,6 +95,8 @@ impl Volume {
         if !successor.state.lock().is_directory() {
             return Ok(inode);
         }
+
+        self.admit_successor(&inode, &successor, caller).await?;
 
         let kernel_references = 0;
         self.inodes.lock().remember(&successor, kernel_references);
@@ -104,7 +124,9 @@ impl Volume {
 
     /// Drops `lookups` of the kernel's references to an inode.
     pub fn forget(&self, number: InodeNumber, lookups: u64) {
-        self.inodes.lock().forget(self.live.id(number), lookups);
+        if let Ok(id) = self.live.id(number) {
+            self.inodes.lock().forget(id, lookups);
+        }
     }
 
     /// Looks up a name among the new files, in a recent listing, or else in the cluster.

@@ -105,10 +105,11 @@ impl Volume {
         // The cases are an unpublished version, an uncommitted new file, a stored file, and a
         // directory.
         if inode.is_draft() {
-            self.remove_draft(&inode, name, tree).await?;
+            self.remove_draft(&inode, parent, name, tree).await?;
         } else if inode.is_local() {
             self.live.unlink_new_file(&inode, parent, &name, self.now());
         } else if !is_directory {
+            inode.state.lock().check_same_owner()?;
             let file = tree.delete(name.path()?, Some(id)).await.map_err(stale_errno)?;
             let time = inode.state.lock().handle_deleted(file, Instant::now());
             self.live.record_name(name, None, Some(time));
@@ -147,6 +148,7 @@ impl Volume {
         if inode.is_versioned() {
             return Err(Errno::XDEV);
         }
+        let checked_target = self.live.named(&new);
         drop(self.store_before_naming(&inode).await?);
 
         // Lock the replaced file, so that its first commit cannot race with this rename.
@@ -160,6 +162,12 @@ impl Volume {
             None => None,
         };
 
+        // In a sticky directory, replace only a file whose owner the kernel has checked.
+        let must_be_free = replaces
+            && self.is_sticky(new_parent)
+            && !self.has_checked_owner(&new, checked_target.as_deref()).await?;
+        let replaces = replaces && !must_be_free;
+
         let expected = Some(inode.cluster_id());
         let request = MoveName { from: old.path()?, to: new.path()?, replaces, expected };
         let reply = tree.rename(request).await.map_err(|error| match error {
@@ -167,6 +175,7 @@ impl Volume {
                 tracing::info!(name = ?old_name, %reason, "a rename fails with EXDEV; `mv` copies instead");
                 Errno::XDEV
             }
+            ClientError::NameExists { .. } if must_be_free => Errno::STALE,
             error => stale_errno(error),
         })?;
 
@@ -186,6 +195,20 @@ impl Volume {
         self.live.record_name(old, None, None);
         self.live.record_name(new, Some(&inode), None);
         Ok(())
+    }
+
+    /// Returns true if `name` exists, and has the owner of the inode that the kernel found there.
+    async fn has_checked_owner(
+        &self,
+        name: &EntryName,
+        inode: Option<&Inode>,
+    ) -> Result<bool, Errno> {
+        let Some(inode) = inode else { return Ok(false) };
+        inode.state.lock().check_same_owner()?;
+
+        let entry = self.request_name(name).await?.entry;
+        let owner = entry.map(|entry| self.ownership.shown_owner(entry.attributes().owner).user);
+        Ok(owner == Some(self.permissions(inode).owner.user))
     }
 
     /// Swaps two names. Files are stored first, as for a rename.
@@ -224,6 +247,7 @@ impl Volume {
         let losses = inode.loss_count();
         let lock = self.store_early(inode, self.lock_inode(inode).await).await?;
         inode.state.lock().check_losses(losses)?;
+        inode.state.lock().check_same_owner()?;
         Ok(lock)
     }
 }

@@ -130,3 +130,17 @@ fn the_draft_of_a_new_name_keeps_a_later_mode_from_another_mount() {
     let (_s3, first) = mounted("mount-two-drafts");
     first.run_python(&first.mount_again(&[]), "extended/mount/buckets/keep_later_mode.py");
 }
+
+/// A draft neither changes nor replaces a version that another user has stored under its name.
+#[test]
+fn a_draft_gains_no_access_to_the_version_that_takes_its_name() {
+    needs!("python3");
+    if dfs_tests::mount::lacks_root() {
+        return;
+    }
+
+    let (_s3, other) = mounted("mount-foreign-versions");
+    other
+        .mount_again(&["--allow-other"])
+        .run_python(&other, "extended/mount/buckets/foreign_version.py");
+}

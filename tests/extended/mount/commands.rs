@@ -1,7 +1,7 @@
 //! Tests `mount`, `umount` and `mount.dfs`.
 
 use dfs_tests::cluster::signal;
-use dfs_tests::mount::{Mounted, is_mounted, wait_for_exit};
+use dfs_tests::mount::{Mounted, is_mounted, lacks_root, wait_for_exit};
 use dfs_tests::needs;
 use rustix::process::Signal;
 
@@ -16,6 +16,37 @@ fn ctrl_c_stores_open_files_and_unmounts() {
     assert!(mount.process.wait().unwrap().success() && !is_mounted(&mount.root));
     assert_eq!(mount.stored("f"), b"content");
     wait_for_exit(writer);
+}
+
+#[test]
+fn an_old_process_does_not_unmount_its_successor() {
+    needs!("mount");
+    if lacks_root() {
+        return;
+    }
+
+    // The open directory keeps the old process running after the unmount.
+    Mounted::shared().run(
+        r#"touch f; cd; mkdir m; $DFS mount m 2>old.log & old=$!; soon grep -q 'mounted on' old.log
+        exec 3<m; umount -l m; mount --bind mounted m; trap 'umount -l m' EXIT
+        kill $old; wait $old; is f ls m"#,
+    );
+}
+
+/// With `--32bit`, inode numbers and positions fit old programs, also in snapshots.
+#[test]
+fn a_mount_for_old_programs_has_small_numbers() {
+    needs!("perl");
+    Mounted::shared().mount_again(&["--32bit"]).run(
+        r#"mkdir d; touch d/name-{1..5}; $DFS snapshot create $PREFIX/d s
+        for directory in d d/.snapshots/s; do
+            is 5 perl -e 'chdir shift; opendir D, "." or die $!;
+                while ($name = readdir D) { push @names, $name; push @positions, telldir D; (stat $name)[1] < 2**32 or die "inode" }
+                $_ < 2**31 or die "position" for @positions;
+                opendir E, "."; seekdir E, $positions[3]; readdir(E) eq $names[4] or die "seek"; print @names - 2' $directory
+        done
+        is 10 eval 'stat -c %i d/* d/.snapshots/s/* | sort -u | wc -l'; $DFS snapshot delete $PREFIX/d s"#,
+    );
 }
 
 /// `sync --delete` is refused if its local path is a mount that overlaps its path in the cluster.
@@ -46,7 +77,8 @@ fn the_helper_takes_options_from_fstab_and_bad_input_is_explained() {
         fails 'unknown option fast' ./mount.dfs $DFS_CLUSTER 'a b' -o fast
         fails 'no such directory in the cluster' $DFS mount -d 'a b' --prefix missing
         fails 'cannot mount on missing' $DFS mount missing; fails 'no cluster is mounted' $DFS umount 'a b'
-        ./mount.dfs $DFS_CLUSTER/client.toml 'a b' -n -o ro,_netdev,timeout=1m; trap "$DFS umount 'a b'" EXIT
+        ./mount.dfs $DFS_CLUSTER/client.toml 'a b' -n -o ro,_netdev,timeout=1m,32bit,suid,nodev,strictatime 2>warnings; trap "$DFS umount 'a b'" EXIT
+        is 'suid strictatime' echo $(grep -oP 'ignoring the option \K\w+' warnings)
         is content cat "a b/$PREFIX/f"; fails Read-only mkdir 'a b/d'"#,
     );
 }

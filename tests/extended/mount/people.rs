@@ -79,6 +79,17 @@ fn a_shared_mount_enforces_homes_and_access_control_lists() {
     );
 }
 
+#[test]
+fn root_stores_privileged_attributes_and_new_bytes_drop_capabilities() {
+    needs!("python3");
+    if lacks_root() {
+        return;
+    }
+
+    let mounted = Mounted::new(Cluster::shared(), &["--allow-other"]);
+    mounted.run_python(&mounted.mount_again(&[]), "extended/mount/people/privileged_attributes.py");
+}
+
 /// If a mount in its own PID namespace loses a lock, writes to the locked descriptor fail, but the
 /// program's other changes still work.
 #[test]

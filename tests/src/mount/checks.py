@@ -1,5 +1,6 @@
 """Paths and checks for the programs that `Mounted::run_python` runs."""
 
+import contextlib
 import os
 import subprocess
 from pathlib import Path
@@ -31,3 +32,16 @@ def assert_fails(expected_errno, call, *arguments):
 def dfs(*arguments):
     """Runs a `dfs-cli` command that must succeed, and discards its output."""
     subprocess.run([DFS, *arguments], check=True, stdout=subprocess.DEVNULL)
+
+
+@contextlib.contextmanager
+def as_user(user, groups=()):
+    """Lets root act as `user`, with the group of the same number and these supplementary ones."""
+    os.setgroups(groups)
+    os.setegid(user)
+    os.seteuid(user)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(0)

@@ -18,7 +18,7 @@ use dfs_client::{ClientSettings, FileName, World};
 use dfs_core::task::TaskName;
 use dfs_core::unit::{ByteCount, InvalidByteCount};
 use dfs_machine::interrupt::Interrupt;
-use dfs_mount::{INODE_CACHE_BYTES, Mount, MountError, MountPoint, MountSettings};
+use dfs_mount::{INODE_CACHE_BYTES, Mount, MountError, MountPoint, MountSettings, NumberWidth};
 use dfs_nodes::logging::Repeats;
 use rustix::process::{Resource, Rlimit};
 use std::convert::Infallible;
@@ -91,6 +91,12 @@ pub struct MountArgs {
     /// Do not start programs from the mount
     #[arg(long)]
     noexec: bool,
+    /// Use small inode numbers and directory positions, for 32-bit programs that see no files
+    #[arg(long = "32bit")]
+    small_numbers: bool,
+    /// Warn that this option from fstab has no effect
+    #[arg(long, hide = true)]
+    ignored_option: Vec<String>,
     /// Where to keep written bytes that do not fit in memory
     #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
     temp_dir: PathBuf,
@@ -136,6 +142,12 @@ fn parse_cache_size(text: &str) -> Result<usize, String> {
 impl MountArgs {
     /// Mounts the cluster in the foreground or background, or changes an existing mount's options.
     pub fn run(mut self) -> Result<(), Failure> {
+        if !self.detached {
+            for name in &self.ignored_option {
+                note(fstab::warning(name));
+            }
+        }
+
         // Look for a running mount on the directory. A status of `Ok(None)` means that its process
         // has died.
         let live_mount =
@@ -317,6 +329,11 @@ impl MountArgs {
             label: format!("{}:{}", host.trim(), absolute(&self.directory)?.display()),
             defers_exclusive_creates: self.local_excl,
             refuses_programs: self.noexec,
+            number_width: if self.small_numbers {
+                NumberWidth::Bits32
+            } else {
+                NumberWidth::Bits64
+            },
             temporary_directory: absolute(&self.temp_dir)?,
             inode_cache_bytes: self.inode_cache,
             timeout: self.timeout,

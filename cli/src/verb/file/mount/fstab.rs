@@ -5,11 +5,10 @@ use clap::{CommandFactory, Parser};
 use std::ffi::OsString;
 use std::path::Path;
 
-/// Options that only concern mount(8) and systemd, or that make no difference.
-const IGNORED: &str = "defaults rw auto noauto nofail _netdev user users nouser owner group \
-                       comment exec async dev nodev suid nosuid atime noatime relatime norelatime \
-                       strictatime diratime nodiratime lazytime nolazytime acl user_xattr fg hard \
-                       intr silent loud";
+/// Options that only concern mount(8) and systemd, or that ask for what a mount does anyway.
+const HARMLESS: &str = "defaults rw auto noauto nofail _netdev user users nouser owner group \
+                        comment exec async nodev nosuid noatime norelatime nodiratime nolazytime \
+                        acl user_xattr fg intr silent loud";
 /// Options that are passed on to `dfs-cli mount`, with `-` in place of `_`.
 const PASSED: &[&str] = &[
     "prefix",
@@ -18,6 +17,7 @@ const PASSED: &[&str] = &[
     "shared",
     "local_excl",
     "noexec",
+    "32bit",
     "temp_dir",
     "inode_cache",
     "log",
@@ -34,15 +34,35 @@ struct HelperArgs {
     cluster: OsString,
     /// Local directory on which to mount the cluster
     directory: OsString,
-    /// ro, bg, remount, prefix=NAME, allow_other, personal, shared, local_excl, noexec,
+    /// ro, bg, remount, prefix=NAME, allow_other, personal, shared, local_excl, noexec, 32bit,
     /// temp_dir=DIR, inode_cache=SIZE, log=FILE, timeout=TIME, bwlimit=RATE
     #[arg(short, value_delimiter = ',')]
     options: Vec<String>,
-    /// Ignore unknown options
+    /// Only warn about unknown options
     #[arg(short)]
     sloppy: bool,
     #[arg(short = 'n', short_alias = 'v', action = clap::ArgAction::Count, hide = true)]
     _ignored: u8,
+}
+
+/// Returns why a mount cannot honour a common option, or `None` for any other option.
+fn reason_to_ignore(name: &str) -> Option<&'static str> {
+    match name {
+        "suid" => Some("set-ID bits and capabilities never take effect in a mount"),
+        "dev" => Some("devices cannot be opened in a mount"),
+        "atime" | "diratime" | "relatime" | "strictatime" => {
+            Some("reads never change access times")
+        }
+        "lazytime" => Some("times are stored with each change"),
+        "hard" => Some("calls fail when the cluster does not respond within timeout=TIME"),
+        _ => None,
+    }
+}
+
+/// Returns the warning about an option that is accepted, but has no effect.
+pub fn warning(name: &str) -> String {
+    let reason = reason_to_ignore(name).unwrap_or("it is unknown");
+    format!("warning: ignoring the option {name}: {reason}")
 }
 
 /// Returns this process's arguments, translated to `dfs-cli mount` if it runs as `mount.dfs`.
@@ -66,13 +86,13 @@ pub fn arguments() -> Result<Vec<OsString>, clap::Error> {
 
     // Ignore unknown options with `remount`: mount(8) then also passes the options that the kernel
     // shows.
-    let is_sloppy = helper.sloppy || helper.options.iter().any(|option| option == "remount");
+    let is_remount = helper.options.iter().any(|option| option == "remount");
     for option in helper.options {
         // `value` is empty, or starts with `=`.
         let (name, value) = option.split_at(option.find('=').unwrap_or(option.len()));
-        let may_ignore = is_sloppy
-            || IGNORED.split(' ').any(|ignored_name| ignored_name == name)
+        let is_harmless = HARMLESS.split(' ').any(|harmless_name| harmless_name == name)
             || name.starts_with("x-");
+        let is_unknown = !is_harmless && !is_remount;
 
         if name == "ro" {
             arguments.push("--read-only".into());
@@ -80,7 +100,9 @@ pub fn arguments() -> Result<Vec<OsString>, clap::Error> {
             arguments.push("--wait-in-background".into());
         } else if PASSED.contains(&name) {
             arguments.push(format!("--{}{value}", name.replace('_', "-")).into());
-        } else if !may_ignore {
+        } else if reason_to_ignore(name).is_some() || (is_unknown && helper.sloppy) {
+            arguments.push(format!("--ignored-option={name}").into());
+        } else if is_unknown {
             let message =
                 format!("unknown option {name}; the options are ro, bg, {}", PASSED.join(", "));
             return Err(HelperArgs::command().error(ErrorKind::InvalidValue, message));

@@ -24,6 +24,13 @@ groups:
         annotations:
           problems: gateways_down
           summary: "an S3 gateway does not run; see dfs-cli status"
+      - alert: DfsGatewayOverloaded
+        expr: max(dfs_problems{kind="gateway_overloaded"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          problems: gateway_overloaded
+          summary: "an S3 gateway keeps refusing requests; see dfs-cli status"
       - alert: DfsNoGateway
         expr: max(dfs_gateways{state="down"}) > 0 and max(dfs_gateways{state="running"}) == 0
         for: 1m

@@ -11,6 +11,7 @@
 
 mod cause;
 mod finding;
+mod gateway;
 mod host;
 mod kind;
 mod majority;
@@ -25,6 +26,7 @@ pub use finding::{
     certificate_problems, disk_problems, is_backup_recent, joining_problems, limit_problems,
     member_problems, write_problems,
 };
+pub use gateway::{GatewayLimit, RecentRefusals};
 pub use host::{HostOutage, HostProblems, ObservedHosts};
 pub use kind::{Finder, Impact, ProblemKind, Severity};
 pub use majority::{Majority, indispensable_domain, member_host};
@@ -175,6 +177,8 @@ pub enum Problem {
     MajorityInOneDomain(DomainKind, String),
     /// These storage nodes have not compared their disks with the metadata yet.
     StorageNodesUnchecked(Vec<NodeId>),
+    /// The gateway with this name keeps refusing requests at this limit.
+    GatewayOverloaded(String, GatewayLimit),
 }
 
 impl Problem {
@@ -212,6 +216,7 @@ impl Problem {
             Problem::HostDown(_) => ProblemKind::HostDown,
             Problem::DiskFailed(_) => ProblemKind::DiskFailed,
             Problem::GatewaysDown(_) => ProblemKind::GatewaysDown,
+            Problem::GatewayOverloaded(..) => ProblemKind::GatewayOverloaded,
             Problem::WastefulFiles(..) => ProblemKind::WastefulFiles,
             Problem::SnapshotsLate(_) => ProblemKind::SnapshotsLate,
             Problem::CodingHeldBack(_) => ProblemKind::CodingHeldBack,
@@ -289,6 +294,7 @@ impl Problem {
             Problem::MajorityInOneDomain(_, name) => Some(Problem::MajorityOnOneHost(name)),
             Problem::StorageNodesUnchecked(_) => Some(Problem::CopiesUnchecked),
             Problem::NoSpaceForRepair(..) => None,
+            Problem::GatewayOverloaded(..) => None,
             Problem::MetadataOutdated(_)
             | Problem::HistoryRefused(_)
             | Problem::UnknownChunks(_)

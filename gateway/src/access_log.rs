@@ -20,6 +20,33 @@ pub const ACCESS_TARGET: &str = "dfs_gateway::access";
 /// The path is cut off after this many characters.
 const PATH_CHARS_MAX: usize = 2048;
 
+/// Why a response was not sent to its end.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CutReason {
+    /// The object could not be read, or the access key was revoked.
+    ReadFailed,
+    /// The client took no bytes for too long.
+    ClientStalled,
+    /// The client hung up, or the gateway closed the connection.
+    ConnectionClosed,
+}
+
+impl CutReason {
+    /// Returns the value of `error` in the log.
+    fn as_str(self) -> &'static str {
+        match self {
+            CutReason::ReadFailed => "ReadFailed",
+            CutReason::ClientStalled => "ClientStalled",
+            CutReason::ConnectionClosed => "ConnectionClosed",
+        }
+    }
+}
+
+/// Logs that a response lost its last bytes, after its request was logged as complete.
+pub(crate) fn log_late_cut(request_id: &str, reason: CutReason) {
+    tracing::info!(target: ACCESS_TARGET, %request_id, error = reason.as_str(), "response cut");
+}
+
 /// The access log entry of one request.
 ///
 /// Dropping the record writes the log line and releases the request's permits.
@@ -37,6 +64,7 @@ pub(crate) struct AccessRecord {
     status: u16,
     /// The S3 error code, if the request failed.
     error_code: Option<String>,
+    cut: Option<CutReason>,
     received_bytes: u64,
     sent_bytes: u64,
 }
@@ -57,6 +85,7 @@ impl AccessRecord {
             path: truncate(head.uri.path()),
             status: 0,
             error_code: None,
+            cut: None,
             received_bytes: 0,
             sent_bytes: 0,
         }
@@ -104,12 +133,15 @@ impl Drop for AccessRecord {
             path = self.path.as_str(),
             operation,
             status = self.status,
-            error = self.error_code.as_deref(),
+            error = self.error_code.as_deref().or(self.cut.map(CutReason::as_str)),
             received_bytes = self.received_bytes,
             sent_bytes = self.sent_bytes,
             duration_ms = duration.as_millis() as u64,
             "request"
         );
+
+        let completed_request = self.cut.is_none().then(|| std::mem::take(&mut self.id));
+        *self.running.activity().completed_request.lock() = completed_request;
     }
 }
 
@@ -131,6 +163,21 @@ impl LoggedBody {
     }
 }
 
+impl Drop for LoggedBody {
+    /// Marks the response as cut if the connection has not taken all its bytes.
+    fn drop(&mut self) {
+        if let Some(record) = &mut self.record
+            && record.error_code.is_none()
+            && record.method != Method::HEAD
+            && record.status != StatusCode::NOT_MODIFIED.as_u16()
+            && Body::size_hint(&self.body).lower() > 0
+        {
+            let reason = record.running.activity().cut_reason();
+            record.cut.get_or_insert(reason.unwrap_or(CutReason::ConnectionClosed));
+        }
+    }
+}
+
 impl Body for LoggedBody {
     type Data = Bytes;
     type Error = StdError;
@@ -145,7 +192,7 @@ impl Body for LoggedBody {
             (Some(record), Some(Ok(frame))) => {
                 record.sent_bytes += frame.data_ref().map_or(0, Bytes::len) as u64
             }
-            (Some(record), Some(Err(_))) => record.error_code = Some("ReadFailed".to_owned()),
+            (Some(record), Some(Err(_))) => record.cut = Some(CutReason::ReadFailed),
             _ => {}
         }
 

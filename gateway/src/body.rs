@@ -4,18 +4,24 @@
 //! has verified the length and every digest in the request. So a truncated or damaged body is never
 //! committed.
 
+mod chunk;
 mod digest;
 mod response;
+mod spool;
+mod window;
 
 pub(crate) use digest::{BodyHasher, ExpectedDigests};
 pub(crate) use response::response_body;
+pub(crate) use spool::SpoolDirectory;
 
 use crate::context::Context;
 use crate::error;
 use crate::guard::lenient::CheckedTrailers;
-use crate::memory::TransferPermit;
+use crate::limit::TRANSFER_CHUNKS_MAX;
 use bytes::Bytes;
-use dfs_client::{ChunkSize, InodeId, Source, StageRequest};
+use chunk::ChunkCollector;
+use dfs_client::{ChunkSize, InodeId, Source, StageRequest, TransferMemory};
+use dfs_core::erasure::fitting_chunk_size;
 use dfs_core::limit::SMALL_FILE_BYTES_MAX;
 use dfs_core::wire::metadata::{ChecksumAlgorithm, Digests, UploadTarget};
 use dfs_transport::world::{OwnedTask, Scope};
@@ -25,8 +31,10 @@ use http_body::SizeHint;
 use s3s::dto::StreamingBlob;
 use s3s::stream::ByteStream;
 use s3s::{S3Error, S3Request, S3Result, StdError, TrailingHeaders, s3_error};
+use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, OnceLock};
+use tokio::time::{Instant, timeout_at};
 
 /// Pieces up to this size are hashed inline, because a thread switch would take longer.
 const HASH_INLINE_BYTES: usize = 32 * 1024;
@@ -81,7 +89,7 @@ impl RequestBody {
         Ok(RequestBody { context, receiver })
     }
 
-    /// Reserves memory, and calls `upload` with the bucket's directory and the body.
+    /// Calls `upload` with the bucket's directory and the body.
     ///
     /// A small body is buffered, so the upload can be retried if the cached directory is stale. A
     /// large body can be read only once, so the bucket is looked up on the leader first.
@@ -93,53 +101,47 @@ impl RequestBody {
     where
         F: Future<Output = S3Result<T>>,
     {
-        let RequestBody { context, mut receiver } = self;
+        let RequestBody { context, receiver } = self;
         let exact_size = receiver.size;
         let size_max = receiver.remaining;
         let digests = receiver.digests.clone();
 
-        let permit = context.reserve(size_max, ChunkSize::default()).await?;
-        let source = |content, size| BodySource {
-            content,
+        // Choose the chunk size for a body of unknown size here. The upload would otherwise read
+        // many chunks ahead to find the size.
+        let chunk_size = exact_size.is_none().then(|| fitting_chunk_size(Some(size_max)));
+        let source = |pieces, collector, size| BodySource {
+            pieces,
+            collector,
             size,
+            chunk_size,
             digests: digests.clone(),
-            permit: permit.clone(),
         };
+        let mut collector = Box::new(ChunkCollector::new(context.clone(), receiver));
 
         // A large body is streamed.
         if size_max > READ_BYTES as u64 {
             let directory = context.find_bucket(bucket).await?.info.directory;
-            return upload(
-                directory,
-                source(BodyContent::Streaming(Box::new(receiver)), exact_size),
-            )
-            .await;
+            return upload(directory, source(VecDeque::new(), Some(collector), exact_size)).await;
         }
 
         // A small body is read whole. `in_bucket` may call the closure a second time.
-        let bytes = receiver.read(READ_BYTES).await?;
-        let size = Some(bytes.len() as u64);
+        let pieces = collector.next(READ_BYTES).await?;
+        let size = Some(pieces.iter().map(Bytes::len).sum::<usize>() as u64);
         context
-            .in_bucket(bucket, |directory| {
-                upload(directory, source(BodyContent::Buffered(bytes.clone()), size))
-            })
+            .in_bucket(bucket, |directory| upload(directory, source(pieces.clone(), None, size)))
             .await
     }
 }
 
 /// The bytes of a request, as the source of an upload. Its errors wrap an [`S3Error`].
 pub(crate) struct BodySource {
-    content: BodyContent,
+    /// The rest of the current chunk.
+    pieces: VecDeque<Bytes>,
+    /// Delivers the further chunks. Absent for a small body, which was already read and verified.
+    collector: Option<Box<ChunkCollector>>,
     size: Option<u64>,
+    chunk_size: Option<ChunkSize>,
     digests: PendingDigests,
-    permit: TransferPermit,
-}
-
-enum BodyContent {
-    /// A small body that was already read and verified.
-    Buffered(Bytes),
-    /// A large body that is read and verified during the upload.
-    Streaming(Box<BodyReceiver>),
 }
 
 impl BodySource {
@@ -148,9 +150,14 @@ impl BodySource {
         self.digests.clone()
     }
 
-    /// Returns the options of an upload that stays within the reserved memory.
+    /// Returns the options for uploading this body.
     pub(crate) fn stage_request(&self, target: UploadTarget) -> StageRequest<'static> {
-        self.permit.stage_request(target)
+        let memory_bytes = TRANSFER_CHUNKS_MAX as usize * ChunkSize::default().bytes() as usize;
+        StageRequest {
+            chunk_size: self.chunk_size,
+            memory: Some(TransferMemory::new(memory_bytes)),
+            ..StageRequest::new(target)
+        }
     }
 }
 
@@ -160,10 +167,18 @@ impl Source for BodySource {
     }
 
     async fn read(&mut self, max: usize) -> io::Result<Bytes> {
-        match &mut self.content {
-            BodyContent::Buffered(bytes) => bytes.read(max).await,
-            BodyContent::Streaming(receiver) => receiver.read(max).await.map_err(io::Error::other),
+        // At the start of a chunk, the upload asks for all of it.
+        if self.pieces.is_empty()
+            && let Some(collector) = &mut self.collector
+        {
+            self.pieces = collector.next(max).await.map_err(io::Error::other)?;
         }
+
+        let mut piece = self.pieces.pop_front().unwrap_or_default();
+        if piece.len() > max {
+            self.pieces.push_front(piece.split_off(max));
+        }
+        Ok(piece)
     }
 }
 
@@ -217,8 +232,9 @@ impl Hashing {
 impl BodyReceiver {
     /// Returns up to `max` more bytes of the body, and adds them to its digests.
     ///
-    /// Returns an empty buffer after the end of the body.
-    async fn read(&mut self, max: usize) -> S3Result<Bytes> {
+    /// Returns an empty buffer after the end of the body. At `deadline`, returns the bytes that
+    /// have arrived, which may be none.
+    async fn read(&mut self, max: usize, deadline: Option<Instant>) -> S3Result<Bytes> {
         let Some(hashing) = self.hashing.take() else {
             // Without a hasher, an earlier call has either reached the end of the body and set
             // `digests`, or failed.
@@ -230,7 +246,7 @@ impl BodyReceiver {
         };
 
         let length = self.remaining.min(max.min(READ_BYTES) as u64) as usize;
-        let piece = self.collect(length).await?;
+        let piece = self.collect(length, deadline).await?;
         self.remaining -= piece.len() as u64;
 
         // Wait until the previous piece is hashed, then hash this one while the caller uploads it.
@@ -278,13 +294,19 @@ impl BodyReceiver {
         Ok(())
     }
 
-    /// Copies the next `length` bytes into one piece.
+    /// Copies the next `length` bytes into one piece, or those that arrive before `deadline`.
     ///
     /// Without the copy, each small fragment could keep a large receive buffer alive.
-    async fn collect(&mut self, length: usize) -> S3Result<Bytes> {
+    async fn collect(&mut self, length: usize, deadline: Option<Instant>) -> S3Result<Bytes> {
         let mut piece = Vec::with_capacity(length);
         while piece.len() < length {
-            if !self.has_more().await? {
+            let arrival = match deadline {
+                Some(deadline) => timeout_at(deadline, self.has_more()).await,
+                None => Ok(self.has_more().await),
+            };
+            let Ok(has_more) = arrival else { break };
+
+            if !has_more? {
                 if self.size.is_some() {
                     return Err(incomplete());
                 }

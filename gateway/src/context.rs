@@ -5,7 +5,7 @@ use crate::gateway::Gateway;
 use crate::limit::{BUCKET_CACHE_TIME, CLIENT_CHECK_PERIOD, KEY_CHECK_PERIOD};
 use crate::memory::TransferPermit;
 use dfs_client::ClientError;
-use dfs_client::{ChunkSize, Client, InodeId, Waiter, World};
+use dfs_client::{ChunkSize, Client, InodeId, LeaderShare, Waiter, World};
 use dfs_core::wire::metadata::{AccessKeyInfo, BucketName, FoundBucket, Signer};
 use s3s::{S3Error, S3ErrorCode, S3Request, S3Result, s3_error};
 use std::sync::Arc;
@@ -53,11 +53,12 @@ impl Context {
         key: Option<&AccessKeyInfo>,
         connection: Arc<dyn Waiter>,
     ) -> Context {
+        let user = key.map(|key| key.user.clone());
         let client = client.signed_for(
             key.map_or(Signer::Anonymous, AccessKeyInfo::signer),
             Arc::clone(&connection),
+            gateway.leader_shares.of(user.as_deref(), LeaderShare::default),
         );
-        let user = key.map(|key| key.user.clone());
         Context(Arc::new(SignedClient {
             gateway: Arc::clone(gateway),
             world: world.clone(),

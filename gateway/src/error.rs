@@ -7,7 +7,9 @@
 //! Messages never name a node or an address, because anonymous callers read them too. The cause
 //! goes to the log.
 
+use crate::overload::slow_down;
 use dfs_client::ClientError;
+use dfs_core::health::GatewayLimit;
 use dfs_core::name::InvalidName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::BucketRefusal;
@@ -117,7 +119,8 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         | Refusal::TooManyExtents { .. } => {
             s3_error!(InvalidRequest, "{refusal}")
         }
-        Refusal::Overloaded | Refusal::TooManyUploads | Refusal::TrashFull => {
+        Refusal::Overloaded => slow_down(GatewayLimit::Leader),
+        Refusal::TooManyUploads | Refusal::TrashFull => {
             s3_error!(SlowDown, "{refusal}")
         }
         // Report these refusals as transient: when the S3 client retries, the gateway starts a new

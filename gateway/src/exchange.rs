@@ -11,8 +11,9 @@ use crate::limit::{
     PERMIT_WAIT, PRESIGNED_SECONDS_MAX, UNSIGNED_PERMIT_TIME,
 };
 use crate::operation::Operations;
-use crate::pool::slow_down;
+use crate::overload::slow_down;
 use crate::server::{RunningRequest, Server};
+use dfs_core::health::GatewayLimit;
 use dfs_core::wire::metadata::CorsRule;
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
@@ -133,7 +134,7 @@ async fn respond(
     let Ok(permit) = acquire_permit().await else {
         // Remove `Origin`, so that the response needs no CORS rules from the leader.
         exchange.head.headers.remove(header::ORIGIN);
-        return exchange.complete(Err(slow_down())).await;
+        return exchange.complete(Err(slow_down(GatewayLimit::Unsigned))).await;
     };
 
     let mut serving = pin!(async {
@@ -329,6 +330,11 @@ impl Exchange {
         }
 
         let code = error_field(&response, "Code");
+        if code.as_deref() == Some(S3ErrorCode::SlowDown.as_str())
+            && let Some(message) = error_field(&response, "Message")
+        {
+            self.server.gateway.overload.record(&message);
+        }
         self.add_error_details(&mut response, code.as_deref());
 
         // Add the CORS headers, unless the cluster that stores the rules is unavailable.

@@ -1,5 +1,6 @@
 //! The state that all threads of a gateway share: options, limits, caches and metrics.
 
+use crate::body::SpoolDirectory;
 use crate::context::{CachedBucket, CachedOwner};
 use crate::health::HealthCheck;
 use crate::host::Domains;
@@ -9,8 +10,10 @@ use crate::limit::{
 };
 use crate::memory::GatewayMemory;
 use crate::metrics::Metrics;
-use crate::pool::Pool;
-use dfs_client::ClientSettings;
+use crate::overload::OverloadMonitor;
+use crate::pool::{Pool, UserShares};
+use dfs_client::{ClientSettings, LeaderShare};
+use dfs_core::health::GatewayLimit;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
 use tokio::sync::{Notify, Semaphore};
@@ -36,7 +39,7 @@ impl Default for GatewayOptions {
     fn default() -> GatewayOptions {
         let region = "us-east-1".to_owned();
         let domains = Vec::new();
-        GatewayOptions { region, domains, memory_bytes: 256 << 20, connections_max: 2048 }
+        GatewayOptions { region, domains, memory_bytes: 512 << 20, connections_max: 5000 }
     }
 }
 
@@ -59,6 +62,9 @@ pub struct Gateway {
     /// Cached bucket owners, used to detect a bucket name at the start of an unknown host name.
     pub(crate) owners: Cache<String, CachedOwner>,
     pub(crate) memory: GatewayMemory,
+    pub(crate) spool: SpoolDirectory,
+    pub(crate) leader_shares: UserShares<LeaderShare>,
+    pub(crate) overload: OverloadMonitor,
     /// One unit per running request. This limits the connections that one user can keep busy.
     pub(crate) requests: Pool,
     /// Memory for large signed chunks, in bytes.
@@ -86,8 +92,11 @@ impl Gateway {
             buckets: Cache::new(CACHED_BUCKETS_MAX),
             owners: Cache::new(CACHED_BUCKETS_MAX),
             memory: GatewayMemory::new(options.memory_bytes),
-            requests: Pool::new(options.connections_max),
-            signed_chunks: Pool::new(SIGNED_CHUNKS_BYTES_MAX as u32),
+            spool: SpoolDirectory::new(),
+            leader_shares: UserShares::new(),
+            overload: OverloadMonitor::new(),
+            requests: Pool::new(options.connections_max, GatewayLimit::Requests),
+            signed_chunks: Pool::new(SIGNED_CHUNKS_BYTES_MAX as u32, GatewayLimit::SignedChunks),
             unsigned_permits: Semaphore::new(UNSIGNED_PERMITS_MAX),
             connections: Arc::new(Semaphore::new(options.connections_max as usize)),
             slot_needed: Notify::new(),

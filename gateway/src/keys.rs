@@ -8,8 +8,9 @@ use crate::error;
 use crate::limit::{
     CACHED_KEYS_MAX, KEY_CHECK_PERIOD, KEY_FETCH_PAUSE, KEY_FETCHES_MAX, PERMIT_WAIT,
 };
-use crate::pool::slow_down;
+use crate::overload::slow_down;
 use dfs_client::Client;
+use dfs_core::health::GatewayLimit;
 use dfs_core::wire::metadata::{AccessKey, AccessKeyId};
 use prometheus_client::metrics::counter::Counter;
 use quick_cache::sync::Cache;
@@ -79,8 +80,9 @@ impl KeyCache {
         id: &AccessKeyId,
         failed_salt: Option<u64>,
     ) -> S3Result<Arc<AccessKey>> {
-        let _permit =
-            timeout(PERMIT_WAIT, self.fetching.acquire()).await.map_err(|_| slow_down())?;
+        let _permit = timeout(PERMIT_WAIT, self.fetching.acquire())
+            .await
+            .map_err(|_| slow_down(GatewayLimit::Unsigned))?;
         let is_new = |key: &AccessKey| Some(key.info.salt) != failed_salt;
 
         // Another request may have fetched the key while this one waited.

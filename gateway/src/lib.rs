@@ -30,6 +30,7 @@ mod limit;
 mod memory;
 mod metrics;
 mod operation;
+mod overload;
 mod pool;
 mod server;
 mod tls;

@@ -46,9 +46,34 @@ pub(crate) const PIECE_BYTES: usize = 256 * KIB;
 /// A transfer of up to this many bytes needs no memory permit.
 ///
 /// The connection limit bounds the total memory of these transfers.
-pub(crate) const UNRESERVED_BYTES_MAX: u64 = 16 * KIB as u64;
+pub(crate) const UNRESERVED_BYTES_MAX: u64 = 64 * KIB as u64;
 /// Maximum number of chunks that one transfer has in memory.
 pub(crate) const TRANSFER_CHUNKS_MAX: u64 = 8;
+
+/// A download reads as far ahead as its client takes in this time.
+pub(crate) const READ_AHEAD_TIME: Duration = Duration::from_millis(250);
+/// Maximum number of bytes that a download reads ahead.
+pub(crate) const READ_AHEAD_BYTES_MAX: u64 = 32 * MIB as u64;
+/// A download that needs fewer bytes of read-ahead than this reads one block at a time.
+pub(crate) const READ_AHEAD_BYTES_MIN: u64 = 512 * KIB as u64;
+/// How often a download adapts its read-ahead to its client.
+pub(crate) const READ_AHEAD_PERIOD: Duration = Duration::from_millis(500);
+/// Maximum number of unsent bytes that the kernel queues for a connection.
+pub(crate) const UNSENT_BYTES_MAX: u32 = 256 * KIB as u32;
+/// A client may pause one second longer than [`STALL_TIMEOUT`] for each such amount that it took.
+///
+/// Linux reopens a closed receive window only once a sixteenth of the buffer is free. So this lets
+/// a program read its full buffer at 2 KiB/s.
+pub(crate) const BYTES_PER_PAUSE_SECOND: u64 = 32 * KIB as u64;
+/// Maximum time for which a client may take no bytes of a response.
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
+
+/// A chunk of an upload moves to a spool file if it needs longer than this to arrive.
+pub(crate) const CHUNK_ARRIVAL_TIME: Duration = Duration::from_secs(1);
+/// The total size of all spool files, in bytes.
+pub(crate) const SPOOL_BYTES_MAX: u64 = 4 << 30;
+/// A spool file does not grow while its file system has less free space than this, in bytes.
+pub(crate) const SPOOL_FREE_BYTES_MIN: u64 = 512 * MIB as u64;
 
 /// Maximum lifetime of a presigned URL or a signed form: seven days, as in Amazon S3.
 pub(crate) const PRESIGNED_SECONDS_MAX: u32 = 7 * 24 * 3600;

@@ -1,8 +1,13 @@
 //! The memory of transfers, which all requests to a gateway share.
+//!
+//! One half holds the bytes of uploads, copies and documents, which wait for it. The other half
+//! lets downloads read ahead. They never wait for it, because they can run with a single block.
 
 use crate::limit::{TRANSFER_CHUNKS_MAX, UNRESERVED_BYTES_MAX};
 use crate::pool::{Pool, PoolPermit};
+use bytes::Bytes;
 use dfs_client::{DownloadRequest, StageRequest, TransferMemory};
+use dfs_core::health::GatewayLimit;
 use dfs_core::wire::metadata::UploadTarget;
 use s3s::S3Result;
 use std::sync::Arc;
@@ -11,7 +16,22 @@ use std::sync::Arc;
 const PAGE_BYTES: u64 = 4096;
 
 /// The limit on the bytes that requests have in memory.
-pub(crate) struct GatewayMemory(Pool);
+pub(crate) struct GatewayMemory {
+    buffers: Pool,
+    read_ahead: Pool,
+}
+
+/// Bytes whose memory stays reserved until they are dropped.
+struct ReservedBytes {
+    bytes: Bytes,
+    _permit: TransferPermit,
+}
+
+impl AsRef<[u8]> for ReservedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
 
 /// Memory for one transfer. It is free again when the last clone is dropped.
 #[derive(Clone)]
@@ -21,19 +41,41 @@ pub(crate) struct TransferPermit {
 }
 
 /// Converts bytes to pages, the unit of the memory pool, rounding up.
-fn pages(bytes: u64) -> u32 {
+pub(crate) fn pages(bytes: u64) -> u32 {
     u32::try_from(bytes.div_ceil(PAGE_BYTES)).unwrap_or(u32::MAX)
 }
 
 impl GatewayMemory {
     /// Creates a limit of this many bytes.
     pub(crate) fn new(bytes: u64) -> GatewayMemory {
-        GatewayMemory(Pool::new(pages(bytes)))
+        let half = || Pool::new(pages(bytes / 2), GatewayLimit::Memory);
+        GatewayMemory { buffers: half(), read_ahead: half() }
     }
 
     /// Returns the number of reserved bytes.
     pub(crate) fn used(&self) -> u64 {
-        self.0.used() * PAGE_BYTES
+        (self.buffers.used() + self.read_ahead.used()) * PAGE_BYTES
+    }
+
+    /// Returns how many more bytes the downloads of `user` could read ahead.
+    pub(crate) fn free_read_ahead(&self, user: Option<&str>) -> u64 {
+        self.read_ahead.available(user) * PAGE_BYTES
+    }
+
+    /// Reserves `bytes` for a download, if they are free now.
+    pub(crate) fn reserve_read_ahead(
+        &self,
+        user: Option<&str>,
+        bytes: u64,
+    ) -> Option<TransferPermit> {
+        let permit = self.read_ahead.take_now(user, pages(bytes))?;
+        Some(TransferPermit { bytes, _reserved: Some(Arc::new(permit)) })
+    }
+
+    /// Reserves `bytes` for a chunk of an upload. Waits without a time limit.
+    pub(crate) async fn reserve_chunk(&self, user: Option<&str>, bytes: u64) -> TransferPermit {
+        let permit = self.buffers.wait_for(user, pages(bytes)).await;
+        TransferPermit { bytes, _reserved: Some(Arc::new(permit)) }
     }
 
     /// Reserves memory for a transfer of `size` bytes.
@@ -51,7 +93,7 @@ impl GatewayMemory {
         }
 
         let chunk_bytes = size.min(chunk_bytes);
-        let mut permit = self.0.take(user, pages(chunk_bytes)).await?;
+        let mut permit = self.buffers.take(user, pages(chunk_bytes)).await?;
 
         // `grow` does not wait, and returns how many further chunks it could reserve.
         let chunks_max = size.div_ceil(chunk_bytes).min(TRANSFER_CHUNKS_MAX) as u32;
@@ -64,6 +106,20 @@ impl GatewayMemory {
 }
 
 impl TransferPermit {
+    /// The memory that each connection may use without a reservation.
+    pub(crate) const UNRESERVED: TransferPermit =
+        TransferPermit { bytes: UNRESERVED_BYTES_MAX, _reserved: None };
+
+    /// Returns the amount of memory, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Keeps this memory reserved until the returned bytes and all their slices are dropped.
+    pub(crate) fn attach_to(&self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(ReservedBytes { bytes, _permit: self.clone() })
+    }
+
     /// Returns the reserved amount as a memory limit for the client library.
     fn memory(&self) -> Option<TransferMemory> {
         Some(TransferMemory::new(self.bytes as usize))

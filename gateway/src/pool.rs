@@ -4,8 +4,10 @@
 //! get a quarter.
 
 use crate::limit::PERMIT_WAIT;
+use crate::overload::slow_down;
+use dfs_core::health::GatewayLimit;
 use dfs_transport::lock::Mutex;
-use s3s::{S3Error, S3Result, s3_error};
+use s3s::S3Result;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -14,8 +16,35 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(crate) struct Pool {
     units: u32,
     free: Arc<Semaphore>,
-    /// The share of each user that holds or awaits units. The key `None` is anonymous.
-    shares: Mutex<BTreeMap<Option<String>, Weak<Semaphore>>>,
+    shares: UserShares<Semaphore>,
+    /// The limit that a refusal names.
+    limit: GatewayLimit,
+}
+
+/// The share of each user that is using one. The key `None` is anonymous.
+pub(crate) struct UserShares<T>(Mutex<BTreeMap<Option<String>, Weak<T>>>);
+
+impl<T> UserShares<T> {
+    /// Creates an empty map.
+    pub(crate) fn new() -> UserShares<T> {
+        UserShares(Mutex::default())
+    }
+
+    /// Returns a user's share, and creates it if necessary.
+    pub(crate) fn of(&self, user: Option<&str>, create: impl FnOnce() -> T) -> Arc<T> {
+        let name = user.map(str::to_owned);
+        let mut shares = self.0.lock();
+        if let Some(share) = shares.get(&name).and_then(Weak::upgrade) {
+            return share;
+        }
+
+        // Remove unused shares, so that the map does not grow without bound.
+        shares.retain(|_, share| share.strong_count() > 0);
+
+        let share = Arc::new(create());
+        shares.insert(name, Arc::downgrade(&share));
+        share
+    }
 }
 
 /// Units of a [`Pool`]. Dropping the permit returns them.
@@ -24,15 +53,16 @@ pub(crate) struct PoolPermit {
     of_pool: OwnedSemaphorePermit,
 }
 
-/// Returns the error for a request that has waited too long for a permit.
-pub(crate) fn slow_down() -> S3Error {
-    s3_error!(SlowDown, "the gateway is busy; retry with fewer requests at once")
-}
-
 impl Pool {
-    /// Creates a pool of this size.
-    pub(crate) fn new(units: u32) -> Pool {
-        Pool { units, free: Arc::new(Semaphore::new(units as usize)), shares: Mutex::default() }
+    /// Creates a pool of this size. Its refusals name `limit`.
+    pub(crate) fn new(units: u32, limit: GatewayLimit) -> Pool {
+        let free = Arc::new(Semaphore::new(units as usize));
+        Pool { units, free, shares: UserShares::new(), limit }
+    }
+
+    /// Returns the number of units that `user` could take now.
+    pub(crate) fn available(&self, user: Option<&str>) -> u64 {
+        self.share(user).available_permits().min(self.free.available_permits()) as u64
     }
 
     /// Returns the number of units that are taken.
@@ -48,39 +78,35 @@ impl Pool {
 
     /// Returns the semaphore for a user's share, and creates it if necessary.
     fn share(&self, user: Option<&str>) -> Arc<Semaphore> {
-        let name = user.map(str::to_owned);
-        let mut shares = self.shares.lock();
-        if let Some(share) = shares.get(&name).and_then(Weak::upgrade) {
-            return share;
-        }
-
-        // Remove unused shares, so that the map does not grow without bound.
-        shares.retain(|_, share| share.strong_count() > 0);
-
-        let share = Arc::new(Semaphore::new(self.share_units(user) as usize));
-        shares.insert(name, Arc::downgrade(&share));
-        share
+        self.shares.of(user, || Semaphore::new(self.share_units(user) as usize))
     }
 
-    /// Waits for `units` from both the user's share and the whole pool.
+    /// Waits for `units` from both the user's share and the whole pool, without a time limit.
     ///
-    /// A larger request is reduced to the size of the share. Fails with `SlowDown` after
-    /// [`PERMIT_WAIT`].
-    pub(crate) async fn take(&self, user: Option<&str>, units: u32) -> S3Result<PoolPermit> {
-        let share = self.share(user);
+    /// A larger request is reduced to the size of the share.
+    pub(crate) async fn wait_for(&self, user: Option<&str>, units: u32) -> PoolPermit {
+        const NEVER_CLOSED: &str = "a pool never closes its semaphores";
         let units = units.min(self.share_units(user));
 
-        let acquisition = async {
-            let of_share = share.acquire_many_owned(units).await.ok()?;
-            let of_pool = Arc::clone(&self.free).acquire_many_owned(units).await.ok()?;
-            Some(PoolPermit { of_share, of_pool })
-        };
-        tokio::time::timeout(PERMIT_WAIT, acquisition).await.ok().flatten().ok_or_else(slow_down)
+        let of_share = self.share(user).acquire_many_owned(units).await.expect(NEVER_CLOSED);
+        let of_pool = Arc::clone(&self.free).acquire_many_owned(units).await.expect(NEVER_CLOSED);
+        PoolPermit { of_share, of_pool }
+    }
+
+    /// Waits like [`Pool::wait_for`], but fails with `SlowDown` after [`PERMIT_WAIT`].
+    pub(crate) async fn take(&self, user: Option<&str>, units: u32) -> S3Result<PoolPermit> {
+        let acquisition = tokio::time::timeout(PERMIT_WAIT, self.wait_for(user, units));
+        acquisition.await.map_err(|_| slow_down(self.limit))
+    }
+
+    /// Takes `units` if they are free now.
+    pub(crate) fn take_now(&self, user: Option<&str>, units: u32) -> Option<PoolPermit> {
+        Pool::try_take(self.share(user), Arc::clone(&self.free), units)
     }
 
     /// Takes one unit. Fails with `SlowDown` if none is free now.
     pub(crate) fn take_one(&self, user: Option<&str>) -> S3Result<PoolPermit> {
-        Pool::try_take(self.share(user), Arc::clone(&self.free), 1).ok_or_else(slow_down)
+        self.take_now(user, 1).ok_or_else(|| slow_down(self.limit))
     }
 
     /// Takes `units` from both the user's share and the whole pool, if both have them free now.
@@ -116,7 +142,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_user_gets_half_and_leaves_the_rest_to_others() {
         // A request for 1000 of the pool's 100 units is reduced to the user's share of 50.
-        let pool = Pool::new(100);
+        let pool = Pool::new(100, GatewayLimit::Memory);
         let greedy = pool.take(Some("greedy"), 1000).await.unwrap();
         assert_eq!(pool.used(), 50);
         assert_eq!(pool.take(Some("greedy"), 1).await.err().unwrap().code().as_str(), "SlowDown");

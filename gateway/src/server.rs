@@ -74,6 +74,7 @@ impl Server {
         let stopping = watch::Sender::new(false);
         tokio::select! {
             _ = stop => {}
+            never = self.gateway.overload.report(&self.client) => match never {},
             never = self.accept_all(listener, self.tls.clone().map(TlsCertificate::acceptor), &stopping) => match never {},
         }
 

@@ -183,12 +183,13 @@ fn raise_open_file_limit(connections: u32) {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 
     if let Some(files) = getrlimit(Resource::Nofile).current
-        && files <= u64::from(connections)
+        // A slow upload needs a temporary file besides its socket.
+        && files <= 2 * u64::from(connections)
     {
         tracing::warn!(
             files,
             connections,
-            "the process may open fewer files than max_connections; raise LimitNOFILE"
+            "the process may open too few files for max_connections; raise LimitNOFILE"
         );
     }
 }

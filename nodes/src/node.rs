@@ -309,6 +309,7 @@ impl RoleOpener<'_> {
             ids: IdPool::default(),
             full_quotas: Default::default(),
             contacts: Default::default(),
+            gateway_load: Default::default(),
             mirrors: Default::default(),
             events: EventLog::new(world.wall_clock.clone()),
         }))

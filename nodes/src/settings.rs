@@ -130,9 +130,9 @@ pub const SETTINGS: &[Setting] = &[
         about: "region that the gateway reports; signatures may name any" },
     Setting { key: "threads", roles: GATEWAYS, default: "the number of cores, at most 4", bounds: "1 to 64",
         about: "threads that serve connections" },
-    Setting { key: "memory_bytes", roles: GATEWAYS, default: "256MiB", bounds: "size from 32MiB to 1TiB",
-        about: "memory for all transfers; one user gets half, and a large transfer needs at least 4MiB" },
-    Setting { key: "max_connections", roles: GATEWAYS, default: "2048", bounds: "4 to 1000000",
+    Setting { key: "memory_bytes", roles: GATEWAYS, default: "512MiB", bounds: "size from 32MiB to 1TiB",
+        about: "memory for fast transfers, half for each direction; one user gets half of each" },
+    Setting { key: "max_connections", roles: GATEWAYS, default: "5000", bounds: "4 to 1000000",
         about: "open connections; one user can keep half of them busy" },
 ];
 

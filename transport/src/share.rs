@@ -67,6 +67,12 @@ impl ClientShares {
         self.semaphore_for(&format!("signer {signer}"), self.each)
     }
 
+    /// Returns the semaphore that limits all access keys of one user. `None` is anonymous.
+    #[must_use]
+    pub fn of_s3_user(&self, user: Option<&str>) -> Arc<Semaphore> {
+        self.semaphore_for(&format!("S3 user {}", user.unwrap_or_default()), self.each)
+    }
+
     /// Returns the semaphore for `name`, and creates it with `permits` if there is none.
     fn semaphore_for(&self, name: &str, permits: usize) -> Arc<Semaphore> {
         let mut clients = self.clients.lock();

@@ -20,6 +20,7 @@ mod backup;
 mod commit;
 mod dispatch;
 mod forward;
+mod gateway;
 mod host;
 mod joining;
 mod location;
@@ -60,6 +61,7 @@ use dfs_supervision::slot::ActorSlot;
 use dfs_transport::endpoint::{Endpoint, InboundRequest};
 use dfs_transport::world::{Entropy, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use std::sync::Arc;
 use tokio::time::timeout_at;
 
 /// The requests that are served even if the metadata is outdated, so operators can diagnose it.
@@ -124,6 +126,8 @@ pub struct NamespaceServer {
     pub full_quotas: QuotaScanCache,
     /// The latest report from each host's service.
     pub contacts: host::HostContacts,
+    /// The shares of S3 users, and the reports of overloaded gateways.
+    pub gateway_load: Arc<gateway::GatewayLoad>,
     /// The latest report from each process that runs a mirror.
     pub mirrors: mirror::MirrorReports,
     /// Records decisions for operators.
@@ -197,6 +201,15 @@ impl NamespaceServer {
             Ok(KeyCheckOutcome::Listed) => caller.with_key(inbound.key),
             Ok(KeyCheckOutcome::Unchecked) => caller,
             Err(refusal) => return refuse(inbound, refusal).await,
+        };
+
+        // Wait for the S3 user's share first, so that the wait counts towards a change's age.
+        let acquisition =
+            timeout_at(inbound.deadline, self.take_user_permits(client, inbound.method));
+        let _permits = match inbound.exchange.keep_alive_while(acquisition).await {
+            Ok(Ok(permits)) => permits,
+            Ok(Err(refusal)) => return refuse(inbound, refusal).await,
+            Err(_) => return refuse(inbound, Refusal::DeadlineExceeded).await,
         };
 
         // `seen` is when a gateway last saw the S3 client that requested this change. Refuse the

@@ -20,8 +20,8 @@ use dfs_core::meta::Caller;
 use dfs_core::refusal::Refusal;
 use dfs_core::task::TaskName;
 use dfs_core::wire::metadata::{
-    DescribeNode, FetchAccessKey, ForwardRequest, NodeDescription, ServeAwaited, ServeForwarded,
-    ServeSigned,
+    DescribeNode, FetchAccessKey, ForwardRequest, NodeDescription, ReportOverload, ServeAwaited,
+    ServeForwarded, ServeSigned,
 };
 use dfs_core::wire::request::{NAMESPACE, NODE};
 use dfs_core::wire::{Request, RequestTable, Service};
@@ -320,8 +320,10 @@ fn unwrap_signed(inbound: &mut InboundRequest) -> Result<(), Refusal> {
     };
 
     // A gateway may send these requests only for itself, never for a signer.
-    let is_gateway_only = matches!(request.method, ForwardRequest::METHOD | FetchAccessKey::METHOD)
-        || SIGNED_METHODS.contains(&request.method);
+    let is_gateway_only = matches!(
+        request.method,
+        ForwardRequest::METHOD | FetchAccessKey::METHOD | ReportOverload::METHOD
+    ) || SIGNED_METHODS.contains(&request.method);
     if is_gateway_only {
         return Err(Refusal::Malformed);
     }

@@ -6,7 +6,8 @@ use crate::files::bucket::Buckets;
 use crate::files::cluster::{ClusterFile, ClusterFileStore};
 use crate::files::context::ClientContext;
 use crate::files::download::{self, DownloadRequest, FileReader, FileRevision};
-use crate::files::error::ClientError;
+use crate::files::error::{ClientError, Subject};
+use crate::files::leader_share::LeaderShare;
 use crate::files::object::Objects;
 use crate::files::session::Sessions;
 use crate::files::settings::ClientSettings;
@@ -26,7 +27,8 @@ use dfs_core::time::WallTime;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::NewObject;
 use dfs_core::wire::metadata::{
-    FileInfo, FileTarget, GroupPage, ListEntry, NewInode, OpenedEntry, Signer, UploadTarget,
+    FileInfo, FileTarget, GroupPage, ListEntry, NewInode, OpenedEntry, ReportOverload, Signer,
+    UploadTarget,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
@@ -161,9 +163,26 @@ impl Client {
     /// `waiter` reports whether the request's sender still waits for the response. Once it has
     /// disconnected, changes fail with [`ClientError::Abandoned`]. The leader also refuses changes
     /// that were in transit for too long.
+    ///
+    /// All clients of one user must have the same `share`.
     #[must_use]
-    pub fn signed_for(&self, signer: Signer, waiter: Arc<dyn Waiter>) -> Client {
-        Client::with_context(self.context.signed_by(signer, Some(waiter)))
+    pub fn signed_for(
+        &self,
+        signer: Signer,
+        waiter: Arc<dyn Waiter>,
+        share: Arc<LeaderShare>,
+    ) -> Client {
+        let mut context = self.context.signed_by(signer, Some(waiter));
+        context.leader.share = Some(share);
+        Client::with_context(context)
+    }
+
+    /// Tells the leader that this gateway keeps refusing requests, so that `status` shows it.
+    ///
+    /// # Errors
+    /// The leader does not respond, or runs a release without this request.
+    pub async fn report_overload(&self, report: &ReportOverload) -> Result<(), ClientError> {
+        self.context.leader.ask(report, Subject::Cluster).await
     }
 
     /// Returns the operations on names: listing, renaming, copying, deleting and restoring.

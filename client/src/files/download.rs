@@ -79,6 +79,10 @@ pub struct DownloadRequest {
     ///
     /// Chunks that wait for a slow caller still count against it.
     pub memory: Option<TransferMemory>,
+    /// Maximum size of one read from a storage node in bytes, rounded up to whole blocks.
+    ///
+    /// The default is a whole chunk. Set it if `memory` is smaller than that.
+    pub read_bytes_max: Option<u32>,
     /// If true, the first block is read separately, which costs one more request.
     ///
     /// The first bytes then arrive without waiting for a whole chunk.
@@ -86,6 +90,13 @@ pub struct DownloadRequest {
 }
 
 impl DownloadRequest {
+    /// Returns the size of the largest read that the request and the bandwidth limit allow.
+    fn read_bytes(&self, client: &ClientContext) -> u32 {
+        let limit = client.receiving.pacer.as_ref().map_or(CHUNK_BYTES_MAX, Pacer::read_bytes);
+        self.read_bytes_max
+            .map_or(limit, |bytes| bytes.clamp(1, limit).next_multiple_of(BLOCK_BYTES))
+    }
+
     /// Resolves the requested range against the file's size.
     pub(crate) fn span(&self, file: &FileInfo) -> Result<FileSpan, ClientError> {
         match self.range {
@@ -141,6 +152,8 @@ struct ReadAhead<'b> {
     /// Maximum number of concurrent reads.
     parallel: usize,
     budget: &'b MemoryBudget,
+    /// Maximum size of one read, in bytes. A whole number of blocks.
+    read_bytes: u32,
     /// True if the first block must be delivered before any other read begins.
     starts_early: bool,
 }
@@ -419,6 +432,7 @@ async fn read_revision(
         });
 
         let read_ahead = ReadAhead {
+            read_bytes: request.read_bytes(client),
             parallel,
             budget,
             starts_early: request.starts_early && delivery.bytes == 0,
@@ -452,8 +466,7 @@ async fn read_spans(
     read_ahead: ReadAhead<'_>,
     delivery: &mut Delivery,
 ) -> Result<(), ClientError> {
-    let ReadAhead { parallel, budget, mut starts_early } = read_ahead;
-    let read_bytes = client.receiving.pacer.as_ref().map_or(CHUNK_BYTES_MAX, Pacer::read_bytes);
+    let ReadAhead { parallel, budget, read_bytes, mut starts_early } = read_ahead;
     let segments: Vec<Segment> = spans.iter().flat_map(|span| segments(extents, *span)).collect();
 
     // The caches let neighbouring extents share location lookups and fetched blocks.

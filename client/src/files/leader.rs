@@ -2,6 +2,7 @@
 //! user.
 
 use crate::files::error::{ClientError, Subject};
+use crate::files::leader_share::LeaderShare;
 use crate::files::settings::ClientSettings;
 use crate::files::waiter::{Waiter, while_waiting};
 use dfs_core::id::ClusterIdentity;
@@ -25,6 +26,7 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
 /// How long a client caches the cluster time.
@@ -49,6 +51,8 @@ pub(crate) struct LeaderClient {
     /// Reports whether the S3 client still waits. If set, changes are sent inside a
     /// [`ServeAwaited`].
     pub(crate) waiter: Option<Arc<dyn Waiter>>,
+    /// Limits the concurrent requests of the S3 user.
+    pub(crate) share: Option<Arc<LeaderShare>>,
 }
 
 /// The leader's clock readings that a client has cached.
@@ -92,6 +96,7 @@ impl LeaderClient {
             coding: Arc::default(),
             signer: None,
             waiter: None,
+            share: None,
         }
     }
 
@@ -130,12 +135,17 @@ impl LeaderClient {
         waiter: Option<&'a dyn Waiter>,
     ) -> BoxFuture<'a, Result<ReceivedMessage, ClientError>> {
         Box::pin(async move {
-            let stopwatch = self.scope.stopwatch();
             let signed = self
                 .signer
                 .clone()
                 .map(|signer| ServeSigned { signer, request: request.enclosed() });
 
+            let _permit = match &signed {
+                Some(signed) => self.wait_for_share(signed.request.method).await?,
+                None => None,
+            };
+
+            let stopwatch = self.scope.stopwatch();
             let reply = match (signed, waiter) {
                 (None, _) => self.call(request).await,
                 (Some(signed), None) => self.call(EncodedRequest::new(&signed)).await,
@@ -148,6 +158,17 @@ impl LeaderClient {
 
             reply.map_err(|cause| self.error(cause, subject, &stopwatch))
         })
+    }
+
+    /// Waits until the S3 user's share allows another request with the number `method`.
+    async fn wait_for_share(&self, method: u8) -> Result<Option<SemaphorePermit<'_>>, ClientError> {
+        let Some(share) = &self.share else { return Ok(None) };
+
+        let acquisition = share.permits(method).acquire();
+        match self.scope.timeout(self.settings.operation_timeout, acquisition).await {
+            Ok(Ok(permit)) => Ok(Some(permit)),
+            _ => Err(ClientError::Refused(Refusal::Overloaded)),
+        }
     }
 
     /// Sends a request, and retries it for as long as its failures allow.

@@ -95,6 +95,7 @@ problem_kinds! {
     ParityDisputed         "parity_disputed"           Notice      Leader;
     CodingHeldBack         "coding_held_back"          Notice      Leader;
     GatewaysDown           "gateways_down"             Notice      Leader;
+    GatewayOverloaded      "gateway_overloaded"        Notice      Leader;
     UpgradeNotFinalized    "upgrade_not_finalized"     Notice      Leader;
     NodeOverloaded         "node_overloaded"           Notice      Alarm;
     ActorRestarts          "actor_restarts"            Notice      Alarm;

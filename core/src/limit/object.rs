@@ -46,3 +46,16 @@ pub const AWAITED_CHANGE_AGE_MAX_MS: u64 = 5 * 1000;
 ///
 /// Beyond it, the oldest name becomes free.
 pub const FORMER_BUCKETS_PER_OWNER_MAX: u64 = 10_000;
+
+/// Maximum number of listings and batch deletions that a gateway sends at once for one user.
+pub const GATEWAY_BULK_REQUESTS_PER_USER_MAX: usize = 8;
+/// Maximum number of other changes that a gateway sends to the leader at once for one user.
+pub const GATEWAY_WRITES_PER_USER_MAX: usize = 128;
+/// Maximum number of other queries that a gateway sends to the leader at once for one user.
+pub const GATEWAY_READS_PER_USER_MAX: usize = 64;
+/// Maximum number of listings and batch deletions that the leader runs at once for one S3 user.
+pub const LEADER_BULK_REQUESTS_PER_USER_MAX: usize = super::METADATA_SCANS_MAX / 2;
+/// A gateway is overloaded once it has kept refusing requests for this long, in milliseconds.
+pub const OVERLOAD_AFTER_MS: u64 = 10_000;
+/// A gateway's overload ends after this time without a refusal, in milliseconds.
+pub const OVERLOAD_QUIET_MS: u64 = 30_000;

@@ -179,6 +179,7 @@ crate::requests! {
         148 report_mirror   ReportMirror             => MirrorStatus      [Client, Metadata] Write;
         149 survey_coding   SurveyCoding             => CodingSurvey      [Client, Metadata] Observer;
         150 map_upload      Once<MapUpload>          => ()                [Client, Metadata, Gateway] Write;
+        151 report_overload ReportOverload           => ()                [Gateway]          Role;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.
@@ -274,6 +275,32 @@ pub enum Requirement {
     Observer,
     /// The role `admin`.
     Admin,
+}
+
+/// The kinds of namespace requests for which an S3 user has separate shares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestClass {
+    /// Lists or deletes many names, so it costs as much as hundreds of other requests.
+    Bulk,
+    /// Changes something, or belongs to an upload. It can wait for free space.
+    Write,
+    /// Any other request.
+    Read,
+}
+
+impl RequestClass {
+    /// Returns the class of the namespace request with this number.
+    #[must_use]
+    pub fn of(method: u8) -> RequestClass {
+        let bulk_methods = [ListBuckets::METHOD, ListParts::METHOD, Once::<DeleteObjects>::METHOD];
+
+        match NAMESPACE.requirement(method) {
+            _ if bulk_methods.contains(&method) => RequestClass::Bulk,
+            Some(Requirement::List) => RequestClass::Bulk,
+            Some(Requirement::Write | Requirement::Manage) => RequestClass::Write,
+            _ => RequestClass::Read,
+        }
+    }
 }
 
 impl RequestTable {

@@ -23,7 +23,7 @@ calls! {
     Invite, ListInvitations, RevokeInvitation, Join, ProbePorts, RenewCertificate, Once<SetIssuer>, ListIssuers,
     ListHolders, Once<RemoveHost>, RevokeIssuers,
     ListCredentials, ShowAdmission, Once<AdmitKey>, SkipRevocationLists, SetKeyHost, ReportRevocations,
-    FindUnchanged, Once<ChangeOwner>, ExcuseMembers, ReportHost, ResumeSession,
+    FindUnchanged, Once<ChangeOwner>, ExcuseMembers, ReportHost, ReportOverload, ResumeSession,
     PrepareSnapshots, Once<CreateSnapshot>, Once<ChangeSnapshot>, Once<SetSnapshotSchedule>, ListRoots, ListSnapshots, DiffSnapshots, OpenInSnapshot, ListInSnapshot,
     Once<ChangeMirror>, ShowMirror, Once<TakeMirrorSnapshot>, Once<AdvanceMirror>, Once<SetMirroredFacts>, TraceInode, ReportMirror,
     SurveyCoding,

@@ -1,91 +1,238 @@
 //! Streams the bytes of an object as a response body.
+//!
+//! A task reads ahead within a [window](super::window) that follows the client's speed. It runs
+//! apart from the connection, so it frees its memory even while the client takes nothing.
 
+use super::window::{ClientPace, choose_window, largest_window};
+use crate::context::Context;
 use crate::error;
-use crate::limit::PIECE_BYTES;
+use crate::limit::{PIECE_BYTES, READ_AHEAD_PERIOD, REVOCABLE_BYTES_MIN, UNRESERVED_BYTES_MAX};
 use crate::memory::TransferPermit;
 use bytes::Bytes;
-use dfs_client::FileReader;
+use dfs_client::{ClientError, DownloadRequest, FileReader};
+use dfs_core::limit::READ_TOKEN_MS;
+use dfs_core::range::FileSpan;
+use dfs_core::wire::metadata::{GroupPage, OpenedObject};
 use dfs_transport::world::OwnedTask;
 use futures_util::Stream;
 use s3s::dto::StreamingBlob;
 use s3s::stream::{ByteStream, RemainingLength};
-use s3s::{S3Error, S3ErrorCode, S3Result, StdError};
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
+use s3s::{S3ErrorCode, S3Result, StdError};
+use std::pin::Pin;
+use std::task::{self, Poll, ready};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout};
 
-/// Returns a response body that streams the bytes of `reader`.
+/// A window is divided into this many reads, so that reading and sending overlap.
+const READS_PER_WINDOW: u64 = 4;
+/// One reader covers this many windows. That bounds the chunk locations of a slow download.
+const WINDOWS_PER_READER: u64 = 512;
+/// Chunks are located again after this time, well before their read tokens expire.
+const LOCATIONS_KEPT: Duration = Duration::from_millis(READ_TOKEN_MS / 3);
+/// Large pieces are used only while this much memory is free, because a slow client keeps them.
+const LARGE_PIECES_FREE_BYTES_MIN: u64 = 16 << 20;
+
+/// Returns a response body that streams `span` of a file in `bucket`. The span must not be empty.
 ///
 /// It waits for the first piece, so an unreadable object still gets an S3 error response. If a
 /// later read fails, the server closes the connection before it has sent `Content-Length` bytes.
-///
-/// `revocation` is a task that completes if the access key is revoked, which aborts the download.
 pub(crate) async fn response_body(
-    mut reader: FileReader,
-    permit: TransferPermit,
-    revocation: Option<OwnedTask<S3Error>>,
+    context: &Context,
+    bucket: &str,
+    object: &OpenedObject,
+    span: FileSpan,
 ) -> S3Result<StreamingBlob> {
-    let first = reader.next_up_to(PIECE_BYTES).await.map_err(error::of_client)?;
-    Ok(StreamingBlob::new(ObjectBytes { first, reader, permit, revocation }))
+    let mut download = Download::new(context, object, span);
+    let first_piece = download.read_piece().await.map_err(error::of_client)?;
+
+    let (sender, pieces) = mpsc::channel(1);
+    sender.try_send(Ok(first_piece)).expect("a new channel has capacity");
+    let task = (download.unread.length > 0).then(|| {
+        context.world().scope.spawn_request(download.run(bucket.to_owned(), sender)).owned()
+    });
+
+    Ok(StreamingBlob::new(ObjectBytes { pieces, remaining_bytes: span.length, _task: task }))
 }
 
-struct ObjectBytes {
-    /// The piece that was read before the response began, until it is sent.
-    first: Option<Bytes>,
-    reader: FileReader,
-    permit: TransferPermit,
-    /// A task that completes with an error if the request's access key is revoked.
-    revocation: Option<OwnedTask<S3Error>>,
+/// Reads a span of an object at its client's pace.
+struct Download {
+    context: Context,
+    object: OpenedObject,
+    located_at: Instant,
+    /// The bytes that were not passed to the connection yet.
+    unread: FileSpan,
+    /// Reads from the start of `unread`. It is created on demand, for the current `window`.
+    reader: Option<FileReader>,
+    window: TransferPermit,
 }
 
-/// Keeps the memory of a transfer reserved while a piece waits for a slow client.
-struct ReservedPiece {
-    bytes: Bytes,
-    _permit: TransferPermit,
-}
-
-impl AsRef<[u8]> for ReservedPiece {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
+impl Download {
+    /// Creates a download with a large window: a client counts as fast until it proves slow.
+    fn new(context: &Context, object: &OpenedObject, span: FileSpan) -> Download {
+        let mut download = Download {
+            context: context.clone(),
+            object: object.clone(),
+            located_at: Instant::now(),
+            unread: span,
+            reader: None,
+            window: TransferPermit::UNRESERVED,
+        };
+        download.resize_window(largest_window(download.free_bytes()));
+        download
     }
+
+    /// Sends all unread bytes, or an error. A large download ends if its access key is revoked.
+    async fn run(self, bucket: String, pieces: mpsc::Sender<S3Result<Bytes>>) {
+        let is_revocable = self.unread.length > REVOCABLE_BYTES_MIN;
+        let revocation = self.context.clone().until_revoked(bucket);
+
+        let result = tokio::select! {
+            biased;
+            refusal = revocation, if is_revocable => Err(refusal),
+            result = self.send_all(&pieces) => result.map_err(|error| {
+                tracing::warn!(%error, "a read failed; breaking the connection");
+                error::of_client(error)
+            }),
+        };
+        if let Err(error) = result {
+            // Sending fails only if the connection has closed.
+            let _ = pieces.send(Err(error)).await;
+        }
+    }
+
+    /// Sends all unread bytes, and adapts the window once per [`READ_AHEAD_PERIOD`].
+    async fn send_all(mut self, pieces: &mpsc::Sender<S3Result<Bytes>>) -> Result<(), ClientError> {
+        let mut pace = ClientPace::default();
+        let mut period_start = Instant::now();
+
+        while self.unread.length > 0 {
+            // Read a piece only once the connection can take it.
+            let wait_start = Instant::now();
+            let slot = timeout(READ_AHEAD_PERIOD, pieces.reserve()).await;
+            pace.waiting_time += wait_start.elapsed();
+
+            if let Ok(slot) = slot {
+                let Ok(slot) = slot else { break };
+                let piece = self.read_piece().await?;
+                pace.sent_bytes += piece.len() as u64;
+                slot.send(Ok(piece));
+            }
+
+            if period_start.elapsed() >= READ_AHEAD_PERIOD {
+                self.adapt(std::mem::take(&mut pace));
+                period_start = Instant::now();
+            }
+        }
+
+        Ok(())
+    }
+
+    /// Fits the window to the client's pace, and drops old chunk locations.
+    fn adapt(&mut self, pace: ClientPace) {
+        let window_bytes = self.window.bytes();
+        if let Some(new_bytes) = choose_window(window_bytes, self.free_bytes(), pace)
+            && (new_bytes < window_bytes || self.unread.length > 2 * window_bytes)
+        {
+            self.resize_window(new_bytes);
+        }
+
+        if self.located_at.elapsed() >= LOCATIONS_KEPT {
+            self.reader = None;
+            self.object.locations = GroupPage::default();
+            self.located_at = Instant::now();
+        }
+    }
+
+    /// Discards the bytes that were read ahead, and reserves a window of up to `bytes`.
+    fn resize_window(&mut self, bytes: u64) {
+        self.reader = None;
+        self.window = TransferPermit::UNRESERVED;
+        self.window = self.reserve(bytes);
+    }
+
+    /// Reserves memory for up to `bytes` unread bytes. Falls back to one block if it is not free.
+    fn reserve(&self, bytes: u64) -> TransferPermit {
+        let bytes = bytes.min(self.unread.length);
+        if bytes <= UNRESERVED_BYTES_MAX {
+            return TransferPermit::UNRESERVED;
+        }
+
+        let memory = &self.context.gateway().memory;
+        memory.reserve_read_ahead(self.context.user(), bytes).unwrap_or(TransferPermit::UNRESERVED)
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.context.gateway().memory.free_read_ahead(self.context.user())
+    }
+
+    /// Returns the next piece. There must be unread bytes.
+    async fn read_piece(&mut self) -> Result<Bytes, ClientError> {
+        let reads_ahead = self.window.bytes() > UNRESERVED_BYTES_MAX;
+        let permit = if reads_ahead && self.free_bytes() >= LARGE_PIECES_FREE_BYTES_MIN {
+            self.reserve(PIECE_BYTES as u64)
+        } else {
+            TransferPermit::UNRESERVED
+        };
+
+        if self.reader.as_ref().is_none_or(|reader| reader.remaining() == 0) {
+            self.reader = self.start_reader();
+        }
+        let piece = match &mut self.reader {
+            Some(reader) => reader.next_up_to(permit.bytes() as usize).await?,
+            None => None,
+        };
+        let piece = piece.ok_or(ClientError::InvalidReply("an object is larger than its file"))?;
+        self.unread = (self.unread.offset + piece.len() as u64..self.unread.end()).into();
+
+        // Copy a slice of a larger read, or a slow client would keep all of that in memory.
+        Ok(if reads_ahead { permit.attach_to(Bytes::copy_from_slice(&piece)) } else { piece })
+    }
+
+    /// Starts to read the next unread bytes within the window.
+    fn start_reader(&self) -> Option<FileReader> {
+        let window_bytes = self.window.bytes();
+        let exceeds_window = self.unread.length > window_bytes;
+        let request = DownloadRequest {
+            read_bytes_max: exceeds_window.then_some((window_bytes / READS_PER_WINDOW) as u32),
+            ..self.window.download_request()
+        };
+
+        let length = self.unread.length.min(window_bytes * WINDOWS_PER_READER);
+        self.context.client().objects().read(
+            &self.object,
+            FileSpan { length, ..self.unread },
+            &request,
+        )
+    }
+}
+
+/// The connection's end of a [`Download`]. Dropping it stops the download.
+struct ObjectBytes {
+    pieces: mpsc::Receiver<S3Result<Bytes>>,
+    remaining_bytes: u64,
+    /// Absent if the first piece is the whole body.
+    _task: Option<OwnedTask<()>>,
 }
 
 impl Stream for ObjectBytes {
     type Item = Result<Bytes, StdError>;
 
-    /// Returns the object's next bytes, or an error if the request's access key was revoked.
-    ///
-    /// Each piece keeps the download's memory reserved until the piece is dropped.
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        // The `revocation` task watches the access key. It returns the error to send once the key
-        // is revoked.
-        if let Some(task) = &mut self.revocation
-            && let Poll::Ready(outcome) = Pin::new(task).poll(cx)
-        {
-            self.revocation = None;
-            let error = outcome.unwrap_or_else(|_| S3ErrorCode::ServiceUnavailable.into());
-            return Poll::Ready(Some(Err(error.into())));
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.remaining_bytes == 0 {
+            return Poll::Ready(None);
         }
 
-        // `first` is the piece that was read ahead, before the response began.
-        let next = match self.first.take() {
-            Some(first) => Ok(Some(first)),
-            None => ready!(pin!(self.reader.next_up_to(PIECE_BYTES)).poll(cx)),
-        };
-        let next = next.inspect_err(
-            |error| tracing::warn!(%error, "a read failed; breaking the connection"),
-        )?;
-
-        Poll::Ready(next.map(|bytes| {
-            Ok(Bytes::from_owner(ReservedPiece { bytes, _permit: self.permit.clone() }))
-        }))
+        // The channel closes early only if the task was cancelled or has panicked.
+        let next = ready!(self.pieces.poll_recv(cx));
+        let piece = next.unwrap_or_else(|| Err(S3ErrorCode::ServiceUnavailable.into()))?;
+        self.remaining_bytes -= piece.len() as u64;
+        Poll::Ready(Some(Ok(piece)))
     }
 }
 
 impl ByteStream for ObjectBytes {
-    /// Returns the number of unsent bytes: the prefetched `first` piece plus the unread rest.
     fn remaining_length(&self) -> RemainingLength {
-        RemainingLength::new_exact(
-            self.first.as_ref().map_or(0, Bytes::len) + self.reader.remaining() as usize,
-        )
+        RemainingLength::new_exact(self.remaining_bytes as usize)
     }
 }

@@ -6,7 +6,6 @@ use super::version::{self, Lookup, OpenedVersion};
 use super::{Operations, lock, multipart, property, tagging};
 use crate::context::Context;
 use crate::guard::lenient::VerbatimOverrides;
-use crate::limit::REVOCABLE_BYTES_MIN;
 use crate::{body, error};
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::{BucketRefusal, Digests, PartRange};
@@ -66,31 +65,11 @@ async fn stream_body(
     span: FileSpan,
 ) -> S3Result<Option<dto::StreamingBlob>> {
     // An object that stands for a directory has no file.
-    let Some(file) = &version.object.file else { return Ok(None) };
-    if span.length == 0 {
+    if version.object.file.is_none() || span.length == 0 {
         return Ok(None);
     }
 
-    let permit = context.reserve(span.length, file.chunk_size).await?;
-    let Some(reader) =
-        context.client().objects().read(&version.object, span, &permit.download_request())
-    else {
-        return Ok(None);
-    };
-
-    // Abort a large download if its access key is revoked meanwhile.
-    let revocation = if span.length > REVOCABLE_BYTES_MIN {
-        Some(
-            context
-                .world()
-                .scope
-                .spawn_request(context.clone().until_revoked(bucket.to_owned()))
-                .owned(),
-        )
-    } else {
-        None
-    };
-    body::response_body(reader, permit, revocation).await.map(Some)
+    body::response_body(context, bucket, &version.object, span).await.map(Some)
 }
 
 /// The bytes that a request reads.

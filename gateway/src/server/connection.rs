@@ -2,18 +2,20 @@
 
 use super::socket::{self, WatchedSocket};
 use super::{Server, http};
+use crate::access_log::{self, CutReason};
 use crate::exchange;
-use crate::limit::{EVICTION_IDLE_TIME, HANDSHAKE_TIME, LINGER};
+use crate::limit::{EVICTION_IDLE_TIME, HANDSHAKE_TIME, LINGER, UNSENT_BYTES_MAX};
 use dfs_client::Waiter;
 use dfs_transport::lock::Mutex;
 use futures_util::FutureExt;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use socket2::SockRef;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -31,6 +33,10 @@ pub(crate) struct Activity {
     is_signed: AtomicBool,
     /// True while a write is blocked because the client is not reading fast enough.
     pub(super) is_blocked: AtomicBool,
+    /// Why a blocked write has failed.
+    cut: OnceLock<CutReason>,
+    /// The id of the last request, if it was logged as complete. Its last bytes may be unsent.
+    pub(crate) completed_request: Mutex<Option<String>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +50,17 @@ enum Phase {
 }
 
 impl Activity {
+    /// Records why a response cannot be sent to its end.
+    pub(super) fn record_cut(&self, reason: CutReason) {
+        self.cut.get_or_init(|| reason);
+    }
+
+    /// Returns why the connection ends with unsent bytes. Call it only once the connection ends.
+    pub(crate) fn cut_reason(&self) -> Option<CutReason> {
+        let is_blocked = self.is_blocked.load(Ordering::Relaxed);
+        self.cut.get().copied().or(is_blocked.then_some(CutReason::ConnectionClosed))
+    }
+
     /// Records that the connection enters `phase` now.
     fn enter(&self, phase: Phase) {
         *self.phase.lock() = (phase, Instant::now());
@@ -78,6 +95,17 @@ impl Activity {
             self.is_blocked.load(Ordering::Relaxed) && self.is_signed.load(Ordering::Relaxed);
         self.stable_phase().is_some_and(|phase| phase != Phase::Admitted)
             && !is_sending_signed_response
+    }
+}
+
+impl Drop for Activity {
+    /// Logs a response that was cut after the connection had buffered its last bytes.
+    fn drop(&mut self) {
+        if let Some(reason) = self.cut_reason()
+            && let Some(request_id) = self.completed_request.lock().take()
+        {
+            access_log::log_late_cut(&request_id, reason);
+        }
     }
 }
 
@@ -127,6 +155,9 @@ pub(super) async fn serve(
     let phase = Mutex::new((Phase::Idle, Instant::now()));
     // Ignore a failure: without `TCP_NODELAY`, responses are merely slower.
     let _ = stream.set_nodelay(true);
+    // Without this limit, the kernel queues megabytes for each slow client.
+    let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+
     let stream = Arc::new(Mutex::new(stream));
     let socket = Arc::downgrade(&stream);
     let activity = Arc::new(Activity {
@@ -135,6 +166,8 @@ pub(super) async fn serve(
         phase,
         is_signed: false.into(),
         is_blocked: false.into(),
+        cut: OnceLock::new(),
+        completed_request: Mutex::default(),
     });
     let socket = WatchedSocket::new(stream, Arc::clone(&activity));
 

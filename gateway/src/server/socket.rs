@@ -1,18 +1,64 @@
 //! A TCP connection whose writes fail if the client reads nothing for too long.
+//!
+//! Progress is what the client acknowledges. A write can stay blocked for much longer, because the
+//! kernel wakes the writer only once much of its queue has drained.
 
 use super::connection::Activity;
-use crate::limit::STALL_TIMEOUT;
+use crate::access_log::CutReason;
+use crate::limit::{BYTES_PER_PAUSE_SECOND, PAUSE_MAX, STALL_TIMEOUT};
 use dfs_transport::lock::Mutex;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::io::{self, IoSlice};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
+
+/// How often a blocked write checks whether the client has taken bytes.
+const PROGRESS_CHECK_PERIOD: Duration = Duration::from_secs(2);
+
+/// Returns the number of written bytes that the client has not acknowledged (`SIOCOUTQ`, tcp(7)).
+#[allow(unsafe_code, reason = "no library in use wraps this ioctl")]
+fn unacknowledged_bytes(stream: &TcpStream) -> io::Result<u64> {
+    let mut bytes: nix::libc::c_int = 0;
+    // SAFETY: The descriptor is open, and this request writes one `int` through the pointer.
+    let result =
+        unsafe { nix::libc::ioctl(stream.as_raw_fd(), nix::libc::TIOCOUTQ, &raw mut bytes) };
+    nix::Error::result(result)?;
+    Ok(bytes.unsigned_abs().into())
+}
+
+/// Tracks whether a client takes the bytes that are written to it.
+#[derive(Default)]
+struct WriteProgress {
+    written_bytes: u64,
+    acknowledged_bytes: u64,
+    /// The time without progress. It sums periods, so a pause of this process does not count.
+    silence: Duration,
+}
+
+impl WriteProgress {
+    /// Records that a write was blocked for another period. Returns true if the client has stalled.
+    fn handle_blocked_period(&mut self, unacknowledged_bytes: u64) -> bool {
+        let acknowledged_bytes = self.written_bytes.saturating_sub(unacknowledged_bytes);
+        if acknowledged_bytes > self.acknowledged_bytes {
+            self.acknowledged_bytes = acknowledged_bytes;
+            self.silence = Duration::ZERO;
+            return false;
+        }
+
+        // A client acknowledges nothing while it reads from its own buffer. The more it has taken,
+        // the more that buffer can hold.
+        let buffered_time = Duration::from_secs(acknowledged_bytes / BYTES_PER_PAUSE_SECOND);
+        self.silence += PROGRESS_CHECK_PERIOD;
+        self.silence >= (STALL_TIMEOUT + buffered_time).min(PAUSE_MAX)
+    }
+}
 
 /// Returns true if the client closed or reset the connection, even if unread bytes remain.
 ///
@@ -29,40 +75,53 @@ pub(super) fn is_closed_by_peer(stream: &TcpStream) -> bool {
     }
 }
 
-/// A socket with a deadline for each write.
+/// A socket whose writes fail if the client stalls.
 ///
 /// Read deadlines are set by the callers, which know when bytes are expected.
 pub(super) struct WatchedSocket {
     /// Shared with [`Activity`], through which requests check that the client is still connected.
     stream: Arc<Mutex<TcpStream>>,
     activity: Arc<Activity>,
-    /// The deadline of the blocked write, if there is one.
-    deadline: Option<Pin<Box<Sleep>>>,
+    progress: WriteProgress,
+    /// The timer for the next check, while a write is blocked.
+    next_check: Option<Pin<Box<Sleep>>>,
 }
 
 impl WatchedSocket {
     /// Wraps a socket. It reports waiting writes to `activity`.
     pub(super) fn new(stream: Arc<Mutex<TcpStream>>, activity: Arc<Activity>) -> WatchedSocket {
-        WatchedSocket { stream, activity, deadline: None }
+        WatchedSocket { stream, activity, progress: WriteProgress::default(), next_check: None }
     }
 
     /// Applies the write timeout to the result of polling a write.
     ///
-    /// Returns `TimedOut` once the write has been pending for [`STALL_TIMEOUT`], and otherwise
-    /// `result`.
+    /// Returns `TimedOut` once the client has stalled, and otherwise `result`.
     fn watch(
         &mut self,
         cx: &mut Context<'_>,
         result: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
-        self.activity.is_blocked.store(result.is_pending(), Ordering::Relaxed);
-        if result.is_ready() {
-            self.deadline = None;
+        let was_blocked = self.activity.is_blocked.swap(result.is_pending(), Ordering::Relaxed);
+        if let Poll::Ready(outcome) = &result {
+            match outcome {
+                Ok(bytes) => self.progress.written_bytes += *bytes as u64,
+                Err(_) if was_blocked => self.activity.record_cut(CutReason::ConnectionClosed),
+                Err(_) => {}
+            }
+            self.next_check = None;
             return result;
         }
 
-        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)));
-        deadline.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
+        let timer = self.next_check.get_or_insert_with(|| Box::pin(sleep(PROGRESS_CHECK_PERIOD)));
+        loop {
+            ready!(timer.as_mut().poll(cx));
+            timer.as_mut().reset(Instant::now() + PROGRESS_CHECK_PERIOD);
+
+            if self.progress.handle_blocked_period(unacknowledged_bytes(&self.stream.lock())?) {
+                self.activity.record_cut(CutReason::ClientStalled);
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+        }
     }
 }
 
@@ -77,7 +136,7 @@ impl AsyncRead for WatchedSocket {
 }
 
 impl AsyncWrite for WatchedSocket {
-    /// Writes to the socket, and fails with `TimedOut` if the write stays blocked for too long.
+    /// Writes to the socket, and fails with `TimedOut` if the client stalls.
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -87,7 +146,7 @@ impl AsyncWrite for WatchedSocket {
         self.watch(cx, result)
     }
 
-    /// Writes several buffers, and fails with `TimedOut` if the write stays blocked for too long.
+    /// Writes several buffers, and fails with `TimedOut` if the client stalls.
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -107,5 +166,30 @@ impl AsyncWrite for WatchedSocket {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut *self.stream.lock()).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns when a client is cut off that took `first_bytes`, and then some in each period.
+    fn cut_after(first_bytes: u64, bytes_per_period: u64) -> Option<Duration> {
+        let queued_bytes = 1 << 20;
+        let mut progress =
+            WriteProgress { written_bytes: first_bytes + queued_bytes, ..WriteProgress::default() };
+
+        let periods = (0..1000).find(|period| {
+            progress.handle_blocked_period(queued_bytes - period * bytes_per_period)
+        })?;
+        Some(PROGRESS_CHECK_PERIOD * periods as u32)
+    }
+
+    #[test]
+    fn a_client_is_cut_off_only_after_it_had_time_to_read_its_buffer() {
+        assert_eq!(cut_after(1, 1), None);
+        assert_eq!(cut_after(1, 0), Some(STALL_TIMEOUT));
+        assert_eq!(cut_after(5 << 20, 0), Some(Duration::from_secs(190)));
+        assert_eq!(cut_after(1 << 40, 0), Some(PAUSE_MAX));
     }
 }

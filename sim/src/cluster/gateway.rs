@@ -65,11 +65,11 @@ impl Gateway {
     ///
     /// The caller can use `s3_client` to simulate a disconnect.
     pub fn signed_for(&self, signer: &Signer, s3_client: Arc<S3Client>) -> Client {
-        self.client
-            .borrow()
-            .as_ref()
-            .expect("the gateway runs")
-            .signed_for(signer.clone(), s3_client)
+        self.client.borrow().as_ref().expect("the gateway runs").signed_for(
+            signer.clone(),
+            s3_client,
+            Arc::default(),
+        )
     }
 
     pub fn address(&self) -> IpAddr {

@@ -361,16 +361,100 @@ fn a_user_that_has_used_up_its_memory_is_slowed_down_and_others_are_not() {
     greedy.bucket("greedy");
     other.bucket("modest");
 
-    // One user can reserve half of the gateway's memory.
-    let uploads = [(); 4].map(|()| begin_upload(greedy, "/greedy/a", LARGE));
-    assert_eq!(gateway.metric("reserved_memory_bytes"), f64::from(16 << 20));
+    // A large document takes the user's whole share: half of the 16 MiB for request bodies.
+    let document = begin_upload(greedy, "/greedy?tagging", 2_000_000);
+    assert_eq!(gateway.metric("reserved_memory_bytes"), f64::from(8 << 20));
     other.put("/modest/a").body(&content).send().succeeds();
     greedy.put("/greedy/tiny").body("needs no memory").send().succeeds();
     greedy.put("/greedy/b").body(&content).send().fails(503, "SlowDown");
 
-    // Closing the uploads frees their memory, so the same request succeeds now.
-    drop(uploads);
+    // Closing the connection frees its memory, so the same request succeeds now.
+    drop(document);
     greedy.put("/greedy/b").body(&content).send().succeeds();
+}
+
+#[test]
+fn slow_transfers_hold_little_memory_and_arrive_intact() {
+    let gateway = GatewayProcess::start(&S3::shared(), &["--memory-bytes", "32MiB"]);
+    let s3 = &gateway.s3;
+    let video = bytes(6_000_000, 4);
+    let picture = bytes(100_000, 5);
+    s3.bucket("unhurried");
+    s3.cluster.put("unhurried/video", &video);
+
+    // Pause ten downloads, and uploads in their first and in their second chunk.
+    let [download, other_downloads @ ..] = [(); 10].map(|()| {
+        let mut connection = s3.connect();
+        connection
+            .write(&s3.get("/unhurried/video").unsigned_header("connection", "close").bytes());
+        connection.response_head().succeeds();
+        connection
+    });
+    let uploads = [0, 1_500_000, 5_000_000].map(|offset| {
+        let mut connection = begin_upload(s3, "/unhurried/copy", video.len());
+        connection.write(&video[..offset]);
+        (connection, offset)
+    });
+    wait_until("the memory is free", || gateway.metric("reserved_memory_bytes") == 0.0);
+
+    // Small requests succeed, and a download keeps reading the object that it has opened.
+    s3.put("/unhurried/video").body(&picture).send().succeeds();
+    assert!(s3.get("/unhurried/video").send().body == picture);
+    assert!(download.rest() == video);
+    for (connection, offset) in uploads {
+        connection.complete(&video[offset..]).succeeds();
+        assert!(s3.get("/unhurried/copy").send().body == video);
+    }
+
+    drop(other_downloads);
+    wait_until("the log shows the cuts", || gateway.log().matches("ConnectionClosed").count() == 9);
+}
+
+#[test]
+fn status_shows_a_gateway_that_keeps_refusing_requests() {
+    let gateway = GatewayProcess::start(&S3::start(1, 1, 1), &["--max-connections", "4"]);
+    let s3 = &gateway.s3;
+    s3.bucket("busy");
+
+    let mut uploads = [(); 2].map(|()| begin_upload(s3, "/busy/a", LARGE));
+    wait_until("status names the limit", || {
+        // Poll slowly: the refusals must last for ten seconds.
+        #[allow(clippy::disallowed_methods, reason = "paces the polling of a real process")]
+        std::thread::sleep(Duration::from_secs(1));
+        for upload in &mut uploads {
+            upload.write(b"a");
+        }
+
+        s3.get("/").send().fails(503, "SlowDown");
+        s3.cluster.run(&["status"]).stdout.contains("gateway-1 keeps refusing requests")
+    });
+}
+
+#[test]
+fn a_request_overtakes_the_listings_of_another_user() {
+    let gateway = GatewayProcess::start(&S3::start(1, 1, 1), &["--threads", "1"]);
+    let s3 = &gateway.s3;
+    let lister = s3.new_user("lister");
+    lister.bucket("listed");
+    s3.put(&format!("/{}/f", s3.bucket("quiet"))).body("content").send().succeeds();
+    let listings = || gateway.log().matches("ListObjects").count();
+
+    let flood = lister.get("/listed").bytes().repeat(100);
+    let mut connections: Vec<Connection> = (0..FLOODERS).map(|_| s3.connect()).collect();
+    for connection in &mut connections {
+        connection.write(&flood);
+    }
+    wait_until("each connection has had a turn", || listings() > FLOODERS);
+
+    // Measure the delay in listings. Without shares, each request waits behind hundreds of them.
+    let listings_before = listings();
+    let mut connection = s3.connect();
+    for _ in 0..10 {
+        s3.head("/quiet/f").send_on(&mut connection).succeeds();
+    }
+
+    let listings_meanwhile = listings() - listings_before;
+    assert!(listings_meanwhile < 10 * FLOODERS / 4, "{listings_meanwhile}");
 }
 
 #[test]
@@ -450,6 +534,7 @@ fn oversized_and_stalled_requests_end() {
     drop((writer, head.rest()));
     wait_until("all connections have ended", || gateway.metric("connections") == 0.0);
     assert!(reader.rest().len() < LARGE);
+    assert!(gateway.log().contains("ClientStalled"));
     assert_eq!(gateway.metric("reserved_memory_bytes"), 0.0);
     s3.head("/stalled/a").send().fails(404, "");
 }

@@ -209,6 +209,7 @@ impl NamespaceServer {
             Once<CreateAccessKey> => self.create_access_key(request, client),
             Once<RevokeAccessKey> => raft.write_for(client, request),
             ListAccessKeys => self.read(client, move |access| access.list_access_keys(&request)),
+            ReportOverload => ready(self.report_overload(&request, &inbound.peer.name)),
             FetchAccessKey => raft.look_up(move |view| meta::access_key(view, &request.id)),
             ExportKeySecret => self.export_secret(client),
             Once<ImportKeySecret> => raft.write_for(client, request),

@@ -5,7 +5,7 @@ use crate::operator::report::moment::span;
 use crate::operator::report::words::{argument, disk_failure};
 use crate::operator::report::{mirror_name, rfc3339};
 use dfs_core::erasure::{PARITY_SHARDS, SHARDS};
-use dfs_core::health::{HostOutage, MirrorFault};
+use dfs_core::health::{GatewayLimit, HostOutage, MirrorFault};
 use dfs_core::health::{MACHINES_MIN, Problem as Reported, ProblemKind, SPACE_LOW_PERCENT};
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::limit::{REPLICATION_MAX, SESSIONS_MAX};
@@ -187,6 +187,7 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         Reported::HostDown(outage) => host_down(outage),
         Reported::DiskFailed(node) => failed_disk(*node, summary),
         Reported::GatewaysDown(nodes) => gateways_down(nodes, summary),
+        Reported::GatewayOverloaded(name, limit) => overloaded_gateway(name, *limit),
         Reported::UploadsRefused(reason) => {
             (format!("uploads cannot be acknowledged: {reason}"), refused_uploads(reason, summary))
         }
@@ -470,6 +471,22 @@ fn gateways_down(nodes: &[NodeId], summary: &ClusterSummary) -> (String, Remedy)
 
     let remedy = advise("start the service on that machine; check it there").run("doctor");
     (format!("no S3 requests are served by {names}"), remedy)
+}
+
+/// Returns the message and the remedy for an S3 gateway that keeps refusing requests.
+fn overloaded_gateway(name: &str, limit: GatewayLimit) -> (String, Remedy) {
+    let advice = match limit {
+        GatewayLimit::Memory => "raise its `memory_bytes`, or add a gateway",
+        GatewayLimit::Requests => "raise its `max_connections`, or add a gateway",
+        GatewayLimit::SignedChunks => "let them use HTTPS without signed chunks, or add a gateway",
+        GatewayLimit::Unsigned => "limit their rate in a proxy, or add a gateway",
+        GatewayLimit::Leader => "let them send fewer requests at once",
+    };
+
+    (
+        format!("gateway-{name} keeps refusing requests with SlowDown: {}", limit.reason()),
+        advise(format!("its log names the clients; {advice}")),
+    )
 }
 
 /// Returns the message and the remedy for a metadata backup that is missing or too old.

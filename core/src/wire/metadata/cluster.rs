@@ -115,6 +115,13 @@ impl GatewayInfo {
     }
 }
 
+/// A gateway's report that it keeps refusing requests. It is repeated while that lasts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportOverload {
+    /// The limit that caused the latest refusal.
+    pub limit: crate::health::GatewayLimit,
+}
+
 /// A member of the metadata cluster, as the leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MetadataNodeInfo {

@@ -188,6 +188,7 @@ fn every_command_to_copy_is_valid() {
         Problem::MirrorFaulty(dfs_client::InodeId(2), dfs_core::health::MirrorFault::Unconfirmed),
         Problem::MirrorFaulty(dfs_client::InodeId(2), dfs_core::health::MirrorFault::Differs),
         Problem::MirrorFaulty(dfs_client::InodeId(2), dfs_core::health::MirrorFault::Late),
+        Problem::GatewayOverloaded("1".to_owned(), dfs_core::health::GatewayLimit::Memory),
         Problem::WastefulFiles(1, Vec::new()),
         Problem::NoSpaceForRepair(
             dfs_core::location::DomainKind::Host,

@@ -1,0 +1,154 @@
+//! Gives each S3 user a share of the leader, and tracks which gateways are overloaded.
+//!
+//! The listener limits each access key. The shares here cover all keys of a user, on all gateways.
+
+use super::NamespaceServer;
+use dfs_core::health::{GatewayLimit, Problem};
+use dfs_core::limit::{
+    DESCRIBED_NODES_MAX, HOST_SILENCE_MS, LEADER_BULK_REQUESTS_PER_USER_MAX,
+    METADATA_REQUESTS_PER_CLIENT_MAX,
+};
+use dfs_core::meta::Caller;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{ReportOverload, Signer};
+use dfs_core::wire::request::RequestClass;
+use dfs_transport::lock::Mutex;
+use dfs_transport::share::ClientShares;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+/// A gateway's report expires after this time.
+const REPORT_KEPT: Duration = Duration::from_millis(HOST_SILENCE_MS);
+/// Maximum number of access keys whose users are cached.
+const CACHED_SIGNERS_MAX: usize = 10_000;
+
+/// The load that comes from gateways. Kept only in memory.
+#[derive(Debug)]
+pub struct GatewayLoad {
+    /// The users of recently used access keys. This cache never decides about rights.
+    users: Mutex<BTreeMap<Signer, String>>,
+    requests: ClientShares,
+    bulk_requests: ClientShares,
+    /// The latest report of each overloaded gateway, by name.
+    overloads: Mutex<BTreeMap<String, Overload>>,
+}
+
+#[derive(Debug)]
+struct Overload {
+    limit: GatewayLimit,
+    reported_at: Instant,
+}
+
+/// Counts a request against its S3 user's shares until it is dropped.
+pub(super) struct UserPermits {
+    _request: OwnedSemaphorePermit,
+    _bulk: Option<OwnedSemaphorePermit>,
+}
+
+impl Default for GatewayLoad {
+    fn default() -> GatewayLoad {
+        GatewayLoad {
+            users: Mutex::default(),
+            requests: ClientShares::new(METADATA_REQUESTS_PER_CLIENT_MAX),
+            bulk_requests: ClientShares::new(LEADER_BULK_REQUESTS_PER_USER_MAX),
+            overloads: Mutex::default(),
+        }
+    }
+}
+
+impl GatewayLoad {
+    /// Returns a problem for each gateway that has recently reported an overload.
+    pub(super) fn problems(&self) -> Vec<Problem> {
+        let overloads = self.overloads.lock();
+        overloads
+            .iter()
+            .filter(|(_, overload)| overload.reported_at.elapsed() < REPORT_KEPT)
+            .map(|(name, overload)| Problem::GatewayOverloaded(name.clone(), overload.limit))
+            .collect()
+    }
+
+    /// Takes the permits for a request of `user`. A bulk request waits for its turn.
+    async fn admit(&self, user: Option<&str>, class: RequestClass) -> Result<UserPermits, Refusal> {
+        let request =
+            self.requests.of_s3_user(user).try_acquire_owned().map_err(|_| Refusal::Overloaded)?;
+
+        let bulk = match class {
+            RequestClass::Bulk => self.bulk_requests.of_s3_user(user).acquire_owned().await.ok(),
+            RequestClass::Write | RequestClass::Read => None,
+        };
+        Ok(UserPermits { _request: request, _bulk: bulk })
+    }
+}
+
+impl NamespaceServer {
+    /// Takes the permits for an S3 user's request. Other callers need none.
+    ///
+    /// Fails with [`Refusal::Overloaded`] if the user's share is used up.
+    pub(super) async fn take_user_permits(
+        &self,
+        caller: &Caller,
+        method: u8,
+    ) -> Result<Option<UserPermits>, Refusal> {
+        let Caller::Signed { signer, .. } = caller else { return Ok(None) };
+
+        let user = self.user_of_signer(caller, signer).await;
+        self.gateway_load.admit(user.as_deref(), RequestClass::of(method)).await.map(Some)
+    }
+
+    /// Returns the user of an access key, or `None` for an anonymous request or an unknown key.
+    async fn user_of_signer(&self, caller: &Caller, signer: &Signer) -> Option<String> {
+        let cached_user = self.gateway_load.users.lock().get(signer).cloned();
+        if cached_user.is_some() {
+            return cached_user;
+        }
+
+        let user = Box::pin(self.raft.key_user(caller)).await?;
+        let mut users = self.gateway_load.users.lock();
+        if users.len() >= CACHED_SIGNERS_MAX {
+            users.clear();
+        }
+        users.insert(signer.clone(), user.clone());
+        Some(user)
+    }
+
+    /// Records that the gateway with this name keeps refusing requests.
+    pub(super) fn report_overload(
+        &self,
+        report: &ReportOverload,
+        gateway: &str,
+    ) -> Result<(), Refusal> {
+        self.raft.check_leadership()?;
+
+        let mut overloads = self.gateway_load.overloads.lock();
+        overloads.retain(|name, overload| {
+            name != gateway && overload.reported_at.elapsed() < REPORT_KEPT
+        });
+        if overloads.len() < DESCRIBED_NODES_MAX {
+            let overload = Overload { limit: report.limit, reported_at: Instant::now() };
+            overloads.insert(gateway.to_owned(), overload);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn the_listings_of_one_user_delay_only_its_other_listings() {
+        let load = GatewayLoad::default();
+        let admit = |user, class| load.admit(Some(user), class).now_or_never()?.ok();
+
+        let listings: Vec<_> = std::iter::from_fn(|| admit("eve", RequestClass::Bulk)).collect();
+        assert_eq!(listings.len(), LEADER_BULK_REQUESTS_PER_USER_MAX);
+
+        let reads: Vec<_> = std::iter::from_fn(|| admit("eve", RequestClass::Read)).collect();
+        assert_eq!(listings.len() + reads.len(), METADATA_REQUESTS_PER_CLIENT_MAX);
+        assert!(admit("bob", RequestClass::Bulk).is_some());
+    }
+}

@@ -1,0 +1,90 @@
+//! Decides when a gateway's refusals have lasted long enough to be a problem.
+
+use crate::limit::{OVERLOAD_AFTER_MS, OVERLOAD_QUIET_MS};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// A limit at which a gateway refuses requests with `SlowDown`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GatewayLimit {
+    /// The memory for transfers, or a user's share of it.
+    Memory,
+    /// The number of running requests, or a user's share of them.
+    Requests,
+    /// The memory for large signed chunks of `aws-chunked` bodies.
+    SignedChunks,
+    /// The rate of requests without a valid access key.
+    Unsigned,
+    /// The leader's capacity, or a user's share of it.
+    Leader,
+}
+
+impl GatewayLimit {
+    /// All limits.
+    pub const ALL: [GatewayLimit; 5] =
+        [Self::Memory, Self::Requests, Self::SignedChunks, Self::Unsigned, Self::Leader];
+
+    /// Returns why a request is refused at this limit.
+    #[must_use]
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::Memory => "too little memory is free for uploads",
+            Self::Requests => "too many requests are running",
+            Self::SignedChunks => "too many uploads have large signed chunks",
+            Self::Unsigned => "too many requests have no valid access key",
+            Self::Leader => "too many requests wait for the metadata leader",
+        }
+    }
+}
+
+/// A gateway's latest series of refusals. All times count from the gateway's start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RecentRefusals(Option<RefusalSeries>);
+
+#[derive(Clone, Copy, Debug)]
+struct RefusalSeries {
+    first_at: Duration,
+    last_at: Duration,
+    last_limit: GatewayLimit,
+}
+
+impl RecentRefusals {
+    /// Records that a request was refused at `limit`.
+    pub fn handle_refusal(&mut self, now: Duration, limit: GatewayLimit) {
+        let first_at = self.ongoing_series(now).map_or(now, |series| series.first_at);
+        self.0 = Some(RefusalSeries { first_at, last_at: now, last_limit: limit });
+    }
+
+    /// Returns the limit at which the gateway keeps refusing. A single burst does not count.
+    #[must_use]
+    pub fn lasting_limit(&self, now: Duration) -> Option<GatewayLimit> {
+        let series = self.ongoing_series(now)?;
+        let duration = series.last_at.saturating_sub(series.first_at);
+        (duration >= Duration::from_millis(OVERLOAD_AFTER_MS)).then_some(series.last_limit)
+    }
+
+    fn ongoing_series(&self, now: Duration) -> Option<RefusalSeries> {
+        self.0.filter(|series| now < series.last_at + Duration::from_millis(OVERLOAD_QUIET_MS))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_overloaded(refusal_seconds: &[u64], now_seconds: u64) -> bool {
+        let mut refusals = RecentRefusals::default();
+        for seconds in refusal_seconds {
+            refusals.handle_refusal(Duration::from_secs(*seconds), GatewayLimit::Memory);
+        }
+        refusals.lasting_limit(Duration::from_secs(now_seconds)).is_some()
+    }
+
+    #[test]
+    fn only_lasting_refusals_are_an_overload() {
+        assert!(is_overloaded(&[0, 5, 10], 20));
+        assert!(!is_overloaded(&[0, 1, 2], 20), "one burst");
+        assert!(!is_overloaded(&[0, 60], 60), "unrelated refusals");
+        assert!(!is_overloaded(&[0, 5, 10], 40), "the refusals have ended");
+    }
+}

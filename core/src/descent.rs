@@ -124,6 +124,7 @@ impl Descent {
             (Ancestor::Host(host), _) => info.host.as_ref() == Some(host),
             (Ancestor::User(user), Credential::UserKey(_, holder)) => holder.name == *user,
             (Ancestor::User(user), Credential::AccessKey(key)) => key.user == *user,
+            (Ancestor::User(user), Credential::Membership(membership)) => membership.user == *user,
             (
                 Ancestor::User(_),
                 Credential::NodeKey(..)
@@ -152,7 +153,10 @@ impl Descent {
                 holder.node().is_none_or(may_run).then_some(Fate::RunningNode)
             }
             Credential::Issuer { is_present, .. } => is_present.then_some(Fate::PresentIssuer),
-            Credential::Invitation(_) | Credential::AccessKey(_) | Credential::Grant(_) => None,
+            Credential::Invitation(_)
+            | Credential::AccessKey(_)
+            | Credential::Grant(_)
+            | Credential::Membership(_) => None,
         };
 
         if let Some(protection) = protection {
@@ -177,7 +181,8 @@ fn ends_with_maker(info: &CredentialInfo, revoked_keys: &BTreeSet<KeyId>) -> boo
         | Credential::NodeKey(..)
         | Credential::HostKey(..)
         | Credential::Issuer { .. }
-        | Credential::Grant(_) => false,
+        | Credential::Grant(_)
+        | Credential::Membership(_) => false,
     }
 }
 

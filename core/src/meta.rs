@@ -61,6 +61,7 @@ pub use crate::model::{ExpireSession, ForgetSessions};
 pub use access::Access;
 pub use access::lost_claim::{ClaimPass, TakeClaims};
 pub use access::mirror::all_mirrors;
+pub use access::user::check_enabled;
 pub use blob::allocation::{Allocation, PlaceGroup, PlacementNeed};
 pub use blob::freed::{freed_blobs, listed_bytes};
 pub use blob::group_index::{scan_groups, unindexed_groups};
@@ -68,7 +69,8 @@ pub use blob::proof::{check_reports, confirmed_copies, confirmed_receipts, unrec
 pub use blob::report::RecordCopies;
 pub use cluster::access_key::{AddAccessKey, access_key, lacks_key_secret};
 pub use cluster::admission::{
-    KeyVerdict, PresentedKey, RecordKeyUse, RecordRootKey, admission_waits, judge_key,
+    KeyVerdict, PresentedKey, RecordKeyUse, RecordRootKey, admission_waits, check_raft_peer,
+    judge_key,
 };
 pub use cluster::event::RecordEvents;
 pub use cluster::history::{ConfirmPosition, has_position};

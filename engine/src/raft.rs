@@ -54,7 +54,7 @@ pub use initialisation::InitialiseError;
 pub use recovery::{RecoverRaft, RecoveredState, RecoveryError, RecoverySource};
 pub use state::{LogProgress, MemberProgress, RaftState};
 pub use view::StateView;
-pub use wire::RAFT;
+pub use wire::{RAFT, reveals_state};
 
 use crate::disk::Disk;
 use crate::key_value::KeyValueStores;

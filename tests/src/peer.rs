@@ -28,13 +28,17 @@ impl TestPeer {
     /// Creates a client with a certificate for `role` and `name`. Issues the certificate if
     /// necessary.
     pub fn new(cluster: &Cluster, role: Role, name: &str) -> TestPeer {
+        TestPeer::with_identity(identity(cluster, role, name))
+    }
+
+    /// Creates a client with an existing certificate.
+    pub fn with_identity(identity: Identity) -> TestPeer {
         let world = World::production("caller");
         let settings = EndpointSettings {
             listen: "127.0.0.1:0".parse().unwrap(),
             ..EndpointSettings::default()
         };
-        let endpoint =
-            Endpoint::bind(&world, identity(cluster, role, name), settings).expect("a socket");
+        let endpoint = Endpoint::bind(&world, identity, settings).expect("a socket");
         TestPeer { peers: endpoint.peers(), world }
     }
 

@@ -41,7 +41,7 @@ pub struct PeerValidator {
     peers: Mutex<ValidatedPeers>,
     /// Wakes the expiry task if a new connection's certificate may expire before the next check.
     expires_soon: Notify,
-    /// Notified when a removed metadata node tries to connect.
+    /// Notified when a removed or unknown metadata node is refused.
     refused_member: Notify,
 }
 
@@ -147,7 +147,9 @@ impl PeerValidator {
                     Revoked::IssuersBefore(history) => list.histories.insert(*history),
                     // These entries do not concern certificates. `false` only matches `insert`'s
                     // type.
-                    Revoked::AccessKey(..) | Revoked::Rights { .. } => false,
+                    Revoked::AccessKey(..) | Revoked::Rights { .. } | Revoked::Privilege { .. } => {
+                        false
+                    }
                 };
             }
         }
@@ -182,7 +184,17 @@ impl PeerValidator {
         self.peers.lock().list.check_certificate(certificate, Direction::Incoming)
     }
 
-    /// Waits until a removed metadata node has tried to connect since the last call.
+    /// Returns true if `node` is one of the current metadata nodes.
+    pub fn is_member(&self, node: NodeId) -> bool {
+        self.peers.lock().list.members.contains(&node)
+    }
+
+    /// Reports that a metadata node was refused which would be accepted as a member.
+    pub fn doubt_members(&self) {
+        self.refused_member.notify_one();
+    }
+
+    /// Waits until a removed or unknown metadata node has been refused since the last call.
     pub async fn refused_member(&self) {
         self.refused_member.notified().await;
     }

@@ -3,20 +3,23 @@
 //! The leader checks every request against the revocation list first, and then at this gate. The
 //! state machine decides whether to accept a key. The gate caches accepted keys. This is safe
 //! because only a recovery can reverse the decision, and a recovery restarts the process.
+//!
+//! The gate also checks metadata nodes that send Raft requests, forward a client's request, or
+//! signed returned revocations. See ADR 0081.
 
-use dfs_core::id::{KeyId, NodeName, Role};
+use dfs_core::id::{KeyId, NodeId, NodeName, Role};
 use dfs_core::meta::{self, KeyVerdict, MetadataError, PresentedKey, RecordKeyUse};
 use dfs_core::model::KeyHolder;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::{Join, ShowTime, WhoLeads};
 use dfs_core::wire::{Request, Service};
-use dfs_engine::raft::RaftHandle;
-use dfs_transport::endpoint::{Endpoint, InboundRequest};
+use dfs_engine::raft::{self, RaftHandle};
+use dfs_transport::endpoint::{Endpoint, InboundRequest, PeerKey};
 use dfs_transport::identity::PeerIdentity;
 use dfs_transport::lock::Mutex;
 use dfs_transport::peers::{ConnectionClass, Destination};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +37,8 @@ pub struct KeyGate {
     endpoint: Endpoint,
     /// The cache of accepted keys, each with the identity that it was accepted for.
     passed: Arc<Mutex<BTreeMap<KeyId, PeerIdentity>>>,
+    /// The keys from which this node accepted Raft requests although it knew no such member.
+    raft_peers: Arc<Mutex<BTreeSet<KeyId>>>,
 }
 
 /// Why the [`KeyGate`] let a request through.
@@ -52,12 +57,20 @@ pub(crate) struct Sender {
     signed_after: Option<WallTime>,
     service: Service,
     method: u8,
+    forwarder: Option<Box<PeerKey>>,
 }
 
 impl Sender {
     pub(crate) fn of(inbound: &InboundRequest) -> Sender {
         let InboundRequest { ref peer, key, signed_after, service, method, .. } = *inbound;
-        Sender { peer: peer.clone(), key, signed_after, service, method }
+        Sender {
+            peer: peer.clone(),
+            key,
+            signed_after,
+            service,
+            method,
+            forwarder: inbound.forwarder.clone(),
+        }
     }
 }
 
@@ -84,7 +97,7 @@ impl KeyGate {
     /// Creates a gate with an empty cache.
     #[must_use]
     pub fn new(raft: RaftHandle, endpoint: Endpoint) -> KeyGate {
-        KeyGate { raft, endpoint, passed: Arc::default() }
+        KeyGate { raft, endpoint, passed: Arc::default(), raft_peers: Arc::default() }
     }
 
     /// Describes a key and its certificate in the form that the state machine checks.
@@ -105,7 +118,7 @@ impl KeyGate {
         PresentedKey { key, holder, signed_after, is_member }
     }
 
-    /// Checks the sender's key, and adds it to the cluster's list if it is new.
+    /// Checks the keys of a request's sender and forwarder, and lists them if they are new.
     ///
     /// With `may_stay_unlisted`, an acceptable new key passes even if the Raft log cannot be
     /// written.
@@ -114,12 +127,21 @@ impl KeyGate {
         sender: &Sender,
         may_stay_unlisted: bool,
     ) -> Result<KeyCheckOutcome, Refusal> {
+        // A forwarder can name any sender, so check it first.
+        if let Some(forwarder) = &sender.forwarder {
+            Box::pin(self.check_node(forwarder)).await?;
+        }
+
         // Joiners need no check here: an invitation's key is listed when it is created, and the
         // renewal handler does its own check.
         let asks_for_leader =
             sender.service == Service::Namespace && sender.method == WhoLeads::METHOD;
         if sender.peer.role == Role::Joiner || asks_for_leader {
             return Ok(KeyCheckOutcome::Unchecked);
+        }
+
+        if sender.peer.role == Role::Admin {
+            self.check_enabled(sender.peer.name.clone()).await?;
         }
 
         // Use the cached verdict, unless a metadata node or host sends a request that must wait for
@@ -142,13 +164,116 @@ impl KeyGate {
                 .await?;
 
         if outcome == KeyCheckOutcome::Listed {
-            let mut passed = self.passed.lock();
-            if passed.len() >= PASSED_KEYS_MAX {
-                passed.clear();
-            }
-            passed.insert(sender.key, sender.peer.clone());
+            self.cache(sender.key, &sender.peer);
         }
         Ok(outcome)
+    }
+
+    fn cache(&self, key: KeyId, peer: &PeerIdentity) {
+        let mut passed = self.passed.lock();
+        if passed.len() >= PASSED_KEYS_MAX {
+            passed.clear();
+        }
+        passed.insert(key, peer.clone());
+    }
+
+    /// Refuses a disabled administrator.
+    ///
+    /// The state machine's check is not enough: the role alone permits some requests, such as
+    /// reading a backup.
+    async fn check_enabled(&self, name: String) -> Result<(), Refusal> {
+        let check = self.raft.look_up_local(move |view| meta::check_enabled(view, &name));
+        check.await.map_err(|refusal| self.redirect_or(refusal))
+    }
+
+    /// On a follower, whose state may be stale, replaces a refusal with a redirect to the leader.
+    fn redirect_or(&self, refusal: Refusal) -> Refusal {
+        self.raft.check_leadership().err().unwrap_or(refusal)
+    }
+
+    /// Checks the key of a metadata node on the leader, and lists it if it is new.
+    ///
+    /// After a recovery, only members pass before the revocation lists are restored.
+    async fn check_node(&self, node: &PeerKey) -> Result<(), Refusal> {
+        let presented = self.presented(holder_of(&node.peer), node.key, node.signed_after);
+        let needs_lists = !presented.is_member;
+        let is_cached = self.passed.lock().get(&node.key) == Some(&node.peer);
+        if is_cached && !needs_lists {
+            return Ok(());
+        }
+
+        let may_stay_unlisted = true;
+        if self.judge(presented, needs_lists, may_stay_unlisted).await? == KeyCheckOutcome::Listed {
+            self.cache(node.key, &node.peer);
+        }
+        Ok(())
+    }
+
+    /// Checks the sender of a Raft request.
+    ///
+    /// Elections and replication must work without a leader, so they wait for no log entry.
+    pub(crate) async fn check_raft(&self, sender: &PeerKey, method: u8) -> Result<(), Refusal> {
+        if raft::reveals_state(method) {
+            return Box::pin(self.check_node(sender)).await;
+        }
+
+        let validator = self.endpoint.validator();
+        let is_member = sender.peer.node().is_some_and(|node| validator.is_member(node));
+        if is_member || self.raft_peers.lock().contains(&sender.key) {
+            return Ok(());
+        }
+
+        // The sender may have joined while this node was offline, so a refusal makes this node ask
+        // the other members.
+        let check = Box::pin(self.check_raft_stranger(sender));
+        check.await.inspect_err(|_| validator.doubt_members())?;
+
+        // Remember the key: a new node that catches up passes through states that predate its
+        // leader.
+        let mut raft_peers = self.raft_peers.lock();
+        if raft_peers.len() < PASSED_KEYS_MAX {
+            raft_peers.insert(sender.key);
+        }
+        Ok(())
+    }
+
+    /// Checks the key of a Raft peer that is no known member against this node's own state.
+    async fn check_raft_stranger(&self, sender: &PeerKey) -> Result<(), Refusal> {
+        // The endpoint's copy of the membership can lag, and an empty node knows no keys.
+        let presented = self.presented(holder_of(&sender.peer), sender.key, sender.signed_after);
+        if presented.is_member || self.raft.state().cluster.is_none() {
+            return Ok(());
+        }
+
+        self.raft.read_local(move |view| meta::check_raft_peer(view, &presented)).await
+    }
+
+    /// Checks the metadata node that signed the revocations which storage node `sender` returns.
+    ///
+    /// A recovery may have lost the key of an honest signer, so the nodes that it waits for are
+    /// believed. Any other node could belong to a thief who also has the signing key.
+    pub(crate) async fn check_signer(
+        &self,
+        signer: &PeerKey,
+        sender: NodeId,
+    ) -> Result<(), Refusal> {
+        let presented = self.presented(holder_of(&signer.peer), signer.key, signer.signed_after);
+        let awaited_nodes = self.raft.read(|view| meta::admission_waits(view)).await?.lists;
+        if awaited_nodes.contains(&sender) {
+            return Ok(());
+        }
+
+        let candidate = presented.clone();
+        let verdict = self.raft.read(move |view| meta::judge_key(view, &candidate)).await?;
+        if verdict != KeyVerdict::Unknown {
+            return Ok(());
+        }
+
+        // Involve an administrator only once no awaited node can return the same entries.
+        if awaited_nodes.is_empty() {
+            self.raft.write(RecordKeyUse { presented }).await?;
+        }
+        Err(Refusal::KeyNotAdmitted { key: signer.key })
     }
 
     /// Asks the state machine whether it accepts a key, and records the key's first use.
@@ -172,10 +297,7 @@ impl KeyGate {
             Ok::<_, MetadataError>(verdict)
         });
 
-        // A follower's state may be stale, so it redirects the sender to the leader instead of
-        // refusing the key.
-        let verdict =
-            read.await.map_err(|refusal| self.raft.check_leadership().err().unwrap_or(refusal))?;
+        let verdict = read.await.map_err(|refusal| self.redirect_or(refusal))?;
         if verdict == KeyVerdict::Listed {
             return Ok(KeyCheckOutcome::Listed);
         }
@@ -198,7 +320,7 @@ impl KeyGate {
 
     /// Keeps this metadata node's own key in the cluster's list. Never returns.
     ///
-    /// Raft messages bypass the gate, so a follower sends the leader an ordinary request to get its
+    /// Raft messages list no key, so a follower sends the leader an ordinary request to get its
     /// key listed.
     pub(crate) async fn list_own_key(self) -> Infallible {
         let mut states = self.raft.states();

@@ -51,7 +51,7 @@ pub struct RaftArguments {
     pub endpoint: Endpoint,
     /// Passes the revocation list to the endpoint. The actor runs it.
     pub revocations: RevocationFollower,
-    /// The actor uses the gate to add this node's own key to the list of keys.
+    /// Checks the senders of requests, and adds this node's own key to the list of keys.
     pub keys: KeyGate,
 }
 
@@ -59,6 +59,7 @@ pub struct RaftArguments {
 pub struct RaftActorState {
     scope: Scope,
     raft: RaftHandle,
+    keys: KeyGate,
     #[allow(dead_code, reason = "held: they end with the actor")]
     tasks: [OwnedTask<()>; 5],
 }
@@ -86,10 +87,10 @@ impl Actor for RaftActor {
                 .spawn_transient(TaskName::ClusterId, learn_cluster(raft.clone(), endpoint))
                 .owned(),
             scope.spawn_permanent(TaskName::Revocations, revocations.follow()),
-            scope.spawn_permanent(TaskName::KeyRegistration, keys.list_own_key()),
+            scope.spawn_permanent(TaskName::KeyRegistration, keys.clone().list_own_key()),
             scope.spawn_permanent(TaskName::ClusterTime, tick(raft.clone())),
         ];
-        Ok(RaftActorState { scope, raft, tasks })
+        Ok(RaftActorState { scope, raft, keys, tasks })
     }
 
     async fn handle(
@@ -99,7 +100,15 @@ impl Actor for RaftActor {
         state: &mut RaftActorState,
     ) -> Result<(), ActorProcessingErr> {
         let raft = state.raft.clone();
-        admitted.serve(&state.scope, |inbound| async move { raft.serve(inbound).await });
+        let keys = state.keys.clone();
+
+        admitted.serve(&state.scope, |inbound| async move {
+            let sender = inbound.peer_key();
+            match keys.check_raft(&sender, inbound.method).await {
+                Ok(()) => raft.serve(inbound).await,
+                Err(refusal) => Box::pin(raft.turn_away(inbound, refusal)).await,
+            }
+        });
         Ok(())
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! While this node is offline, a removed metadata node can be added again and become the leader.
 //! This node would refuse that leader, and so never learn that it is a member again. Therefore,
-//! after refusing a removed node, it asks the other members for the current membership.
+//! after refusing a removed or unknown node, it asks the other members for the current membership.
 
 use dfs_core::id::{KeyId, NodeId, Role};
 use dfs_core::meta;
@@ -103,7 +103,7 @@ impl RevocationFollower {
                 std::future::pending().await
             };
 
-            // Ask the peers after a removed node was refused, and keep asking while they report
+            // Ask the peers after a node was refused, and keep asking while they report
             // extra members.
             let agrees_with_peers = reported_members.is_empty();
             let peer_query = async {

@@ -292,6 +292,7 @@ fn unwrap_forwarded(inbound: &mut InboundRequest) -> Result<(), Refusal> {
     // Replace the forwarding node's identity with the client's, and then the request with the inner
     // one.
     let client = PeerIdentity::new(inbound.peer.domain, role, &client);
+    inbound.forwarder = Some(Box::new(inbound.peer_key()));
     inbound.peer = client.map_err(|_| Refusal::Malformed)?;
     inbound.key = key;
     inbound.signed_after = None;

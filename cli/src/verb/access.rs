@@ -5,10 +5,12 @@ pub mod groups;
 pub mod users;
 pub mod whoami;
 
+use crate::view::output::note;
 use crate::view::table::Table;
 use dfs_client::report::{GrantReport, UserReport};
+use dfs_client::{Client, FileName};
 use dfs_core::limit::PRINCIPAL_NAME_BYTES_MAX;
-use dfs_core::wire::metadata::Principal;
+use dfs_core::wire::metadata::{Grant, Principal};
 
 /// Parses the name of a user or group.
 pub fn principal_name(text: &str) -> Result<String, String> {
@@ -16,6 +18,25 @@ pub fn principal_name(text: &str) -> Result<String, String> {
         return Ok(text.to_owned());
     }
     Err(format!("a name must have 1 to {PRINCIPAL_NAME_BYTES_MAX} characters of A-Z a-z 0-9 . _ -"))
+}
+
+/// Names the other users and groups that have rights in a new user's home.
+pub async fn note_home_sharers(client: &Client, user: &str, home: FileName) {
+    let grants = match client.grants().on(home).await {
+        Ok(grants) => grants,
+        // Only warn: the user exists now, and still needs a client file.
+        Err(error) => return note(format_args!("cannot list who else has rights there: {error}")),
+    };
+
+    let new_user = Principal::User(user.to_owned());
+    for Grant { name, principal, rights, .. } in grants {
+        if principal != new_user {
+            note(format_args!(
+                "note: {principal} also has {rights} there, through its grant on {}",
+                name.or_root()
+            ));
+        }
+    }
 }
 
 fn grant_table(grants: &[GrantReport]) -> Table<3> {

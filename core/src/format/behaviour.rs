@@ -60,6 +60,15 @@ pub enum Behaviour {
     /// New bytes drop capabilities, all S3 copies take their source's permissions, a sticky
     /// directory passes on no write access, and the trash records each item's parents.
     KeepsFilesPrivate,
+    /// The revocation list covers [privileges](crate::model::Privilege), and reserves space for
+    /// what administrators withdraw. Group memberships record their maker.
+    ListsPrivileges,
+    /// `apply` refuses a disabled administrator. At lower levels, only the leader does.
+    DisablesAdministrators,
+    /// An administrator's grant above a new user's home does not prevent that home.
+    HomesBelowGrants,
+    /// Resuming a session needs the rights for its open files, not only for its locks.
+    ChecksHeldFiles,
     /// Erasure coding no longer waits for the 0.1.0 clients that a 0.2.0 leader recorded.
     IgnoresOldClients,
     /// Every damaged replica stays recorded until its chunk gets a new one, not only the last.
@@ -85,6 +94,10 @@ impl Behaviour {
             | Behaviour::KeepsDamagedReplicas
             | Behaviour::HomesKeepTheirQuota
             | Behaviour::GroupReadTokens => FormatLevel::THIRD,
+            Behaviour::ListsPrivileges
+            | Behaviour::DisablesAdministrators
+            | Behaviour::HomesBelowGrants
+            | Behaviour::ChecksHeldFiles => FormatLevel::THIRD,
             Behaviour::EventsInApply => FormatLevel::SECOND,
             Behaviour::SkipsReplacedBase | Behaviour::UndoSnapshots => FormatLevel::THIRD,
             Behaviour::IndexesReferences | Behaviour::FollowsReferences => FormatLevel::SECOND,

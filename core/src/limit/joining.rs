@@ -35,6 +35,10 @@ pub const WAITING_KEYS_MAX: usize = 4096;
 /// Users can create these entries. The limit keeps them from filling the list, which would block an
 /// administrator's revocations.
 pub const USER_REVOCATIONS_MAX: u64 = super::REVOCATIONS_MAX / 2;
+/// Replaces [`USER_REVOCATIONS_MAX`] for what an administrator withdraws.
+///
+/// The rest of the list stays free for revoked keys and removed users.
+pub const ADMIN_REVOCATIONS_MAX: u64 = super::REVOCATIONS_MAX / 4 * 3;
 /// Maximum number of nodes that one request adds to a host, and of ports that one request probes.
 pub const JOINED_NODES_MAX: usize = 128;
 /// Maximum difference between the clocks of a joining machine and the leader, in milliseconds.

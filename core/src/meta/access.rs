@@ -32,11 +32,13 @@ mod upload;
 mod usage;
 pub mod user;
 mod way;
+mod withdrawal;
 
 pub use permit::Permit;
 
+use crate::format::Behaviour;
 use crate::id::{InodeId, Revision, Role};
-use crate::meta::cluster::{access_key, revocation};
+use crate::meta::cluster::{access_key, revocation, upgrade};
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::requester::{NOBODY, Requester};
 use crate::meta::inode::{description, inodes, version};
@@ -94,7 +96,11 @@ impl<'v> Access<'v> {
         }
 
         let requester = Requester::read(view, &user, caller.is_privileged())?;
-        if requester.is_disabled {
+        let is_disabled_administrator = caller.is_privileged()
+            && *caller != Caller::Cluster
+            && user::is_disabled(view, &user)?
+            && upgrade::format_level(view)?.has(Behaviour::DisablesAdministrators);
+        if requester.is_disabled || is_disabled_administrator {
             return Err(Refusal::UserDisabled { user }.into());
         }
 

@@ -10,6 +10,7 @@ pub mod invitation;
 pub mod issuer;
 pub mod membership;
 pub mod origin;
+pub mod privilege;
 pub mod query;
 pub mod request;
 pub mod returned_lists;

@@ -5,6 +5,7 @@
 use super::{AccessKeyId, KeyHolder, Principal, Rights};
 use crate::id::{InodeId, KeyId, NodeId};
 use serde::{Deserialize, Serialize};
+use std::fmt;
 
 /// Identifies a credential. Listings are sorted by this id.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -19,6 +20,23 @@ pub enum CredentialId {
     AccessKey(AccessKeyId),
     /// Rights of a user or group on a directory. The cluster records who granted each right.
     Grant(InodeId, Principal, Rights),
+    /// A user's membership of a group. Added in format level 3.
+    Membership(GroupMembership),
+}
+
+/// A user's membership of a group.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct GroupMembership {
+    /// The user's name.
+    pub user: String,
+    /// The group's name.
+    pub group: String,
+}
+
+impl fmt::Display for GroupMembership {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "membership of {} in the group {}", self.user, self.group)
+    }
 }
 
 /// The creator of a credential.

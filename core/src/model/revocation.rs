@@ -1,6 +1,6 @@
 //! The entries of the revocation list.
 
-use super::{AccessKeyId, Principal, Rights};
+use super::{AccessKeyId, EVERYONE, GroupMembership, Principal, Rights};
 use crate::format::FormatLevel;
 use crate::id::{History, InodeId, KeyId, NodeId, NodeName};
 use crate::time::ClusterTime;
@@ -37,9 +37,73 @@ pub enum Revoked {
         /// When the rights were withdrawn. Grants made after this time are not affected.
         time: ClusterTime,
     },
+    /// An upper bound for a privilege. Only the latest entry of each privilege counts.
+    ///
+    /// If a recovery brings back more than `limit`, this entry reduces the privilege again. It
+    /// never grants anything.
+    Privilege {
+        /// The privilege.
+        privilege: Privilege,
+        /// The privilege's value after the change; zero if it was withdrawn.
+        limit: u32,
+        /// When the privilege changed.
+        time: ClusterTime,
+    },
+}
+
+/// A form of access, other than a grant, that can be withdrawn and given back.
+///
+/// Its value is one or zero, unless the variant names a unit.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Privilege {
+    /// This user is not disabled.
+    Login(String),
+    /// A user is in a group.
+    Membership(GroupMembership),
+    /// The number of buckets that this user may own.
+    Buckets(String),
+    /// The longest retention that this user may set, in days.
+    ObjectLock(String),
+    /// This user owns this bucket.
+    BucketOwner(InodeId, String),
+    /// The policy that this bucket had before the change applies.
+    Policy(InodeId),
+    /// This storage node is not removed.
+    StorageNode(NodeId),
+}
+
+impl fmt::Display for Privilege {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Privilege::Login(user) => write!(f, "login of {user}"),
+            Privilege::Membership(membership) => membership.fmt(f),
+            Privilege::Buckets(user) => write!(f, "buckets of {user}"),
+            Privilege::ObjectLock(user) => write!(f, "days of object lock for {user}"),
+            Privilege::BucketOwner(bucket, user) => write!(f, "{user} as owner of #{bucket}"),
+            Privilege::Policy(bucket) => write!(f, "policy of #{bucket}"),
+            Privilege::StorageNode(node) => write!(f, "node {}", NodeName::storage(*node)),
+        }
+    }
 }
 
 impl Revoked {
+    /// Returns the entry in a form that a client of this format level can decode.
+    ///
+    /// A newer entry becomes one that withdraws nothing, because clients page by position.
+    #[must_use]
+    pub fn limited_to(self, level: FormatLevel) -> Revoked {
+        if self.level() <= level {
+            return self;
+        }
+
+        Revoked::Rights {
+            directory: InodeId::ROOT,
+            principal: Principal::Group(EVERYONE.to_owned()),
+            rights: Rights::NONE,
+            time: ClusterTime(0),
+        }
+    }
+
     /// Returns the format level that introduced this kind of entry. Older builds cannot decode it.
     #[must_use]
     pub fn level(&self) -> FormatLevel {
@@ -48,6 +112,7 @@ impl Revoked {
                 FormatLevel::FIRST
             }
             Revoked::AccessKey(..) | Revoked::Rights { .. } => FormatLevel::SECOND,
+            Revoked::Privilege { .. } => FormatLevel::THIRD,
         }
     }
 }
@@ -65,6 +130,8 @@ impl fmt::Display for Revoked {
             Revoked::Rights { directory, principal, rights, .. } => {
                 write!(f, "rights {rights} of {principal} on #{directory}")
             }
+            Revoked::Privilege { privilege, limit: 0, .. } => privilege.fmt(f),
+            Revoked::Privilege { privilege, limit, .. } => write!(f, "{privilege} above {limit}"),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{AddUser, FileOwner, Quota, QuotaChange};
 use crate::id::InodeId;
+use crate::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 
 /// The settings of a user. All are unset by default.
@@ -49,6 +50,17 @@ pub struct ChangeUser {
     pub is_disabled: Option<bool>,
     /// The home directory to count against the user's quota.
     pub home: Option<InodeId>,
+}
+
+impl ChangeUser {
+    /// Checks that the administrator `sender` does not disable its own name.
+    ///
+    /// # Errors
+    /// [`Refusal::OwnAccess`].
+    pub fn check_sender(&self, sender: &str) -> Result<(), Refusal> {
+        let disables_sender = self.is_disabled == Some(true) && self.name == sender;
+        if disables_sender { Err(Refusal::OwnAccess) } else { Ok(()) }
+    }
 }
 
 /// The result of [`ChangeUser`].

@@ -417,6 +417,11 @@ impl RaftHandle {
         self.server.serve(inbound).await;
     }
 
+    /// Responds to a Raft request from a node whose key is not accepted, without acting on it.
+    pub async fn turn_away(&self, inbound: InboundRequest, refusal: Refusal) {
+        self.server.turn_away(inbound, refusal).await;
+    }
+
     /// Returns the current state of the Raft engine.
     #[must_use]
     pub fn state(&self) -> RaftState {

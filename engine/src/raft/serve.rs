@@ -68,6 +68,17 @@ impl RaftServer {
         self.local.network.scope.clone().enter(Box::pin(self.dispatch(inbound))).await;
     }
 
+    /// Refuses a request, unless it is an introduction, which is answered but otherwise ignored.
+    ///
+    /// The answer has no secrets, and keeps the sender from recovering a cluster that still runs.
+    pub(super) async fn turn_away(&self, inbound: InboundRequest, refusal: Refusal) {
+        if inbound.method == Introduce::METHOD {
+            reply(inbound.exchange, &self.introductions.introduction()).await;
+        } else {
+            refuse(inbound.exchange, refusal).await;
+        }
+    }
+
     /// Checks that the sender is a metadata node, and passes the request to its handler.
     async fn dispatch(&self, inbound: InboundRequest) {
         let peer = match inbound.peer.node() {
@@ -100,7 +111,7 @@ impl RaftServer {
             ShowTerm::METHOD => self.serve_term(inbound).await,
             StreamAppends::METHOD => self.serve_append_stream(inbound, peer).await,
             InstallSnapshot::METHOD => self.serve_install_snapshot(inbound, peer).await,
-            FetchSnapshot::METHOD => self.serve_fetch_snapshot(inbound).await,
+            FetchSnapshot::METHOD => self.serve_fetch_snapshot(inbound, peer).await,
             Introduce::METHOD => self.serve_introduction(inbound, peer).await,
             _ => refuse(inbound.exchange, Refusal::UnknownMethod).await,
         }
@@ -149,9 +160,9 @@ impl RaftServer {
         }
     }
 
-    /// Sends this leader's snapshot to a node that rebuilds its state.
-    async fn serve_fetch_snapshot(&self, inbound: InboundRequest) {
-        let snapshot = match inbound.decode().and_then(|fetch| self.snapshot_for(&fetch)) {
+    /// Sends this leader's snapshot to a member that rebuilds its state.
+    async fn serve_fetch_snapshot(&self, inbound: InboundRequest, peer: NodeId) {
+        let snapshot = match inbound.decode().and_then(|fetch| self.snapshot_for(&fetch, peer)) {
             Ok(snapshot) => snapshot,
             Err(refusal) => return refuse(inbound.exchange, refusal).await,
         };
@@ -179,8 +190,12 @@ impl RaftServer {
     /// Returns this leader's snapshot if it includes the requested log entry.
     ///
     /// Otherwise starts writing a new snapshot and refuses, so that the requester retries later.
-    fn snapshot_for(&self, fetch: &FetchSnapshot) -> Result<SnapshotFile, Refusal> {
-        self.local.check_leads(&self.local.state())?;
+    fn snapshot_for(&self, fetch: &FetchSnapshot, peer: NodeId) -> Result<SnapshotFile, Refusal> {
+        let state = self.local.state();
+        self.local.check_leads(&state)?;
+        if state.members.iter().all(|member| member.node != peer) {
+            return Err(Refusal::UnknownNode);
+        }
 
         let machine = &self.local.network.machine;
         if !machine.request_snapshot(fetch.index) {

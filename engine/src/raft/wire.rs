@@ -210,6 +210,12 @@ dfs_core::requests! {
     }
 }
 
+/// Returns true if the reply to this Raft request contains the metadata, with its secrets.
+#[must_use]
+pub fn reveals_state(method: u8) -> bool {
+    method == <FetchSnapshot as dfs_core::wire::Request>::METHOD
+}
+
 impl AskVote {
     pub(super) fn new(request: &VoteRequest<TypeConfig>, to: MemberId) -> AskVote {
         AskVote {

@@ -1,7 +1,16 @@
 //! Tests that a revoked or unlisted key neither gives nor keeps access.
 
+use crate::permissions::all_calls;
+use dfs_core::id::Role;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::Service;
+use dfs_core::wire::metadata::{ExportKeySecret, ForwardRequest, ServeForwarded};
 use dfs_tests::cluster::wait_until;
+use dfs_tests::peer::TestPeer;
 use dfs_tests::site::Site;
+use dfs_transport::exchange::CallError;
+use dfs_transport::identity::Identity;
+use dfs_transport::peers::Destination;
 use serde_json::Value;
 use std::fs;
 
@@ -65,6 +74,7 @@ fn a_recovery_lets_in_neither_the_removed_nor_the_unknown() {
     site.add_admin("carol", None);
     let revoked_key = site.access_key("carol");
     site.admin("grant home --group everyone --allow read").succeeds();
+    site.admin("groups add team alice").succeeds();
     site.admin("meta backup saved").succeeds();
     site.stop(2);
 
@@ -72,6 +82,8 @@ fn a_recovery_lets_in_neither_the_removed_nor_the_unknown() {
     site.add_admin("ghost", Some("mallory"));
     site.admin(&format!("s3 key revoke {revoked_key}")).succeeds();
     site.admin("revoke home --group everyone").succeeds();
+    site.admin("groups remove team alice").succeeds();
+    site.admin("users disable alice").succeeds();
     site.admin("users remove mallory --yes --force").succeeds();
     site.until_saved("a1", "mallory");
 
@@ -92,6 +104,9 @@ fn a_recovery_lets_in_neither_the_removed_nor_the_unknown() {
     site.as_user("mallory", "s3 key create --user alice").fails(11, "revoked");
     assert!(!site.as_user("carol", "s3 key list").succeeds().stdout.contains(&revoked_key));
     assert!(!site.admin("grants home").succeeds().stdout.contains("everyone"));
+
+    let users = site.admin("users list").succeeds().stdout;
+    assert!(users.contains("alice (disabled)") && !users.contains("team"), "{users}");
 
     // The recovered metadata does not know ghost's key, so an administrator must admit it.
     for line in ["ls", "events", "invite admin ghost2"] {
@@ -189,4 +204,79 @@ fn the_lost_key_of_a_metadata_node_is_revoked_and_the_revocations_that_it_has_si
 
     site.as_user("mallory", "ls").fails(11, "revoked");
     site.as_user("thief", "users list").fails(11, "revoked");
+}
+
+#[test]
+fn a_disabled_administrator_has_no_way_back() {
+    let site = Site::with_disks("a1");
+    site.admin("users add alice").succeeds();
+    site.add_admin("carol", None);
+    site.as_user("carol", "s3 key create").succeeds();
+    let key_for_alice = site.access_key("carol");
+    let invitation = site.as_user("carol", "invite admin later").succeeds().stdout;
+    assert!(site.as_user("carol", "users disable carol").stderr.contains("lock yourself out"));
+
+    assert!(site.admin("users disable carol").succeeds().stderr.contains(&key_for_alice));
+    for line in ["ls", "users enable carol", "meta backup stolen", "invite list"] {
+        site.as_user("carol", line).fails(11, "disabled");
+    }
+    site.admin(&format!("join {invitation} --client-file later.toml")).fails(11, "disabled");
+
+    site.admin("users enable carol").succeeds();
+    site.as_user("carol", "ls").succeeds();
+}
+
+#[test]
+fn grants_and_new_homes_say_what_else_they_open() {
+    let site = Site::with_disks("a1");
+    site.admin("users add alice").succeeds();
+    let grant = || site.admin("grant home --user login --allow all").succeeds().stderr;
+    assert!(!grant().contains("snapshots"));
+
+    site.admin("snapshot create home/alice").succeeds();
+    assert!(grant().contains("snapshots of home/alice"));
+
+    for line in ["users add bob", "invite user carol"] {
+        assert!(site.admin(line).succeeds().stderr.contains("user login also has"));
+    }
+}
+
+#[tokio::test]
+async fn a_metadata_key_that_a_recovery_lost_can_neither_use_raft_nor_forward() {
+    /// The number of `introduce`, which is answered without effect.
+    const INTRODUCE: u8 = 7;
+
+    let site = Site::with_disks("a1");
+    site.add_admin("carol", None);
+    site.admin("meta backup saved").succeeds();
+    site.join(2, &site.invite("metadata"), "--data a2").succeeds();
+    site.recover();
+    site.start(1);
+    site.until_reachable(1);
+
+    let [ca, certificate, key] =
+        ["m2/ca.pem", "m2/metadata-2.pem", "m2/metadata-2.key"].map(|name| site.path(name));
+    let identity = Identity::load(&ca, &certificate, &key).unwrap();
+    let refusal = Some(CallError::Refused(Refusal::KeyNotAdmitted { key: identity.key_id() }));
+    let thief = TestPeer::with_identity(identity);
+    let credentials = site.credentials("rescuer");
+    let carol = credentials.iter().find(|line| line["owner"] == "admin carol").unwrap();
+    let address = site.json("nodes metadata-1")["address"].as_str().unwrap().parse().unwrap();
+    let leader = Destination { address, role: Role::Metadata, node: None };
+
+    for (call, method) in all_calls(Service::Raft).into_iter().zip(1..) {
+        if method != INTRODUCE {
+            assert_eq!(call(&thief, &leader).await, refusal, "request {method}");
+        }
+    }
+
+    let as_carol = ServeForwarded {
+        client: "carol".to_owned(),
+        role: Role::Admin,
+        key: carol["id"].as_str().unwrap().parse().unwrap(),
+        build: Default::default(),
+        request: ForwardRequest::new(&ExportKeySecret {}),
+    };
+    assert_eq!(thief.call(&leader, &as_carol).await.err(), refusal);
+    assert!(site.admin("certs admit").succeeds().stdout.contains("metadata-2"));
 }

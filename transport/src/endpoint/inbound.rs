@@ -35,6 +35,10 @@ pub struct InboundRequest {
     /// Absent for a forwarded request, and if the cluster's intermediate authority signed the
     /// certificate, because that date is not trusted.
     pub signed_after: Option<WallTime>,
+    /// The node that forwarded the request, and vouches for `peer` and `key`.
+    ///
+    /// The [`Dispatch`] sets it when it unwraps the request.
+    pub forwarder: Option<Box<PeerKey>>,
     /// The S3 client (an access key, or anonymous) on whose behalf a gateway sent the request.
     ///
     /// The [`Dispatch`] sets it when it unwraps the request.
@@ -75,7 +79,24 @@ pub struct InboundRequest {
     pub(super) permit: OwnedSemaphorePermit,
 }
 
+/// A peer with the key that it has presented.
+#[derive(Clone, Debug)]
+pub struct PeerKey {
+    /// The role and name in the certificate.
+    pub peer: PeerIdentity,
+    /// The id of the key in the certificate.
+    pub key: KeyId,
+    /// See [`InboundRequest::signed_after`].
+    pub signed_after: Option<WallTime>,
+}
+
 impl InboundRequest {
+    /// Returns the sender with its key.
+    #[must_use]
+    pub fn peer_key(&self) -> PeerKey {
+        PeerKey { peer: self.peer.clone(), key: self.key, signed_after: self.signed_after }
+    }
+
     /// Decodes the content of the request as type `R`.
     ///
     /// # Errors

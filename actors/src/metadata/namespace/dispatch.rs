@@ -2,6 +2,7 @@
 
 use super::NamespaceServer;
 use super::joining::Sender;
+use dfs_core::format::FormatLevel;
 use dfs_core::meta::{self, Caller};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
@@ -172,7 +173,10 @@ impl NamespaceServer {
             // Users and grants.
             Once<AddUser> => raft.write_for(client, request).map_ok(drop),
             Once<SetUpUser> => raft.write_for(client, request).map_ok(drop),
-            Once<ChangeUser> => raft.write_for(client, request),
+            Once<ChangeUser> => async move {
+                request.request.check_sender(client.name())?;
+                raft.write_for(client, request).await
+            },
             Once<RemoveUser> => raft.write_for(client, request),
             Once<SetMembership> => raft.write_for(client, request),
             Once<SetBucketLimit> => raft.write_for(client, request),
@@ -228,8 +232,8 @@ impl NamespaceServer {
             ListHolders => raft.read(move |view| meta::holders(view, request.after)),
             Once<RemoveHost> => self.remove_host(request, sender, client),
             Once<RevokeKey> => self.revoke_key(request, client, sender.key),
-            ListRevocations => raft.read(move |view| meta::revocations(view, request.first)),
-            ListCredentials => self.list_credentials(request, client),
+            ListRevocations => self.list_revocations(request, level),
+            ListCredentials => self.list_credentials(request, client, level),
             ShowAdmission => raft.read(|view| meta::admission_waits(view)),
             Once<AdmitKey> => raft.write_for(client, request),
             SkipRevocationLists => raft.write_for(client, request),
@@ -257,8 +261,9 @@ impl NamespaceServer {
         &self,
         request: ListCredentials,
         client: &Caller,
+        client_level: FormatLevel,
     ) -> Result<Vec<CredentialInfo>, Refusal> {
         let now = self.now();
-        self.read(client, move |access| access.list_credentials(&request, now)).await
+        self.read(client, move |access| access.list_credentials(&request, now, client_level)).await
     }
 }

@@ -211,11 +211,14 @@ impl NamespaceServer {
     async fn check_sender(&self, sender: Sender) -> Result<(), Refusal> {
         let now = self.now();
         match sender.role {
-            Role::Joiner => self
-                .raft
-                .read(move |view| meta::valid_invitation(view, sender.key, now))
-                .await
-                .map(drop),
+            // A disabled administrator must not return with an invitation made in advance.
+            Role::Joiner => {
+                let check = self.raft.read(move |view| {
+                    let invitation = meta::valid_invitation(view, sender.key, now)?;
+                    meta::check_enabled(view, &invitation.by)
+                });
+                check.await
+            }
             // Other senders need no invitation, so only confirm the leadership.
             _ => self.raft.read_index().await,
         }

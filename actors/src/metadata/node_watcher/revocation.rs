@@ -11,7 +11,7 @@ use dfs_core::wire::membership::{
     CertifiedSignature, FetchRevocations, ReportRevocations, ReturnRevocations, SignedRevocations,
 };
 use dfs_core::wire::metadata::{Decision, NodeMode};
-use dfs_transport::endpoint::InboundRequest;
+use dfs_transport::endpoint::{InboundRequest, PeerKey};
 
 impl WatcherArguments {
     /// Refuses a storage node that was removed.
@@ -55,8 +55,8 @@ impl WatcherArguments {
             return Err(Refusal::TooLarge);
         }
         self.raft.check_leadership()?;
-        self.check_signature(&SignedRevocations::message(self.cluster()?, &entries), &signature)
-            .await?;
+        let message = SignedRevocations::message(self.cluster()?, &entries);
+        let signer = self.check_signature(&message, &signature).await?;
 
         let read = self.raft.read(move |view| {
             // Skip entries above the format level: the restored state may be from before an
@@ -75,6 +75,7 @@ impl WatcherArguments {
             return Ok(());
         }
 
+        self.keys.check_signer(&signer, node).await?;
         let added_count = self.raft.write(RecordRevocations { entries: missing_entries }).await?;
         if added_count > 0 {
             self.events.add(Decision::RevocationsReturned { node, entries: added_count });
@@ -82,7 +83,7 @@ impl WatcherArguments {
         Ok(())
     }
 
-    /// Checks that a metadata node signed a page of the revocation list.
+    /// Checks that a metadata node signed a page of the revocation list, and returns that node.
     ///
     /// The signer's certificate must still be valid. The one exception is a key that was revoked
     /// because it was lost and replaced.
@@ -90,7 +91,7 @@ impl WatcherArguments {
         &self,
         message: &[u8],
         signature: &CertifiedSignature,
-    ) -> Result<(), Refusal> {
+    ) -> Result<PeerKey, Refusal> {
         let signer = self.endpoint.credentials().signer(
             message,
             signature,
@@ -114,7 +115,8 @@ impl WatcherArguments {
             result = validator.check_certificate(&signer);
         }
 
-        result.map_err(|_| Refusal::NotPermitted)
+        result.map_err(|_| Refusal::NotPermitted)?;
+        Ok(PeerKey { peer: signer.peer, key, signed_after: None })
     }
 
     /// Records that a storage node has returned its revocation list, if a recovery is waiting for

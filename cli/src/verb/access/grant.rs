@@ -11,8 +11,9 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::GrantReport;
 use dfs_client::{Client, ClientError};
+use dfs_core::id::InodeId;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{ChangedGrant, Principal, Rights};
+use dfs_core::wire::metadata::{ChangedGrant, FileTarget, Principal, Right, Rights};
 
 const GRANT_EXAMPLES: &str = "\
 Examples:
@@ -23,7 +24,8 @@ Examples:
 The rights apply to the directory and to everything below it, in addition to those that are \
                               granted above it. list shows names, read gives the bytes of files, \
                               write creates, changes and deletes, and manage changes grants and \
-                              copies. See docs/ACCESS.md.";
+                              copies. list and read also cover the directory's snapshots, with \
+                              the files that were deleted since. See docs/ACCESS.md.";
 
 const REVOKE_EXAMPLES: &str = "\
 Examples:
@@ -85,9 +87,12 @@ impl GrantArgs {
                 let principal = self.to.principal();
                 let outcome =
                     client.grants().grant(self.path.target(), principal.clone(), self.allow).await;
-                let ChangedGrant { after, .. } =
+                let ChangedGrant { place, after, .. } =
                     outcome.map_err(|error| explain(error, &self.path))?;
                 note(format_args!("{principal} has {after} on {}", self.path));
+                if self.allow.has(Right::List) || self.allow.has(Right::Read) {
+                    note_snapshots(client, place.inode).await;
+                }
 
                 // A grant to an unknown user succeeds, so warn in case the name is a typo.
                 if let Principal::User(name) = &principal
@@ -104,6 +109,33 @@ impl GrantArgs {
             },
         )
     }
+}
+
+/// Says that a new grant also opens snapshots, if there are any above, on or below its directory.
+///
+/// Ignores errors, because the grant has succeeded.
+async fn note_snapshots(client: &Client, directory: InodeId) {
+    let grants = client.grants().on(FileTarget::Inode(directory)).await.unwrap_or_default();
+    let Some(grant) = grants.iter().find(|grant| grant.directory == directory) else { return };
+
+    let mut roots = client.tree().snapshot_roots().await.unwrap_or_default();
+    roots.retain(|root| are_nested(&root.directory, &grant.name));
+    let Some(first) = roots.first() else { return };
+
+    note(format_args!(
+        "note: this also applies in the snapshots of {}{}, which can have files that were deleted \
+         or changed since",
+        first.directory.or_root(),
+        if roots.len() > 1 { " and of other directories" } else { "" },
+    ));
+}
+
+/// Returns true if two paths are equal, or one is below the other.
+fn are_nested(first: &[u8], second: &[u8]) -> bool {
+    fn components(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+        path.split(|byte| *byte == b'/').filter(|component| !component.is_empty())
+    }
+    components(first).zip(components(second)).all(|(left, right)| left == right)
 }
 
 #[derive(Args, Debug)]

@@ -2,7 +2,7 @@
 
 mod setting;
 
-use super::{bucket_limit, grant_table, names, principal_name};
+use super::{bucket_limit, grant_table, names, note_home_sharers, principal_name};
 use crate::command::client_file::{ClientFileArgs, needs_invitations};
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
@@ -21,7 +21,7 @@ use dfs_core::descent::Ancestor;
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::ChangeUser;
-use dfs_core::wire::metadata::{HOMES, InvitedRole, Quota};
+use dfs_core::wire::metadata::{Credential, CredentialState, HOMES, InvitedRole, Maker, Quota};
 use dfs_lab::client_file::IssuedClientFile;
 use setting::{SettingArgs, allow_buckets};
 
@@ -63,7 +63,8 @@ Examples:
   dfs-cli users disable alice
   dfs-cli users enable alice
 
-This covers the command line, mounts and S3. The files, the grants and the keys of the user stay.";
+This covers the command line, mounts and S3, and also an administrator of this name. The files, \
+                                the grants and the keys of the user stay.";
 
 const LIST_EXAMPLES: &str = "\
 Examples:
@@ -278,7 +279,10 @@ impl AddArgs {
             format!(", and {}", settings.quota)
         };
         match home {
-            Some(home) => note(format_args!("added {name}, with all rights on {home}{quota}")),
+            Some(home) => {
+                note(format_args!("added {name}, with all rights on {home}{quota}"));
+                note_home_sharers(client, name, home).await;
+            }
             None => note(format_args!("added {name}; `dfs-cli grant` gives it rights")),
         }
 
@@ -356,6 +360,21 @@ async fn set_disabled(client: &Client, name: &str, is_disabled: bool) -> Result<
     client.users().change(&change).await?;
 
     note(format_args!("{} is {}", name, if is_disabled { "disabled" } else { "enabled" }));
+    if is_disabled {
+        note_remaining_keys(client, name).await?;
+    }
+    Ok(())
+}
+
+/// Names the valid keys that a disabled administrator made for others, and may have kept.
+async fn note_remaining_keys(client: &Client, user: &str) -> Result<(), Failure> {
+    for info in client.admin().credentials().await? {
+        let is_key = matches!(info.credential, Credential::UserKey(..) | Credential::AccessKey(_));
+        let is_by_user = matches!(&info.maker, Maker::Key { name, .. } if name == user);
+        if is_key && is_by_user && info.state == CredentialState::Valid {
+            note(format_args!("note: {user} made the {}, which stays valid", info.credential));
+        }
+    }
     Ok(())
 }
 

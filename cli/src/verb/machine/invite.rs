@@ -2,7 +2,7 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
-use crate::verb::access::principal_name;
+use crate::verb::access::{note_home_sharers, principal_name};
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
@@ -158,7 +158,10 @@ async fn add_if_new(client: &Client, name: &str) -> Result<(), Failure> {
     let home = Home { directory: directory.clone(), quota: Quota::default() };
 
     match client.users().add(name, Some(home)).await {
-        Ok(()) => note(format_args!("added {name}, with all rights on {directory}")),
+        Ok(()) => {
+            note(format_args!("added {name}, with all rights on {directory}"));
+            note_home_sharers(client, name, directory).await;
+        }
         Err(ClientError::Refused(Refusal::UserExists { .. })) => {}
         Err(error) => return Err(error.into()),
     }

@@ -3,7 +3,7 @@
 //! A credential *descends* from the key that created it.
 
 use super::Admin;
-use crate::admin::access::Grants;
+use crate::admin::access::{Grants, Users};
 use crate::admin::access_key::AccessKeys;
 use crate::admin::joining::Joining;
 use crate::files::error::{ClientError, Subject};
@@ -141,6 +141,11 @@ impl Admin<'_> {
                 Joining(self.0).revoke_invitation(info.key).await.map(drop)
             }
             Credential::AccessKey(info) => AccessKeys(self.0).revoke(&info.id).await.map(drop),
+            Credential::Membership(membership) => {
+                let users = std::slice::from_ref(&membership.user);
+                let is_member = false;
+                Users(self.0).set_membership(&membership.group, users, is_member).await.map(drop)
+            }
             Credential::Grant(grant) => {
                 let directory = FileTarget::Inode(grant.directory);
                 Grants(self.0)
@@ -151,11 +156,12 @@ impl Admin<'_> {
         };
 
         match result {
-            // An access key or invitation that no longer exists counts as revoked.
+            // An access key, invitation or user that no longer exists counts as revoked.
             Ok(())
             | Err(ClientError::Refused(
                 Refusal::Bucket(BucketRefusal::NoSuchAccessKey)
-                | Refusal::Join(JoinRefusal::UnknownInvitation),
+                | Refusal::Join(JoinRefusal::UnknownInvitation)
+                | Refusal::UserRemoved { .. },
             )) => Ok(true),
             Err(ClientError::NotFound { .. }) => Ok(false),
             Err(error) => Err(error),

@@ -71,7 +71,8 @@ fn hint(error: &ClientError) -> Option<String> {
         )) => "see `dfs-cli snapshot list`",
         ClientError::Refused(Refusal::Mirror(refusal)) => mirror_hint(refusal)?,
         ClientError::Refused(Refusal::HomeShared(_)) => {
-            "choose another --home; to share the directory, use --no-home and then `dfs-cli grant`"
+            "choose another --home; to share the directory, use --no-home and then `dfs-cli \
+             grant`. After `upgrade finalize`, an administrator's grant above the home is allowed"
         }
         ClientError::Refused(Refusal::Bucket(refusal)) => return bucket_hint(refusal),
         ClientError::Refused(Refusal::Join(refusal)) => join_hint(refusal)?,

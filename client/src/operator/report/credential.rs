@@ -8,16 +8,18 @@ use serde::Serialize;
 /// A key, invitation or grant that gives access to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct CredentialReport {
-    /// `user_key`, `node_key`, `host_key`, `issuer`, `invitation`, `access_key` or `grant`.
+    /// `user_key`, `node_key`, `host_key`, `issuer`, `invitation`, `access_key`, `grant` or
+    /// `membership`.
     pub kind: &'static str,
     /// The credential's holder, such as `admin alice`, `storage-3` or `group staff`.
     pub owner: String,
-    /// The id of the key, invitation or access key. For a grant, its directory.
+    /// The id of the key, invitation or access key. For a grant, its directory; for a membership,
+    /// its group.
     pub id: String,
     /// The rights of a grant, such as `list,read`.
     pub rights: Option<String>,
     /// `valid`, `waiting` (for `certs admit`), `replaced` (and valid until it is revoked),
-    /// `revoked` or `used` (an invitation).
+    /// `disabled` (until `users enable`), `revoked` or `used` (an invitation).
     pub state: &'static str,
     /// The name of the credential's creator, or `recovery key` or `signing key`.
     pub maker: Option<String>,
@@ -42,6 +44,9 @@ impl From<&CredentialInfo> for CredentialReport {
             }
             Credential::AccessKey(key) => {
                 ("access_key", format!("user {}", key.user), key.id.to_string())
+            }
+            Credential::Membership(membership) => {
+                ("membership", format!("user {}", membership.user), membership.group.clone())
             }
             Credential::Grant(grant) => {
                 rights = Some(grant.rights.to_string());

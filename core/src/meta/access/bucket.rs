@@ -4,7 +4,7 @@ use super::{Access, Permit, bucket_setting, reserved_name, user};
 use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{FREED_PARTS_PER_ENTRY_MAX, LIST_PAGE_MAX};
-use crate::meta::cluster::allotment;
+use crate::meta::cluster::{allotment, privilege};
 use crate::meta::commit::multipart;
 use crate::meta::inode::requester::NOBODY;
 use crate::meta::inode::{account, bucket, grants, inodes, mark, retention};
@@ -18,8 +18,8 @@ use crate::meta::tree::path::{self, NameLookup};
 use crate::meta::tree::{directory, former_name};
 use crate::model::{
     ANONYMOUS, BucketChange, BucketInfo, BucketRefusal, ChangeBucket, CreateBucket, EVERYONE,
-    FileTarget, Locking, MakeDirectory, MultipartId, Principal, RemoveBucket, RemoveDirectory,
-    Right, Rights, SetBucketOwner, Versioning,
+    FileTarget, Locking, MakeDirectory, MultipartId, Principal, Privilege, RemoveBucket,
+    RemoveDirectory, Right, Rights, SetBucketOwner, Versioning,
 };
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
@@ -92,6 +92,7 @@ pub fn create(
         bucket.locking = Some(Locking::default());
     }
 
+    privilege::give(tx, Privilege::BucketOwner(directory, bucket.owner.clone()))?;
     register(tx, &bucket)?;
     Ok(bucket)
 }
@@ -105,10 +106,12 @@ pub fn set_owner(
     let old_bucket = bucket::existing(&tx.state, request.bucket)?;
     let lock_days = user::existing(&tx.state, &request.owner)?.settings.lock_days;
     let new_bucket = BucketInfo { owner: request.owner.clone(), ..old_bucket.clone() };
+    privilege::give(tx, Privilege::BucketOwner(id, new_bucket.owner.clone()))?;
     if new_bucket == old_bucket {
         return Ok(new_bucket);
     }
 
+    privilege::withdraw(tx, Privilege::BucketOwner(id, old_bucket.owner.clone()))?;
     unregister(tx, &old_bucket)?;
     register(tx, &new_bucket)?;
     // If the bucket limits object lock retention, the new owner's limit now applies.
@@ -177,6 +180,9 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
     // Abort the open multipart uploads, and turn the bucket into a plain directory.
     for (row, record) in uploads {
         multipart::end(tx, row, &record)?;
+    }
+    if tx.get(BUCKET_SETTINGS, id)?.is_some_and(|record| record.settings.policy.is_some()) {
+        privilege::withdraw(tx, Privilege::Policy(id))?;
     }
     bucket_setting::withdraw_policy(tx, id)?;
     mark::change(tx, id, |marks| marks.is_bucket = false)?;

@@ -11,7 +11,7 @@ use crate::limit::{
     BUCKET_SETTINGS_BYTES_MAX, DIRECTORY_GRANTS_MAX, LIFECYCLE_RULES_MAX, POLICY_GRANTS_MAX,
     RETENTION_DAYS_MAX,
 };
-use crate::meta::cluster::revocation;
+use crate::meta::cluster::{privilege, revocation};
 use crate::meta::inode::{bucket, fence, grants, inodes, mark, retention, usage};
 use crate::meta::record::{PolicyRights, SettingsRecord};
 use crate::meta::state::{BUCKET_SETTINGS, BUCKETS, Transaction};
@@ -20,7 +20,7 @@ use crate::meta::tree::directory;
 use crate::model::{
     BucketAcl, BucketChange, BucketInfo, BucketRefusal, ChangeBucket, ChangeGrant, ChangedGrant,
     ChangedGrants, FilePath, FileTarget, Locking, MakeDirectory, Parents, PolicyGrant, Principal,
-    Revoked, Rights, Versioning,
+    Privilege, Revoked, Rights, Versioning,
 };
 use crate::refusal::Refusal;
 
@@ -41,9 +41,12 @@ pub fn change(
         BucketChange::Cors(rules) => record.settings.cors = rules,
         BucketChange::Tags(tags) => record.settings.tags = tags,
         BucketChange::Acl(mut acl) => {
-            // The owner keeps all rights, unless that user was removed.
+            // The owner keeps all rights, unless that user was removed, or is the owner only
+            // because a recovery lost the bucket's transfer.
+            let ownership = Privilege::BucketOwner(id, bucket.owner.clone());
             let is_owner_removed =
-                revocation::is_revoked(&tx.state, &Revoked::User(bucket.owner.clone()))?;
+                revocation::is_revoked(&tx.state, &Revoked::User(bucket.owner.clone()))?
+                    || privilege::is_withdrawn(&tx.state, &ownership)?;
             if is_owner_removed && tx.has(Behaviour::UserSettings) {
                 acl.remove(&Principal::User(bucket.owner.clone()));
             } else {
@@ -61,6 +64,9 @@ pub fn change(
             record.granted = [on_bucket, on_subdirectories].concat();
         }
         BucketChange::Policy(policy) => {
+            if record.settings.policy.is_some() {
+                privilege::withdraw(tx, Privilege::Policy(id))?;
+            }
             editor.withdraw(tx, id, std::mem::take(&mut record.granted))?;
             let (text, policy_grants) = policy.map(|policy| (policy.text, policy.grants)).unzip();
             record.settings.policy = text;

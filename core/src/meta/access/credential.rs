@@ -1,20 +1,20 @@
 //! Lists all credentials, and applies the revocations that storage nodes return after a recovery.
 
-use super::{Access, grant, user};
-use crate::format::Behaviour;
+use super::{Access, grant, user, withdrawal};
+use crate::format::{Behaviour, FormatLevel};
 use crate::id::{InodeId, KeyId};
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::cluster::revocation::{self, RecordRevocations};
-use crate::meta::cluster::{access_key, admission, invitation, issuer};
+use crate::meta::cluster::{access_key, admission, invitation, issuer, privilege};
 use crate::meta::inode::{description, grants, inodes};
 use crate::meta::record::OriginRecord;
 use crate::meta::state::{
-    ACCESS_KEYS, GRANTS, HOLDERS, ORIGINS, Transaction, USED_KEYS, WAITING_KEYS,
+    ACCESS_KEYS, GRANTS, HOLDERS, ORIGINS, Transaction, USED_KEYS, USERS, WAITING_KEYS,
 };
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::model::{
-    AccessKeyId, ChangeGrant, CredentialId, FileTarget, JoinRefusal, KeyHolder, Maker, Principal,
-    Revoked, Rights,
+    AccessKeyId, ChangeGrant, CredentialId, FileTarget, GroupMembership, JoinRefusal, KeyHolder,
+    Maker, Principal, Revoked, Rights,
 };
 use crate::refusal::Refusal;
 use crate::time::WallTime;
@@ -29,7 +29,7 @@ const INFO_BYTES: usize = 256;
 
 /// Adds missing entries to the revocation list, and returns how many it added.
 ///
-/// Also deletes the users, access keys and rights that these entries revoke.
+/// Also deletes the users, access keys, rights and privileges that these entries revoke.
 pub fn record_revocations(
     tx: &mut Transaction<'_>,
     command: &RecordRevocations,
@@ -51,7 +51,7 @@ pub fn record_revocations(
     Ok(added_count)
 }
 
-/// Deletes the user, access key or rights that a revocation names.
+/// Deletes the user, access key, rights or privilege that a revocation names.
 fn delete_revoked(tx: &mut Transaction<'_>, entry: &Revoked) -> Result<(), MetadataError> {
     match entry {
         // Nothing to delete: each request is checked against these entries.
@@ -65,6 +65,12 @@ fn delete_revoked(tx: &mut Transaction<'_>, entry: &Revoked) -> Result<(), Metad
                 access_key::remove(tx, &key.info.user, id.as_str());
             }
             Ok(())
+        }
+        Revoked::Privilege { privilege, limit, time } => {
+            if privilege::has_changed_since(&tx.state, privilege, *time)? {
+                return Ok(());
+            }
+            withdrawal::reduce(tx, privilege, *limit)
         }
         Revoked::Rights { directory, principal, rights, time } => {
             // Keep the rights that were granted again after the recovery.
@@ -105,12 +111,15 @@ struct CredentialPage<'v> {
 impl Access<'_> {
     /// Returns one page of the credentials. `now` is the leader's wall-clock time.
     ///
+    /// The page has only the kinds and states that a client of `client_level` can decode.
+    ///
     /// # Errors
     /// The caller is not an administrator.
     pub fn list_credentials(
         &self,
         request: &ListCredentials,
         now: WallTime,
+        client_level: FormatLevel,
     ) -> Result<Vec<CredentialInfo>, MetadataError> {
         self.require_admin()?;
 
@@ -139,11 +148,20 @@ impl Access<'_> {
                 page.add_access_keys(None)?
             }
             Some(CredentialId::AccessKey(last)) => page.add_access_keys(Some(last))?,
-            Some(CredentialId::Grant(..)) => {}
+            Some(CredentialId::Grant(..) | CredentialId::Membership(_)) => {}
         }
         match &request.after {
             Some(CredentialId::Grant(last_directory, ..)) => page.add_grants(*last_directory)?,
+            Some(CredentialId::Membership(_)) => {}
             _ => page.add_grants(InodeId(0))?,
+        }
+
+        if client_level.has(Behaviour::ListsPrivileges) {
+            match &request.after {
+                Some(CredentialId::Membership(last)) => page.add_memberships(last.user.clone())?,
+                _ => page.add_memberships(String::new())?,
+            }
+            page.mark_disabled()?;
         }
 
         Ok(page.credentials)
@@ -192,7 +210,10 @@ impl CredentialPage<'_> {
                 info.maker = invitation::maker_of(invitation_info)
             }
             Credential::Grant(grant) => name_bytes = grant.name.len(),
-            Credential::UserKey(..) | Credential::Issuer { .. } | Credential::AccessKey(_) => {}
+            Credential::UserKey(..)
+            | Credential::Issuer { .. }
+            | Credential::AccessKey(_)
+            | Credential::Membership(_) => {}
         }
 
         self.is_full = !self.budget.take(INFO_BYTES + name_bytes);
@@ -272,6 +293,33 @@ impl CredentialPage<'_> {
             let has_ended = access_key::has_ended(self.view, &key.info.id)?;
             let state = if has_ended { CredentialState::Revoked } else { CredentialState::Valid };
             self.add(Credential::AccessKey(key.info), state)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the group memberships of all users, starting with the user `first`.
+    fn add_memberships(&mut self, first: String) -> Result<(), StateError> {
+        let mut rows = USERS.range(first..).scan();
+        while !self.is_full
+            && let Some((user, record)) = rows.next(self.view)?
+        {
+            for group in record.groups {
+                let membership = GroupMembership { user: user.clone(), group };
+                self.add(Credential::Membership(membership), CredentialState::Valid)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks the credentials on the page that are unusable because their user is disabled.
+    fn mark_disabled(&mut self) -> Result<(), StateError> {
+        for info in &mut self.credentials {
+            if info.state == CredentialState::Valid
+                && let Some(name) = info.credential.user()
+                && user::is_disabled(self.view, name)?
+            {
+                info.state = CredentialState::Disabled;
+            }
         }
         Ok(())
     }

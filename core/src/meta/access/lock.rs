@@ -1,11 +1,13 @@
 //! Decides who may lock a file, and who sees sessions and their locks.
 
 use super::{Access, Permit};
+use crate::format::Behaviour;
 use crate::id::{InodeId, SessionId};
 use crate::limit::CHECKED_INODES_MAX;
+use crate::meta::cluster::upgrade;
 use crate::meta::inode::{inodes, reservation};
 use crate::meta::session::{claim, expired, lifetime};
-use crate::meta::state::{CLAIMS, SESSIONS};
+use crate::meta::state::{CLAIMS, EXPIRED_SESSIONS, SESSIONS};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::attribute;
 use crate::model::{
@@ -55,7 +57,7 @@ impl Access<'_> {
         self.require_open(request.inode, needed_rights)
     }
 
-    /// Checks that the caller still has the rights for all locks of an expired session.
+    /// Checks that the caller still has the rights for all claims of an expired session.
     pub(in crate::meta) fn may_resume(
         &self,
         request: &ResumeSession,
@@ -63,7 +65,28 @@ impl Access<'_> {
         for (inode, locks) in expired::locks_of(self.view, request.session, &self.requester.user)? {
             self.require_open(inode, needed_for(&locks))?;
         }
+        if upgrade::format_level(self.view)?.has(Behaviour::ChecksHeldFiles) {
+            self.check_held_files(request.session)?;
+        }
         Ok(Permit::ALL)
+    }
+
+    /// Checks that the caller may still open the files that its expired session held without locks.
+    ///
+    /// # Errors
+    /// The caller may neither read nor write one of them.
+    pub fn check_held_files(&self, session: SessionId) -> Result<(), MetadataError> {
+        let own_session = EXPIRED_SESSIONS
+            .get(self.view, session)?
+            .filter(|expired| expired.record.user == self.requester.user);
+
+        for inode in own_session.into_iter().flat_map(|expired| expired.held) {
+            // A file that no longer exists needs no rights.
+            if self.on_inode(inode)?.is_some() {
+                self.require_open(inode, Rights::NONE)?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the caller may have a file open, and has the `needed` rights on it.

@@ -3,13 +3,14 @@
 //! This could happen by creating a bucket with that name, or through a grant above a new user's
 //! home.
 //!
-//! `apply` makes these checks with [`Behaviour::ReservedNames`](crate::format::Behaviour).
+//! `apply` makes these checks with [`Behaviour::ReservedNames`].
 
+use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::cluster::revocation;
 use crate::meta::inode::{description, grants, inodes, mark};
 use crate::meta::record::EntryTarget;
-use crate::meta::state::GRANTED_TO;
+use crate::meta::state::{GRANTED_TO, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::former_name;
 use crate::meta::tree::path::{self, NameLookup};
@@ -34,22 +35,34 @@ pub(super) fn check_bucket(
 /// Refuses a new user if someone else has a grant on or above its home directory.
 ///
 /// Grants on the root do not count: they are meant to cover everything, for example for backups.
+/// Neither do an administrator's grants above the home, such as that for a login server.
 pub(super) fn check_home(
-    view: &dyn StateReader,
+    tx: &Transaction<'_>,
     AddUser { name, home }: &AddUser,
 ) -> Result<(), MetadataError> {
     let Some(home) = home else { return Ok(()) };
     let path = home.directory.clone().into();
-    let deepest_directory = match path::look(view, &path)? {
-        NameLookup::Found(_, EntryTarget::Directory(id)) => id,
+    let view = &tx.state;
+    let existing_home = match path::look(view, &path)? {
+        NameLookup::Found(_, EntryTarget::Directory(id)) => Some(id),
         NameLookup::Found(_, EntryTarget::File(_))
         | NameLookup::Free(_)
-        | NameLookup::BelowFile => path::last_directory(view, &path)?,
+        | NameLookup::BelowFile => None,
+    };
+    let deepest_directory = match existing_home {
+        Some(id) => id,
+        None => path::last_directory(view, &path)?,
     };
 
     for id in mark::above(view, deepest_directory)?.0.into_iter().filter(|id| *id != InodeId::ROOT)
     {
+        let trusts_administrators =
+            tx.has(Behaviour::HomesBelowGrants) && Some(id) != existing_home;
+
         for principal in grants::on(view, id)?.0.into_keys() {
+            if trusts_administrators && is_by_administrator(view, id, &principal)? {
+                continue;
+            }
             if is_foreign(view, id, &principal, name)? {
                 let directory = description::path_bytes_of(view, id, &inodes::referred(view, id)?)?;
                 return Err(Refusal::HomeShared(SharedHome { directory, principal }.into()).into());
@@ -73,9 +86,15 @@ fn is_foreign(
         Principal::User(other) => {
             other != user && !revocation::is_revoked(view, &Revoked::User(other.clone()))?
         }
-        Principal::Group(_) => {
-            // An empty author means an administrator.
-            !GRANTED_TO.referred(view, (holder.clone(), directory))?.author.is_empty()
-        }
+        Principal::Group(_) => !is_by_administrator(view, directory, holder)?,
     })
+}
+
+/// Returns true if an administrator made the last change to the grant to `holder`.
+fn is_by_administrator(
+    view: &dyn StateReader,
+    directory: InodeId,
+    holder: &Principal,
+) -> Result<bool, StateError> {
+    Ok(GRANTED_TO.referred(view, (holder.clone(), directory))?.author.is_empty())
 }

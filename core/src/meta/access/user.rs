@@ -3,17 +3,17 @@
 use super::{Access, reserved_name};
 use crate::format::Behaviour;
 use crate::limit::{CHANGED_MEMBERS_MAX, LIST_PAGE_MAX, RETENTION_DAYS_MAX, USER_GROUPS_MAX};
-use crate::meta::cluster::{access_key, revocation};
+use crate::meta::cluster::{access_key, origin, privilege, revocation};
 use crate::meta::inode::{account, grants};
 use crate::meta::record::UserRecord;
 use crate::meta::state::{LOCK_LIMITS, Transaction, USERS};
-use crate::meta::table::{MetadataError, PageBudget, StateReader};
+use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::meta::tree::path::{self, NameLookup};
 use crate::meta::tree::{directory, quota};
 use crate::model::{
-    ANONYMOUS, AddUser, ChangeUser, ChangedUser, EVERYONE, EventPlace, FileTarget, Home,
-    MakeDirectory, Principal, Quota, RemoveUser, Revoked, Rights, SetBucketLimit, SetMembership,
-    SetNote, SetQuota, SetUpUser, UserSettings,
+    ANONYMOUS, AddUser, ChangeUser, ChangedUser, CredentialId, EVERYONE, EventPlace, FileTarget,
+    GroupMembership, Home, MakeDirectory, Principal, Privilege, Quota, RemoveUser, Revoked, Rights,
+    SetBucketLimit, SetMembership, SetNote, SetQuota, SetUpUser, UserSettings,
 };
 use crate::refusal::Refusal;
 use crate::wire::metadata::{CallerInfo, ListUsers, UserInfo};
@@ -41,7 +41,7 @@ pub fn set_up(
         return Err(Refusal::UserExists { user: name.clone() }.into());
     }
     if tx.has(Behaviour::ReservedNames) {
-        reserved_name::check_home(&tx.state, request)?;
+        reserved_name::check_home(tx, request)?;
     }
 
     let record = UserRecord { settings: (*settings).into(), ..UserRecord::default() };
@@ -92,6 +92,9 @@ pub fn change(
         is_mirror: before.is_mirror,
     };
     check_settings(&after)?;
+    if tx.has(Behaviour::DisablesAdministrators) {
+        request.check_sender(&tx.request.user)?;
+    }
 
     // A new home directory must exist.
     if let Some(home) = home {
@@ -104,16 +107,47 @@ pub fn change(
     );
     account::update(tx, name)?;
 
-    // Apply a new limit on object locks to each of the user's buckets that has such a limit.
     if let Some(days) = lock_days {
-        for bucket in account::buckets(&tx.state, name)? {
-            if LOCK_LIMITS.contains(&tx.state, bucket)? {
-                tx.put(LOCK_LIMITS, bucket, &days.into());
-            }
-        }
+        limit_object_locks(tx, name, days)?;
+        privilege::record_change(tx, Privilege::ObjectLock(name.clone()), before.lock_days, days)?;
+    }
+    match is_disabled {
+        Some(true) => privilege::withdraw(tx, Privilege::Login(name.clone()))?,
+        Some(false) => privilege::give(tx, Privilege::Login(name.clone()))?,
+        None => {}
     }
 
     Ok(ChangedUser { before, after })
+}
+
+/// Sets the longest retention in each of a user's buckets that has such a limit.
+pub(super) fn limit_object_locks(
+    tx: &mut Transaction<'_>,
+    user: &str,
+    days: u32,
+) -> Result<(), MetadataError> {
+    for bucket in account::buckets(&tx.state, user)? {
+        if LOCK_LIMITS.contains(&tx.state, bucket)? {
+            tx.put(LOCK_LIMITS, bucket, &days.into());
+        }
+    }
+    Ok(())
+}
+
+/// Returns true if the user or administrator with this name is disabled.
+pub(super) fn is_disabled(view: &dyn StateReader, user: &str) -> Result<bool, StateError> {
+    Ok(USERS.get(view, user.to_owned())?.is_some_and(|record| record.settings.is_disabled))
+}
+
+/// Checks that the user or administrator with this name is not disabled.
+///
+/// # Errors
+/// [`Refusal::UserDisabled`].
+pub fn check_enabled(view: &dyn StateReader, user: &str) -> Result<(), MetadataError> {
+    if is_disabled(view, user)? {
+        return Err(Refusal::UserDisabled { user: user.to_owned() }.into());
+    }
+    Ok(())
 }
 
 /// Fails if the user's maximum S3 object lock retention (`lock_days`) is too long.
@@ -139,6 +173,13 @@ pub fn remove(
 
 /// Deletes the record and the access keys of a user whose name is revoked.
 pub(super) fn delete(tx: &mut Transaction<'_>, name: &str) -> Result<(), MetadataError> {
+    if tx.has(Behaviour::ListsPrivileges) {
+        for group in tx.get(USERS, name.to_owned())?.unwrap_or_default().groups {
+            let membership = GroupMembership { user: name.to_owned(), group };
+            origin::delete(tx, CredentialId::Membership(membership));
+        }
+    }
+
     tx.delete(USERS, name.to_owned());
     for id in access_key::of_user(&tx.state, name)? {
         access_key::remove(tx, name, &id);
@@ -152,8 +193,11 @@ pub fn set_bucket_limit(
     tx: &mut Transaction<'_>,
     request: &SetBucketLimit,
 ) -> Result<(), MetadataError> {
-    let record = UserRecord { buckets_max: request.buckets, ..existing(&tx.state, &request.user)? };
-    tx.put(USERS, request.user.clone(), &record);
+    let SetBucketLimit { ref user, buckets } = *request;
+    let record = existing(&tx.state, user)?;
+
+    privilege::record_change(tx, Privilege::Buckets(user.clone()), record.buckets_max, buckets)?;
+    tx.put(USERS, user.clone(), &UserRecord { buckets_max: buckets, ..record });
     Ok(())
 }
 
@@ -184,10 +228,33 @@ pub fn set_membership(
             }
             tx.put(USERS, user.clone(), &record);
             changed_users.push(user.clone());
+
+            let membership = GroupMembership { user: user.clone(), group: group.clone() };
+            record_membership(tx, membership, *is_member)?;
         }
     }
 
     Ok(changed_users)
+}
+
+/// Records who added a group's member, or lists its removal so that a recovery cannot undo it.
+fn record_membership(
+    tx: &mut Transaction<'_>,
+    membership: GroupMembership,
+    is_member: bool,
+) -> Result<(), MetadataError> {
+    if !tx.has(Behaviour::ListsPrivileges) {
+        return Ok(());
+    }
+
+    let credential = CredentialId::Membership(membership.clone());
+    if is_member {
+        origin::set_to_caller(tx, credential)?;
+        privilege::give(tx, Privilege::Membership(membership))
+    } else {
+        origin::delete(tx, credential);
+        privilege::withdraw(tx, Privilege::Membership(membership))
+    }
 }
 
 /// Fails unless `name` is a valid name for a user or group.

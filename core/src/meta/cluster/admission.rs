@@ -106,6 +106,21 @@ pub fn judge_key(
     Ok(KeyVerdict::Unknown)
 }
 
+/// Checks that a metadata node that is no known member may take part in Raft.
+///
+/// # Errors
+/// The errors of [`judge_key`], also for an unknown key that is not yet waiting.
+/// [`Refusal::RevocationsAwaited`] while the key may have been revoked since the backup.
+pub fn check_raft_peer(
+    view: &dyn StateReader,
+    presented: &PresentedKey,
+) -> Result<(), MetadataError> {
+    match judge_key(view, presented)? {
+        KeyVerdict::Listed | KeyVerdict::New => returned_lists::check_lists_returned(view, None),
+        KeyVerdict::Unknown => Err(Refusal::KeyNotAdmitted { key: presented.key }.into()),
+    }
+}
+
 /// Returns the holder of a key that the cluster accepts.
 fn accepted_holder(view: &dyn StateReader, key: KeyId) -> Result<Option<KeyHolder>, StateError> {
     // `HOLDERS` has the keys whose certificates the cluster renews, and `USED_KEYS` the others.

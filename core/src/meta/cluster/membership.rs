@@ -1,6 +1,6 @@
 //! Commands about the cluster and its storage nodes.
 
-use super::{query, upgrade};
+use super::{privilege, query, upgrade};
 use crate::build::Build;
 use crate::format::FormatLevel;
 use crate::id::{BootId, ClusterId, Incarnation, NodeId, NodeName, Role, StoreId};
@@ -10,7 +10,7 @@ use crate::maintenance;
 use crate::meta::record::{ClusterRecord, NodeRecord, SecretRecord};
 use crate::meta::state::{CLUSTER, EXCUSED_MEMBERS, NODES, SECRETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{ChangeSettings, ExcuseMembers, NodeMode, SetNodeMode};
+use crate::model::{ChangeSettings, ExcuseMembers, NodeMode, Privilege, SetNodeMode};
 use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::settings::{ClusterSettings, SettingKey};
@@ -203,7 +203,7 @@ fn count_domains(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
 /// process are refused. It deletes nothing, so a removed node can be made active again.
 pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), MetadataError> {
     let SetNodeMode { node, mode, .. } = *command;
-    let mut record = tx.node(node)?.ok_or(Refusal::UnknownNode)?;
+    let record = tx.node(node)?.ok_or(Refusal::UnknownNode)?;
 
     // Before a drain or a removal, check that enough other nodes remain.
     if record.mode.stays() && !mode.stays() {
@@ -220,6 +220,21 @@ pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), M
         )?;
     }
 
+    if mode == NodeMode::Removed || record.mode == NodeMode::Removed {
+        let was_member = record.mode != NodeMode::Removed;
+        let is_member = mode != NodeMode::Removed;
+        privilege::record_change(tx, Privilege::StorageNode(node), was_member, is_member)?;
+    }
+    store_mode(tx, record, mode)
+}
+
+/// Changes the mode of a storage node, however many other nodes remain.
+pub fn store_mode(
+    tx: &mut Transaction<'_>,
+    mut record: NodeRecord,
+    mode: NodeMode,
+) -> Result<(), MetadataError> {
+    let node = record.node;
     let joins_or_leaves = (record.mode == NodeMode::Removed) != (mode == NodeMode::Removed);
     match (record.mode, mode) {
         (NodeMode::Removed, NodeMode::Removed) => {}

@@ -1,16 +1,17 @@
 //! The revocation list: the users, keys and metadata nodes that the cluster refuses.
 //!
-//! It also has the revoked access keys and the withdrawn rights, so that a recovery does not bring
-//! them back.
+//! It also has the revoked access keys, and the withdrawn rights and privileges, so that a recovery
+//! does not bring them back.
 //!
 //! The list only grows. So a node with a prefix of the list needs only the rest, and two lists can
-//! be merged in any order. Removed storage nodes are not listed, because their node records already
-//! bar them.
+//! be merged in any order.
 
 use super::{issuer, origin};
 use crate::format::Behaviour;
 use crate::id::KeyId;
-use crate::limit::{REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX, USER_REVOCATIONS_MAX};
+use crate::limit::{
+    ADMIN_REVOCATIONS_MAX, REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX, USER_REVOCATIONS_MAX,
+};
 use crate::meta::state::{REVOCATIONS, REVOKED, Transaction, WAITING_KEYS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{CredentialId, JoinRefusal, Revoked};
@@ -65,11 +66,20 @@ pub fn revoke(tx: &mut Transaction<'_>, revoked: &Revoked) -> Result<bool, Metad
     Ok(true)
 }
 
-/// Adds a deleted access key or right to the revocation list, so a recovery cannot restore it.
+/// Lists a deleted access key, right or privilege, so that a recovery cannot restore it.
 ///
-/// Does nothing once the list has [`USER_REVOCATIONS_MAX`] entries.
+/// Does nothing once the list has [`USER_REVOCATIONS_MAX`] entries, or
+/// [`ADMIN_REVOCATIONS_MAX`] if an administrator sent the request.
 pub fn remember_deleted(tx: &mut Transaction<'_>, deleted: &Revoked) -> Result<(), MetadataError> {
-    if tx.has(Behaviour::AllCredentialsRevoked) && tx.counters.revocations < USER_REVOCATIONS_MAX {
+    // The cluster itself is privileged too, but has no credential.
+    let is_administrator = tx.request.is_privileged && tx.request.credential.is_some();
+    let entries_max = if is_administrator && tx.has(Behaviour::ListsPrivileges) {
+        ADMIN_REVOCATIONS_MAX
+    } else {
+        USER_REVOCATIONS_MAX
+    };
+
+    if tx.has(Behaviour::AllCredentialsRevoked) && tx.counters.revocations < entries_max {
         revoke(tx, deleted)?;
     }
     Ok(())

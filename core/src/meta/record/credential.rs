@@ -2,7 +2,7 @@
 
 use crate::id::{InodeId, KeyId, NodeId};
 use crate::meta::table::Key;
-use crate::model::{CredentialId, Maker, Principal, Rights};
+use crate::model::{CredentialId, GroupMembership, Maker, Principal, Rights};
 use crate::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -55,6 +55,7 @@ impl Key for CredentialId {
             CredentialId::Grant(directory, principal, rights) => {
                 (4_u64, *directory, (principal.clone(), u64::from(rights.0))).write(key);
             }
+            CredentialId::Membership(membership) => (5_u64, membership.clone()).write(key),
         }
     }
 
@@ -68,6 +69,7 @@ impl Key for CredentialId {
                 let (directory, principal, rights) = <(InodeId, Principal, u64)>::read(key)?;
                 Some(CredentialId::Grant(directory, principal, Rights(rights.try_into().ok()?)))
             }
+            5 => GroupMembership::read(key).map(CredentialId::Membership),
             _ => None,
         }
     }

@@ -5,6 +5,7 @@
 use super::{catalog, root, schedule};
 use crate::id::InodeId;
 use crate::limit::MIRROR_USERS_MAX;
+use crate::meta::cluster::privilege;
 use crate::meta::inode::{bucket, inodes};
 use crate::meta::record::RootRecord;
 use crate::meta::state::{ROOTS, SNAPSHOTS, Transaction, USERS};
@@ -12,8 +13,8 @@ use crate::meta::table::{MetadataError, StateError};
 use crate::model::{
     ChangeMirror, CreateSnapshot, FileTarget, LATEST_SNAPSHOT, Mirror, MirrorChange,
     MirrorCheckpoint, MirrorGoal, MirrorPace, MirrorRefusal, MirrorRole, MirrorRound, NewTarget,
-    SetSnapshotSchedule, SnapshotAuthor, SnapshotEvent, SnapshotInfo, SnapshotRefusal, SourceRole,
-    TargetRole,
+    Privilege, SetSnapshotSchedule, SnapshotAuthor, SnapshotEvent, SnapshotInfo, SnapshotRefusal,
+    SourceRole, TargetRole,
 };
 use crate::refusal::Refusal;
 use std::collections::BTreeSet;
@@ -202,6 +203,7 @@ fn end_target_role(tx: &mut Transaction<'_>, target: &TargetRole) -> Result<(), 
     {
         user.settings.0.is_disabled = true;
         tx.put(USERS, target.user.clone(), &user);
+        privilege::withdraw(tx, Privilege::Login(target.user.clone()))?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use crate::id::{
     BlobNumber, CommitNumber, GroupIndex, History, InodeId, KeyId, NodeId, RequestId, SessionId,
     UploadNonce,
 };
-use crate::model::{MultipartId, Principal, Revoked, Rights};
+use crate::model::{GroupMembership, MultipartId, Principal, Privilege, Revoked, Rights};
 use crate::name::NameBytes;
 use crate::position::LeadershipId;
 use crate::time::ClusterTime;
@@ -90,6 +90,10 @@ impl Key for Revoked {
             Revoked::Rights { directory, principal, rights, time } => {
                 (5_u64, (*directory, principal.clone(), u64::from(rights.0), *time)).write(key);
             }
+            // Invert the time, so that the latest entry of a privilege comes first.
+            Revoked::Privilege { privilege, limit, time } => {
+                (6_u64, privilege.clone(), !time.0, *limit).write(key);
+            }
         }
     }
 
@@ -111,8 +115,50 @@ impl Key for Revoked {
                     time,
                 })
             }
+            6 => {
+                let (privilege, inverted_time, limit) = <(Privilege, u64, u32)>::read(key)?;
+                Some(Revoked::Privilege { privilege, limit, time: ClusterTime(!inverted_time) })
+            }
             _ => None,
         }
+    }
+}
+
+impl Key for Privilege {
+    fn write(&self, key: &mut Vec<u8>) {
+        match self.clone() {
+            Privilege::Login(user) => (0_u64, user).write(key),
+            Privilege::Membership(membership) => (1_u64, membership).write(key),
+            Privilege::Buckets(user) => (2_u64, user).write(key),
+            Privilege::ObjectLock(user) => (3_u64, user).write(key),
+            Privilege::BucketOwner(bucket, user) => (4_u64, bucket, user).write(key),
+            Privilege::Policy(bucket) => (5_u64, bucket).write(key),
+            Privilege::StorageNode(node) => (6_u64, node).write(key),
+        }
+    }
+
+    fn read(key: &mut &[u8]) -> Option<Privilege> {
+        match u64::read(key)? {
+            0 => String::read(key).map(Privilege::Login),
+            1 => GroupMembership::read(key).map(Privilege::Membership),
+            2 => String::read(key).map(Privilege::Buckets),
+            3 => String::read(key).map(Privilege::ObjectLock),
+            4 => Some(Privilege::BucketOwner(InodeId::read(key)?, String::read(key)?)),
+            5 => InodeId::read(key).map(Privilege::Policy),
+            6 => NodeId::read(key).map(Privilege::StorageNode),
+            _ => None,
+        }
+    }
+}
+
+impl Key for GroupMembership {
+    fn write(&self, key: &mut Vec<u8>) {
+        self.user.write(key);
+        self.group.write(key);
+    }
+
+    fn read(key: &mut &[u8]) -> Option<GroupMembership> {
+        Some(GroupMembership { user: String::read(key)?, group: String::read(key)? })
     }
 }
 

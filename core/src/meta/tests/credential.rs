@@ -1,5 +1,6 @@
 //! Tests the list of credentials: who made each one, and which ones are revoked with their maker.
 
+mod privilege;
 mod recovery;
 
 use super::joining::{enrolment, issuer};
@@ -135,9 +136,12 @@ impl Machine {
         loop {
             let request =
                 ListCredentials { after: credentials.last().map(|last| last.credential.id()) };
-            let page =
-                query(self.access().list_credentials(&request, WallTime(START.0 + self.now)))
-                    .unwrap();
+            let page = query(self.access().list_credentials(
+                &request,
+                WallTime(START.0 + self.now),
+                FormatLevel::THIRD,
+            ))
+            .unwrap();
             if page.is_empty() {
                 return credentials;
             }
@@ -187,6 +191,7 @@ fn short_name(credential: &Credential) -> String {
         Credential::Invitation(info) => format!("invitation for {}", info.role),
         Credential::AccessKey(info) => info.id.to_string(),
         Credential::Grant(_) => "grant".to_owned(),
+        Credential::Membership(_) => "membership".to_owned(),
     }
 }
 
@@ -215,13 +220,18 @@ fn with_stolen_key() -> Machine {
     machine.access_key_with(2, "direct");
     machine.access_key_with(3, "indirect");
     machine.change_rights(2, "read", "");
+    machine.once_with_key(2, alice_in_team(true)).unwrap();
     machine
+}
+
+fn alice_in_team(is_member: bool) -> SetMembership {
+    SetMembership { group: "team".into(), users: vec!["alice".into()], is_member }
 }
 
 #[test]
 fn each_kind_of_credential_is_listed_with_its_maker() {
-    let mut has_sample = [false; 7];
-    // In this fixture, key 2 made one credential of each of the seven kinds at time 1000.
+    let mut has_sample = [false; 8];
+    // In this fixture, key 2 made one credential of each kind at time 1000.
     for info in
         with_stolen_key().credentials().iter().filter(|info| info.maker.key() == Some(key(2)))
     {
@@ -234,13 +244,14 @@ fn each_kind_of_credential_is_listed_with_its_maker() {
             Credential::Invitation(_) => 4,
             Credential::AccessKey(_) => 5,
             Credential::Grant(_) => 6,
+            Credential::Membership(_) => 7,
         };
         // Only node keys and host keys belong to a host.
         assert_eq!(info.host.as_deref(), matches!(kind_index, 1 | 2).then_some("oak"));
         has_sample[kind_index] |= info.made == Some(WallTime(START.0 + 1000));
     }
 
-    assert_eq!(has_sample, [true; 7]);
+    assert_eq!(has_sample, [true; 8]);
 }
 
 #[test]
@@ -291,6 +302,7 @@ fn only_invitations_and_access_keys_end_with_their_maker_unless_a_time_is_given(
         ("indirect", Stays, EndsByTime),
         ("invitation for gateway", EndsWithAncestor, EndsWithAncestor),
         ("issuer", PresentIssuer, PresentIssuer),
+        ("membership", Stays, EndsByTime),
         ("storage-3", RunningNode, RunningNode),
         ("storage-4", Stays, EndsByTime),
     ];
@@ -468,6 +480,11 @@ fn users_cannot_fill_the_revocation_list() {
     };
     machine.tamper(|state| COUNTERS.put(state, (), &half_full));
     assert_eq!(revoke_new_key(&mut machine), half_full.revocations);
+
+    // What an administrator's key withdraws is still listed.
+    machine.change_rights(ROOT, "read", "");
+    machine.change_rights(ROOT, "", "read");
+    assert_eq!(counters(&machine.state).unwrap().revocations, half_full.revocations + 1);
     machine.revoke_with(ROOT, 9);
 }
 

@@ -267,6 +267,33 @@ fn with_expired_session() -> (Machine, FileInfo, SessionId) {
 }
 
 #[test]
+fn an_expired_session_needs_the_rights_for_its_open_files() {
+    let (mut machine, _) = with_100_byte_file_a();
+    let locked_file = machine.upload("own/a", 1);
+    let open_file = machine.upload("team/b", 1);
+    let principal = Principal::User("bob".into());
+    for directory in ["own", "team"] {
+        machine.grant(directory, principal.clone(), "read").unwrap();
+    }
+
+    let session = machine.as_user("bob", |machine| {
+        let session = open(machine);
+        claim(machine, session, &locked_file, Some(&[lock(Shared, 0..1)])).unwrap();
+        claim(machine, session, &open_file, Some(&[])).unwrap();
+        session
+    });
+    expire(&mut machine, session).unwrap();
+    let resume = |machine: &mut Machine| machine.apply(ResumeSession { session });
+    assert_eq!(machine.clone().as_user("bob", resume), Ok(()));
+
+    let directory = by_name("team");
+    machine
+        .once(ChangeGrant { directory, principal, added: Rights::NONE, removed: Rights::ALL })
+        .unwrap();
+    assert_eq!(machine.as_user("bob", resume), Err(Refusal::NotFound));
+}
+
+#[test]
 fn an_expired_session_returns_with_its_locks_if_nobody_has_used_its_files() {
     let (mut machine, file, session) = with_expired_session();
     let other = open(&mut machine);

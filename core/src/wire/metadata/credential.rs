@@ -2,12 +2,14 @@
 
 use super::Grant;
 use crate::id::{KeyId, NodeId, Role};
-use crate::model::{AccessKeyInfo, CredentialId, InvitationInfo, KeyHolder, Maker};
+use crate::model::{
+    AccessKeyInfo, CredentialId, GroupMembership, InvitationInfo, KeyHolder, Maker, Principal,
+};
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A key, invitation or grant that gives access to the cluster.
+/// A key, invitation, grant or membership that gives access to the cluster.
 ///
 /// Code that lists, revokes or recovers credentials must match this enum without a wildcard, so
 /// that it cannot miss a new kind.
@@ -32,6 +34,8 @@ pub enum Credential {
     AccessKey(AccessKeyInfo),
     /// A set of rights on a directory, granted to a user or group in one step.
     Grant(Grant),
+    /// A user's membership of a group. Added in format level 3.
+    Membership(GroupMembership),
 }
 
 impl Credential {
@@ -58,6 +62,23 @@ impl Credential {
             Credential::Grant(grant) => {
                 CredentialId::Grant(grant.directory, grant.principal.clone(), grant.rights)
             }
+            Credential::Membership(membership) => CredentialId::Membership(membership.clone()),
+        }
+    }
+
+    /// Returns the user who must be enabled for the credential to work.
+    #[must_use]
+    pub fn user(&self) -> Option<&str> {
+        match self {
+            Credential::UserKey(_, holder) => Some(&holder.name),
+            Credential::Invitation(info) => Some(&info.by),
+            Credential::AccessKey(info) => Some(&info.user),
+            Credential::Grant(Grant { principal: Principal::User(user), .. })
+            | Credential::Membership(GroupMembership { user, .. }) => Some(user),
+            Credential::NodeKey(..)
+            | Credential::HostKey(..)
+            | Credential::Issuer { .. }
+            | Credential::Grant(Grant { principal: Principal::Group(_), .. }) => None,
         }
     }
 
@@ -73,7 +94,8 @@ impl Credential {
             Credential::Issuer { .. }
             | Credential::Invitation(_)
             | Credential::AccessKey(_)
-            | Credential::Grant(_) => None,
+            | Credential::Grant(_)
+            | Credential::Membership(_) => None,
         }
     }
 }
@@ -92,6 +114,7 @@ impl fmt::Display for Credential {
             Credential::Grant(Grant { name, principal, rights, .. }) => {
                 write!(f, "grant of {rights} on {} to {principal}", name.or_root())
             }
+            Credential::Membership(membership) => membership.fmt(f),
         }
     }
 }
@@ -111,6 +134,8 @@ pub enum CredentialState {
     Revoked,
     /// The invitation has no uses left.
     UsedUp,
+    /// The credential is refused while its user is disabled. Added in format level 3.
+    Disabled,
 }
 
 impl CredentialState {
@@ -118,7 +143,10 @@ impl CredentialState {
     #[must_use]
     pub fn has_ended(self) -> bool {
         match self {
-            CredentialState::Valid | CredentialState::Waiting | CredentialState::Replaced => false,
+            CredentialState::Valid
+            | CredentialState::Waiting
+            | CredentialState::Replaced
+            | CredentialState::Disabled => false,
             CredentialState::Revoked | CredentialState::UsedUp => true,
         }
     }
@@ -132,6 +160,7 @@ impl CredentialState {
             CredentialState::Replaced => "replaced",
             CredentialState::Revoked => "revoked",
             CredentialState::UsedUp => "used",
+            CredentialState::Disabled => "disabled",
         }
     }
 }

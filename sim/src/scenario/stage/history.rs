@@ -7,7 +7,7 @@ use crate::cluster::fault::{Fault, FaultKind};
 use crate::cluster::operator;
 use crate::cluster::test_cluster::TestCluster;
 use crate::workload::tenants::REVOKED_USERS_STAY_OUT;
-use dfs_core::wire::metadata::ShowTime;
+use dfs_core::wire::metadata::{ChangeUser, ShowTime};
 use dfs_nodes::RecoverySource;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -71,22 +71,32 @@ impl Stage<'_> {
         self.change("recover a backup on", node, recover).await;
     }
 
-    /// Checks that a recovery on `node` admits neither a removed user nor an unknown key.
+    /// Checks that a recovery on `node` admits no removed or disabled user, and no unknown key.
     ///
-    /// User 3 is removed after the backup, and the backup does not know the key of user 4. The
-    /// cluster must refuse both.
+    /// After the backup, user 1 is disabled and user 3 is removed. The backup does not know the key
+    /// of user 4.
     pub async fn recover_past_a_removal(&self, node: Nodes) {
         let recover = async |cluster: &mut TestCluster, node| {
             let admin = self.users[1].user;
+            let disabled_user = self.users[0].user;
             let removed_user = self.users[2].user;
             let unknown_user = self.users[3].user;
 
-            // The cluster learns a key from its first request, for which `ShowTime` serves. User 3
-            // sends it before the backup, and user 4 after it.
+            // The cluster learns a key from its first request, for which `ShowTime` serves. Users 1
+            // and 3 send it before the backup, and user 4 after it.
             removed_user.ask(&ShowTime {}).await.map_err(|rejection| rejection.error)?;
+            disabled_user.ask(&ShowTime {}).await.map_err(|rejection| rejection.error)?;
             let stored_chunks = cluster.stored_chunks()?;
             let backup = operator::read_backup(admin.client()).await?;
             unknown_user.ask(&ShowTime {}).await.map_err(|rejection| rejection.error)?;
+
+            let set_disabled = |is_disabled| ChangeUser {
+                name: "user-1".to_owned(),
+                is_disabled: Some(is_disabled),
+                ..ChangeUser::default()
+            };
+            admin.client().users().add("user-1", None).await?;
+            admin.client().users().change(&set_disabled(true)).await?;
 
             // Remove user 3, and wait until the heartbeats have carried the removal to the storage
             // nodes.
@@ -107,9 +117,11 @@ impl Stage<'_> {
             // Check twice: before and after the storage nodes start.
             for _ in 0..2 {
                 admin.client().admin().status().await?;
-                for (user, name) in
-                    [(removed_user, "a removed user"), (unknown_user, "an unknown key")]
-                {
+                for (user, name) in [
+                    (disabled_user, "a disabled user"),
+                    (removed_user, "a removed user"),
+                    (unknown_user, "an unknown key"),
+                ] {
                     self.users[1].shared.tally.checked(REVOKED_USERS_STAY_OUT, 1);
                     if user.ask(&ShowTime {}).await.is_ok() {
                         let detail = format!("the recovered cluster serves {name}");
@@ -120,6 +132,8 @@ impl Stage<'_> {
                 cluster.recover_all().await?;
                 cluster.until_healthy(admin).await?;
             }
+
+            admin.client().users().change(&set_disabled(false)).await?;
 
             // The unknown key works again once the operator admits it.
             cluster.admit_clients(admin).await?;

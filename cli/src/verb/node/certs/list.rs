@@ -20,8 +20,8 @@ Examples:
   dfs-cli certs list
   dfs-cli certs list --dir /etc/dfs
 
-Lists the keys of users, nodes and hosts, the signing keys, invitations, access keys and grants of \
-                        the cluster, each with who has made it. The key of an authority of your \
+Lists the keys of users, nodes and hosts, the signing keys, invitations, access keys, grants and \
+                        memberships, each with who has made it. The key of an authority of your \
                         own is listed from its first use. If that authority is on this machine, \
                         its certificates are listed too.";
 

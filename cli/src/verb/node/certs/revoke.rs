@@ -160,8 +160,8 @@ impl RevokedArgs {
             {
                 format!("{entry} of {}\n", owner(certificate))
             }
-            // Do not list revoked rights: they may have been granted again.
-            Revoked::Rights { .. } => String::new(),
+            // Do not list rights and privileges: they may have been granted again.
+            Revoked::Rights { .. } | Revoked::Privilege { .. } => String::new(),
             _ => format!("{entry}\n"),
         };
 

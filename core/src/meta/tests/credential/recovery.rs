@@ -61,6 +61,10 @@ fn an_unknown_key_of_a_metadata_node_waits_until_the_node_is_a_member() {
 
     // `use_key` returns false while the key has to wait, and true once it is admitted.
     let ghost = presented(3, Role::Metadata, "4");
+    assert_eq!(
+        query(check_raft_peer(&machine.state, &ghost)),
+        Err(Refusal::KeyNotAdmitted { key: ghost.key })
+    );
     assert_eq!(machine.use_key(&ghost), Ok(false));
     assert_eq!(machine.use_key(&PresentedKey { is_member: true, ..ghost }), Ok(true));
     assert_eq!(admission_waits(&machine.state).unwrap().keys, 0);

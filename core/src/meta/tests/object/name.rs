@@ -124,6 +124,23 @@ fn a_home_is_not_put_where_another_user_has_rights() {
     machine.once(with_home("heir", "home/alice")).unwrap();
 }
 
+#[test]
+fn an_administrators_grant_above_a_home_prevents_it_only_at_level_2() {
+    for level in [FormatLevel::SECOND, FormatLevel::THIRD] {
+        let mut machine = cluster_with_s3_user_eve(level);
+        machine.once(new_bucket("lure")).unwrap();
+        machine.signer = None;
+        machine.once(with_home("bob", "home/bob")).unwrap();
+        machine.grant("home", user("login"), "all").unwrap();
+
+        for home in ["lure/alice", "home/bob"] {
+            assert!(matches!(machine.once(with_home("alice", home)), Err(Refusal::HomeShared(_))));
+        }
+        let outcome = machine.once(with_home("alice", "home/alice"));
+        assert_eq!(outcome.is_ok(), level == FormatLevel::THIRD);
+    }
+}
+
 /// Logs of release 0.1.0, which accepted a bucket named `home`, must replay to the same state.
 #[test]
 fn level_1_reserves_no_bucket_names() {

@@ -1,0 +1,70 @@
+//! Withdraws the privileges that a recovery brought back.
+//!
+//! A user, bucket or node that the restored state lacks is no error: a refusal would keep a storage
+//! node from returning its revocation list, and clients wait for that.
+
+use super::{bucket_setting, user};
+use crate::meta::cluster::{membership, origin, revocation};
+use crate::meta::record::UserRecord;
+use crate::meta::state::{BUCKETS, Transaction, USERS};
+use crate::meta::table::MetadataError;
+use crate::model::{BucketChange, ChangeBucket, CredentialId, NodeMode, Privilege, Revoked};
+
+/// Reduces a privilege to at most `limit`.
+pub(super) fn reduce(
+    tx: &mut Transaction<'_>,
+    privilege: &Privilege,
+    limit: u32,
+) -> Result<(), MetadataError> {
+    match privilege {
+        Privilege::Buckets(name) => {
+            if let Some(record) = tx.get(USERS, name.clone())? {
+                let buckets_max = record.buckets_max.min(limit);
+                tx.put(USERS, name.clone(), &UserRecord { buckets_max, ..record });
+            }
+        }
+        Privilege::ObjectLock(name) => {
+            if let Some(mut record) = tx.get(USERS, name.clone())?
+                && record.settings.lock_days > limit
+            {
+                record.settings.0.lock_days = limit;
+                tx.put(USERS, name.clone(), &record);
+                user::limit_object_locks(tx, name, limit)?;
+            }
+        }
+
+        // The other privileges are all or nothing, so this one was given back.
+        _ if limit > 0 => {}
+
+        // Add a missing record, because a certificate works without one.
+        Privilege::Login(name) => {
+            if !revocation::is_revoked(&tx.state, &Revoked::User(name.clone()))? {
+                let mut record = tx.get(USERS, name.clone())?.unwrap_or_default();
+                record.settings.0.is_disabled = true;
+                tx.put(USERS, name.clone(), &record);
+            }
+        }
+        Privilege::Membership(membership) => {
+            if let Some(mut record) = tx.get(USERS, membership.user.clone())? {
+                record.groups.remove(&membership.group);
+                tx.put(USERS, membership.user.clone(), &record);
+                origin::delete(tx, CredentialId::Membership(membership.clone()));
+            }
+        }
+        // The former owner's rights have their own entry. This one is looked up when a new ACL
+        // would grant them again.
+        Privilege::BucketOwner(..) => {}
+        &Privilege::Policy(bucket) => {
+            if BUCKETS.contains(&tx.state, bucket)? {
+                let change = BucketChange::Policy(None);
+                bucket_setting::change(tx, &ChangeBucket { bucket, change })?;
+            }
+        }
+        Privilege::StorageNode(node) => {
+            if let Some(record) = tx.node(*node)? {
+                membership::store_mode(tx, record, NodeMode::Removed)?;
+            }
+        }
+    }
+    Ok(())
+}

@@ -286,6 +286,12 @@ impl FileSystem {
         Ok(volume.attributes(&inode))
     }
 
+    /// Returns true if an inode is a file whose cached mode has the set-group-ID bit.
+    pub(crate) async fn is_set_group_id_file(&self, number: InodeNumber) -> bool {
+        let inode = self.volume.unverified_inode(number, self.caller).await;
+        inode.is_ok_and(|inode| inode.state.lock().has_set_group_id())
+    }
+
     /// Converts the kernel's `setattr` request to an update, which may also clear the set-ID bits.
     fn plan_attribute_update(&self, inode: &Inode, request: AttributeRequest) -> AttributeUpdate {
         let AttributeRequest { mode, user, group, size, modified, accessed, .. } = request;

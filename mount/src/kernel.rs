@@ -7,6 +7,7 @@ mod process;
 mod reply;
 mod requests;
 mod session;
+mod set_id;
 mod tasks;
 
 pub use session::Mount;

@@ -4,6 +4,7 @@ use super::FileSystem;
 use crate::WrittenBytes;
 use crate::interface::{HandleNumber, WriteOrigin};
 use crate::limit::{COPIED_BYTES_MAX, SPARSE_COPY_BYTES_MAX, SPARSE_READ_BYTES};
+use crate::state::Author;
 use bytes::Bytes;
 use dfs_client::SpanKind;
 use dfs_core::range::FileSpan;
@@ -101,8 +102,9 @@ impl FileSystem {
 
         let file = self.volume.file(target)?;
         let session = self.session_through(target, &file)?;
+        let author = Author { session, clears_set_id: self.caller.clears_set_id };
 
-        let outcome = self.volume.copy_range(&source_file, span, &file, offset, session).await;
+        let outcome = self.volume.copy_range(&source_file, span, &file, offset, author).await;
         match outcome {
             // Like any write, a copy ends the process's group of removals for `undelete`.
             Ok(_) => self.end_operation(),

@@ -2,13 +2,13 @@
 
 use super::reply::XattrValue;
 use super::tasks::{KernelRequests, caller_of};
-use super::{lock, process};
+use super::{lock, set_id};
 use crate::limit::REQUEST_BYTES_MAX;
 use crate::mount_point::{
     FAILED_STATUS, SOURCE_ATTRIBUTE, STATUS_ATTRIBUTE, TASKS_ATTRIBUTE, describe_tasks,
 };
 use crate::{
-    AttributeRequest, Attributes, Caller, FileSystem, HandleNumber, InodeNumber, NewTime,
+    AttributeRequest, Caller, FileSystem, HandleNumber, InodeNumber, NewTime,
     WriteOrigin,
 };
 use dfs_client::SpanKind;
@@ -51,23 +51,6 @@ fn new_time(time: TimeOrNow) -> NewTime {
         TimeOrNow::SpecificTime(time) => NewTime::At(time.into()),
         TimeOrNow::Now => NewTime::Now,
     }
-}
-
-/// Clears an inode's set-group-ID bit, unless its group is one of the caller's `groups`.
-async fn clear_foreign_set_group_id(
-    files: &FileSystem,
-    inode: InodeNumber,
-    groups: &[u32],
-) -> Result<(), Errno> {
-    let Attributes { mode, owner, .. } = files.attributes(inode).await?;
-
-    if u32::from(mode) & libc::S_ISGID != 0 && !groups.contains(&owner.group) {
-        let mode = Some(u32::from(mode) & !libc::S_ISGID);
-        files
-            .set_attributes(inode, AttributeRequest { mode, ..AttributeRequest::default() })
-            .await?;
-    }
-    Ok(())
 }
 
 impl Filesystem for KernelRequests {
@@ -157,6 +140,8 @@ impl Filesystem for KernelRequests {
             mode.or(user).or(group).is_none() && size.is_none() && accessed.or(modified).is_none();
 
         self.serve_with_process(request, clears_set_id || is_empty, reply, async move |files| {
+            set_id::before_change(&files, inode(number)).await?;
+
             let accessed = accessed.map(new_time);
             let modified = modified.map(new_time);
 
@@ -331,7 +316,9 @@ impl Filesystem for KernelRequests {
         clears_set_id: bool,
         reply: ReplyOpen,
     ) {
-        let open = move |files: FileSystem| async move { files.open(inode(number), flags.0).await };
+        let open = move |files: FileSystem| async move {
+            set_id::before_change(&files, inode(number)).await?;
+            files.open(inode(number), flags.0).await };
 
         // Only a truncating `open` changes the file, and therefore needs the caller's process id.
         if flags.0 & libc::O_TRUNC == 0 {
@@ -361,7 +348,7 @@ impl Filesystem for KernelRequests {
     fn write(
         &self,
         request: &Request,
-        _: INodeNo,
+        number: INodeNo,
         handle: FileHandle,
         offset: u64,
         bytes: &[u8],
@@ -387,8 +374,9 @@ impl Filesystem for KernelRequests {
         let clears_set_id = kind.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let caller = Caller { process, thread, clears_set_id, ..caller_of(request) };
         self.serve_thread(thread, reply, async move |files| {
+            let files = files.called_by(caller);
+            set_id::before_change(&files, inode(number)).await?;
             files
-                .called_by(caller)
                 .write(handle_number(handle), offset, bytes, origin)
                 .await
                 .map(|()| length)
@@ -407,7 +395,8 @@ impl Filesystem for KernelRequests {
     ) {
         const PUNCH_HOLE: i32 = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
 
-        let clears_set_id = false;
+        // The kernel has asked to clear the bits that it knows. Another machine may have set more.
+        let clears_set_id = request.uid() != Some(0);
         self.serve_with_process(request, clears_set_id, reply, async move |files| match mode {
             // Extend the file, although this reserves no space. If we returned an error, the C
             // library would fall back to writing a byte into each block.
@@ -430,7 +419,7 @@ impl Filesystem for KernelRequests {
         _: CopyFileRangeFlags,
         reply: ReplyWrite,
     ) {
-        let clears_set_id = false;
+        let clears_set_id = request.uid() != Some(0);
         self.serve_with_process(request, clears_set_id, reply, async move |files| {
             files
                 .copy_range(
@@ -563,19 +552,12 @@ impl Filesystem for KernelRequests {
 
         // Setting an access control list clears the set-group-ID bit unless the caller is in the
         // file's group, as chmod(2) does. The kernel leaves that to the file system.
-        let is_unprivileged =
-            name == ACCESS_ACL && request.uid() != Some(0) && !self.files.is_personal();
-        let read_groups = || {
-            process::groups(request.pid()).into_iter().chain(request.gid()).collect::<Vec<u32>>()
-        };
-        let Ok(groups) = self.scope.run_request(|| is_unprivileged.then(read_groups)) else {
-            return;
-        };
+        let sets_acl = name == ACCESS_ACL;
 
         let clears_set_id = false;
         self.serve_with_process(request, clears_set_id, reply, async move |files| {
-            if let Some(groups) = groups {
-                clear_foreign_set_group_id(&files, inode(number), &groups).await?;
+            if sets_acl {
+                set_id::clear_foreign_bit(&files, inode(number)).await?;
             }
 
             files.set_extended(inode(number), change?, must_exist).await

@@ -199,7 +199,7 @@ impl InodeState {
         // Do not cache attributes that can change unnoticed by the kernel: a write clears set-ID
         // bits, and a commit changes a directory's times.
         let may_change =
-            self.has_set_id() || (self.is_directory() && self.attributes.has_newer_local_change());
+            self.has_set_id() || self.has_set_group_id() || (self.is_directory() && self.attributes.has_newer_local_change());
 
         // Do not cache the size of an open file that was rolled back. The kernel would report an
         // early end of file.
@@ -240,6 +240,12 @@ impl InodeState {
     pub fn has_set_id(&self) -> bool {
         !self.is_directory()
             && self.shown_attributes().mode.is_some_and(|mode| mode != mode.unprivileged())
+    }
+
+    /// Returns true if this is a file with the set-group-ID bit, even if that grants no privilege.
+    pub fn has_set_group_id(&self) -> bool {
+        let mode = self.shown_attributes().mode.map_or(0, u32::from);
+        !self.is_directory() && mode & libc::S_ISGID != 0
     }
 
     /// Gives a new file the access control list that the cluster will give it.

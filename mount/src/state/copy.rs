@@ -16,6 +16,8 @@ pub struct CopiedRange {
     pub offset: u64,
     /// The range in the target file.
     pub to: FileSpan,
+    /// True if the copy clears the target's set-ID bits.
+    pub clears_set_id: bool,
 }
 
 impl InodeState {
@@ -34,14 +36,14 @@ impl InodeState {
     /// Returns `None` if this file must be written back first.
     pub fn plan_copy(
         &self,
-        CopiedRange { source, offset, to }: CopiedRange,
+        CopiedRange { source, offset, to, clears_set_id }: CopiedRange,
         now: FileTime,
     ) -> Option<Commit<()>> {
         let file = &self.file()?.info;
         let attributes = self
             .pending
             .attributes()
-            .then(AttributeChange { modified: Some(now), ..AttributeChange::default() });
+            .then(AttributeChange { modified: Some(now), clears_set_id, ..AttributeChange::default() });
 
         // Expect the current revision, so that a copy that timed out but arrives late cannot
         // overwrite newer writes.

@@ -9,7 +9,7 @@ use super::{OpenFile, Volume};
 use crate::error::{errno, stale_errno};
 use crate::inode::Inode;
 use crate::limit::{COPIED_BYTES_MAX, SHARED_BYTES_MIN};
-use crate::state::CopiedRange;
+use crate::state::{Author, CopiedRange};
 use dfs_client::{ClientError, FileChange, FileTarget, Merging, Revision, SessionId, StagedUpload};
 use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
@@ -31,7 +31,7 @@ impl Volume {
         span: FileSpan,
         target: &OpenFile,
         offset: u64,
-        session: Option<SessionId>,
+        Author { session, clears_set_id }: Author,
     ) -> Result<u32, Errno> {
         let available_bytes = source.inode.size().saturating_sub(span.offset);
         let length = span.length.min(available_bytes).min(COPIED_BYTES_MAX.into());
@@ -46,7 +46,7 @@ impl Volume {
         check_size(target_span.end())?;
         let revision = self.stored_revision(source, FileSpan { length, ..span }).await?;
         let inode = &target.inode;
-        let range = CopiedRange { source: revision, offset: span.offset, to: target_span };
+        let range = CopiedRange { source: revision, offset: span.offset, to: target_span, clears_set_id };
 
         let mut lock = self.lock_inode(inode).await;
         target.check()?;

@@ -10,6 +10,7 @@ pub(crate) mod access_key;
 pub(crate) mod boundary;
 pub(crate) mod cluster;
 pub(crate) mod deletion;
+mod former_access;
 pub(crate) mod invitation;
 pub(crate) mod joining;
 pub(crate) mod mirror;

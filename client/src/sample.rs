@@ -56,6 +56,7 @@ pub fn directory_info(name: &str, entries: u64) -> DirectoryInfo {
 /// Returns an item of the trash that was removed 250 seconds ago.
 pub fn trash_item(entry: ListEntry, reason: RemovalReason) -> DeletedFile {
     DeletedFile {
+        parents: Default::default(),
         written_ms: Default::default(),
         entry,
         operation: OperationId(99),

@@ -18,6 +18,7 @@ mod names;
 mod ordering;
 mod panics;
 mod people;
+mod privacy;
 mod programs;
 mod quotas;
 mod random_writes;

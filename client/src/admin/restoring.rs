@@ -3,10 +3,12 @@
 //! A tree is restored by operation, not by name. Otherwise files would come back that were deleted
 //! on purpose long before, such as the journal of a database, which would roll a transaction back.
 
+mod parents;
 mod trash;
 
 use crate::files::bucket::Buckets;
 use crate::files::error::{ClientError, ErrorKind};
+use crate::files::facts::Preserve;
 use crate::files::object::Objects;
 use crate::files::tree::Tree;
 use crate::files::writer::Replace;
@@ -21,6 +23,7 @@ use dfs_core::wire::metadata::{
     DeletedFile, DirectoryInfo, FileInfo, FileTarget, ListDeleted, ListEntry, RemovalReason,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use parents::ParentRestorer;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -87,7 +90,8 @@ impl Tree {
     /// revision.
     ///
     /// # Errors
-    /// No file with this name can be restored, or `to` exists and must not be replaced.
+    /// No file with this name can be restored, `to` exists and must not be replaced, or the file
+    /// would return into [another directory](ClientError::OtherDirectory).
     pub async fn restore(
         &self,
         name: &FileName,
@@ -97,23 +101,24 @@ impl Tree {
         // Take the name's latest file from the trash, or else an older S3 version.
         let whole_name = true;
         let mut trash = TrashListing::new(self, name.into(), whole_name);
-        let (file, reason) = loop {
-            match trash.next().await? {
-                Some(DeletedFile { entry: ListEntry::File(file), reason, .. }) => {
-                    break (file, reason);
-                }
-                Some(_) => {}
-                None => match Box::pin(self.older_version(name)).await? {
-                    Some(file) => break (file, RemovalReason::Replaced),
-                    None => return Err(ClientError::NotFound { target: name.clone().into() }),
-                },
-            }
-        };
+        let mut parents = ParentRestorer::new(self);
+        let is_in_place = to == *name;
 
-        if to == *name {
-            self.restore_parents(name.as_bytes()).await?;
+        while let Some(item) = trash.next().await? {
+            let ListEntry::File(file) = &item.entry else { continue };
+            if is_in_place {
+                parents.prepare(&item).await?;
+            }
+            return self.bring_back(file, item.reason, to, replace).await;
         }
-        self.bring_back(&file, reason, to, replace).await
+
+        let Some(file) = Box::pin(self.older_version(name)).await? else {
+            return Err(ClientError::NotFound { target: name.clone().into() });
+        };
+        if is_in_place {
+            parents.prepare_expired(name).await?;
+        }
+        self.bring_back(&file, RemovalReason::Replaced, to, replace).await
     }
 
     /// Links an inode at `to`, or copies a revision there.
@@ -125,6 +130,13 @@ impl Tree {
         to: FileName,
         replace: Replace,
     ) -> Result<ListEntry, ClientError> {
+        match self.removal_of(&id, &to).await {
+            Ok(Some(item)) => ParentRestorer::new(self).prepare(&item).await?,
+            Err(error) if error.kind() != ErrorKind::Denied => return Err(error),
+            // The caller has chosen a new name, or may not list the old one.
+            _ => {}
+        }
+
         if let FileTarget::Inode(inode) = id {
             match self.link(inode, to.clone(), replace == Replace::Any).await {
                 // Fall back to a copy, because a bucket with versioning accepts only new versions.
@@ -133,7 +145,50 @@ impl Tree {
             }
         }
 
-        self.copy(id, to, replace).await.map(ListEntry::File)
+        let file = self.stat(id).await?;
+        Box::pin(self.copy_exactly(&file, to, replace)).await.map(ListEntry::File)
+    }
+
+    /// Returns the trash item for the last time that an inode or a revision lost this name.
+    async fn removal_of(
+        &self,
+        id: &FileTarget,
+        name: &FileName,
+    ) -> Result<Option<DeletedFile>, ClientError> {
+        let inode = match id {
+            FileTarget::Inode(inode) => *inode,
+            FileTarget::Revision(revision) => revision.inode,
+            FileTarget::Path(_) => return Ok(None),
+        };
+
+        // The trash lists a directory with a trailing slash.
+        for listed_name in [NameBytes::from(name), name.prefix()] {
+            let whole_name = true;
+            let mut trash = TrashListing::new(self, listed_name, whole_name);
+            while let Some(item) = trash.next().await? {
+                if item.entry.inode() == inode {
+                    return Ok(Some(item));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Copies a revision with all its attributes, and with none of the file that it replaces.
+    async fn copy_exactly(
+        &self,
+        file: &FileInfo,
+        to: FileName,
+        replace: Replace,
+    ) -> Result<FileInfo, ClientError> {
+        let copy = self.copy_preserving(file, to, replace, Preserve::All).await?;
+
+        let former = ListEntry::File(file.clone());
+        if !self.restore_facts(&ListEntry::File(copy.clone()), &former).await? {
+            return Ok(copy);
+        }
+        let restored_file = self.stat(FileTarget::Inode(copy.inode)).await?;
+        Ok(FileInfo { name: copy.name, ..restored_file })
     }
 
     /// Restores a trashed file or an older version at `to`, by a link if possible.
@@ -157,7 +212,7 @@ impl Tree {
             }
         }
 
-        Box::pin(self.copy_revision(file, to, replace)).await
+        Box::pin(self.copy_exactly(file, to, replace)).await
     }
 
     /// Restores `file` in place of the current file, unless that predates the restore point.
@@ -224,52 +279,6 @@ impl Tree {
         let request =
             OpenObject { key, version: Some(version), parts: PartRange::default(), locates: false };
         Ok(Objects(&self.client).open(&request).await?.file)
-    }
-
-    /// Gives a trashed directory its name back, and returns its inode.
-    ///
-    /// The old directory cannot be linked if snapshots contain it and their root directory has
-    /// moved since. A new directory with the same attributes is created then.
-    async fn link_directory(&self, directory: &DirectoryInfo) -> Result<InodeId, ClientError> {
-        let may_replace = false;
-        match self.link(directory.inode, directory.name.clone(), may_replace).await {
-            // The link would cross the boundary of a directory with snapshots.
-            Err(ClientError::Refused(Refusal::CrossesMark)) => {
-                let substitute =
-                    self.make_directory(directory.name.clone(), directory.attributes).await?;
-                self.set_extended(
-                    FileTarget::Inode(substitute.inode),
-                    &substitute.extended,
-                    &directory.extended,
-                )
-                .await?;
-                Ok(substitute.inode)
-            }
-            result => result.map(|entry| entry.inode()),
-        }
-    }
-
-    /// Restores the removed directories above a name.
-    ///
-    /// Newly created directories would lack the owners and permissions that may protect the name.
-    async fn restore_parents(&self, name: &[u8]) -> Result<(), ClientError> {
-        for slash in (0..name.len()).filter(|index| name[*index] == b'/') {
-            let whole_name = true;
-            let item = TrashListing::new(self, name[..=slash].into(), whole_name).next().await?;
-            if let Some(DeletedFile { entry: ListEntry::Directory(directory), .. }) = item {
-                match self.link_directory(&directory).await {
-                    // The name is in use again, or another client has restored the directory.
-                    Ok(_)
-                    | Err(
-                        ClientError::NameExists { .. }
-                        | ClientError::Refused(Refusal::NameConflict | Refusal::LinkToDirectory),
-                    ) => {}
-                    Err(error) => return Err(error),
-                }
-            }
-        }
-
-        Ok(())
     }
 
     /// Undoes deletions of files and directories whose names begin with `prefix`.
@@ -469,8 +478,8 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
         let (selection, earlier) = Selection::find(list(), scope, start).await?;
         self.report.earlier = earlier;
         let Some(selection) = selection else { return Ok(()) };
-        tree.restore_parents(prefix.without_slash()).await?;
 
+        let mut parents = ParentRestorer::new(tree);
         let mut trash = list();
         let mut in_flight = FuturesUnordered::new();
         let mut last_name = None;
@@ -518,6 +527,11 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                     self.report.newer += 1;
                     continue;
                 }
+            }
+
+            if let Err(error) = parents.prepare(&item).await {
+                self.count(&item.entry, Err(error));
+                continue;
             }
 
             match &item.entry {
@@ -573,23 +587,8 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
     ///
     /// Returns false if a user has created it again. Its files then go into the new one.
     async fn restore_directory(&mut self, directory: &DirectoryInfo) -> Result<bool, ClientError> {
-        let tree = self.tree;
-        let name = &directory.name;
-        let inode = match tree.link_directory(directory).await {
-            Ok(inode) => inode,
-            Err(error) if is_name_in_use(&error) => match tree.find(name.clone()).await? {
-                // `is_kept` marks a directory that was created explicitly.
-                Some(ListEntry::Directory(current_directory)) if current_directory.is_kept => {
-                    return Ok(false);
-                }
-                // The directory exists only because it has entries, perhaps restored ones. Make it
-                // permanent.
-                Some(ListEntry::Directory(_)) => {
-                    tree.make_directory(name.clone(), directory.attributes).await?.inode
-                }
-                _ => return Err(error),
-            },
-            Err(error) => return Err(error),
+        let Some(inode) = Box::pin(self.tree.restore_directory(directory)).await? else {
+            return Ok(false);
         };
 
         self.directories.push(DirectoryInfo { inode, ..directory.clone() });

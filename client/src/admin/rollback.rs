@@ -7,7 +7,9 @@
 //! Directories with grants, a quota or snapshots of their own stay where they are, unless the
 //! rollback undoes a mirror's round.
 
+use super::former_access::admits_more;
 use crate::files::error::{ClientError, ErrorKind};
+use crate::files::facts::Preserve;
 use crate::files::snapshot::Snapshots;
 use crate::files::tree::Tree;
 use crate::files::writer::{FileCopy, Replace};
@@ -17,8 +19,8 @@ use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::count;
 use dfs_core::wire::metadata::{
-    AttributeChange, Difference, DifferenceKind, DirectoryInfo, DirectorySetting, FileAttributes,
-    FileInfo, FileMode, FileTarget, FileType, ListEntry, ListLevel, MoveName, PosixPermissions,
+    ACCESS_ACL, AttributeChange, Difference, DifferenceKind, DirectoryInfo, DirectorySetting,
+    FileInfo, FileTarget, FileType, ListEntry, ListLevel, MoveName, PosixPermissions,
     SNAPSHOTS_DIRECTORY, SetMirroredFacts, SnapshotRefusal,
 };
 use futures_util::future::join_all;
@@ -28,10 +30,6 @@ use std::collections::{BTreeMap, BTreeSet};
 const MOVE_ROUNDS_MAX: usize = 8;
 /// The mode of a file or directory while neither its past nor its live permissions are safe.
 const CLOSED_MODE: u32 = 0;
-/// The mode that a mount shows for a directory without one.
-const DEFAULT_DIRECTORY_MODE: u32 = 0o755;
-/// The mode that a mount shows for a file without one.
-const DEFAULT_FILE_MODE: u32 = 0o644;
 
 /// The names to restore. If a name maps to true, everything below it is restored too.
 type PendingNames = BTreeMap<Vec<u8>, bool>;
@@ -55,6 +53,8 @@ pub struct Rollback {
     /// Number of files and directories that the snapshot lacks. They are in the trash.
     pub removed: u64,
     /// The names that could not be restored, relative to the restored directory, and why.
+    ///
+    /// The names below a failed directory are not tried, and not listed.
     pub failed: BTreeMap<NameBytes, ClientError>,
     /// The directories that are new since the snapshot, by full path, each with the settings that
     /// the snapshot's directory had.
@@ -174,8 +174,8 @@ impl Snapshots {
     /// Restores a snapshot or a part of it. Calls `progress` for each name.
     ///
     /// # Errors
-    /// The snapshot or the part does not exist, `to` exists, or the cluster does not respond. A
-    /// refused change does not stop the others.
+    /// The snapshot or the part does not exist, `to` exists, the part's parents cannot be restored,
+    /// or the cluster does not respond. A refused change does not stop the others.
     pub async fn roll_back(
         &self,
         request: &RollbackRequest,
@@ -190,6 +190,7 @@ impl Snapshots {
             tree: self.tree.in_operation(self.tree.operation()),
             past_root: self.past_name(request),
             live_root,
+            part: part.to_vec(),
             is_copy: request.to.is_some(),
             shared_inodes: BTreeSet::new(),
             unlinked_inodes: BTreeSet::new(),
@@ -204,9 +205,11 @@ impl Snapshots {
             // Copy the root with everything below it.
             PendingNames::from([(Vec::new(), true)])
         } else {
+            let mut differences = self.plan_rollback(request).await?;
+            Box::pin(run.restore_parents(b"")).await?;
+
             // Move renamed directories back first, so that their entries need not be restored one
             // by one.
-            let mut differences = self.plan_rollback(request).await?;
             for _ in 0..MOVE_ROUNDS_MAX {
                 if !run.move_back(&differences, part).await? {
                     break;
@@ -266,6 +269,8 @@ struct RollbackRun {
     past_root: Vec<u8>,
     /// The full path that it is restored to.
     live_root: Vec<u8>,
+    /// Its path relative to the snapshot.
+    part: Vec<u8>,
     /// True if the snapshot is copied to a new path. No existing file is reused then.
     is_copy: bool,
     /// The modified inodes that may also have names outside of `live_root`.
@@ -350,7 +355,7 @@ impl RollbackRun {
 
     /// Gives renamed directories their old names, if these are free. Returns true if any moved.
     async fn move_back(
-        &self,
+        &mut self,
         differences: &[Difference],
         part: &[u8],
     ) -> Result<bool, ClientError> {
@@ -367,15 +372,17 @@ impl RollbackRun {
                 continue;
             }
 
-            let from = FileName::new(join(&self.live_root, from))?;
-            let to = FileName::new(join(&self.live_root, to))?;
             let request = MoveName {
-                from: from.into(),
-                to: to.into(),
+                from: FileName::new(join(&self.live_root, from))?.into(),
+                to: FileName::new(join(&self.live_root, to))?.into(),
                 replaces: false,
                 expected: Some(*inode),
             };
-            match self.tree.rename(request).await {
+            let result = match Box::pin(self.restore_parents(to)).await {
+                Ok(()) => self.tree.rename(request).await,
+                Err(error) => Err(error),
+            };
+            match result {
                 Ok(_) => has_moved = true,
                 Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
                 // A directory that cannot move back is restored entry by entry instead.
@@ -482,6 +489,11 @@ impl RollbackRun {
             let mut file_names = Vec::new();
             let mut file_steps = Vec::new();
             for ((name, is_recursive), lookup) in batch.into_iter().zip(lookups) {
+                // Skip the name: its directory is another one, or lacks its permissions.
+                if self.is_below_failure(&name) {
+                    continue;
+                }
+
                 let pending = if is_recursive { Some(&mut names) } else { None };
                 let result = match lookup {
                     Ok((past, live)) => self.restore_name(&name, past, live, pending).await,
@@ -523,10 +535,17 @@ impl RollbackRun {
         let has_same_type = past.as_ref().map(is_directory) == live.as_ref().map(is_directory);
         if !has_same_type && let Some(entry) = live.take() {
             self.remove(entry).await?;
+
+            // Implicit directories above the restored part may have vanished with the entry.
+            if name.is_empty() {
+                Box::pin(self.restore_parents(name)).await?;
+            }
         }
 
         match past {
             Some(ListEntry::Directory(past)) => {
+                Box::pin(self.prepare_directory(name, &past, live.as_ref())).await?;
+
                 if let Some(pending) = pending {
                     self.add_entries(pending, &self.past_root, name).await?;
                     if live.is_some() {
@@ -534,20 +553,8 @@ impl RollbackRun {
                     }
                 }
 
-                // Settings belong to an inode, so another directory with this name lacks them.
-                let is_original =
-                    live.as_ref().is_some_and(|live| live.inode() == past.inode.original());
-                if !is_original && !past.past_settings.is_empty() {
-                    let path = join(&self.live_root, name);
-                    self.report
-                        .missing_settings
-                        .insert(path[..].into(), past.past_settings.to_vec());
-                }
-
-                // Create a missing directory. If the snapshot's directory was created explicitly
-                // (`is_kept`), make the current one permanent too.
-                if live.is_none() || past.is_kept {
-                    self.make_directory(name, &past, live).await?;
+                if live.is_none_or(|live| live.inode() != past.inode.original()) {
+                    self.report_settings(&join(&self.live_root, name), &past);
                 }
                 self.directories.push((name.to_vec(), past));
             }
@@ -603,21 +610,92 @@ impl RollbackRun {
         }
     }
 
-    /// Ensures that a directory exists, and does not vanish while its entries are replaced.
-    async fn make_directory(
-        &self,
-        name: &[u8],
-        past: &DirectoryInfo,
-        live: Option<ListEntry>,
-    ) -> Result<(), ClientError> {
-        let path = join(&self.live_root, name);
-        let is_permanent =
-            matches!(live, Some(ListEntry::Directory(DirectoryInfo { is_kept: true, .. })));
-        if path.is_empty() || is_permanent {
+    /// Returns true if a directory above `name` could not be restored.
+    fn is_below_failure(&self, name: &[u8]) -> bool {
+        let mut parent_ends = (0..name.len()).filter(|index| *index == 0 || name[*index] == b'/');
+        parent_ends.any(|end| self.report.failed.contains_key(&NameBytes::from(&name[..end])))
+    }
+
+    /// Reports the settings of `past`. They belong to its inode, so the directory at `path` lacks
+    /// them.
+    fn report_settings(&mut self, path: &[u8], past: &DirectoryInfo) {
+        if !past.past_settings.is_empty() {
+            self.report.missing_settings.insert(path.into(), past.past_settings.to_vec());
+        }
+    }
+
+    /// Recreates the missing directories between the snapshot's root and `name`.
+    ///
+    /// Existing ones stay as they are. Fails if one of them is not safe for the past entries.
+    async fn restore_parents(&mut self, name: &[u8]) -> Result<(), ClientError> {
+        if self.is_copy || self.is_exact() {
             return Ok(());
         }
 
-        self.tree.make_directory(FileName::new(path)?, past.attributes).await.map(drop)
+        // Both full paths end with the path within the snapshot.
+        let inner_path = join(&self.part, name);
+        let past_path = join(&self.past_root, name);
+        let live_path = join(&self.live_root, name);
+
+        for slash in 0..inner_path.len() {
+            if inner_path[slash] != b'/' {
+                continue;
+            }
+            let tail_bytes = inner_path.len() - slash;
+            let past_name = FileName::new(&past_path[..past_path.len() - tail_bytes])?;
+            let live_name = FileName::new(&live_path[..live_path.len() - tail_bytes])?;
+            let Some(ListEntry::Directory(past)) = self.tree.find(past_name.clone()).await? else {
+                return Err(ClientError::NotFound { target: past_name.into() });
+            };
+
+            match self.tree.find(live_name.clone()).await? {
+                Some(ListEntry::Directory(live)) => {
+                    self.tree.check_substitute(&live, &past).await?
+                }
+                Some(ListEntry::File(_)) => {
+                    return Err(ClientError::Refused(Refusal::NameConflict));
+                }
+                None => {
+                    self.tree.recreate_directory(&live_name, &past).await?;
+                    self.report_settings(live_name.as_bytes(), &past);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Ensures that a directory exists, and protects its entries while they are restored.
+    async fn prepare_directory(
+        &self,
+        name: &[u8],
+        past: &DirectoryInfo,
+        live: Option<&ListEntry>,
+    ) -> Result<(), ClientError> {
+        let path = join(&self.live_root, name);
+        let Some(entry @ ListEntry::Directory(live)) = live else {
+            return self.tree.recreate_directory(&FileName::new(path)?, past).await.map(drop);
+        };
+        if !self.is_exact() {
+            self.tree.check_grants(live, past.inode.original()).await?;
+        }
+
+        // Make an implicit directory permanent. It would otherwise vanish with its last entry, and
+        // come back with its parent's permissions.
+        let must_stay = past.is_kept || past.attributes.mode.is_some();
+        if must_stay && !live.is_kept && !path.is_empty() {
+            self.tree.make_directory(FileName::new(path)?, live.attributes.modified).await?;
+        }
+
+        // Until the end, the directory has both past and live entries, and must protect both.
+        if admits_more(live, past) {
+            let mut interim = past.clone();
+            if admits_more(past, live) {
+                interim.attributes.mode = Some(CLOSED_MODE.into());
+                interim.extended.0.remove(ACCESS_ACL);
+            }
+            self.tree.restore_facts(entry, &ListEntry::Directory(interim)).await?;
+        }
+        Ok(())
     }
 
     /// Lists all entries of the directory with this full path.
@@ -737,7 +815,10 @@ impl RollbackRun {
         };
         let file = match reused_file {
             Some(file) => file,
-            None => Box::pin(self.tree.copy_revision(&past, name, Replace::Any)).await?,
+            None => {
+                Box::pin(self.tree.copy_preserving(&past, name, Replace::Any, Preserve::All))
+                    .await?
+            }
         };
 
         let inode = file.inode;
@@ -814,38 +895,7 @@ impl RollbackRun {
             return Ok(true);
         }
 
-        // A mode cannot be removed. If one was added after the snapshot, set the default that a
-        // mount showed before.
-        let FileAttributes { modified, accessed, mut mode, owner, .. } = past.attributes();
-        if mode.is_none() && live.attributes().mode.is_some() {
-            mode = Some(FileMode::from(if is_directory(past) {
-                DEFAULT_DIRECTORY_MODE
-            } else {
-                DEFAULT_FILE_MODE
-            }));
-        }
-        let change = AttributeChange {
-            modified: Some(modified),
-            accessed,
-            mode,
-            owner,
-            clears_set_id: false,
-        };
-
-        // Set the mode even if only extended attributes differ: when an ACL is removed, its mask
-        // replaces the group bits of the stored mode.
-        let differs = change.apply(live.attributes()) != live.attributes()
-            || live.extended() != past.extended();
-        if !differs {
-            return Ok(false);
-        }
-
-        // Set the mode before the extended attributes: the mode changes the ACL, and restoring the
-        // ACL then sets the mode again.
-        let target = FileTarget::Inode(live.inode());
-        let entry = self.tree.set_attributes(target.clone(), change, None).await?;
-        self.tree.set_extended(target, entry.extended(), past.extended()).await?;
-        Ok(true)
+        self.tree.restore_facts(live, past).await
     }
 }
 

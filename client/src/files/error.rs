@@ -79,6 +79,12 @@ pub enum ClientError {
         /// The name of the replaced file.
         name: FileName,
     },
+    /// A restore would put files into a directory that more users can access than their old one.
+    #[error("{directory} is another directory now, and may be open to other users")]
+    OtherDirectory {
+        /// The path that the old directory had.
+        directory: FileName,
+    },
     /// Too few storage nodes are available for a durable write.
     #[error("a durable write needs {needed} storage nodes, and {available} can take work now")]
     TooFewNodes {
@@ -269,9 +275,9 @@ impl ClientError {
             ClientError::NotFound { .. }
             | ClientError::Refused(Refusal::DirectoryGone)
             | ClientError::ClusterFile(ClusterFileError::Missing { .. }) => ErrorKind::NotFound,
-            ClientError::NameExists { .. } | ClientError::Replaced { .. } => {
-                ErrorKind::AlreadyExists
-            }
+            ClientError::NameExists { .. }
+            | ClientError::Replaced { .. }
+            | ClientError::OtherDirectory { .. } => ErrorKind::AlreadyExists,
             ClientError::Refused(Refusal::UnknownUser { .. }) => ErrorKind::NotFound,
             ClientError::Refused(Refusal::UserExists { .. }) => ErrorKind::AlreadyExists,
             ClientError::Refused(

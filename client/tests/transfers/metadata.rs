@@ -616,6 +616,9 @@ impl Dispatch for Member {
                     })
                     .await;
                 }
+                ShowGrants::METHOD => {
+                    answer(inbound, metadata, required_leader, |_: ShowGrants| Ok(Vec::new())).await
+                }
                 ListFiles::METHOD => {
                     answer(inbound, metadata, required_leader, |request| {
                         Ok(metadata.with(|namespace| namespace.list(&request)))

@@ -380,6 +380,7 @@ impl Namespace {
         let operation = key.operation;
         let number = self.next_number();
         self.trash.push(DeletedFile {
+            parents: Default::default(),
             written_ms: Default::default(),
             entry,
             operation,

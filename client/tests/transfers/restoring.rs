@@ -147,7 +147,8 @@ async fn files_return_into_a_directory_that_was_created_again() {
     let client = cluster.client();
     create_tree(&client).await;
     delete(&client, "p/").await;
-    let new_directory = client.tree().make_directory(named("p"), WallTime(2)).await.unwrap();
+    let private = FileAttributes { mode: Some(0o700.into()), ..WallTime(2).into() };
+    let new_directory = client.tree().make_directory(named("p"), private).await.unwrap();
 
     // Both files and `p/sub/` are restored. The new `p/` stays in place of the deleted one.
     let restoration = restore(&client, RestoreScope::LastOperation).await;
@@ -201,8 +202,9 @@ async fn restores_in_flight_finish_after_the_listing_fails() {
     }
     delete(&client, "p/").await;
 
-    // Refuse the second page of the second listing, which may have older items of `p/b`.
-    cluster.metadata.with(|files| files.trash_pages_until_refusal = Some(3));
+    // Refuse the second page of the second listing, which may have older items of `p/b`. The
+    // search for the parent of `p/a` takes one page too.
+    cluster.metadata.with(|files| files.trash_pages_until_refusal = Some(4));
     let restoration = client.tree().restore_all("p/", RestoreScope::AsOf(MINUTE), |_, _| {}).await;
 
     assert!(restoration.stopped.is_some());

@@ -18,6 +18,7 @@ mod event;
 mod extent;
 mod extent_limit;
 mod extent_map;
+mod facts;
 mod formats;
 mod group_facts;
 mod group_index;

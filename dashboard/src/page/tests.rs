@@ -125,6 +125,7 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
 
     let trash_items = |entry: &ListEntry| {
         [RemovalReason::Deleted, RemovalReason::Overwritten].map(|reason| DeletedFile {
+            parents: Default::default(),
             written_ms: Default::default(),
             entry: entry.clone(),
             operation: OperationId(1),

@@ -81,7 +81,7 @@ impl LogWriter {
 
             // Refuse an entry above the cluster's format level, which members with an older build
             // could not decode.
-            entry.check_level(state.level)?;
+            entry.check_proposable(state.level)?;
             entry
         };
         entry.check_size()?;

@@ -8,8 +8,7 @@ use crate::mount_point::{
     FAILED_STATUS, SOURCE_ATTRIBUTE, STATUS_ATTRIBUTE, TASKS_ATTRIBUTE, describe_tasks,
 };
 use crate::{
-    AttributeRequest, Caller, FileSystem, HandleNumber, InodeNumber, NewTime,
-    WriteOrigin,
+    AttributeRequest, Caller, FileSystem, HandleNumber, InodeNumber, NewTime, WriteOrigin,
 };
 use dfs_client::SpanKind;
 use dfs_core::range::FileSpan;
@@ -318,7 +317,8 @@ impl Filesystem for KernelRequests {
     ) {
         let open = move |files: FileSystem| async move {
             set_id::before_change(&files, inode(number)).await?;
-            files.open(inode(number), flags.0).await };
+            files.open(inode(number), flags.0).await
+        };
 
         // Only a truncating `open` changes the file, and therefore needs the caller's process id.
         if flags.0 & libc::O_TRUNC == 0 {
@@ -376,10 +376,7 @@ impl Filesystem for KernelRequests {
         self.serve_thread(thread, reply, async move |files| {
             let files = files.called_by(caller);
             set_id::before_change(&files, inode(number)).await?;
-            files
-                .write(handle_number(handle), offset, bytes, origin)
-                .await
-                .map(|()| length)
+            files.write(handle_number(handle), offset, bytes, origin).await.map(|()| length)
         });
     }
 

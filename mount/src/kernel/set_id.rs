@@ -20,7 +20,9 @@ pub(super) async fn clear_foreign_bit(files: &FileSystem, inode: InodeNumber) ->
         || caller.group == owner.group || process::groups(caller.thread).contains(&owner.group);
     if u32::from(mode) & libc::S_ISGID != 0 && !is_member() {
         let mode = Some(u32::from(mode) & !libc::S_ISGID);
-        files.set_attributes(inode, AttributeRequest { mode, ..AttributeRequest::default() }).await?;
+        files
+            .set_attributes(inode, AttributeRequest { mode, ..AttributeRequest::default() })
+            .await?;
     }
     Ok(())
 }

@@ -198,8 +198,9 @@ impl InodeState {
     fn kernel_cache_time(&self) -> Duration {
         // Do not cache attributes that can change unnoticed by the kernel: a write clears set-ID
         // bits, and a commit changes a directory's times.
-        let may_change =
-            self.has_set_id() || self.has_set_group_id() || (self.is_directory() && self.attributes.has_newer_local_change());
+        let may_change = self.has_set_id()
+            || self.has_set_group_id()
+            || (self.is_directory() && self.attributes.has_newer_local_change());
 
         // Do not cache the size of an open file that was rolled back. The kernel would report an
         // early end of file.

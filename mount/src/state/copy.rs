@@ -40,10 +40,11 @@ impl InodeState {
         now: FileTime,
     ) -> Option<Commit<()>> {
         let file = &self.file()?.info;
-        let attributes = self
-            .pending
-            .attributes()
-            .then(AttributeChange { modified: Some(now), clears_set_id, ..AttributeChange::default() });
+        let attributes = self.pending.attributes().then(AttributeChange {
+            modified: Some(now),
+            clears_set_id,
+            ..AttributeChange::default()
+        });
 
         // Expect the current revision, so that a copy that timed out but arrives late cannot
         // overwrite newer writes.

@@ -46,7 +46,8 @@ impl Volume {
         check_size(target_span.end())?;
         let revision = self.stored_revision(source, FileSpan { length, ..span }).await?;
         let inode = &target.inode;
-        let range = CopiedRange { source: revision, offset: span.offset, to: target_span, clears_set_id };
+        let range =
+            CopiedRange { source: revision, offset: span.offset, to: target_span, clears_set_id };
 
         let mut lock = self.lock_inode(inode).await;
         target.check()?;

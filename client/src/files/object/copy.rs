@@ -63,13 +63,13 @@ impl Objects<'_> {
         }
 
         // The commit names the source as its `base`. A whole copy inherits all the base's bytes, a
-        // partial copy lists one range of them, and an empty copy needs no base.
+        // partial copy lists one range of them, and an empty range needs no base.
         let span = copied_span(source, span)?;
         let is_partial = span.length > 0 && span.length < source.summary.size;
         let range =
             EditedRange { span: (0..span.length).into(), source: RangeSource::Base(span.offset) };
         let commit = Commit {
-            base: if span.length > 0 {
+            base: if span.length > 0 || source.summary.size == 0 {
                 source.file.as_ref().map(|file| file.revision())
             } else {
                 None
@@ -114,7 +114,7 @@ impl Objects<'_> {
         let Some(file) = &source.file else {
             // The source is a directory, which has no bytes.
             let layout = SparseLayout { size: 0, data: Vec::new() };
-            return Box::pin(self.put_sparse(Bytes::new(), layout, request, target)).await;
+            return Box::pin(self.put_sparse(Bytes::new(), layout, request, target, None)).await;
         };
 
         let mut layout = SparseLayout::of_copy(self.0, file, span).await?;
@@ -137,7 +137,8 @@ impl Objects<'_> {
             spans,
             download,
         );
-        let outcome = Box::pin(self.put_sparse(reader, layout, request, target)).await;
+        let outcome =
+            Box::pin(self.put_sparse(reader, layout, request, target, Some(file.revision()))).await;
 
         outcome.map_err(|error| match error {
             // The upload's source is a download, so unwrap the download's own error.

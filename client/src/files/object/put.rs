@@ -10,6 +10,8 @@ use crate::files::sparse::SparseLayout;
 use crate::files::upload::{StageRequest, StagedUpload, Stager};
 use crate::files::writer::{FileChange, FileWriter};
 use bytes::Bytes;
+use dfs_core::id::Revision;
+use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     AbortUpload, Commit, CommitTarget, Committed, Expect, StoredObject,
 };
@@ -64,12 +66,15 @@ impl Objects<'_> {
     }
 
     /// Stores a sparse object or part. `data` delivers the data ranges of `layout`.
+    ///
+    /// The new file gets its owner and permissions from `source`.
     pub(super) async fn put_sparse(
         self,
         data: impl Source,
         layout: SparseLayout,
         request: StageRequest<'_>,
         target: CommitTarget,
+        source: Option<Revision>,
     ) -> Result<StoredObject, ClientError> {
         let request = StageRequest { needs_open_upload: layout.needs_map(), ..request };
         let mut upload = BodyUpload::new(self.0, data, request);
@@ -78,7 +83,7 @@ impl Objects<'_> {
             Err(error) => return Err(upload.fail(error).await),
         };
 
-        let commit = Commit::whole(target, Expect::Any, layout.size);
+        let commit = Commit { base: source, ..Commit::whole(target, Expect::Any, layout.size) };
         upload.commit(commit, staged, Some(layout)).await
     }
 }
@@ -150,7 +155,15 @@ impl<'a, S: Source> BodyUpload<'a, S> {
     ) -> Result<StoredObject, ClientError> {
         let mut change =
             BodyCommit { stager: &mut self.stager, commit, layout, staged: Some(staged) };
-        let result = Box::pin(FileWriter::new(self.client).write(&mut change)).await;
+        let mut result = Box::pin(FileWriter::new(self.client).write(&mut change)).await;
+
+        // Retry without a base that has too many extents for format level 2. That level takes no
+        // permissions from it anyway.
+        if matches!(result, Err(ClientError::Refused(Refusal::TooLarge)))
+            && change.commit.base.take().is_some()
+        {
+            result = Box::pin(FileWriter::new(self.client).write(&mut change)).await;
+        }
 
         match result {
             Ok(committed) => {

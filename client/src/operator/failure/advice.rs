@@ -115,6 +115,9 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::NameExists { .. } => {
             "choose another name, delete the file first, or replace it with --overwrite"
         }
+        ClientError::OtherDirectory { .. } => {
+            "rename that directory and try again, or restore to another name with --to"
+        }
         ClientError::Replaced { .. } => {
             "run the same command again to replace what the file has now"
         }

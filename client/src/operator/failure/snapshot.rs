@@ -40,6 +40,6 @@ impl From<IncompleteRollback> for Failure {
         } else {
             FailureKind::Refused
         };
-        Failure::new(kind, error).hint("remove what is in the way, and run the same command again")
+        Failure::new(kind, error).hint("rename what is in the way, and run the same command again")
     }
 }

@@ -15,7 +15,16 @@ use crate::quorum::Redundancy;
 
 /// Returns the full path of a directory entry, by walking up to the root.
 pub fn whole_name(view: &dyn StateReader, link: &Link) -> Result<FileName, StateError> {
+    Ok(name_and_parents(view, link)?.0)
+}
+
+/// Returns the full path of a directory entry, and the directories on it from the top down.
+pub fn name_and_parents(
+    view: &dyn StateReader,
+    link: &Link,
+) -> Result<(FileName, Vec<InodeId>), StateError> {
     let mut components = vec![link.component.to_vec()];
+    let mut parents = Vec::new();
     let mut directory = link.directory;
 
     while directory != InodeId::ROOT {
@@ -26,11 +35,14 @@ pub fn whole_name(view: &dyn StateReader, link: &Link) -> Result<FileName, State
             _ => return Err(INODES.damaged(directory).into()),
         };
         components.push(directory_link.component.to_vec());
+        parents.push(directory);
         directory = directory_link.directory;
     }
 
     components.reverse();
-    FileName::new(components.join(&b'/')).map_err(|_| INODES.damaged(link.directory).into())
+    parents.reverse();
+    let name = FileName::new(components.join(&b'/')).map_err(|_| INODES.damaged(link.directory))?;
+    Ok((name, parents))
 }
 
 /// Returns an inode's full path, or its last path if it is in the trash.

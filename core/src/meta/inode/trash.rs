@@ -4,18 +4,36 @@
 //! item's replicas until the item expires.
 
 use super::description;
+use crate::format::Behaviour;
 use crate::limit::{DISPLACED_KEPT_MS, PURGE_DELAY_MS};
 use crate::meta::cluster::query;
 use crate::meta::record::{
-    Amount, Charges, EntryTarget, Link, Retention, TrashItem, TrashKey, TrashRecord,
+    Amount, Charges, EntryTarget, Link, Retention, TrashItem, TrashKey, TrashOrigin, TrashRecord,
 };
 use crate::meta::state::{CLUSTER, REMOVED, TRASH, TRASH_BELOW, Transaction};
 use crate::meta::table::{StateError, StateReader};
+use crate::model::RemovalReason;
 use crate::name::NameBytes;
 use crate::time::ClusterTime;
 use std::cmp::Reverse;
 use std::ops::Range;
 use std::time::Duration;
+
+/// Returns `record` with the path and the parents of `link`, so that users can restore it there.
+pub fn with_origin(
+    tx: &Transaction<'_>,
+    mut record: TrashRecord,
+    link: &Link,
+    reason: RemovalReason,
+) -> Result<TrashRecord, StateError> {
+    let (name, parents) = description::name_and_parents(&tx.state, link)?;
+
+    record.origin = Some(TrashOrigin { name, reason, operation: tx.request.operation });
+    if tx.has(Behaviour::KeepsFilesPrivate) {
+        *record.parents = parents;
+    }
+    Ok(record)
+}
 
 /// Adds an item to the trash, with the current time as its removal time.
 pub fn add(tx: &mut Transaction<'_>, retention: Retention, record: &TrashRecord) -> TrashKey {

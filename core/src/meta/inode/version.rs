@@ -2,12 +2,12 @@
 
 use super::past_file::PastFile;
 use super::past_view::Snapshot;
-use super::{description, inodes, mark, trash};
+use super::{inodes, mark, trash};
 use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId, Revision};
 use crate::meta::record::{
-    ChangeId, InodeBody, InodeRecord, OldVersion, Retention, TrashItem, TrashOrigin, TrashRecord,
-    VersionId, VersionRecord,
+    ChangeId, InodeBody, InodeRecord, OldVersion, Retention, TrashItem, TrashRecord, VersionId,
+    VersionRecord,
 };
 use crate::meta::state::{CHANGES, OLD_REVISIONS, OLD_VERSIONS, Transaction};
 use crate::meta::table::{StateError, StateReader};
@@ -48,19 +48,14 @@ pub fn set(
         let item = TrashItem::Version(replaced.id(inode));
         let marked = mark::of_inode(&tx.state, inode, old)?;
         let mut record =
-            TrashRecord { item, origin: None, marked, stored_bytes: old.stored_bytes() };
+            TrashRecord { stored_bytes: old.stored_bytes(), ..TrashRecord::new(item, marked) };
 
         // Users can restore the old version only if it had data and a path.
         if is_overwritten
             && replaced.size > 0
             && let Some(link) = old.first_link()
         {
-            let name = description::whole_name(&tx.state, link)?;
-            record.origin = Some(TrashOrigin {
-                name,
-                reason: RemovalReason::Overwritten,
-                operation: tx.request.operation,
-            });
+            record = trash::with_origin(tx, record, link, RemovalReason::Overwritten)?;
         }
         let retention = if record.origin.is_some() { Retention::Grace } else { Retention::Brief };
         let trash = trash::add(tx, retention, &record);

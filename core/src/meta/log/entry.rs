@@ -14,7 +14,9 @@ use crate::meta::record::{Caller, RequestRecord};
 use crate::meta::session::lifetime;
 use crate::meta::state::Transaction;
 use crate::meta::table::{Changes, MetadataError, StateError, StateOverlay, StateReader};
-use crate::model::{CredentialId, RequestKey, Revoked, Signer};
+use crate::model::{
+    CAPABILITY_ATTRIBUTE, CredentialId, RequestKey, Revoked, SetAttributes, Signer,
+};
 use crate::position::LeadershipId;
 use crate::refusal::Refusal;
 use crate::time::{ClusterTime, FileTime, WallTime};
@@ -82,9 +84,24 @@ impl Entry {
         self.command.level().max(self.caller.level()).max(wall_time_level.unwrap_or_default())
     }
 
-    /// Checks that a cluster at `level` supports every part of the entry.
+    /// Checks that the leader of a cluster at `level` may propose the entry.
     ///
-    /// The leader calls this before proposing the entry.
+    /// # Errors
+    /// [`Refusal::LevelTooLow`].
+    pub fn check_proposable(&self, level: FormatLevel) -> Result<(), Refusal> {
+        // Refuse to give a file capabilities while `apply` would keep them for new bytes.
+        if let Command::SetAttributes(SetAttributes { extended: Some(change), .. }) = &self.command
+            && change.name == CAPABILITY_ATTRIBUTE
+            && change.value.is_some()
+            && !level.has(Behaviour::KeepsFilesPrivate)
+        {
+            let needed = Behaviour::KeepsFilesPrivate.level();
+            return Err(Refusal::LevelTooLow { needed, level });
+        }
+        self.check_level(level)
+    }
+
+    /// Checks that a cluster at `level` supports every part of the entry.
     ///
     /// # Errors
     /// [`Refusal::LevelTooLow`].

@@ -1,7 +1,8 @@
 //! The records of the trash: removed names, and replaced versions and extents.
 
 use super::{ChangeId, EntryTarget, MarkedDirectories, VersionId};
-use crate::id::OperationId;
+use crate::format::Added;
+use crate::id::{InodeId, OperationId};
 use crate::meta::table::Key;
 use crate::model::RemovalReason;
 use crate::name::{FileName, NameBytes};
@@ -52,6 +53,10 @@ pub struct TrashRecord {
     pub marked: MarkedDirectories,
     /// The stored bytes that deleting the item frees. Until then, they are charged to `marked`.
     pub stored_bytes: u64,
+    /// The directories on the path in `origin`, from the top down, or empty if they are unknown.
+    ///
+    /// They may have been moved or deleted since.
+    pub parents: Added<3, Vec<InodeId>>,
 }
 
 /// The content of a trash item.
@@ -79,7 +84,7 @@ pub struct TrashOrigin {
 impl TrashRecord {
     /// Returns an item without an origin and without bytes.
     pub fn new(item: TrashItem, marked: MarkedDirectories) -> TrashRecord {
-        TrashRecord { item, origin: None, marked, stored_bytes: 0 }
+        TrashRecord { item, origin: None, marked, stored_bytes: 0, parents: Added::default() }
     }
 
     /// Returns the key of this item in the index of removed names, if users can list it.

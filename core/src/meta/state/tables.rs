@@ -367,7 +367,7 @@ versions! {
     SettingsRecord: 1;
     SnapshotInfo: 1, 2 at THIRD;
     TrashKey: 1;
-    TrashRecord: 2;
+    TrashRecord: 2, 3 at THIRD;
     TreeUsage: 1, 2 at SECOND;
     UploadRecord: 2, 3 at THIRD;
     UserRecord: 2, 3 at SECOND, 4 at TRIAL;

@@ -87,7 +87,7 @@ fn an_overwrite_of_one_name_leaves_the_others_and_keeps_mode_and_owner() {
     assert_eq!(
         (new_attributes.mode, new_attributes.owner),
         (attributes.mode, owner),
-        "the mode of a source comes first"
+        "a mode that the commit sets comes first"
     );
 }
 

@@ -14,6 +14,7 @@ fn a_deleted_file_can_be_restored_for_a_while_with_its_identity() {
     let mut machine = Machine::checked();
     let file = machine.upload("a/b", 2);
     let other = machine.upload("a/bc", 0);
+    let parent = machine.inode("a");
     machine.now = 1_000;
     machine.operation = OperationId(7);
     let entry = ListEntry::File(machine.remove("a/b"));
@@ -28,6 +29,7 @@ fn a_deleted_file_can_be_restored_for_a_while_with_its_identity() {
     assert_eq!(
         page.files,
         [DeletedFile {
+            parents: vec![parent].into(),
             written_ms: Some(1400).into(),
             entry,
             operation,

@@ -20,6 +20,9 @@ use crate::time::{ClusterTime, whole_milliseconds};
 use crate::wire::metadata::{DeletedFile, DeletedPage, ListDeleted};
 use std::cmp::Reverse;
 
+/// The longest encoding of an inode id, a variable-length integer.
+const ENCODED_ID_BYTES_MAX: usize = 10;
+
 /// Returns true if an inode can get a new name, because it is neither purged nor expired.
 pub fn can_link(record: &InodeRecord, grace: &RemovalGrace) -> bool {
     match record.place {
@@ -96,7 +99,7 @@ pub fn list_deleted(
 
         let file = if grace.is_over(key) { None } else { restorable(view, key, &grace)? };
         let has_space = if let Some(file) = &file {
-            budget.take(file.entry.bytes())
+            budget.take(file.entry.bytes() + file.parents.len() * ENCODED_ID_BYTES_MAX)
         } else {
             // Limit the number of skipped rows, so that one page never takes long.
             unrestorable_rows += 1;
@@ -122,7 +125,7 @@ fn restorable(
     key: TrashKey,
     grace: &RemovalGrace,
 ) -> Result<Option<DeletedFile>, StateError> {
-    let TrashRecord { item, origin, .. } = TRASH.referred(view, key)?;
+    let TrashRecord { item, origin, parents, .. } = TRASH.referred(view, key)?;
     let TrashOrigin { name, reason, operation } = origin.ok_or_else(|| TRASH.damaged(key))?;
 
     let (written_at, entry) = match item {
@@ -157,6 +160,7 @@ fn restorable(
         removed_ms,
         left_ms,
         written_ms,
+        parents,
     }))
 }
 

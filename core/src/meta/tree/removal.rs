@@ -9,7 +9,7 @@ use crate::id::InodeId;
 use crate::limit::DELETED_FILES_MAX;
 use crate::meta::inode::{bucket, description, inodes, mark, trash, usage};
 use crate::meta::record::{
-    EntryTarget, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashOrigin, TrashRecord,
+    EntryTarget, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashRecord,
 };
 use crate::meta::state::{INODES, LINKS, QuotaAllowance, Transaction};
 use crate::meta::table::MetadataError;
@@ -92,11 +92,8 @@ pub fn unlink(
             // Add a trash item only so that `undelete` lists the name. The version stays when the
             // item expires.
             if tx.has(Behaviour::RestoresVersions) {
-                let origin = Some(TrashOrigin { name, reason, operation: tx.request.operation });
-                let item = TrashRecord {
-                    origin,
-                    ..TrashRecord::new(TrashItem::Entry(target), marked.clone())
-                };
+                let item = TrashRecord::new(TrashItem::Entry(target), marked.clone());
+                let item = trash::with_origin(tx, item, link, reason)?;
                 trash::add(tx, Retention::Grace, &item);
             }
 
@@ -131,13 +128,9 @@ pub fn discard(
     }
 
     let id = target.inode();
-    let origin = TrashOrigin {
-        name: description::whole_name(&tx.state, link)?,
-        reason,
-        operation: tx.request.operation,
-    };
     let item = TrashRecord::new(TrashItem::Entry(target), mark::above(&tx.state, link.directory)?);
-    let key = trash::add(tx, Retention::Grace, &TrashRecord { origin: Some(origin), ..item });
+    let item = trash::with_origin(tx, item, link, reason)?;
+    let key = trash::add(tx, Retention::Grace, &item);
     entries::remove(tx, link, target, parents)?;
 
     // The inode itself goes to the trash only with its last name.

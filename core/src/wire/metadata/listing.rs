@@ -130,6 +130,8 @@ pub struct DeletedFile {
     /// Time since the file's contents last changed, in milliseconds of cluster time. Absent for a
     /// directory.
     pub written_ms: Added<2, Option<u64>>,
+    /// The directories that were on the item's path, from the top down. Empty if they are unknown.
+    pub parents: Added<3, Vec<InodeId>>,
 }
 
 /// Lists open uploads, ordered by file name. Uploads of the same name are listed newest first.

@@ -1,0 +1,192 @@
+//! Prepares the directories above a name that comes out of the trash.
+
+use super::{TrashListing, is_name_in_use};
+use crate::admin::former_access::admits_more;
+use crate::files::error::{ClientError, ErrorKind};
+use crate::files::tree::Tree;
+use dfs_core::id::InodeId;
+use dfs_core::name::FileName;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{DeletedFile, DirectoryInfo, FileTarget, ListEntry};
+use std::ops::Range;
+
+/// Restores missing parents, and checks those that other directories have replaced.
+///
+/// It remembers one path, so sorted names need requests only when their directory changes.
+pub(super) struct ParentRestorer<'a> {
+    tree: &'a Tree,
+    /// The parents of the last name, from the top down.
+    checked_parents: Vec<CheckedParent>,
+}
+
+struct CheckedParent {
+    name: FileName,
+    former: FormerParent,
+    /// False if the directory that has the name now must not get the former one's entries.
+    is_safe: bool,
+}
+
+/// The directory that had a path when some trash items were removed.
+struct FormerParent {
+    /// `None` if no other directory than the current one is known.
+    inode: Option<InodeId>,
+    /// The numbers of these items, if the directory was inferred from the order of removals.
+    items: Range<u64>,
+}
+
+impl<'a> ParentRestorer<'a> {
+    pub(super) fn new(tree: &'a Tree) -> ParentRestorer<'a> {
+        ParentRestorer { tree, checked_parents: Vec::new() }
+    }
+
+    /// Prepares the parents of a trash item.
+    ///
+    /// # Errors
+    /// A parent cannot be restored, or is [another directory](ClientError::OtherDirectory) now.
+    pub(super) async fn prepare(&mut self, item: &DeletedFile) -> Result<(), ClientError> {
+        let path = item.entry.text();
+        Box::pin(self.prepare_path(path.without_slash(), item.number, &item.parents)).await
+    }
+
+    /// Prepares the parents of a name whose removal is older than all items in the trash.
+    pub(super) async fn prepare_expired(&mut self, name: &FileName) -> Result<(), ClientError> {
+        Box::pin(self.prepare_path(name.as_bytes(), 0, &[])).await
+    }
+
+    async fn prepare_path(
+        &mut self,
+        path: &[u8],
+        item_number: u64,
+        recorded_parents: &[InodeId],
+    ) -> Result<(), ClientError> {
+        let slashes: Vec<usize> = (0..path.len()).filter(|index| path[*index] == b'/').collect();
+
+        for (depth, slash) in slashes.into_iter().enumerate() {
+            let name = FileName::new(&path[..slash])?;
+            let inode = recorded_parents.get(depth).copied();
+            let is_checked = self.checked_parents.get(depth).is_some_and(|parent| {
+                let has_same_former = match inode {
+                    Some(_) => parent.former.inode == inode,
+                    None => parent.former.items.contains(&item_number),
+                };
+                parent.name == name && has_same_former
+            });
+
+            if !is_checked {
+                let former = match inode {
+                    Some(_) => FormerParent { inode, items: Range::default() },
+                    None => self.infer_former(&name, item_number).await?,
+                };
+                let is_safe = match self.restore(&name, former.inode).await {
+                    Ok(()) => true,
+                    Err(ClientError::OtherDirectory { .. }) => false,
+                    Err(error) => return Err(error),
+                };
+                self.checked_parents.truncate(depth);
+                self.checked_parents.push(CheckedParent { name: name.clone(), former, is_safe });
+            }
+
+            if !self.checked_parents[depth].is_safe {
+                return Err(ClientError::OtherDirectory { directory: name });
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the first directory that was removed from `name` after a trash item.
+    ///
+    /// This is for items without recorded parents, and cannot find a directory that was renamed.
+    async fn infer_former(
+        &self,
+        name: &FileName,
+        item_number: u64,
+    ) -> Result<FormerParent, ClientError> {
+        let whole_name = true;
+        let mut removals = TrashListing::new(self.tree, name.prefix(), whole_name);
+        let mut former = FormerParent { inode: None, items: 0..u64::MAX };
+
+        while let Some(removal) = removals.next().await? {
+            if removal.number < item_number {
+                former.items.start = removal.number;
+                break;
+            }
+            former = FormerParent { inode: Some(removal.entry.inode()), items: 0..removal.number };
+        }
+        Ok(former)
+    }
+
+    /// Ensures that `name` is the directory `former_inode`, or protects its entries as well.
+    async fn restore(
+        &self,
+        name: &FileName,
+        former_inode: Option<InodeId>,
+    ) -> Result<(), ClientError> {
+        let tree = self.tree;
+        let Some(former_inode) = former_inode else { return Ok(()) };
+        let live = tree.find_directory(name.clone().into()).await?;
+        if live.as_ref().is_some_and(|live| live.inode == former_inode) {
+            return Ok(());
+        }
+
+        // The trash does not keep an implicit directory without attributes. A link recreates it.
+        let Some(former) = tree.find_directory(FileTarget::Inode(former_inode)).await? else {
+            return match live {
+                Some(live) => tree.check_grants(&live, former_inode).await,
+                None => Ok(()),
+            };
+        };
+        tree.restore_directory(&DirectoryInfo { name: name.clone(), ..former }).await.map(drop)
+    }
+}
+
+impl Tree {
+    /// Brings a directory back to its name, and returns the inode that has its attributes there.
+    ///
+    /// Returns `None` if another directory has the name, and can safely take the entries.
+    pub(super) async fn restore_directory(
+        &self,
+        former: &DirectoryInfo,
+    ) -> Result<Option<InodeId>, ClientError> {
+        let conflict = match self.link_directory(former).await {
+            Err(error) if is_name_in_use(&error) => error,
+            result => return result.map(Some),
+        };
+        let live = self.find_directory(former.name.clone().into()).await?.ok_or(conflict)?;
+
+        // An implicit directory takes the attributes, unless they would open its own entries or
+        // take them from their owner.
+        let has_other_owner =
+            live.attributes.owner.is_some() && live.attributes.owner != former.attributes.owner;
+        if live.is_kept || has_other_owner || admits_more(former, &live) {
+            return self.check_substitute(&live, former).await.map(|()| None);
+        }
+
+        let live = ListEntry::Directory(live);
+        self.restore_facts(&live, &ListEntry::Directory(former.clone())).await?;
+        Ok(Some(live.inode()))
+    }
+
+    /// Gives a trashed directory its name back, or else creates one with the same attributes.
+    async fn link_directory(&self, former: &DirectoryInfo) -> Result<InodeId, ClientError> {
+        let may_replace = false;
+        match self.link(former.inode, former.name.clone(), may_replace).await {
+            // The directory has another name now, belongs to other snapshots, or was purged.
+            Err(
+                ClientError::Refused(Refusal::LinkToDirectory | Refusal::CrossesMark)
+                | ClientError::NotFound { .. },
+            ) => self.recreate_directory(&former.name, former).await,
+            result => result.map(|entry| entry.inode()),
+        }
+    }
+
+    async fn find_directory(
+        &self,
+        target: FileTarget,
+    ) -> Result<Option<DirectoryInfo>, ClientError> {
+        match self.find(target).await {
+            Ok(Some(ListEntry::Directory(directory))) => Ok(Some(directory)),
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            _ => Ok(None),
+        }
+    }
+}

@@ -235,6 +235,7 @@ pub fn summary() -> ClusterSummary {
         coding: Default::default(),
         delete_grace_ms: 24 * 3_600_000,
         pending_deletion_bytes: 1 << 20,
+        reclaimable_bytes: 0.into(),
         freeing_waits: None,
         storage_nodes: 4,
         storage_alive: 1,

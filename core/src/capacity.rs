@@ -83,6 +83,38 @@ pub fn divide_shared(nodes: &mut [NodeSpace]) {
     }
 }
 
+/// Returns the live `nodes` as they will be once all deleted data is freed.
+///
+/// `reclaimable_bytes` returns the cluster's deleted data, with redundancy, without the blobs that
+/// the given node has already deleted. Each of the `node_count` storage nodes is assumed to hold
+/// it in proportion to its chunks, and an offline node to be of average size. Call
+/// [`divide_shared`] first.
+#[must_use]
+pub fn after_reclaiming(
+    nodes: &[NodeSpace],
+    node_count: usize,
+    reclaimable_bytes: impl Fn(NodeId) -> u64,
+) -> Vec<NodeSpace> {
+    let live_bytes: u128 = nodes.iter().map(|node| u128::from(node.load.chunk_bytes)).sum();
+    let stored_bytes = (live_bytes * node_count as u128 / nodes.len().max(1) as u128).max(1);
+
+    let mut nodes = nodes.to_vec();
+    for NodeSpace { node, load, .. } in &mut nodes {
+        let share = u128::from(reclaimable_bytes(*node)) * u128::from(load.chunk_bytes);
+        let bytes = u64::try_from(share / stored_bytes).unwrap_or(u64::MAX).min(load.chunk_bytes);
+
+        // A full disk stays full unless it gains a whole chunk. Less is not worth a writer's wait.
+        if load.is_full() && bytes >= CHUNK_BYTES_DEFAULT.into() {
+            load.refuses_chunks = false;
+        }
+        if !load.refuses_chunks {
+            load.available_bytes = load.available_bytes.saturating_add(bytes);
+            load.chunk_bytes -= bytes;
+        }
+    }
+    nodes
+}
+
 /// Returns the space that uploads with `replication` replicas can use now.
 ///
 /// Nothing is free unless the nodes meet `quorum`. Call [`divide_shared`] first.
@@ -320,6 +352,29 @@ mod tests {
     fn free(disks: &[(u64, u64, u64)], replication: u8) -> (u64, Vec<u64>) {
         let space = usable(&nodes(disks), replication);
         (space.free_bytes, space.limited_by.iter().map(|node| node.0).collect())
+    }
+
+    #[test]
+    fn deleted_data_frees_each_disk_in_proportion_to_its_chunks() {
+        let full_disk = |node, chunk_mib: u64| NodeSpace {
+            node: NodeId(node),
+            domains: Domains([0, 0, node]),
+            load: StorageLoad {
+                chunk_bytes: chunk_mib << 20,
+                refuses_chunks: true,
+                ..StorageLoad::default()
+            },
+        };
+        let nodes = [full_disk(1, 100), full_disk(2, 300)];
+        let free_mib = |node_count, deleted_mib: u64| {
+            let nodes = after_reclaiming(&nodes, node_count, |_| deleted_mib << 20);
+            Vec::from_iter(nodes.iter().map(|node| free_space(node) >> 20))
+        };
+
+        assert_eq!(free_mib(2, 40), [10, 30]);
+        assert_eq!(free_mib(4, 40), [5, 15], "offline nodes hold the rest");
+        assert_eq!(free_mib(2, 8), [0, 6], "less than a chunk does not help");
+        assert_eq!(free_mib(2, 4000), [100, 300]);
     }
 
     #[test]

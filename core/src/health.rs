@@ -295,6 +295,9 @@ impl Problem {
             Problem::StorageNodesUnchecked(_) => Some(Problem::CopiesUnchecked),
             Problem::NoSpaceForRepair(..) => None,
             Problem::GatewayOverloaded(..) => None,
+            Problem::UploadsRefused(Refusal::DisksFullOfTrash { full, nodes }) => {
+                Some(Problem::UploadsRefused(Refusal::DisksFull { full, nodes }))
+            }
             Problem::MetadataOutdated(_)
             | Problem::HistoryRefused(_)
             | Problem::UnknownChunks(_)

@@ -200,6 +200,18 @@ pub const DISPLACED_KEPT_MS: u64 = 15 * 60 * 1000;
 /// Uploads into a directory with a quota wait while the user exceeds both this and twice the quota.
 /// These bytes cannot be freed early, so the limit allows overwriting at 73 MiB/s.
 pub const DISPLACED_BYTES_ALLOWED: u64 = 64 << 30;
+/// The trash that all quotas have given up may take 1/N of the cluster's free space.
+pub const OVERDRAFT_PART: u64 = 10;
+/// Maximum number of users who share one directory's overdraft. Further writers wait.
+pub const OVERDRAFT_USERS_MAX: usize = 256;
+/// A blob that more versions use counts as used space, even if they are all in the trash.
+pub const RECLAIMABLE_USERS_MAX: usize = 64;
+/// Number of blob references that one Raft entry checks for deleted and restored versions.
+pub const RECOUNTED_USES_PER_ENTRY: usize = 4096;
+/// How long a write waits for the disk space of deleted files, in milliseconds.
+///
+/// It covers their minimum time in the trash, a metadata backup, and the deletion of the chunks.
+pub const SPACE_WAIT_MS: u64 = 2 * DELETE_GRACE_MIN_MS;
 /// Bounds for the amount of freed, overwritten data that triggers an early backup.
 ///
 /// The backup lets storage nodes reclaim the space sooner. In bytes, before replication.

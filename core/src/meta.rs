@@ -95,6 +95,8 @@ pub use commit::checked::{CheckedCommit, CheckedUpload};
 pub use commit::resume::{OpenGroup, TakeOverUpload};
 pub use commit::small_file::{ReserveIds, SmallBlob, confirm_small_file, small_file_placement};
 pub use commit::upload::{CreateUpload, CreatedUpload};
+pub use inode::overdraft::{SetOverdraftLimit, plan_overdraft_limit};
+pub use inode::reclaimable::reclaimable_bytes;
 pub use log::command::{Command, LogCommand, Outcome, Proposal, Tick};
 pub use log::digest::extend_digest;
 pub use log::entry::{AppliedEntry, Entry, apply};

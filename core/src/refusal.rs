@@ -535,6 +535,18 @@ pub enum Refusal {
     /// A rule of mirrors forbids the request.
     #[error(transparent)]
     Mirror(#[from] crate::model::MirrorRefusal),
+    /// The disks are full, but will take writes again once deleted files are freed.
+    #[error(
+        "{full} of {nodes} storage nodes are full until deleted files are freed, which are kept \
+         for at least {}",
+        crate::unit::Milliseconds(crate::limit::DELETE_GRACE_MIN_MS)
+    )]
+    DisksFullOfTrash {
+        /// Number of storage nodes whose disks are full.
+        full: u32,
+        /// Number of storage nodes that are neither draining nor removed.
+        nodes: u32,
+    },
 }
 
 /// Maximum length of the text of an unknown refusal, in characters.
@@ -583,6 +595,7 @@ impl Refusal {
                 | Refusal::TooFewNodes { .. }
                 | Refusal::TooFewDomains(_)
                 | Refusal::DisksFull { .. }
+                | Refusal::DisksFullOfTrash { .. }
                 | Refusal::DisksFullWithSnapshots { .. }
                 | Refusal::TooFewCopies { .. }
                 | Refusal::CopiesNotSpread { .. }

@@ -120,7 +120,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
             s3_error!(InvalidRequest, "{refusal}")
         }
         Refusal::Overloaded => slow_down(GatewayLimit::Leader),
-        Refusal::TooManyUploads | Refusal::TrashFull => {
+        Refusal::TooManyUploads | Refusal::TrashFull | Refusal::DisksFullOfTrash { .. } => {
             s3_error!(SlowDown, "{refusal}")
         }
         // Report these refusals as transient: when the S3 client retries, the gateway starts a new
@@ -236,6 +236,7 @@ mod tests {
         assert_eq!(status(Refusal::OutcomeUnknown), Some(500));
 
         assert_eq!(status(Refusal::DisksFull { full: 2, nodes: 3 }), Some(507));
+        assert_eq!(status(Refusal::DisksFullOfTrash { full: 2, nodes: 3 }), Some(503));
         assert_eq!(
             status(Refusal::AccessDenied {
                 user: "a".into(),

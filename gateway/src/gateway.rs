@@ -48,9 +48,14 @@ impl Default for GatewayOptions {
 /// Their timeouts are under a minute, so the gateway responds before its S3 clients time out.
 #[must_use]
 pub fn client_settings() -> ClientSettings {
-    // Use one thread, because each gateway thread has its own client. `trash_timeout` limits the
-    // wait when the cluster's trash is full.
-    ClientSettings { trash_timeout: PERMIT_WAIT, threads: Some(1), ..ClientSettings::default() }
+    // Use one thread, because each gateway thread has its own client. A request holds memory while
+    // it waits for the trash to be freed, so leave longer waits to the S3 client.
+    ClientSettings {
+        trash_timeout: PERMIT_WAIT,
+        space_timeout: PERMIT_WAIT,
+        threads: Some(1),
+        ..ClientSettings::default()
+    }
 }
 
 /// The shared state of one gateway. None of it is persistent.

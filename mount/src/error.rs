@@ -111,7 +111,9 @@ pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
         ClientError::Refused(Refusal::MoveIntoItself | Refusal::NotRegularFile) => Errno::INVAL,
         ClientError::Refused(Refusal::LinkToDirectory) => Errno::PERM,
         ClientError::Refused(Refusal::TooManyLinks) => Errno::MLINK,
-        ClientError::Refused(Refusal::MetadataFull | Refusal::TooLarge) => Errno::NOSPC,
+        ClientError::Refused(
+            Refusal::MetadataFull | Refusal::TooLarge | Refusal::DisksFullOfTrash { .. },
+        ) => Errno::NOSPC,
         error if error.kind() == ErrorKind::Quota => Errno::DQUOT,
         ClientError::Refused(Refusal::CrossesMark) => Errno::XDEV,
         ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::ReadOnly) | Refusal::Mirror(_)) => {

@@ -17,6 +17,7 @@
 mod access;
 mod access_key;
 mod backup;
+mod cluster_space;
 mod commit;
 mod dispatch;
 mod forward;

@@ -178,6 +178,7 @@ impl ClusterArgs {
             operation_timeout: timeout,
             too_few_nodes_timeout: defaults.too_few_nodes_timeout.min(timeout),
             trash_timeout: defaults.trash_timeout.min(timeout),
+            space_timeout: timeout,
             read_timeout: timeout,
             ..defaults
         }

@@ -303,7 +303,9 @@ impl ClientError {
                 SnapshotRefusal::NotSnapshotter | SnapshotRefusal::NotOwn,
             )) => ErrorKind::Denied,
             ClientError::Refused(
-                Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. },
+                Refusal::DisksFull { .. }
+                | Refusal::DisksFullWithSnapshots { .. }
+                | Refusal::DisksFullOfTrash { .. },
             ) => ErrorKind::Storage,
             ClientError::Refused(Refusal::Join(
                 JoinRefusal::UnknownHost | JoinRefusal::UnknownInvitation,
@@ -522,6 +524,7 @@ fn describe_refusal(refusal: &Refusal) -> String {
         | Refusal::Bucket(_)
         | Refusal::DisksFull { .. }
         | Refusal::DisksFullWithSnapshots { .. }
+        | Refusal::DisksFullOfTrash { .. }
         | Refusal::NotObserver { .. }
         | Refusal::UserExists { .. }
         | Refusal::UnknownUser { .. }

@@ -24,7 +24,6 @@ use dfs_transport::world::{Scope, Stopwatch};
 use futures_util::future::{BoxFuture, FutureExt};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
@@ -173,15 +172,18 @@ impl LeaderClient {
 
     /// Sends a request, and retries it for as long as its failures allow.
     async fn call(&self, request: EncodedRequest) -> Result<ReceivedMessage, CallError> {
-        // Once the leader has replied `TrashFull`, use the long trash timeout for all later errors
-        // too. Timeouts count from the first try, so one lost reply after a long wait would
-        // otherwise end the call.
-        let was_trash_full = AtomicBool::new(false);
+        // Timeouts count from the first try. Add the time spent waiting for the trash to those of
+        // later errors, or one lost reply after a long wait would end the call.
+        let started_at = Instant::now();
+        let trash_wait = Mutex::new(Duration::ZERO);
         let patience = |cause: &CallError| {
-            let is_full = matches!(cause, CallError::Refused(Refusal::TrashFull));
-            let was_full = was_trash_full.fetch_or(is_full, Ordering::Relaxed);
             let timeout = self.retry_timeout(cause);
-            if was_full { timeout.max(self.settings.trash_timeout) } else { timeout }
+            if let CallError::Refused(Refusal::TrashFull | Refusal::DisksFullOfTrash { .. }) = cause
+            {
+                *trash_wait.lock() = started_at.elapsed();
+                return timeout;
+            }
+            timeout.saturating_add(*trash_wait.lock())
         };
 
         self.leader.call_encoded(&request, &patience).await
@@ -303,6 +305,7 @@ impl LeaderClient {
                 | Refusal::DisksFullWithSnapshots { .. },
             ) => self.settings.too_few_nodes_timeout,
             CallError::Refused(Refusal::TrashFull) => self.settings.trash_timeout,
+            CallError::Refused(Refusal::DisksFullOfTrash { .. }) => self.settings.space_timeout,
             _ if self.leader.was_reached() => self.settings.operation_timeout,
             _ => self.settings.connect_timeout,
         }

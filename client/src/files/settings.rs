@@ -1,7 +1,7 @@
 //! The timeouts, the bandwidth and the local address of a client.
 
 use dfs_core::id::ClusterId;
-use dfs_core::limit::{COMMIT_WAIT_MS, PURGE_DELAY_MS};
+use dfs_core::limit::{COMMIT_WAIT_MS, PURGE_DELAY_MS, SPACE_WAIT_MS};
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -39,6 +39,8 @@ pub struct ClientSettings {
     pub too_few_nodes_timeout: Duration,
     /// How long a request waits for the cluster to free space in a quota's full trash.
     pub trash_timeout: Duration,
+    /// How long a write waits while the disks are full of deleted files that will be freed.
+    pub space_timeout: Duration,
     /// How long a commit waits for the repair of its chunks' lost replicas, if repair makes no
     /// progress.
     pub repair_timeout: Duration,
@@ -75,6 +77,7 @@ impl Default for ClientSettings {
             operation_timeout: Duration::from_secs(30),
             too_few_nodes_timeout: Duration::from_secs(5),
             trash_timeout: Duration::from_millis(3 * PURGE_DELAY_MS),
+            space_timeout: Duration::from_millis(SPACE_WAIT_MS),
             repair_timeout: Duration::from_millis(COMMIT_WAIT_MS),
             write_patience: Duration::from_millis(750),
             stall_timeout: Duration::from_secs(5),

@@ -77,6 +77,10 @@ pub enum Behaviour {
     HomesKeepTheirQuota,
     /// Orders to encode or rebuild have read tokens for one group, instead of its whole blob.
     GroupReadTokens,
+    /// The state sums up the disk space that only the trash and freed blobs occupy.
+    CountsReclaimable,
+    /// A quota that purges trash records an event.
+    ReportsQuotaPurges,
     /// A commit that replaces all bytes of its base does not read the base's extents.
     ///
     /// At lower levels, it is refused if the base has too many.
@@ -98,6 +102,7 @@ impl Behaviour {
             | Behaviour::DisablesAdministrators
             | Behaviour::HomesBelowGrants
             | Behaviour::ChecksHeldFiles => FormatLevel::THIRD,
+            Behaviour::CountsReclaimable | Behaviour::ReportsQuotaPurges => FormatLevel::THIRD,
             Behaviour::EventsInApply => FormatLevel::SECOND,
             Behaviour::SkipsReplacedBase | Behaviour::UndoSnapshots => FormatLevel::THIRD,
             Behaviour::IndexesReferences | Behaviour::FollowsReferences => FormatLevel::SECOND,

@@ -43,6 +43,7 @@ impl Refusal {
             Refusal::TooFewNodes { .. }
             | Refusal::TooFewDomains(_)
             | Refusal::DisksFull { .. }
+            | Refusal::DisksFullOfTrash { .. }
             | Refusal::DisksFullWithSnapshots { .. } => {
                 Cluster(&[Kind::UploadsRefused, Kind::StorageNodesDegraded, Kind::StorageDisksFull])
             }

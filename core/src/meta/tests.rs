@@ -44,6 +44,7 @@ mod quota;
 mod rare_case;
 mod receipts;
 mod reclaim;
+mod reclaimable;
 mod recovery;
 mod refused_commit;
 mod removal;

@@ -165,7 +165,7 @@ impl Volume {
 
     /// Runs an upload, but fails with `ENOSPC` if the storage nodes are full.
     ///
-    /// An upload keeps waiting for storage nodes that are merely offline.
+    /// An upload keeps waiting for storage nodes that are merely offline, or full of deleted files.
     pub(super) async fn unless_full<T>(
         &self,
         inode: &Inode,

@@ -61,8 +61,11 @@ impl User {
         seeds: Vec<SocketAddr>,
     ) -> Result<User, AnyError> {
         let world = machine.boot().world;
-        let client =
-            Client::new(&world, identity.clone(), seeds.clone(), ClientSettings::default())?;
+
+        // Do not wait for the space of deleted files, which would take longer than a round of faults.
+        let defaults = ClientSettings::default();
+        let settings = ClientSettings { space_timeout: defaults.too_few_nodes_timeout, ..defaults };
+        let client = Client::new(&world, identity.clone(), seeds.clone(), settings)?;
 
         // Open a second endpoint, on any free port, for raw requests that bypass the client.
         let listen = machine.socket_address(0);

@@ -81,3 +81,14 @@ fn a_quota_that_would_purge_the_trash_lists_the_files_and_asks() {
         list=$($DFS quota vault --bytes 4000 --yes 2>&1); [[ $list == *vault/old* && $list != *vault/new* ]]"#;
     Mounted::new(Cluster::start(1, 1), &[]).run(script);
 }
+
+/// Without an overdraft, the eleventh save would wait for a minute.
+#[test]
+fn saving_a_file_again_and_again_does_not_wait_for_the_trash_of_its_quota() {
+    needs!();
+    Mounted::shared().run(
+        r#"mkdir q; $DFS quota $PREFIX/q --bytes 100000 >/dev/null; SECONDS=0
+        for save in $(seq 16); do head -c 30000 /dev/urandom >q/new; sync q/new; mv q/new q/dump; done
+        [ $SECONDS -lt 50 ]"#,
+    );
+}

@@ -140,7 +140,11 @@ impl NamespaceServer {
             FindReferences => self.read(client, move |access| access.find_references(&request)),
             LocateOpenBlob => self.locate_open(request, client),
             Once<GiveUp> => self.give_up(request, client, deadline),
-            Once<SetQuota> => raft.write_for(client, request).map_ok(|changed| changed.after),
+            Once<SetQuota> => raft.write_for(client, request).map_ok(|changed| {
+                // The cluster's first quota needs a limit for overdrafts.
+                self.freed.wake();
+                changed.after
+            }),
             ShowUsage => self.read(client, move |access| access.show_usage(&request)),
             ListUsage => self.read(client, move |access| access.list_usage(&request)),
             ListQuotas => self.read(client, move |access| access.list_quotas(&request)),

@@ -1,17 +1,17 @@
 //! Serves requests about the state of the cluster and its nodes.
 
 use super::NamespaceServer;
+use super::cluster_space::ClusterSpace;
 use super::problem::ClusterNodes;
 use crate::metadata::repair_scheduler::{RepairMessage, RepairStatus};
-use dfs_core::capacity::{self, NodeSpace, UsableSpace};
-use dfs_core::erasure::CodingTotals;
+use dfs_core::capacity;
 use dfs_core::health::{self, HostProblems, ObservedHosts, Problem};
 use dfs_core::host::DescribedNodes;
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::limit::{NODES_PAGE_MAX, TROUBLED_NODES_MAX};
 use dfs_core::liveness::NodeStatus;
 use dfs_core::location::Domains;
-use dfs_core::meta::{self, Access, Caller, NodeRecord, StateError, StorageNodes};
+use dfs_core::meta::{self, Access, Caller, NodeRecord, StateError};
 use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
@@ -252,7 +252,6 @@ impl NamespaceServer {
             self.raft.storage_nodes().staying().map(|(_, domains)| domains).collect();
 
         // Add the problems of repair, of the cluster as a whole, and of mirrors.
-        let registry = self.raft.storage_nodes();
         let RepairStatus { summary: repair, confined_chunks, has_single_copies, coding_problems } =
             self.repair.summary(deadline).await?;
         let (survival, spread_problems) =
@@ -272,7 +271,7 @@ impl NamespaceServer {
             }),
         );
 
-        let space = ClusterSpace::new(&registry, records.iter().zip(&storage));
+        let space = self.cluster_space(&records, &storage).await?;
         let ClusterSpace { capacity_bytes, available_bytes, .. } = space;
         let quorum = WriteQuorum::new(settings.replication, totals.topology, &settings);
         let usable = space.usable(settings.replication, quorum, *totals.coding);
@@ -332,6 +331,7 @@ impl NamespaceServer {
             capacity_bytes,
             available_bytes,
             usable,
+            reclaimable_bytes: space.reclaimable_bytes(settings.replication, quorum).into(),
             replication: settings.replication,
             pending_copies: live_loads().map(|load| load.pending_copies).sum(),
             chunks: totals.chunks,
@@ -361,45 +361,6 @@ impl NamespaceServer {
         summary.disks.0 =
             mentioned_nodes.filter_map(|node| Some((node, described.disk(node)?))).collect();
         Ok(summary)
-    }
-}
-
-/// The disk space of all live storage nodes.
-pub(super) struct ClusterSpace {
-    /// The total size of their file systems.
-    pub capacity_bytes: u64,
-    /// The free space in their file systems.
-    pub available_bytes: u64,
-    /// The nodes that get new chunks while they have free space.
-    targets: Vec<NodeSpace>,
-}
-
-impl ClusterSpace {
-    /// Adds up the disk space of the live storage nodes whose disks work.
-    pub fn new<'n>(
-        registry: &StorageNodes,
-        nodes: impl Iterator<Item = (&'n NodeRecord, &'n NodeStatus)>,
-    ) -> ClusterSpace {
-        let live_nodes = nodes.filter(|(_, status)| status.health == Health::Alive);
-        let describe = |(&NodeRecord { node, .. }, status): (&NodeRecord, &NodeStatus)| {
-            let load = status.load.filter(|load| !load.is_faulty())?;
-            Some(NodeSpace { node, domains: registry.domains(node), load })
-        };
-        let mut nodes: Vec<NodeSpace> = live_nodes.filter_map(describe).collect();
-
-        // Count a file system only once if several nodes share it.
-        capacity::divide_shared(&mut nodes);
-        let capacity_bytes = nodes.iter().map(|node| node.load.capacity_bytes).sum();
-        let available_bytes = nodes.iter().map(|node| node.load.available_bytes).sum();
-
-        // Draining nodes get no new chunks, so their space is not usable.
-        nodes.retain(|space| registry.get(space.node).is_some_and(|record| record.mode.stays()));
-        ClusterSpace { capacity_bytes, available_bytes, targets: nodes }
-    }
-
-    /// Returns the space for files with this number of `copies`, whose writes need `quorum`.
-    pub fn usable(&self, copies: u8, quorum: WriteQuorum, coding: CodingTotals) -> UsableSpace {
-        capacity::for_uploads(&self.targets, copies, quorum).with_coding(coding, copies)
     }
 }
 

@@ -46,7 +46,11 @@ impl NamespaceServer {
                 // Check the leadership before blaming the storage nodes. A leader that lost its
                 // majority receives no heartbeats, so they only appear to be offline.
                 self.raft.check_leadership()?;
-                return Err(self.explain_shortage(refusal, quorum, deadline).await);
+                let refusal = self.explain_shortage(refusal, quorum, deadline).await;
+                if matches!(refusal, Refusal::DisksFullOfTrash { .. }) {
+                    self.freed.record_waiting_write();
+                }
+                return Err(refusal);
             }
         };
 

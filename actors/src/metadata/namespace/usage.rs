@@ -1,12 +1,18 @@
 //! Serves requests about quotas and space that need more than one read of the metadata.
 
-use super::{NamespaceServer, overview};
+use super::NamespaceServer;
 use dfs_core::liveness::NodeStatus;
 use dfs_core::meta::{self, Access, Caller, MetadataError, NodeRecord, StateReader, WriteLimits};
 use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Health, ListQuotas, QuotaInfo, QuotaPage, ShowSpace, Space};
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long a request for the free space waits until a large deletion is fully counted.
+const RECOUNT_WAIT_MAX: Duration = Duration::from_millis(500);
+/// How often it checks meanwhile.
+const RECOUNT_INTERVAL: Duration = Duration::from_millis(50);
 
 impl NamespaceServer {
     /// Returns the total and free space for a file or directory, limited by its quotas.
@@ -28,8 +34,11 @@ impl NamespaceServer {
         let WriteLimits { quotas, copies } =
             limits.unwrap_or(WriteLimits { quotas: Vec::new(), copies: settings.replication });
 
-        let registry = self.raft.storage_nodes();
-        let records: Vec<NodeRecord> = registry.iter().cloned().collect();
+        if counters.trash.pending_recounts > 0 {
+            self.await_recounts().await?;
+        }
+
+        let records: Vec<NodeRecord> = self.raft.storage_nodes().iter().cloned().collect();
         let status = self.node_status(&records, deadline).await?;
 
         // Refuse until a new leader knows every node's health. Otherwise it would report too little
@@ -39,15 +48,31 @@ impl NamespaceServer {
         }
 
         let quorum = WriteQuorum::new(copies, counters.topology, &settings);
-        let space = overview::ClusterSpace::new(&registry, records.iter().zip(&status));
+        let space = self.cluster_space(&records, &status).await?;
         let usable = space.usable(copies, quorum, *counters.coding);
         let files = counters.files;
-        let are_nodes_full = blocking_disks(&records, &status, quorum) > 0;
+        let are_nodes_full =
+            blocking_disks(&records, &status, quorum) > 0 && !space.will_take_writes(quorum);
 
         let total_bytes = usable.total_bytes;
         let free_bytes = usable.free_bytes;
         Ok(Space { total_bytes, free_bytes, files, free_files: None, are_nodes_full }
             .within(&quotas))
+    }
+
+    /// Waits briefly until the size of the trash includes all blobs of the deleted files.
+    async fn await_recounts(&self) -> Result<(), Refusal> {
+        self.freed.wake();
+
+        let started_at = Instant::now();
+        while started_at.elapsed() < RECOUNT_WAIT_MAX {
+            sleep(RECOUNT_INTERVAL).await;
+            let counters = self.raft.read_local(|view| meta::counters(view)).await?;
+            if counters.trash.pending_recounts == 0 {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Replaces a placement's `refusal` with [`Refusal::DisksFull`] if full disks are the cause.
@@ -57,13 +82,7 @@ impl NamespaceServer {
         quorum: WriteQuorum,
         deadline: Instant,
     ) -> Refusal {
-        let records: Vec<NodeRecord> = self
-            .raft
-            .storage_nodes()
-            .iter()
-            .filter(|record| record.mode.stays())
-            .cloned()
-            .collect();
+        let records: Vec<NodeRecord> = self.raft.storage_nodes().iter().cloned().collect();
         let Ok(status) = self.node_status(&records, deadline).await else { return refusal };
 
         let full_count = blocking_disks(&records, &status, quorum);
@@ -72,7 +91,13 @@ impl NamespaceServer {
         }
 
         let full = u32::try_from(full_count).unwrap_or(u32::MAX);
-        let nodes = u32::try_from(records.len()).unwrap_or(u32::MAX);
+        let node_count = records.iter().filter(|record| record.mode.stays()).count();
+        let nodes = u32::try_from(node_count).unwrap_or(u32::MAX);
+        let space = self.cluster_space(&records, &status).await;
+        if space.is_ok_and(|space| space.will_take_writes(quorum)) {
+            return Refusal::DisksFullOfTrash { full, nodes };
+        }
+
         // If snapshots take up space, say so in the error.
         match self
             .raft

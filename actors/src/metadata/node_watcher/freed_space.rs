@@ -11,10 +11,14 @@
 //! When storage nodes are low on space, deleted files and stalled uploads are freed early, oldest
 //! first, and backups become more frequent. Purged files and large amounts of overwritten data are
 //! *urgent*: freeing them triggers a backup at once.
+//!
+//! The same loop keeps the limit for the overdrafts of quotas in step with the free space.
 
+use dfs_core::capacity::{self, NodeSpace};
 use dfs_core::id::NodeId;
 use dfs_core::limit::{CHUNK_BYTES_DEFAULT, ORDER_LEASE_MS};
 use dfs_core::meta::{self, ReclaimSpace, StateError};
+use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::wire::metadata::{FreeingWait, StorageLoad};
@@ -49,6 +53,8 @@ const LOW_SPACE_DIVISOR: u64 = 10;
 const LOW_SPACE_BYTES: u64 = 16 * CHUNK_BYTES_DEFAULT as u64;
 /// A storage node's space is ignored after this long without a heartbeat.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// A write counts as waiting for this long after its last try.
+const WRITE_WAITS_FOR: Duration = Duration::from_secs(30);
 /// Maximum number of unreleased parts of the freed list. Beyond it, adjacent parts are merged.
 const PARTS_MAX: usize = 256;
 /// Maximum age of metadata backups while storage nodes are low on space.
@@ -76,7 +82,9 @@ struct Progress {
     /// Each storage node's position in the freed list. It has deleted all earlier entries.
     deleted: BTreeMap<NodeId, u64>,
     /// The space of each live storage node, and when it was reported.
-    space: BTreeMap<NodeId, (Instant, NodeSpace)>,
+    space: BTreeMap<NodeId, (Instant, StorageLoad)>,
+    /// When a write was last told to wait for the space of deleted files.
+    write_waited_at: Option<Instant>,
     /// True if storage nodes are low on space, so deleted files are freed early.
     is_short: bool,
     /// True if storage nodes should take backups more often, so that entries are released sooner.
@@ -109,20 +117,11 @@ impl Progress {
     }
 }
 
-/// The space of a storage node, in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct NodeSpace {
-    chunks: u64,
-    available: u64,
-}
-
-impl NodeSpace {
-    /// Returns true if the node would still be low on space after deleting `freed_bytes`.
-    fn is_short(self, freed_bytes: u64) -> bool {
-        let capacity = self.chunks.saturating_add(self.available);
-        let threshold = (capacity / LOW_SPACE_DIVISOR).max(LOW_SPACE_BYTES);
-        self.available.saturating_add(freed_bytes) < threshold
-    }
+/// Returns true if a storage node would still be low on space after deleting `freed_bytes`.
+fn is_low(load: &StorageLoad, freed_bytes: u64) -> bool {
+    let capacity = load.chunk_bytes.saturating_add(load.available_bytes);
+    let threshold = (capacity / LOW_SPACE_DIVISOR).max(LOW_SPACE_BYTES);
+    load.available_bytes.saturating_add(freed_bytes) < threshold
 }
 
 /// A range of the list of freed blobs, which storage nodes are allowed to delete as a unit.
@@ -172,11 +171,24 @@ impl FreedSpace {
         progress.released
     }
 
-    /// Records the space of a storage node.
+    /// Records that a write waits for the space of deleted files, so that these are freed early.
+    pub fn record_waiting_write(&self) {
+        self.progress.lock().write_waited_at = Some(Instant::now());
+    }
+
+    /// Returns the position in the list of freed blobs up to which each of `nodes` has deleted.
+    pub fn positions(&self, nodes: impl IntoIterator<Item = NodeId>) -> BTreeMap<NodeId, u64> {
+        let progress = self.progress.lock();
+        let position = |node| (node, progress.deleted.get(&node).copied().unwrap_or(0));
+        nodes.into_iter().map(position).collect()
+    }
+
+    /// Records the space of a storage node. A disk that hangs or has failed counts like a dead one.
     pub fn record_space(&self, node: NodeId, load: &StorageLoad) {
-        let space = NodeSpace { chunks: load.chunk_bytes, available: load.available_bytes };
         let mut progress = self.progress.lock();
-        progress.space.insert(node, (Instant::now(), space));
+        if !load.is_faulty() {
+            progress.space.insert(node, (Instant::now(), *load));
+        }
         progress.backup_bytes = progress.backup_bytes.max(load.backup_bytes);
     }
 
@@ -226,14 +238,18 @@ impl FreedSpace {
     /// Returns true if the cluster is so short of space that deleted files must be freed early.
     ///
     /// This is the case if, even after deleting `freed_bytes`, most nodes are low on space and the
-    /// others are too few for a new file.
+    /// others are too few for a new file. It is also the case if a write waits while little is
+    /// being deleted: a few full disks can block writes that need their host or zone.
     fn check_space(&self, replication: u8, freed_bytes: u64) -> bool {
         let mut progress = self.progress.lock();
         let low_count =
-            progress.space.values().filter(|(_, space)| space.is_short(freed_bytes)).count();
+            progress.space.values().filter(|(_, load)| is_low(load, freed_bytes)).count();
         let node_count = progress.space.len();
-        let is_short =
+        let are_most_low =
             2 * low_count > node_count && node_count - low_count < usize::from(replication);
+        let is_awaited = progress.write_waited_at.is_some_and(|at| at.elapsed() < WRITE_WAITS_FOR);
+        let bytes_per_node = freed_bytes / node_count.max(1) as u64;
+        let is_short = are_most_low || (is_awaited && bytes_per_node < LOW_SPACE_BYTES);
 
         if is_short && !progress.needs_backups {
             tracing::warn!(
@@ -243,7 +259,8 @@ impl FreedSpace {
 
         // Keep the backups frequent until the data that was freed early is deleted.
         progress.is_short = is_short;
-        progress.needs_backups = is_short || (progress.needs_backups && freed_bytes > 0);
+        progress.needs_backups =
+            is_short || is_awaited || (progress.needs_backups && freed_bytes > 0);
         is_short
     }
 
@@ -273,12 +290,7 @@ impl FreedSpace {
 
     /// Returns the position in the list of freed blobs up to which all of `nodes` have deleted.
     fn deleted_before(&self, nodes: impl IntoIterator<Item = NodeId>) -> u64 {
-        let progress = self.progress.lock();
-        nodes
-            .into_iter()
-            .map(|node| progress.deleted.get(&node).copied().unwrap_or(0))
-            .min()
-            .unwrap_or(0)
+        self.positions(nodes).into_values().min().unwrap_or(0)
     }
 
     /// Frees space until the returned future is dropped. Call this when this node becomes the
@@ -301,6 +313,10 @@ impl FreedSpace {
             // A new leader judges the free space only after all storage nodes have had time to
             // report it.
             let has_space_reports = elected_at.elapsed() >= SILENCE_MAX;
+            if let Err(refusal) = self.limit_overdrafts(&raft, has_space_reports).await {
+                tracing::debug!(%refusal, "the limit for overdrafts was not updated");
+            }
+
             let started_at = Instant::now();
             had_work = self.reclaim_once(&raft, has_space_reports, had_work).await.unwrap_or_else(
                 |refusal| {
@@ -320,6 +336,32 @@ impl FreedSpace {
     /// Makes the leader look for work now, instead of at its next interval.
     pub fn wake(&self) {
         self.new_work.notify_one();
+    }
+
+    /// Updates the limit for the overdrafts of all quotas, if the free space has changed enough.
+    async fn limit_overdrafts(
+        &self,
+        raft: &RaftHandle,
+        has_space_reports: bool,
+    ) -> Result<(), Refusal> {
+        let reports = self.progress.lock().space.clone();
+        let mut nodes = Vec::new();
+        for (node, domains) in raft.storage_nodes().staying() {
+            nodes.extend(reports.get(&node).map(|&(_, load)| NodeSpace { node, domains, load }));
+        }
+        capacity::divide_shared(&mut nodes);
+
+        let plan = move |view: &StateView| {
+            let Some((_, settings)) = meta::cluster(view)? else { return Ok(None) };
+            let topology = meta::counters(view)?.topology;
+            let quorum = WriteQuorum::new(settings.replication, topology, &settings);
+            let space = capacity::for_uploads(&nodes, settings.replication, quorum);
+            meta::plan_overdraft_limit(view, space.free_bytes, has_space_reports)
+        };
+        match raft.read_local(plan).await? {
+            Some(command) => raft.write(command).await,
+            None => Ok(()),
+        }
     }
 
     /// Frees one batch of space. Returns false if there was nothing to free.
@@ -525,5 +567,10 @@ mod tests {
         assert!(freed.check_space(3, 0));
         assert!(!freed.check_space(3, 10 * GIB), "enough is being deleted");
         assert!(!freed.check_space(1, 0));
+
+        freed.record_waiting_write();
+        assert!(freed.check_space(1, 0), "a write needs the full disks");
+        assert!(!freed.check_space(1, GIB), "enough is being deleted");
+        assert!(freed.progress.lock().needs_backups);
     }
 }

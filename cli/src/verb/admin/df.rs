@@ -25,7 +25,8 @@ Examples:
   dfs-cli df --json | jq .usable.free_bytes
 
 The first row is the space for files with the default number of copies. Its free space is what \
-                        fits now; erasure coding frees more later. The second row is the \
+                        fits, including the space of deleted files, for which a write may have to \
+                        wait; erasure coding frees more later. The second row is the \
                         disks, with everything else that is on them. Only storage nodes that are \
                         alive count; `dfs-cli nodes` shows each of them. The size of the files \
                         includes older versions and parts; --keepers tells them apart.
@@ -142,6 +143,7 @@ mod tests {
         let usable = SpaceFigures::new(4 << 30, 3 << 30);
         let disks = SpaceFigures::new(0, 0);
         let report = SpaceReport {
+            reclaimable_bytes: 0,
             usable,
             disks,
             replication: 3,

@@ -103,6 +103,8 @@ pub(super) struct UploadPlan {
     skipped: Option<(GroupIndex, u32)>,
     /// The group whose placement request is in flight.
     placing: Option<GroupIndex>,
+    /// When that request was sent.
+    placing_since: Option<Instant>,
     writes_in_flight: usize,
     has_source_ended: bool,
 }
@@ -209,6 +211,7 @@ impl UploadPlan {
             resume_state,
             skipped: None,
             placing: None,
+            placing_since: None,
             writes_in_flight: 0,
             has_source_ended: false,
         }
@@ -261,6 +264,7 @@ impl UploadPlan {
         let epoch = group.epoch_to_request?;
 
         self.placing = Some(index);
+        self.placing_since = Some(now);
         Some(AllocateGroup {
             blob: self.blob,
             nonce: self.nonce,
@@ -376,6 +380,18 @@ impl UploadPlan {
     /// Records that the source has no more chunks.
     pub(super) fn handle_end(&mut self) {
         self.has_source_ended = true;
+    }
+
+    /// Restarts the timeouts of failing groups if the last placement took longer than they allow.
+    ///
+    /// The leader can delay a placement for many minutes, until deleted files are freed.
+    pub(super) fn excuse_slow_placement(&mut self, now: Instant) {
+        let wait = self.placing_since.take().map(|since| now.saturating_duration_since(since));
+        if wait >= Some(self.patience.group) {
+            for group in self.groups.values_mut() {
+                group.failing_since = None;
+            }
+        }
     }
 
     /// Records a placement from the leader.

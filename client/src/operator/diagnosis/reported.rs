@@ -188,6 +188,11 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         Reported::DiskFailed(node) => failed_disk(*node, summary),
         Reported::GatewaysDown(nodes) => gateways_down(nodes, summary),
         Reported::GatewayOverloaded(name, limit) => overloaded_gateway(name, *limit),
+        Reported::UploadsRefused(reason @ Refusal::DisksFullOfTrash { .. }) => {
+            let remedy = free_space(summary);
+            let advice = format!("they continue by themselves; otherwise, {}", remedy.advice);
+            (format!("writes wait: {reason}"), Remedy { advice, ..remedy })
+        }
         Reported::UploadsRefused(reason) => {
             (format!("uploads cannot be acknowledged: {reason}"), refused_uploads(reason, summary))
         }

@@ -126,6 +126,9 @@ fn hint(error: &ClientError) -> Option<String> {
             "delete files and `dfs-cli purge` them, or add a storage node; `dfs-cli df` shows the \
              space"
         }
+        ClientError::Refused(Refusal::DisksFullOfTrash { .. }) => {
+            "try again later, or add a disk; `dfs-cli status` shows what the space waits for"
+        }
         ClientError::Refused(Refusal::DisksFullWithSnapshots { .. }) => {
             "add a disk, delete files and `dfs-cli purge` them, or delete snapshots; see `dfs-cli \
              snapshot list`"

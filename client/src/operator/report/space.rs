@@ -94,8 +94,10 @@ fn empty_usage(name: &NameBytes, kind: ReferenceKind) -> ReferenceUsageReport {
 pub struct SpaceReport {
     /// The space for files at the default replication.
     ///
-    /// With erasure coding, this assumes that new files save as much space as the existing ones.
+    /// Deleted data that nothing else refers to counts as free.
     pub usable: SpaceFigures,
+    /// The part of the usable free space that deleted data still occupies. Writes wait for it.
+    pub reclaimable_bytes: u64,
     /// The file systems of the storage nodes that are alive.
     pub disks: SpaceFigures,
     /// The default number of replicas.
@@ -120,6 +122,10 @@ impl SpaceReport {
     #[must_use]
     pub fn contents(&self) -> String {
         let mut details = String::new();
+        if self.reclaimable_bytes > 0 {
+            let size = ByteCount(self.reclaimable_bytes);
+            details += &format!("; {size} of the free space still holds deleted data");
+        }
         if self.snapshot_bytes > 0 {
             details += &format!("; snapshots keep {}", ByteCount(self.snapshot_bytes));
         }
@@ -156,6 +162,7 @@ impl From<ClusterSummary> for SpaceReport {
         SpaceReport {
             usable: SpaceFigures::new(summary.usable.total_bytes, summary.usable.free_bytes),
             disks: SpaceFigures::new(summary.capacity_bytes, summary.available_bytes),
+            reclaimable_bytes: *summary.reclaimable_bytes,
             replication: summary.replication,
             files: summary.files,
             file_bytes: summary.file_bytes,

@@ -4,13 +4,15 @@
 //! delete its chunks. When all nodes have done so, the blob leaves the list and its record is
 //! deleted.
 
+use crate::erasure::coded_bytes;
+use crate::format::Behaviour;
 use crate::id::{BlobNumber, GroupIndex};
 use crate::limit::{
     DISPLACED_BYTES_PER_BACKUP, DISPLACED_PART_PER_BACKUP, FREED_BLOBS_PER_HEARTBEAT_MAX,
     FREED_GROUPS_PER_ENTRY_MAX,
 };
 use crate::meta::record::{BlobRecord, BlobState, FreedBlob, OpenBlob};
-use crate::meta::state::{BLOBS, FREED, Transaction};
+use crate::meta::state::{BLOBS, FREED, FREED_OFFSETS, GROUPS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::wire::membership::FreedBlobs;
 
@@ -27,12 +29,44 @@ pub fn free(tx: &mut Transaction<'_>, freed: FreedBlob) -> Result<(), StateError
         tx.delete(BLOBS, number);
     } else {
         let record = BLOBS.referred(&tx.state, number)?;
-        let state = BlobState::Freed { position: FREED.bounds(&tx.state)?.next };
+        let position = FREED.bounds(&tx.state)?.next;
+        if tx.has(Behaviour::CountsReclaimable) {
+            let offset = tx.counters.trash.freed_offset;
+            let bytes = disk_bytes(tx, number, &record, freed.bytes)?;
+            tx.put(FREED_OFFSETS, position, &offset);
+            tx.counters.trash.freed_offset = offset.wrapping_add(bytes);
+        }
+
+        let state = BlobState::Freed { position };
         tx.put(BLOBS, number, &BlobRecord { state, ..record });
         FREED.push(&mut tx.state, &freed)?;
         tx.counters.freed_bytes += freed.bytes;
     }
     Ok(())
+}
+
+/// Estimates the disk space of a blob of `length` bytes, with its replicas or its parity.
+///
+/// Only the first and the last group are read. If either has parity, the whole blob counts as
+/// erasure coded, which gives the lower estimate.
+pub fn disk_bytes(
+    tx: &Transaction<'_>,
+    number: BlobNumber,
+    record: &BlobRecord,
+    length: u64,
+) -> Result<u64, StateError> {
+    if tx.counters.coding.has_parity()
+        && let Ok(bytes) = coded_bytes(length, record.chunk_size, record.copies())
+    {
+        for index in [0, record.groups().saturating_sub(1)].map(GroupIndex) {
+            if GROUPS.get(&tx.state, (number, index))?.is_some_and(|group| group.coding.is_some()) {
+                return Ok(bytes);
+            }
+        }
+    }
+
+    let replicas = u64::from(record.copies()).min(tx.counters.storage_nodes);
+    Ok(length.saturating_mul(replicas))
 }
 
 /// Marks all blobs freed so far as urgent, so that the leader has their chunks deleted soon.
@@ -130,6 +164,7 @@ pub fn forget_deleted(
 
     for (position, freed) in &rows {
         FREED.pop(&mut tx.state, *position)?;
+        tx.delete(FREED_OFFSETS, *position);
         tx.delete(BLOBS, freed.blob.number);
         tx.counters.freed_bytes = tx.counters.freed_bytes.saturating_sub(freed.bytes);
     }

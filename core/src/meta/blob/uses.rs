@@ -77,6 +77,7 @@ pub fn add(
     let mut group_budget = REPLICATED_GROUPS_MAX;
 
     for number in blobs {
+        tx.changed_blobs.insert(number);
         let mut record = BLOBS.referred(&tx.state, number)?;
 
         // If only snapshots have kept the blob so far, stop counting its bytes for them.
@@ -119,6 +120,7 @@ pub fn remove(
     number: BlobNumber,
     user: VersionId,
 ) -> Result<(), MetadataError> {
+    tx.changed_blobs.insert(number);
     let mut record = BLOBS.referred(&tx.state, number)?;
     let BlobState::Stored { length, ref mut first_user } = record.state else {
         return Err(BLOBS.damaged(number).into());
@@ -165,6 +167,7 @@ pub fn remove_past(
     owner: InodeId,
     snapshot: CommitNumber,
 ) -> Result<(), StateError> {
+    tx.changed_blobs.insert(number);
     tx.delete(PAST_USES, (number, root, owner, snapshot));
     let record = BLOBS.referred(&tx.state, number)?;
     if BlobUsers::of(number, &record).next(&tx.state)?.is_some() {
@@ -265,6 +268,7 @@ pub fn set_redundancy(
         }
     }
 
+    tx.changed_blobs.insert(number);
     tx.put(BLOBS, number, &BlobRecord { redundancy, ..record });
     Ok(())
 }

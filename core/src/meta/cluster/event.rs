@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// Similar events within this many milliseconds are merged. See [`Decision::absorb`].
 const ABSORBING_MS: u64 = 1000;
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Appends events to the log of decisions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +39,27 @@ pub fn add(tx: &mut Transaction<'_>, at: WallTime, decision: Decision) -> Result
     }
 
     EVENTS.push_within(&mut tx.state, &Event { at, decision }, EVENTS_KEPT_MAX)
+}
+
+/// Merges an event into the similar event `earlier` if that is less than a day old, or appends it.
+///
+/// Returns the event's number. This keeps a recurring action from pushing others out of the log.
+pub fn add_daily(
+    tx: &mut Transaction<'_>,
+    earlier: Option<u64>,
+    event: &Event,
+) -> Result<u64, StateError> {
+    let bounds = EVENTS.bounds(&tx.state)?;
+    if let Some(number) = earlier.filter(|number| *number >= bounds.first) {
+        let mut sum = EVENTS.referred(&tx.state, number)?;
+        if event.at.0.abs_diff(sum.at.0) < DAY_MS && sum.decision.absorb(&event.decision) {
+            EVENTS.replace(&mut tx.state, number, &sum);
+            return Ok(number);
+        }
+    }
+
+    EVENTS.push_within(&mut tx.state, event, EVENTS_KEPT_MAX)?;
+    Ok(bounds.next)
 }
 
 /// Returns up to [`EVENTS_PAGE_MAX`] events with their numbers, starting at number `first`.

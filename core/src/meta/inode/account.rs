@@ -188,8 +188,7 @@ fn set_user_quota_flag(
     directory: InodeId,
     has_account: bool,
 ) -> Result<(), StateError> {
-    // Add an empty charge, so that the directory's trash is compared with its limits again.
-    tx.usage.charges.entry(directory).or_default();
+    usage::handle_new_limits(tx, directory);
 
     match inodes::get(&tx.state, directory)? {
         Some(_) => mark::change(tx, directory, |marks| *marks.has_account = has_account),

@@ -1,11 +1,11 @@
 //! Keeps a deleted file while a session has it open or locked, even if its trash item expires.
 
 use super::trash::{self, RemovalGrace};
-use super::{inodes, mark};
+use super::{inodes, mark, reclaimable};
 use crate::id::{InodeId, SessionId};
 use crate::limit::PURGE_DELAY_MS;
 use crate::meta::record::{
-    EntryTarget, InodePlace, InodeRecord, Retention, TrashItem, TrashKey, TrashRecord,
+    EntryTarget, FileClaims, InodePlace, InodeRecord, Retention, TrashItem, TrashKey, TrashRecord,
 };
 use crate::meta::state::{CLAIMED_BY, CLAIMS, INODES, Transaction};
 use crate::meta::table::{StateError, StateReader};
@@ -32,6 +32,22 @@ pub fn is_gone(
     Ok(trash::has_expired(view, now, key)? && !keeps(view, inode, key)?)
 }
 
+/// Stores the claims on a file, after the claim of `session` was added or changed.
+pub fn claim(
+    tx: &mut Transaction<'_>,
+    session: SessionId,
+    inode: InodeId,
+    claims: &FileClaims,
+) -> Result<(), StateError> {
+    if !CLAIMS.contains(&tx.state, inode)? {
+        reclaimable::handle_claim(tx, inode)?;
+    }
+
+    tx.put(CLAIMS, inode, claims);
+    tx.put(CLAIMED_BY, (session, inode), &());
+    Ok(())
+}
+
 /// Removes a session's claim on a file: its locks, and its hold that keeps the file from being
 /// freed.
 ///
@@ -50,6 +66,7 @@ pub fn release(
         return Ok(());
     }
     tx.delete(CLAIMS, inode);
+    reclaimable::handle_claim(tx, inode)?;
 
     // That was the last claim. Give a nameless file a new trash item if it has none, or if its item
     // expires too soon.

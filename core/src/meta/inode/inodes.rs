@@ -1,6 +1,6 @@
 //! Reads and writes inodes, and keeps the cluster's totals and the usage sums up to date.
 
-use super::{grants, hold, kept_index, past, usage};
+use super::{grants, hold, kept_index, past, reclaimable, usage};
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::record::{Counters, DirectoryState, InodeBody, InodePlace, InodeRecord, NameTime};
@@ -122,6 +122,9 @@ fn recount(
 ) -> Result<(), StateError> {
     let old = INODES.get(&tx.state, id)?;
     past::save_inode(tx, id, old.as_ref(), new)?;
+    if let (Some(old), Some(new)) = (&old, new) {
+        reclaimable::handle_inode(tx, id, old, new);
+    }
 
     if let Some(old) = &old {
         count(&mut tx.counters, old, u64::wrapping_sub);

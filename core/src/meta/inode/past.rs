@@ -9,7 +9,7 @@
 //! directory stay the same for as long as it is in the tree.
 
 use super::past_view::{PastView, Snapshot};
-use super::{fence, inodes};
+use super::{fence, inodes, reclaimable};
 use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::DEPTH_MAX;
 use crate::meta::blob::uses;
@@ -117,6 +117,7 @@ impl VersionWriter {
             )?;
         }
 
+        tx.changed_blobs.insert(blob);
         match share {
             Some(share) => tx.put(SHARES, key, &share),
             None => tx.delete(SHARES, key),
@@ -304,7 +305,7 @@ pub fn remove_row(
     if let Some(blob) = kept_blob(key, row) {
         uses::remove_past(tx, blob, root, row.owner, number)?;
     }
-    Ok(())
+    reclaimable::handle_past_row(tx, key, row)
 }
 
 /// Returns the blob that a row saved for a snapshot keeps from being freed.

@@ -3,31 +3,20 @@
 //! A change is refused only if it raises the usage above a limit. So a quota can be set below the
 //! current usage, and changes that do not raise the usage always succeed.
 
+use super::overdraft::{self, StoredBytes};
 use super::usage::{self, QuotaUsage};
 use super::{account, description, inodes, mark};
 use crate::id::InodeId;
 use crate::limit::DISPLACED_BYTES_ALLOWED;
 use crate::limit::UNUSED_QUOTAS_MAX;
 use crate::meta::cluster::allotment;
-use crate::meta::record::{AccountRecord, Amount, Charges, MarkedDirectories, Resource, saturated};
+use crate::meta::record::{AccountRecord, Amount, MarkedDirectories, Resource, saturated};
 use crate::meta::state::{QUOTAS, QuotaAllowance, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Quota, QuotaExcess, QuotaKind};
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
 use std::collections::BTreeMap;
-
-/// A directory's tree, trash and held files may together use this multiple of its byte quota.
-///
-/// The bound is on their sum, because a deletion moves bytes between them and is never refused. So
-/// subdirectories whose quotas add up to their parent's quota cannot push the parent over its
-/// bound.
-const STORED_QUOTAS_MAX: i128 = 3;
-
-/// A user's overwritten bytes may reach this multiple of the quota.
-///
-/// [`DISPLACED_BYTES_ALLOWED`] applies instead if it is higher.
-const DISPLACED_QUOTAS_MAX: u64 = 2;
 
 /// A transaction's effect on one user's quota.
 struct AccountChange {
@@ -51,6 +40,7 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     // Check each directory's own quota. A user's quota spans several directories, so sum their
     // changes in `by_user` and check those last.
     let mut by_user = BTreeMap::<String, AccountChange>::new();
+    let mut excess_writes = Vec::new();
     for (directory, change) in changes {
         let charges = usage::charges(&tx.state, directory)?;
         let before = QuotaUsage::of(usage::of_tree(&tx.state, directory)?, charges) - change;
@@ -71,9 +61,19 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
         // moves, and uploads that are committed to another directory.
         let new_charges = new_charges.get(&directory).copied().unwrap_or_default();
         let added_bytes = (change.used + new_charges.trash + new_charges.purged).bytes;
-        if added_bytes > 0 {
-            let limits = account::lowest_limits(&tx.state, directory)?.unwrap_or_default();
-            check_stored(limits, before, charges - new_charges, added_bytes)?;
+        if added_bytes > 0
+            && let Some(limits) = account::lowest_limits(&tx.state, directory)?
+            && let Some(quota_bytes) = limits.bytes
+        {
+            // Nameless files (`held`) are part of the charges, so do not count them twice.
+            let charges = charges - new_charges;
+            let tree_bytes = (before.used - charges.held).bytes;
+            let write = StoredBytes { directory, quota_bytes, tree_bytes, charges, added_bytes };
+
+            overdraft::check(&tx.state, &write)?;
+            if write.excess() > 0 {
+                excess_writes.push(write);
+            }
         }
     }
 
@@ -81,7 +81,7 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
         let before = account::usage(&tx.state, &user)? - change;
         check_change(tx, directory, quota, before, change)?;
     }
-    Ok(())
+    overdraft::borrow(tx, &excess_writes)
 }
 
 /// Checks a change against one quota, whose limits some commands may exceed.
@@ -210,13 +210,9 @@ pub fn check_trash(
     bytes: u64,
 ) -> Result<(), MetadataError> {
     for ApplyingQuota { directory, quota, .. } in of_marked(view, marked)? {
-        let charges = usage::charges(view, directory)?;
-        check_stored(
-            quota,
-            QuotaUsage::of(usage::of_tree(view, directory)?, charges),
-            charges,
-            bytes.into(),
-        )?;
+        let Some(quota_bytes) = quota.bytes else { continue };
+        let stored = StoredBytes::read(view, directory, quota_bytes)?;
+        overdraft::check(view, &StoredBytes { added_bytes: bytes.into(), ..stored })?;
     }
     Ok(())
 }
@@ -236,29 +232,11 @@ pub fn check_displaced(tx: &Transaction<'_>, file: InodeId) -> Result<(), Metada
     if bytes > DISPLACED_BYTES_ALLOWED {
         let marked = mark::of_inode(&tx.state, file, &inodes::referred(&tx.state, file)?)?;
         let limit = lowest_bytes(&tx.state, &marked)?;
-        if limit.is_some_and(|limit| bytes > limit.saturating_mul(DISPLACED_QUOTAS_MAX)) {
+        if limit.is_some_and(|limit| bytes > overdraft::user_allowance(limit)) {
             return Err(Refusal::TrashFull.into());
         }
     }
     Ok(())
-}
-
-/// Fails if a directory's live and deleted bytes would exceed [`STORED_QUOTAS_MAX`] times its
-/// quota.
-///
-/// The live bytes and `added_bytes` are each capped at the quota. So the check passes again once
-/// the excess trash is freed, even if the quota is below the usage.
-fn check_stored(
-    quota: Quota,
-    usage: QuotaUsage,
-    charges: Charges,
-    added_bytes: i128,
-) -> Result<(), Refusal> {
-    let Some(limit) = quota.bytes.map(i128::from) else { return Ok(()) };
-    // Nameless files (`held`) are part of `discarded_bytes`, so do not count them twice.
-    let tree_bytes = (usage.used - charges.held).bytes;
-    let stored_bytes = charges.discarded_bytes() + tree_bytes.min(limit) + added_bytes.min(limit);
-    if stored_bytes > STORED_QUOTAS_MAX * limit { Err(Refusal::TrashFull) } else { Ok(()) }
 }
 
 /// A quota that applies to the files below a directory.

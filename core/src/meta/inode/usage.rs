@@ -5,7 +5,7 @@
 //! once. A move therefore updates only the ancestors of its source and its destination, however
 //! large the moved tree is.
 
-use super::{account, inodes, trash};
+use super::{account, inodes, overdraft, trash};
 use crate::id::InodeId;
 use crate::limit::DEPTH_MAX;
 use crate::meta::record::{
@@ -13,7 +13,8 @@ use crate::meta::record::{
     TreeUsage,
 };
 use crate::meta::state::{
-    CHARGES, EXCESS_TRASH, INODES, LINKS, QUOTAS, SUBDIRECTORIES, Transaction, USAGE, UsageChanges,
+    CHARGES, EXCESS_TRASH, INODES, LINKS, PURGE_EVENTS, QUOTAS, SUBDIRECTORIES, Transaction, USAGE,
+    UsageChanges,
 };
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{Quota, QuotaKind};
@@ -148,6 +149,8 @@ fn handle_directory(
         && old.and_then(InodeRecord::directory).is_some_and(|state| state.marks.has_quota)
     {
         set_quota(tx, id, Quota::default());
+    } else if new.is_none() && old.is_some_and(InodeRecord::is_marked) {
+        tx.delete(PURGE_EVENTS, id);
     }
 
     let parent_and_usage =
@@ -203,8 +206,14 @@ pub fn set_quota(tx: &mut Transaction<'_>, directory: InodeId, quota: Quota) {
         tx.put(QUOTAS, directory, &quota);
     }
 
-    // Add an empty difference, so that `write` checks the directory's trash against the new quota.
+    handle_new_limits(tx, directory);
+}
+
+/// Has a directory's trash compared with its limits again. A purge then gets an event of its own.
+pub fn handle_new_limits(tx: &mut Transaction<'_>, directory: InodeId) {
+    // Add an empty difference, so that `write` visits the directory.
     tx.usage.charges.entry(directory).or_default();
+    tx.delete(PURGE_EVENTS, directory);
 }
 
 /// Returns true if a directory has more items or bytes in the trash than its quota allows in the
@@ -244,7 +253,13 @@ pub fn write(tx: &mut Transaction<'_>) -> Result<BTreeMap<InodeId, QuotaUsage>, 
     }
 
     // Update the usage outside the tree: uploads, nameless files and trash.
+    let mut relieved_directories = Vec::new();
     for (directory, difference) in charges {
+        // An empty difference stands for new limits.
+        if difference.discarded_bytes() < 0 || difference == Charges::default() {
+            relieved_directories.push(directory);
+        }
+
         let mut record = CHARGES.get(&tx.state, directory)?.unwrap_or_default();
         let quota = account::lowest_limits(&tx.state, directory)?;
         record.charges += difference;
@@ -256,6 +271,8 @@ pub fn write(tx: &mut Transaction<'_>) -> Result<BTreeMap<InodeId, QuotaUsage>, 
             usage.reserved += difference.reserved;
         }
     }
+
+    overdraft::repay(tx, relieved_directories)?;
     Ok(quota_changes)
 }
 

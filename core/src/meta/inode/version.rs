@@ -59,6 +59,7 @@ pub fn set(
         }
         let retention = if record.origin.is_some() { Retention::Grace } else { Retention::Brief };
         let trash = trash::add(tx, retention, &record);
+        tx.changed_versions.insert(replaced.id(inode));
 
         // Older format levels do not keep the extended attributes of old versions.
         let extended = tx.has(Behaviour::CommonFacts).then(|| old.extended.clone()).into();

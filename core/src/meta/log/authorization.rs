@@ -19,6 +19,7 @@ impl Command {
             | Command::ChangeSettings(_)
             | Command::RecordReceipts(_)
             | Command::ReclaimSpace(_)
+            | Command::SetOverdraftLimit(_)
             | Command::UncountCopies(_)
             | Command::UncountSpreadCopies(_)
             | Command::AdvanceCoding(_)

@@ -37,6 +37,7 @@ use crate::meta::commit::resume::TakeOverUpload;
 use crate::meta::commit::small_file::ReserveIds;
 use crate::meta::commit::upload::{CreateUpload, CreatedUpload};
 use crate::meta::commit::{admission, change, extent_map, multipart, resume, small_file, upload};
+use crate::meta::inode::overdraft::{self, SetOverdraftLimit};
 use crate::meta::inode::{kept_index, reservation};
 use crate::meta::object;
 use crate::meta::record::ReservedIds;
@@ -260,6 +261,7 @@ commands! {
     repeatable RecordOldClient => (),              coding::record_old_client;
     [THIRD]
     once       MapUpload       => (),              extent_map::add_page;
+    repeatable SetOverdraftLimit => (),            overdraft::set_limit;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -656,6 +658,9 @@ impl fmt::Display for Command {
             }
             Command::AdvanceCoding(AdvanceCoding { steps, .. }) => {
                 write!(f, "advance the coding of {} groups", steps.len())
+            }
+            Command::SetOverdraftLimit(SetOverdraftLimit { bytes }) => {
+                write!(f, "limit the overdrafts of all quotas to {bytes} bytes")
             }
             Command::RecordOldClient(RecordOldClient { name }) => {
                 write!(f, "record the old client {name}")

@@ -115,6 +115,7 @@ impl Command {
             | Command::RemoveDirectory(_)
             | Command::MakeLink(_)
             | Command::ReclaimSpace(_)
+            | Command::SetOverdraftLimit(_)
             | Command::UncountCopies(_)
             | Command::UncountSpreadCopies(_)
             | Command::AdvanceCoding(_)

@@ -9,7 +9,7 @@ use crate::meta::access::{self, Access};
 use crate::meta::blob::allocation::PlaceGroup;
 use crate::meta::cluster::{event, history, request, revocation};
 use crate::meta::commit::upload::CreateUpload;
-use crate::meta::inode::fence;
+use crate::meta::inode::{fence, reclaimable};
 use crate::meta::record::{Caller, RequestRecord};
 use crate::meta::session::lifetime;
 use crate::meta::state::Transaction;
@@ -192,6 +192,7 @@ impl Entry {
 
         // Refuse changes to read-only mirrors, and enforce the quotas.
         fence::settle(tx)?;
+        reclaimable::settle(tx)?;
 
         // A result of the wrong type means that a different request used the same id.
         if outcome.is_of(&self.command) { Ok(outcome) } else { Err(Refusal::Malformed.into()) }

@@ -69,6 +69,8 @@ pub enum Resource {
     Buckets,
     /// The locks and open files of expired sessions that can still be resumed.
     ExpiredLocks,
+    /// The bytes of trash that quotas gave up for the user's writes, and that are not freed yet.
+    OverdrawnBytes,
 }
 
 impl Key for Resource {
@@ -79,7 +81,7 @@ impl Key for Resource {
     fn read(key: &mut &[u8]) -> Option<Resource> {
         use Resource::{
             Buckets, DisplacedBytes, ExpiredLocks, InodeReservations, LargeResultBytes, Locks,
-            Sessions, UnreportedBytes,
+            OverdrawnBytes, Sessions, UnreportedBytes,
         };
         // The key stores the variant's index, so this list must follow the order of declaration.
         [
@@ -91,6 +93,7 @@ impl Key for Resource {
             DisplacedBytes,
             Buckets,
             ExpiredLocks,
+            OverdrawnBytes,
         ]
         .get(u32::read(key)? as usize)
         .copied()

@@ -90,6 +90,23 @@ pub struct Counters {
     pub mirrors: Added<2, u64>,
     /// The total sizes of the erasure-coded groups.
     pub coding: Added<2, CodingTotals>,
+    /// The space that deleted data occupies.
+    pub trash: Added<3, TrashTotals>,
+}
+
+/// The space that deleted data occupies in the whole cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrashTotals {
+    /// The disk space of the blobs that only the trash refers to, in bytes, with redundancy.
+    pub reclaimable_bytes: u64,
+    /// Number of deleted or restored versions that `reclaimable_bytes` does not fully reflect yet.
+    pub pending_recounts: u64,
+    /// The disk space of all blobs that were ever freed, in bytes, with redundancy and modulo 2⁶⁴.
+    pub freed_offset: u64,
+    /// The sum of all [overdrafts](super::Overdraft), in bytes, without redundancy.
+    pub overdrawn_bytes: u64,
+    /// The limit for `overdrawn_bytes`, which the leader derives from the free space.
+    pub overdrawn_bytes_max: u64,
 }
 
 /// Blob numbers that a metadata leader has reserved for small files.
@@ -152,6 +169,7 @@ impl Default for Counters {
             snapshot_bytes: Added::default(),
             mirrors: Added::default(),
             coding: Added::default(),
+            trash: Added::default(),
         }
     }
 }

@@ -3,9 +3,11 @@
 //! The numbers are signed, because the same types hold differences. They have 128 bits, because
 //! sparse files and copies can add up to more than 64.
 
+use super::MarkedDirectories;
 use crate::format::Added;
 use crate::model::{Quota, QuotaKind};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::ops::{Add, AddAssign, Neg, Sub};
 
 /// Totals for everything below a directory, excluding the directory itself.
@@ -65,6 +67,29 @@ pub struct ChargeRecord {
     pub charges: Charges,
     /// A lower bound on the sequence numbers of the directory's purgeable trash items.
     pub first_trash: u64,
+}
+
+/// The trash beyond a directory's bound, which counts for its writers until it is freed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Overdraft {
+    /// The bytes that count for each user. Zero is not stored.
+    pub by_user: BTreeMap<String, u64>,
+    /// The directory's marked ancestors when its overdraft began. Their `bytes_below` include it.
+    pub ancestors: MarkedDirectories,
+    /// The overdrafts of the directories below this one, in bytes.
+    pub bytes_below: u64,
+}
+
+impl Overdraft {
+    /// Returns the overdraft of the directory itself, in bytes.
+    pub fn own_bytes(&self) -> u64 {
+        self.by_user.values().sum()
+    }
+
+    /// Returns the bytes that do not count against the directory's bound.
+    pub fn covered_bytes(&self) -> u64 {
+        self.own_bytes() + self.bytes_below
+    }
 }
 
 /// The usage that an open upload counts against limits, as of its client's last request.

@@ -101,8 +101,7 @@ fn replace_claim(
     match locks {
         Some(locks) => {
             claims.0.insert(session, locks.clone());
-            tx.put(CLAIMS, inode, &claims);
-            tx.put(CLAIMED_BY, (session, inode), &());
+            hold::claim(tx, session, inode, &claims)?;
         }
         None if old_locks.is_some() => hold::release(tx, session, inode)?,
         None => {}
@@ -127,8 +126,7 @@ pub(super) fn restore(
     let old_count = 0;
     recount(tx, record, old_count, count(&locks))?;
     claims.0.insert(session, locks);
-    tx.put(CLAIMS, inode, &claims);
-    tx.put(CLAIMED_BY, (session, inode), &());
+    hold::claim(tx, session, inode, &claims)?;
     Ok(())
 }
 

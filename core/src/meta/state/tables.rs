@@ -18,7 +18,7 @@ use crate::meta::record::{
     UploadRecord, UserRecord,
 };
 use crate::meta::record::{
-    ExpiredLocks, ExpiredSession, OldClients, PastKey, PastNumbers, PastRow, RootRecord,
+    ExpiredLocks, ExpiredSession, OldClients, Overdraft, PastKey, PastNumbers, PastRow, RootRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{
@@ -296,6 +296,16 @@ tables! {
     /// `PAST` into point lookups.
     0x99 PAST_NUMBERS: Table<(PastKey, InodeId), PastNumbers> => PastNumbers;
     [THIRD]
+    /// The blobs that only the trash refers to, with their disk space in bytes.
+    0x58 RECLAIMABLE: Table<BlobNumber, u64> => Reclaimable;
+    /// The versions whose blobs must be compared with `RECLAIMABLE`, each with its next blob.
+    0x59 RECOUNTS: Table<(InodeId, CommitNumber), BlobNumber> => Recount;
+    /// For each position in `FREED`, the disk space of all blobs that were freed before it.
+    0x5A FREED_OFFSETS: Table<u64, u64> => FreedOffset;
+    /// The trash beyond each directory's bound, and the users for whom it counts.
+    0x5B OVERDRAFTS: Table<InodeId, Overdraft> => Overdraft;
+    /// The number of the latest event about trash that each directory's present quota purged.
+    0x5C PURGE_EVENTS: Table<InodeId, u64> => PurgeEvent;
     /// The extent maps that no commit will use, by version. Their rows await removal.
     0xA4 DROPPED_MAPS: Table<CommitNumber, ()> => DroppedMap;
 }
@@ -314,6 +324,7 @@ macro_rules! versions {
 versions! {
     AccessKeyRecord: 1;
     AccountRecord: 1;
+    BlobNumber: 1;
     BlobShare: 1;
     BucketInfo: 1;
     BucketName: 1;
@@ -322,7 +333,7 @@ versions! {
     ClusterRecord: 2;
     ClusterTime: 1;
     CommitNumber: 1;
-    Counters: 5, 6 at SECOND;
+    Counters: 5, 6 at SECOND, 7 at THIRD;
     DirectoryGrants: 1;
     EntryTarget: 1;
     Event: 1;
@@ -350,6 +361,7 @@ versions! {
     NodeRecord: 2;
     OldVersion: 2, 3 at SECOND;
     OriginRecord: 1;
+    Overdraft: 1;
     PartInfo: 1;
     PastNumbers: 1;
     PastRow: 1;

@@ -3,7 +3,7 @@
 use super::{CLUSTER, COUNTERS, NODES, UsageChanges};
 use crate::format::Behaviour;
 use crate::id::{BlobNumber, CommitNumber, Incarnation, InodeId, NodeId, OperationId, SessionId};
-use crate::meta::record::{ClusterRecord, Counters, NodeRecord};
+use crate::meta::record::{ClusterRecord, Counters, NodeRecord, VersionId};
 use crate::meta::table::{
     Changes, Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table,
 };
@@ -29,6 +29,10 @@ pub struct Transaction<'v> {
     pub roots_above: BTreeMap<InodeId, Vec<InodeId>>,
     /// The snapshot roots below which names, bytes or attributes have changed.
     pub changed_roots: BTreeSet<InodeId>,
+    /// The blobs whose references or redundancy have changed.
+    pub changed_blobs: BTreeSet<BlobNumber>,
+    /// The versions that only the trash keeps from now on, or that it no longer keeps alone.
+    pub changed_versions: BTreeSet<VersionId>,
     /// The counters before the transaction.
     stored: Counters,
 }
@@ -72,6 +76,8 @@ impl<'v> Transaction<'v> {
             usage: UsageChanges::default(),
             roots_above: BTreeMap::new(),
             changed_roots: BTreeSet::new(),
+            changed_blobs: BTreeSet::new(),
+            changed_versions: BTreeSet::new(),
             stored,
         })
     }

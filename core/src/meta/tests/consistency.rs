@@ -5,6 +5,7 @@
 mod access;
 mod object;
 mod snapshot;
+mod trash_space;
 mod usage;
 mod version;
 
@@ -69,6 +70,7 @@ pub fn check(state: &Memory) {
         .collect();
     access::check(&records);
     snapshot::check(&records);
+    trash_space::check(state, &records);
 
     let tables = Tables::read(records);
     tables.check_names();

@@ -105,6 +105,7 @@ fn a_deleted_file_that_a_session_holds_is_charged() {
 #[test]
 fn holding_replaced_files_does_not_store_more_and_more() {
     let mut machine = Machine::with_quota(bytes(100));
+    machine.apply(SetOverdraftLimit { bytes: u64::MAX }).unwrap();
     let session = machine.once(OpenSession { label: String::new() }).unwrap();
     let mut replace = |number| {
         let inode = machine.store("q/a", 100)?.inode;
@@ -207,4 +208,71 @@ fn a_directory_cannot_make_its_neighbour_wait_however_it_fills_its_trash() {
             discard(&mut machine, "q/alice/a", 10);
         }
     }
+}
+
+#[test]
+fn rewrites_wait_only_when_given_up_trash_takes_a_tenth_of_the_free_space() {
+    let mut machine = Machine::with_quota(bytes(110));
+    machine.set_quota("q/mallory", bytes(100));
+    machine.set_quota("q/alice", bytes(10));
+    let is_complete = true;
+    let limit = plan_overdraft_limit(&machine.state, 10_000, is_complete).unwrap();
+    machine.apply(limit.unwrap()).unwrap();
+
+    // Three files fit into the directory's bound, and ten more into the overdraft.
+    for _ in 0..13 {
+        machine.store("q/mallory/a", 100).unwrap();
+    }
+    assert_eq!(machine.store("q/mallory/a", 100), Err(Refusal::TrashFull));
+
+    // The overdraft does not count against the parent, so the neighbour keeps its own bound.
+    for _ in 0..3 {
+        discard(&mut machine, "q/alice/a", 10);
+    }
+
+    machine.wait(PURGE_DELAY_MS);
+    machine.reclaim_all();
+    assert_eq!(counters(&machine.state).unwrap().trash.overdrawn_bytes, 0);
+    machine.store("q/mallory/a", 100).unwrap();
+}
+
+#[test]
+fn a_user_who_exceeds_the_allowance_for_given_up_trash_waits_alone() {
+    let mut machine = Machine { is_checked: false, ..Machine::with_quota(bytes(100)) };
+    machine.grant("/", Principal::Group("everyone".to_owned()), "all").unwrap();
+    machine.apply(SetOverdraftLimit { bytes: u64::MAX }).unwrap();
+    let key = ("mallory".to_owned(), inspect::Resource::OverdrawnBytes);
+    machine.tamper(|state| ALLOTMENTS.put(state, key, &(DISPLACED_BYTES_ALLOWED - 100)));
+
+    machine.user = "mallory";
+    for _ in 0..4 {
+        machine.store("q/a", 100).unwrap();
+    }
+    assert_eq!(machine.store("q/a", 100), Err(Refusal::TrashFull));
+
+    machine.user = "alice";
+    machine.store("q/a", 100).unwrap();
+}
+
+#[test]
+fn a_quota_reports_its_purges_in_one_event_until_it_changes() {
+    let purged_files = |machine: &Machine| {
+        let log = events(&machine.state, 0, FormatLevel::SECOND).unwrap();
+        Vec::from_iter(log.into_iter().filter_map(|(_, event)| match event.decision {
+            Decision::Purged { files, .. } => Some(files),
+            _ => None,
+        }))
+    };
+
+    let mut machine = Machine::with_quota(bytes(100));
+    for _ in 0..4 {
+        discard(&mut machine, "q/a", 100);
+        machine.wait(PURGE_DELAY_MS);
+        machine.reclaim_all();
+    }
+    assert_eq!(purged_files(&machine), [3]);
+
+    machine.set_quota("q", bytes(1));
+    machine.reclaim_all();
+    assert_eq!(purged_files(&machine), [3, 1]);
 }

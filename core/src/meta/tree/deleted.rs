@@ -1,19 +1,22 @@
 //! Lists and purges trash items by name.
 
+use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX, PURGE_PASSED_MAX};
+use crate::meta::cluster::event;
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{account, description, inodes, mark, trash, usage};
+use crate::meta::inode::{account, description, inodes, mark, quota, trash, usage};
 use crate::meta::record::{
     ChargeRecord, InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, TrashOrigin,
     TrashRecord, VersionId, VersionRecord,
 };
 use crate::meta::state::{
-    CHARGES, EXCESS_TRASH, INODES, OLD_VERSIONS, REMOVED, TRASH, TRASH_BELOW, Transaction,
+    CHARGES, EXCESS_TRASH, INODES, OLD_VERSIONS, PURGE_EVENTS, REMOVED, TRASH, TRASH_BELOW,
+    Transaction,
 };
 use crate::meta::table::{MetadataError, PageBudget, RowScan, StateError, StateReader};
-use crate::model::{ListEntry, Purge, Purged, Right};
+use crate::model::{Decision, Event, EventPlace, ListEntry, Purge, Purged, Right};
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
 use crate::time::{ClusterTime, whole_milliseconds};
@@ -261,18 +264,47 @@ pub fn purge_excess(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
 
     let mut budget = FREED_VERSIONS_PER_ENTRY_MAX;
     for (_, directory) in by_depth {
-        while budget > 0 && purge_oldest(tx, directory, &mut budget)? {
+        let mut purged = Purged::default();
+        while budget > 0 && purge_oldest(tx, directory, &mut purged, &mut budget)? {
             budget = budget.saturating_sub(1);
+        }
+
+        if purged.files > 0 && tx.has(Behaviour::ReportsQuotaPurges) {
+            report_purge(tx, directory, &purged)?;
         }
     }
 
     Ok(budget < FREED_VERSIONS_PER_ENTRY_MAX)
 }
 
+/// Records an event about the files that a directory's quota has purged.
+fn report_purge(
+    tx: &mut Transaction<'_>,
+    directory: InodeId,
+    purged: &Purged,
+) -> Result<(), StateError> {
+    let name = quota::directory_name(&tx.state, directory)?;
+    let prefix = if name.is_empty() { name } else { NameBytes::concat(&[&name, b"/"]) };
+    let decision = Decision::Purged {
+        by: "a quota".to_owned(),
+        place: EventPlace::new(directory, &prefix),
+        is_prefix: true,
+        files: purged.files,
+        bytes: purged.bytes,
+    };
+
+    let event = Event { at: tx.request.received, decision };
+    let earlier = PURGE_EVENTS.get(&tx.state, directory)?;
+    let number = event::add_daily(tx, earlier, &event)?;
+    tx.put(PURGE_EVENTS, directory, &number);
+    Ok(())
+}
+
 /// Purges a directory's oldest trash item, or returns false if the trash fits the quota.
 fn purge_oldest(
     tx: &mut Transaction<'_>,
     directory: InodeId,
+    purged: &mut Purged,
     budget: &mut usize,
 ) -> Result<bool, MetadataError> {
     // Include this transaction's pending changes, such as the items that it has already purged.
@@ -290,7 +322,7 @@ fn purge_oldest(
     let (_, key) = oldest.ok_or_else(|| CHARGES.damaged(directory))?;
     tx.put(CHARGES, directory, &ChargeRecord { first_trash: key.number, ..record });
 
-    purge_item(tx, key, &mut Purged::default(), budget)?;
+    purge_item(tx, key, purged, budget)?;
     Ok(true)
 }
 

@@ -37,7 +37,7 @@ use crate::meta::cluster::query;
 use crate::meta::commit::upload::UploadRecords;
 use crate::meta::commit::{extent_map, multipart, upload};
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{extent_removal, hold, inodes, kept_index, trash, version};
+use crate::meta::inode::{extent_removal, hold, inodes, kept_index, reclaimable, trash, version};
 use crate::meta::record::{
     InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, UploadRecord,
 };
@@ -87,6 +87,7 @@ pub fn reclaim(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Result<bool,
     made_progress |= deletion::advance(tx)?;
     made_progress |= freed::delete_groups(tx)?;
     made_progress |= kept_index::catch_up(tx)?;
+    made_progress |= reclaimable::catch_up(tx)?;
     Ok(made_progress)
 }
 

@@ -15,7 +15,7 @@ use crate::meta::cluster::event::RecordEvents;
 use crate::meta::cluster::{admission, event, host, query, returned_lists};
 use crate::meta::commit::upload;
 use crate::meta::commit::upload::UploadRecords;
-use crate::meta::inode::{kept_index, reservation, usage};
+use crate::meta::inode::{kept_index, reclaimable, reservation, usage};
 use crate::meta::record::{
     BlobRecord, BlobState, ClusterRecord, NodeRecord, SecretRecord, UploadRecord,
 };
@@ -88,6 +88,7 @@ pub fn begin_history(
 
     reservation::end_all(&mut tx)?;
     lifetime::end_all(&mut tx)?;
+    reclaimable::settle(&mut tx)?;
     role::mark_all_unconfirmed(&mut tx)?;
     host::forget_recent(&mut tx)?;
     returned_lists::await_all(&mut tx, now)?;

@@ -462,6 +462,8 @@ pub struct ClusterSummary {
     pub coding: Added<2, Option<crate::erasure::CodingTotals>>,
     /// The failures that the chunks survive, besides the nodes that are offline or in maintenance.
     pub survival: Added<3, crate::survival::DataSurvival>,
+    /// The part of the usable free space that deleted data still occupies, in bytes.
+    pub reclaimable_bytes: Added<3, u64>,
 }
 
 impl ClusterSummary {

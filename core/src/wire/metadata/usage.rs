@@ -145,7 +145,7 @@ pub struct Space {
     pub files: u64,
     /// How many more files the tightest file quota allows; absent if there is no such quota.
     pub free_files: Option<u64>,
-    /// True if so many storage nodes are full that writes fail.
+    /// True if so many storage nodes are full that writes fail, even after the trash is freed.
     pub are_nodes_full: bool,
 }
 

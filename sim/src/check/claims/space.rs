@@ -210,9 +210,12 @@ async fn write_beside_hung_disks(
     follow_advice(cluster, judge, random).await
 }
 
-/// Returns the free space for files, as `df` shows it.
+/// Returns the free space that `df` shows for files, less the part for which writes must wait.
+///
+/// The scenario `write-waits-for-trash` writes that part too.
 async fn free_bytes(judge: CheckedUser<'_>) -> Result<u64, ClientError> {
-    Ok(SpaceReport::from(judge.user.client().admin().status().await?).usable.free_bytes)
+    let report = SpaceReport::from(judge.user.client().admin().status().await?);
+    Ok(report.usable.free_bytes - report.reclaimable_bytes)
 }
 
 /// Returns the size of the chunks on all disks except those of `host`.

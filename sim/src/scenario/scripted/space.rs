@@ -4,7 +4,9 @@ use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted};
 use crate::cluster::fault::FaultKind::{Crash, OlderDisk, PowerCut};
 use crate::scenario::stage::Nodes::{AllStorage, Holder, Leader, Metadata, Storage};
 use dfs_client::VerificationReport;
+use dfs_core::health::Problem;
 use dfs_core::limit::INVENTORY_PAGE_MAX;
+use dfs_core::refusal::Refusal;
 use dfs_core::settings::SettingKey;
 use dfs_core::settings::SettingKey::{
     BackupIntervalMs, DeleteGraceMs, ScrubPeriodMs, UploadExpiryMs,
@@ -28,6 +30,9 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         ),
         scripted("freed-early", 1, 3, freed_early).shows(
             "A deleted file is freed before its grace period ends if the disks are full (51).",
+        ),
+        scripted("write-waits-for-trash", 3, 3, write_waits_for_trash).shows(
+            "The space of a deleted file is available at once, and a write waits for it (51).",
         ),
         scripted("room-returns-without-holes", 3, 3, space_returns_without_holes)
             .shows("Space is also reclaimed on file systems that cannot punch holes (51)."),
@@ -194,6 +199,35 @@ async fn freed_early(stage: &Stage<'_>) {
 
     stage.wait(minutes(22)).await;
     stage.expect_chunk_count(AllStorage, 0).await;
+}
+
+/// Checks that `df` counts the trash of full disks as free, and that this space can be written.
+async fn write_waits_for_trash(stage: &Stage<'_>) {
+    stage.upload("a", mib(9)).await;
+    stage.expect_copies("a", 3).await;
+    stage.leave_space(AllStorage, mib(1)).await;
+    stage.expect_status("the disks are full", |status| status.usable.free_bytes == 0).await;
+
+    stage.delete("a").await;
+    stage.expect_status("the space is free", |status| status.usable.free_bytes > mib(4)).await;
+
+    // The write outlasts a change of the leader, and the file keeps its minimum grace period.
+    let writes_wait = Problem::UploadsRefused(Refusal::DisksFullOfTrash { full: 3, nodes: 3 });
+    let meanwhile = async {
+        stage.wait(minutes(2)).await;
+        let old_leader = stage.inject(PowerCut, Leader).await;
+        stage.wait(minutes(1)).await;
+        stage.recover(old_leader).await;
+
+        stage.wait(minutes(11)).await;
+        stage
+            .expect_status("writes wait for the trash", |status| {
+                status.problems.contains(&writes_wait) && status.restorable_bytes == mib(9)
+            })
+            .await;
+    };
+    let patient_stage = stage.within(minutes(20));
+    tokio::join!(biased; patient_stage.fill_free_space("b"), meanwhile);
 }
 
 /// Checks that space is reused without hole punching, by uploading 170 MiB to disks of 60 MiB.

@@ -2,11 +2,13 @@
 
 use super::{Nodes, Stage, eventually, require};
 use crate::cluster::operator;
+use bytes::Bytes;
 use dfs_client::report::EventReport;
-use dfs_client::{Deletion, FileName, Replace};
+use dfs_client::{ClientSettings, Deletion, FileName, Replace, UploadRequest};
 use dfs_core::id::NodeName;
 use dfs_core::meta::CopyChange;
 use dfs_core::settings::{SettingChange, SettingKey};
+use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::{NodeMode, ReceiptFilter};
 use std::time::Duration;
 
@@ -43,6 +45,22 @@ impl Stage<'_> {
         };
 
         self.step(format_args!("copy {from} to {to}"), copy).await;
+    }
+
+    /// Uploads as many bytes as `df` shows, with a client that waits for space, and deletes them.
+    pub async fn fill_free_space(&self, name: &str) {
+        let fill = async {
+            let client = self.user.user.new_client(ClientSettings::default())?;
+            let free_bytes = client.admin().status().await?.usable.free_bytes;
+            let content = Bytes::from(vec![1_u8; usize::try_from(free_bytes)?]);
+
+            client.upload(content, UploadRequest::new(FileName::new(name)?, WallTime(1))).await?;
+            client.tree().delete(FileName::new(name)?, None).await?;
+            client.close().await;
+            Ok(())
+        };
+
+        self.step(format_args!("fill the free space with {name}"), fill).await;
     }
 
     /// Waits until exactly these files have chunks with too few live replicas.

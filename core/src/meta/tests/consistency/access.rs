@@ -90,6 +90,11 @@ fn check_allotments(records: &[StateRecord]) {
             StateRecord::Change(_, change) => {
                 count(change.user, Resource::DisplacedBytes, change.unused_bytes)
             }
+            StateRecord::Overdraft(_, overdraft) => {
+                for (user, bytes) in overdraft.by_user {
+                    count(user, Resource::OverdrawnBytes, bytes);
+                }
+            }
             StateRecord::Request(_, result) => {
                 let bytes = RESULT_OVERHEAD_BYTES + encoding::size(&result) as u64;
                 if bytes > SMALL_RESULT_BYTES_MAX {

@@ -1,0 +1,103 @@
+//! Combines the storage nodes' reports and the size of the trash into the cluster's free space.
+
+use super::NamespaceServer;
+use dfs_core::capacity::{self, NodeSpace, UsableSpace};
+use dfs_core::erasure::CodingTotals;
+use dfs_core::id::NodeId;
+use dfs_core::liveness::NodeStatus;
+use dfs_core::meta::{self, NodeRecord, StateError, StateReader};
+use dfs_core::quorum::WriteQuorum;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::Health;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The disk space of all live storage nodes.
+pub(super) struct ClusterSpace {
+    /// The total size of their file systems.
+    pub capacity_bytes: u64,
+    /// The free space in their file systems.
+    pub available_bytes: u64,
+    /// The nodes that get new chunks while they have free space.
+    pub targets: Vec<NodeSpace>,
+    /// The same nodes, once all deleted data is freed.
+    reclaimed: Vec<NodeSpace>,
+}
+
+impl NamespaceServer {
+    /// Adds up the disk space of the live storage nodes whose disks work.
+    ///
+    /// `records` are all storage nodes, and `status` is in the same order.
+    pub(super) async fn cluster_space(
+        &self,
+        records: &[NodeRecord],
+        status: &[NodeStatus],
+    ) -> Result<ClusterSpace, Refusal> {
+        let registry = self.raft.storage_nodes();
+        let mut targets = Vec::new();
+        for (&NodeRecord { node, .. }, status) in records.iter().zip(status) {
+            if status.health == Health::Alive
+                && let Some(load) = status.load.filter(|load| !load.is_faulty())
+            {
+                targets.push(NodeSpace { node, domains: registry.domains(node), load });
+            }
+        }
+
+        // Count a file system only once if several nodes share it.
+        capacity::divide_shared(&mut targets);
+        let capacity_bytes = targets.iter().map(|node| node.load.capacity_bytes).sum();
+        let available_bytes = targets.iter().map(|node| node.load.available_bytes).sum();
+
+        let deleted_bytes = self.deleted_bytes().await?;
+        let mut reclaimed = capacity::after_reclaiming(&targets, records.len(), |node| {
+            deleted_bytes.get(&node).copied().unwrap_or(0)
+        });
+
+        // Draining nodes get no new chunks, so their space is not usable.
+        let stays =
+            |space: &NodeSpace| registry.get(space.node).is_some_and(|record| record.mode.stays());
+        targets.retain(stays);
+        reclaimed.retain(stays);
+        Ok(ClusterSpace { capacity_bytes, available_bytes, targets, reclaimed })
+    }
+
+    /// Returns for each storage node the cluster's deleted data, less the blobs that it removed.
+    async fn deleted_bytes(&self) -> Result<BTreeMap<NodeId, u64>, Refusal> {
+        let positions =
+            self.freed.positions(self.raft.storage_nodes().iter().map(|node| node.node));
+
+        // Most nodes are at the same position in the list of freed blobs, so read each only once.
+        let distinct_positions: BTreeSet<u64> = positions.values().copied().collect();
+        let read = move |view: &dyn StateReader| {
+            let mut sizes = BTreeMap::new();
+            for &position in &distinct_positions {
+                sizes.insert(position, meta::reclaimable_bytes(view, position)?);
+            }
+            Ok::<_, StateError>(sizes)
+        };
+
+        let sizes = self.raft.look_up_local(read).await?;
+        Ok(positions.into_iter().map(|(node, position)| (node, sizes[&position])).collect())
+    }
+}
+
+impl ClusterSpace {
+    /// Returns the space for files with this number of `copies`, whose writes need `quorum`.
+    ///
+    /// The space of deleted data counts as free.
+    pub fn usable(&self, copies: u8, quorum: WriteQuorum, coding: CodingTotals) -> UsableSpace {
+        capacity::for_uploads(&self.reclaimed, copies, quorum).with_coding(coding, copies)
+    }
+
+    /// Returns the part of the usable free space for which a write would have to wait, in bytes.
+    pub fn reclaimable_bytes(&self, copies: u8, quorum: WriteQuorum) -> u64 {
+        let free_bytes =
+            |nodes: &[NodeSpace]| capacity::for_uploads(nodes, copies, quorum).free_bytes;
+        free_bytes(&self.reclaimed).saturating_sub(free_bytes(&self.targets))
+    }
+
+    /// Returns true if writes can meet `quorum` once all deleted data is freed.
+    pub fn will_take_writes(&self, quorum: WriteQuorum) -> bool {
+        let writable_nodes = self.reclaimed.iter().filter(|node| !node.load.refuses_chunks);
+        quorum.is_met(&writable_nodes.map(|node| node.domains).collect::<Vec<_>>())
+    }
+}

@@ -1,9 +1,13 @@
-//! Checks that the client, a mount and S3 agree on the effect of every operation.
+//! Checks that the client, a mount and S3 agree on the effect of every operation, and that nobody
+//! gains access through it.
 //!
 //! The matrix combines each operation of each interface with each kind of directory, called a
 //! [`Place`]. This module connects its model to a simulated cluster.
 
+mod access;
 mod model;
+mod observation;
+mod permissions;
 
 pub use model::{Place, run};
 
@@ -25,9 +29,11 @@ use dfs_core::wire::metadata::{
 };
 use dfs_mount::{AttributeRequest, Errno, InodeNumber};
 use model::{
-    ACL, DIRECTORY_MODE, DIRECTORY_OWNER, FileState, Interface, Interfaces, Kind, METADATA,
-    Operation, Usage,
+    DIRECTORY_MODE, DIRECTORY_OWNER, FileState, Interface, Interfaces, Kind, METADATA, Operation,
+    Usage, test_acl,
 };
+use observation::Observation;
+use permissions::Acl;
 
 /// The simulated client, mount and S3 gateway for one test directory.
 pub struct SimulatedInterfaces<'w> {
@@ -208,8 +214,10 @@ impl<'w> SimulatedInterfaces<'w> {
                 .await;
             }
             Kind::SetAcl => {
-                let change =
-                    ExtendedChange { name: ACCESS_ACL.to_owned(), value: Some(ACL.into()) };
+                let change = ExtendedChange {
+                    name: ACCESS_ACL.to_owned(),
+                    value: Some(test_acl().encode()),
+                };
                 return files.set_extended(inode().await?, change, None).await;
             }
             Kind::Copy | Kind::Undelete => panic!("a mount has no cell for {operation:?}"),
@@ -243,6 +251,32 @@ impl<'w> SimulatedInterfaces<'w> {
             Ok::<_, ClientError>(target)
         });
         Ok(Box::pin(put).await.map(drop)?)
+    }
+
+    /// Performs a `CopyObject` with the requests that a gateway would send.
+    async fn copy_object(&self, operation: &Operation) -> Result<(), AnyError> {
+        let objects = self.signed.objects();
+        let source = objects.open(&self.open_request(operation.name)?).await?;
+
+        let mut extended = source.extended.clone();
+        extended.0.retain(|name, _| name.starts_with(METADATA_ATTRIBUTE));
+        let object = NewObject {
+            key: ObjectKey::new(self.directory, operation.other)?,
+            condition: Default::default(),
+            digests: None,
+            properties: ObjectProperties { extended, ..Default::default() },
+        };
+
+        let span = Some((0..source.summary.size).into());
+        let copy = objects.copy_shared(&source, span, CommitTarget::Object(object.into()));
+        Box::pin(copy).await?.ok_or("the copy cannot share the blobs of its source")?;
+        Ok(())
+    }
+
+    /// Returns the request that opens the current version of an object.
+    fn open_request(&self, name: &str) -> Result<OpenObject, AnyError> {
+        let key = ObjectKey::new(self.directory, name)?;
+        Ok(OpenObject { key, version: None, parts: Default::default(), locates: true })
     }
 
     /// Reads a file through the client library. Returns `None` if it does not exist.
@@ -279,19 +313,17 @@ impl<'w> SimulatedInterfaces<'w> {
 
         let names = self.kernel.files().extended_names(attributes.number).await?;
         let owner = (attributes.owner.user, attributes.owner.group);
-        let has_acl = names.iter().any(|name| name == ACCESS_ACL);
+        let acl = match self.kernel.files().extended(attributes.number, ACCESS_ACL).await {
+            Err(Errno::NODATA) => None,
+            value => Some(Acl::decode(&value?)),
+        };
         let metadata = metadata_keys(|name| names.contains(name));
-        Ok(Some(FileState { bytes, mode: attributes.mode.into(), owner, has_acl, metadata }))
+        Ok(Some(FileState { bytes, mode: attributes.mode.into(), owner, acl, metadata }))
     }
 
     /// Reads an object as a gateway would. Returns `None` if it does not exist.
     async fn read_through_gateway(&self, name: &str) -> Result<Option<FileState>, AnyError> {
-        let open = OpenObject {
-            key: ObjectKey::new(self.directory, name)?,
-            version: None,
-            parts: Default::default(),
-            locates: true,
-        };
+        let open = self.open_request(name)?;
         let object = match self.signed.objects().open(&open).await {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             object => object?,
@@ -331,6 +363,9 @@ impl Interfaces for SimulatedInterfaces<'_> {
             Interface::Mount => {
                 Box::pin(self.use_mount(operation)).await.map_err(|error| error.to_string())
             }
+            Interface::S3 if operation.kind == Kind::Copy => {
+                Box::pin(self.copy_object(operation)).await.map_err(|error| error.to_string())
+            }
             Interface::S3 => {
                 Box::pin(self.use_gateway(operation)).await.map_err(|error| error.to_string())
             }
@@ -347,6 +382,14 @@ impl Interfaces for SimulatedInterfaces<'_> {
             Interface::Mount => Box::pin(self.read_through_mount(name)).await,
             Interface::S3 => Box::pin(self.read_through_gateway(name)).await,
         };
+        result.map_err(|error| error.to_string())
+    }
+
+    async fn observe(&mut self) -> Result<Observation, String> {
+        // The directory's owner has the same name as the directory.
+        let owner = self.name.to_string();
+        let result =
+            Box::pin(observation::observe(self.admin.client(), &self.name, &[&owner])).await;
         result.map_err(|error| error.to_string())
     }
 

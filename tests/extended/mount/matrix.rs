@@ -1,7 +1,14 @@
 //! Checks that the real command line, mount and S3 gateway agree with the simulator's file model.
 
+#[path = "../../../sim/src/workload/matrix/access.rs"]
+mod access;
 #[path = "../../../sim/src/workload/matrix/model.rs"]
 mod model;
+#[path = "../../../sim/src/workload/matrix/observation.rs"]
+mod observation;
+#[path = "../../../sim/src/workload/matrix/permissions.rs"]
+mod permissions;
+mod trees;
 
 use dfs_client::{Client, FileName};
 use dfs_core::wire::metadata::{METADATA_ATTRIBUTE, MirrorChange};
@@ -11,12 +18,15 @@ use dfs_tests::needs;
 use dfs_tests::s3::S3;
 use futures_util::FutureExt;
 use model::{
-    ACL, CELLS, DIRECTORY_MODE, DIRECTORY_OWNER, FileState, Interface, Interfaces, Kind, METADATA,
-    Operation, Place, Usage,
+    CELLS, DIRECTORY_MODE, DIRECTORY_OWNER, FileState, Interface, Interfaces, Kind, METADATA,
+    Operation, Place, Usage, test_acl,
 };
+use observation::Observation;
+use permissions::Acl;
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 const MIRROR_USER: &str = "doors-site";
@@ -35,7 +45,7 @@ struct RealInterfaces<'a> {
 struct MirrorTarget<'a> {
     interfaces: Box<RealInterfaces<'a>>,
     /// The client file with which the mirror reads its source.
-    client_file: std::path::PathBuf,
+    client_file: PathBuf,
 }
 
 impl RealInterfaces<'_> {
@@ -138,7 +148,7 @@ impl RealInterfaces<'_> {
             Kind::SetAcl => Ok(rustix::fs::setxattr(
                 path,
                 ACL_ATTRIBUTE,
-                &ACL,
+                &test_acl().encode(),
                 rustix::fs::XattrFlags::empty(),
             )?),
             Kind::Delete => fs::remove_file(path),
@@ -146,12 +156,15 @@ impl RealInterfaces<'_> {
         }
     }
 
-    /// Stores or deletes an object through the gateway.
+    /// Stores, copies or deletes an object through the gateway.
     fn use_s3(&self, operation: &Operation) -> Result<(), String> {
         let path = format!("/{}", self.name(operation.name));
         let request = if operation.kind == Kind::Store {
             let put = self.s3.put(&path).body(&operation.bytes);
             METADATA.iter().fold(put, |put, name| put.header(&format!("x-amz-meta-{name}"), "1"))
+        } else if operation.kind == Kind::Copy {
+            let target = format!("/{}", self.name(operation.other));
+            self.s3.put(&target).header("x-amz-copy-source", &path)
         } else {
             self.s3.delete(&path)
         };
@@ -188,7 +201,7 @@ impl RealInterfaces<'_> {
             bytes,
             mode: stat.mode() & 0o7777,
             owner,
-            has_acl: has_attribute(ACL_ATTRIBUTE),
+            acl: read_acl(&path, ACL_ATTRIBUTE),
             metadata,
         })
     }
@@ -206,6 +219,13 @@ impl RealInterfaces<'_> {
             .collect();
         Some(FileState { bytes: response.succeeds().body, metadata, ..FileState::default() })
     }
+}
+
+/// Returns the ACL in the extended attribute `name` of a local or mounted file, if it has one.
+fn read_acl(path: &Path, name: &str) -> Option<Acl> {
+    let mut value = [0; 256];
+    let length = rustix::fs::getxattr(path, name, &mut value).ok()?;
+    Some(Acl::decode(&value[..length]))
 }
 
 impl Interfaces for RealInterfaces<'_> {
@@ -254,6 +274,12 @@ impl Interfaces for RealInterfaces<'_> {
             Interface::Mount => self.look_with_mount(name),
             Interface::S3 => self.look_with_s3(name),
         })
+    }
+
+    async fn observe(&mut self) -> Result<Observation, String> {
+        let root = FileName::new(&self.mounted.prefix).unwrap();
+        self.with_client(async |client| observation::observe(client, &root, &["dev"]).await)
+            .map_err(|error| error.to_string())
     }
 
     async fn take_snapshot(&mut self, name: &str) -> Result<(), String> {

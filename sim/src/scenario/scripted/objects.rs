@@ -18,7 +18,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("matrix", 1, 3, async |stage| stage.run_matrix(3).await)
             .shows(
                 "The client, a mount and S3 agree on bytes, owners, modes, metadata, usage and \
-                 the trash, in each kind of place.",
+                 the trash, in each kind of place. Nobody gains access unless asked.",
             )
             .with_gateways(),
         scripted("late-change", 1, 3, late_change)

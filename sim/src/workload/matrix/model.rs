@@ -1,19 +1,17 @@
 //! A model of how files behave through the client, a mount and S3, and a random test against it.
 //!
-//! `docs/FILES.md` describes the rules. The tests with real processes also include this file, so it
-//! uses only the standard library.
+//! `docs/FILES.md` describes the rules. The tests with real processes also include this file and its
+//! siblings, so they use nothing of the simulator.
 
+use super::access::{AccessChecker, CopyKind, Intent};
+use super::observation::Observation;
+use super::permissions::Acl;
 use std::collections::BTreeMap;
 
 /// The mode of each test directory.
 pub const DIRECTORY_MODE: u32 = 0o750;
 /// The user id and group id of each test directory.
 pub const DIRECTORY_OWNER: (u32, u32) = (10, 20);
-/// The value of the ACL attribute after `setfacl --set u::rw,u:7:rw,g::r,o::-`.
-pub const ACL: [u8; 44] = [
-    2, 0, 0, 0, 1, 0, 6, 0, 255, 255, 255, 255, 2, 0, 6, 0, 7, 0, 0, 0, 4, 0, 4, 0, 255, 255, 255,
-    255, 16, 0, 6, 0, 255, 255, 255, 255, 32, 0, 0, 0, 255, 255, 255, 255,
-];
 /// The user metadata keys that each PUT sets. Writing to the file removes `mtime`, because it
 /// describes the old content.
 pub const METADATA: [&str; 2] = ["mtime", "colour"];
@@ -21,6 +19,11 @@ pub const METADATA: [&str; 2] = ["mtime", "colour"];
 const NAMES: [&str; 2] = ["a", "b"];
 /// The number of operations between two snapshots, or between two rounds of a mirror.
 const STEPS_PER_SNAPSHOT: usize = 5;
+
+/// Returns the ACL that `setfacl --set u::rw,u:7:rw,g::r,o::-` sets.
+pub fn test_acl() -> Acl {
+    Acl { users: [(7, 6)].into(), mask: Some(6), ..Acl::from_mode(0o640) }
+}
 
 /// A way to access files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +86,7 @@ pub enum Kind {
     Copy,
     Chmod,
     Chown,
-    /// Sets [`ACL`].
+    /// Sets [`test_acl`].
     SetAcl,
     Delete,
     /// Restores the name's newest entry in the trash, and replaces the current file, if any.
@@ -91,7 +94,7 @@ pub enum Kind {
 }
 
 /// The cells of the matrix: the operations of each interface, with their names in the manual.
-pub const CELLS: [(Interface, Kind, &str); 15] = [
+pub const CELLS: [(Interface, Kind, &str); 16] = [
     (Interface::Client, Kind::Store, "`put --overwrite`"),
     (Interface::Client, Kind::Append, "`append`"),
     (Interface::Client, Kind::Rename, "`mv`"),
@@ -106,6 +109,7 @@ pub const CELLS: [(Interface, Kind, &str); 15] = [
     (Interface::Mount, Kind::SetAcl, "`setfacl`"),
     (Interface::Mount, Kind::Delete, "`rm`"),
     (Interface::S3, Kind::Store, "PUT"),
+    (Interface::S3, Kind::Copy, "`CopyObject`"),
     (Interface::S3, Kind::Delete, "DELETE"),
 ];
 
@@ -134,6 +138,29 @@ pub struct Operation {
     pub owner: (u32, u32),
 }
 
+impl Operation {
+    /// Returns the access that the operation is asked to give, in the tree `before` it.
+    fn intent(&self, place: Place, before: &Observation) -> Intent {
+        let path = format!("{}/{}", place.directory(), self.name);
+        let target = format!("{}/{}", place.directory(), self.other);
+
+        match self.kind {
+            // A program that creates a file states its mode.
+            Kind::Store if self.interface == Interface::Mount && !before.contains_key(&path) => {
+                Intent::Set { path }
+            }
+            Kind::Store => Intent::Store { path, caller: None },
+            Kind::Append | Kind::Delete => Intent::Nothing,
+            Kind::Rename => Intent::Move { source: path, target },
+            Kind::Copy => {
+                Intent::Copy { source: path, target, caller: None, kind: CopyKind::Plain }
+            }
+            Kind::Chmod | Kind::Chown | Kind::SetAcl => Intent::Set { path },
+            Kind::Undelete => Intent::Undelete,
+        }
+    }
+}
+
 /// A file's content and attributes.
 ///
 /// The client shows only the bytes and the mode. S3 shows only the bytes and the metadata.
@@ -142,9 +169,45 @@ pub struct FileState {
     pub bytes: Vec<u8>,
     pub mode: u32,
     pub owner: (u32, u32),
-    pub has_acl: bool,
+    pub acl: Option<Acl>,
     /// The entries of [`METADATA`] that the file has.
     pub metadata: Vec<&'static str>,
+}
+
+impl FileState {
+    /// Returns the copy of this file that replaces `old`.
+    ///
+    /// It keeps the old owner, and each entry of the old ACL keeps only what this file allows
+    /// everybody whom the entry can match. The model's ACLs name no groups.
+    fn copied_over(self, old: &FileState) -> FileState {
+        let source = self.acl.clone().unwrap_or(Acl::from_mode(self.mode));
+        let masked = |bits: u32| bits & source.mask.unwrap_or(bits);
+        let stranger_bits = masked(source.group) & source.other;
+        let mut acl = old.acl.clone().unwrap_or(Acl::from_mode(old.mode));
+
+        let has_same_group = self.owner.1 == old.owner.1;
+        acl.owner &= source.owner;
+        acl.group &= if has_same_group { masked(source.group) } else { stranger_bits };
+        acl.other &= if has_same_group { source.other } else { stranger_bits };
+        for (user, bits) in &mut acl.users {
+            *bits &= source.users.get(user).copied().map_or(stranger_bits, masked);
+        }
+
+        // A user whom only the source names now falls under the group or the others.
+        for (user, &bits) in &source.users {
+            if !acl.users.contains_key(user) {
+                acl.group &= masked(bits);
+                acl.other &= masked(bits);
+            }
+        }
+
+        FileState {
+            mode: acl.mode(),
+            owner: old.owner,
+            acl: old.acl.is_some().then_some(acl),
+            ..self
+        }
+    }
 }
 
 /// The space that a test directory uses.
@@ -161,6 +224,8 @@ pub trait Interfaces {
     /// Reads a file through an interface. Returns `None` if it does not exist.
     async fn look(&mut self, interface: Interface, name: &str)
     -> Result<Option<FileState>, String>;
+    /// Returns the stored permissions of the directory and of its files.
+    async fn observe(&mut self) -> Result<Observation, String>;
     /// Returns the directory's usage, as the cluster reports it.
     async fn usage(&mut self) -> Result<Usage, String>;
     async fn take_snapshot(&mut self, name: &str) -> Result<(), String>;
@@ -176,6 +241,13 @@ struct TrashEntry {
     /// True if the file was rewritten in the same inode. Restoring such an entry leaves it in the
     /// trash.
     is_same_inode: bool,
+}
+
+/// The expected contents of a snapshot.
+struct Snapshot {
+    files: BTreeMap<&'static str, FileState>,
+    /// The number of operations before it.
+    moment: usize,
 }
 
 /// The expected state of a test directory.
@@ -240,9 +312,11 @@ impl Model {
             // All remaining operations need an existing file.
             (_, None) => return false,
             (Kind::Delete, Some(_)) => self.replace(name, None, false),
-            (Kind::Rename | Kind::Copy, Some(state)) => {
+            (Kind::Rename | Kind::Copy, Some(mut state)) => {
                 if kind == Kind::Rename {
                     self.files.remove(name);
+                } else if let Some(target) = self.files.get(other) {
+                    state = state.copied_over(target);
                 }
                 self.stored_bytes += state.bytes.len() as u64;
                 self.replace(other, Some(state), false);
@@ -254,14 +328,15 @@ impl Model {
                 self.files.insert(name, state);
             }
             (Kind::Chmod, Some(state)) => {
-                drop(self.files.insert(name, FileState { mode, ..state }))
+                let acl = state.acl.as_ref().map(|acl| acl.with_mode(mode));
+                self.files.insert(name, FileState { mode, acl, ..state });
             }
             (Kind::Chown, Some(state)) => {
                 drop(self.files.insert(name, FileState { owner, ..state }))
             }
-            (Kind::SetAcl, Some(state)) => {
-                drop(self.files.insert(name, FileState { mode: 0o660, has_acl: true, ..state }))
-            }
+            (Kind::SetAcl, Some(state)) => drop(
+                self.files.insert(name, FileState { mode: 0o660, acl: Some(test_acl()), ..state }),
+            ),
         }
 
         true
@@ -341,10 +416,11 @@ async fn expect_file(
 /// Checks the files in each snapshot, then restores one snapshot and checks the directory.
 async fn check_snapshots(
     interfaces: &mut impl Interfaces,
-    snapshots: &[BTreeMap<&'static str, FileState>],
+    access: &mut AccessChecker,
+    snapshots: &[Snapshot],
     restore_index: usize,
 ) -> Result<(), String> {
-    for (number, files) in snapshots.iter().enumerate() {
+    for (number, Snapshot { files, .. }) in snapshots.iter().enumerate() {
         for name in NAMES {
             for interface in INTERFACES {
                 // Snapshots are not visible through S3.
@@ -356,7 +432,11 @@ async fn check_snapshots(
     }
 
     interfaces.restore_snapshot(&restore_index.to_string()).await?;
-    Model { files: snapshots[restore_index].clone(), ..Model::default() }
+
+    let snapshot = &snapshots[restore_index];
+    let intent = Intent::Restore { path: Place::Snapshots.directory(), moment: snapshot.moment };
+    access.check(&intent, interfaces.observe().await?)?;
+    Model { files: snapshot.files.clone(), ..Model::default() }
         .check(interfaces, Place::Snapshots, &NAMES)
         .await
 }
@@ -403,13 +483,14 @@ pub async fn run(
     let mut model = Model::default();
     let mut history = Vec::new();
     let mut snapshots = Vec::new();
+    let mut access = AccessChecker::new(interfaces.observe().await?);
 
     while !cells.is_empty() {
         // Every few operations, take a snapshot or check the mirror, depending on the directory.
         let is_checkpoint = history.len() % STEPS_PER_SNAPSHOT == STEPS_PER_SNAPSHOT - 1;
         if place == Place::Snapshots && is_checkpoint {
             interfaces.take_snapshot(&snapshots.len().to_string()).await?;
-            snapshots.push(model.files.clone());
+            snapshots.push(Snapshot { files: model.files.clone(), moment: access.moment() });
         }
         if place == Place::Mirrored && is_checkpoint {
             let result = model.check(interfaces.mirror().await?, place, &NAMES).await;
@@ -427,13 +508,18 @@ pub async fn run(
             _ => (INTERFACES[random_below(3)], Kind::Store),
         };
 
-        let bytes = vec![history.len() as u8; 1 + random_below(9)];
+        // Give each new content a size of its own, by which the access checker recognises it.
+        let size = if kind == Kind::Append { 1 } else { 1 + history.len() * 8 };
+        let bytes = vec![history.len() as u8; size];
         let owner = (random_below(5) as u32, random_below(5) as u32);
         let mode = [0o600, 0o640, 0o755][random_below(3)];
         let operation = Operation { interface, kind, name, other, bytes, mode, owner };
         history.push(format!("{interface:?} {kind:?} {name}"));
 
+        let intent = operation.intent(place, access.current());
         let outcome = interfaces.perform(&operation).await;
+        let access_result = access.check(&intent, interfaces.observe().await?);
+
         let should_succeed = model.apply(place, &operation);
         let result = match outcome {
             Ok(()) if !should_succeed => Err("it succeeds".to_owned()),
@@ -443,12 +529,15 @@ pub async fn run(
             }
             _ => model.check(interfaces, place, &[name]).await,
         };
-        result.map_err(|error| format!("{place:?}: {error}, after {}", history.join(", ")))?;
+        access_result
+            .and(result)
+            .map_err(|error| format!("{place:?}: {error}, after {}", history.join(", ")))?;
     }
 
     let result = match place {
         Place::Snapshots => {
-            check_snapshots(interfaces, &snapshots, random_below(snapshots.len())).await
+            check_snapshots(interfaces, &mut access, &snapshots, random_below(snapshots.len()))
+                .await
         }
         Place::Mirrored => check_read_only(interfaces.mirror().await?, &model).await,
         _ => Ok(()),

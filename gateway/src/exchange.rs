@@ -4,7 +4,7 @@ use crate::access_log::{AccessRecord, LoggedBody};
 use crate::admission::{Admission, AdmissionRecord};
 use crate::cors;
 use crate::guard::lenient::{self, CheckedTrailers, SignatureCheck, VerbatimHeaders};
-use crate::guard::{self, Form, Framing, Query, RequestInput};
+use crate::guard::{self, Form, Framing, Query, RequestInput, Version2Signature};
 use crate::host::Addressing;
 use crate::limit::{
     CLOCK_SKEW_SECONDS_MAX, DOCUMENT_BYTES_MAX, FORM_FIELDS_BYTES_MAX, FORM_FILE_BYTES_MAX,
@@ -209,7 +209,18 @@ impl Exchange {
             Framing::Form => Some(Form::read(&self.input, now).await?),
             _ => None,
         };
-        let response = self.attempt(framing, form.as_ref()).await?;
+
+        let has_signed_chunks = matches!(framing, Framing::Chunked { is_signed: true, .. });
+        if has_signed_chunks {
+            self.server.gateway.failed_replays.check(&self.head.headers)?;
+        }
+
+        let result = self.attempt(framing, form.as_ref()).await;
+        let has_failed = !result.as_ref().is_ok_and(|response| response.status().is_success());
+        if has_signed_chunks && has_failed && self.record.admission.operation.is_some() {
+            self.server.gateway.failed_replays.add(&self.head.headers);
+        }
+        let response = result?;
 
         // The response is final, unless authentication failed with a cached key.
         let AdmissionRecord { key: Some(key), is_cached: true, .. } = &self.record.admission else {
@@ -253,6 +264,28 @@ impl Exchange {
             &self.server.library.usual
         };
 
+        let version_2_signature = match form {
+            Some(form) => form.version_2_signature(),
+            None => {
+                let host_bucket = self.server.gateway.domains.bucket_of_host(&self.head);
+                Version2Signature::of_link(&self.head, host_bucket)?
+            }
+        };
+        if let Some(signature) = &version_2_signature
+            && let Err(error) = signature.verify(&admission).await
+        {
+            self.record.admission = admission.finish();
+            return Ok(error_response(error));
+        }
+
+        // s3s gets a verified link without its signature.
+        let head = if form.is_none() && version_2_signature.is_some() {
+            admission.trust_key();
+            lenient::without_signature(&self.head, &self.original_headers)
+        } else {
+            self.head.clone()
+        };
+
         // `call` runs one pass through s3s. It builds a new service each time, because the
         // `admission` hooks hold the state of this request.
         let call = async |head: Parts, body: Body, check: Option<SignatureCheck>| {
@@ -270,13 +303,13 @@ impl Exchange {
         };
 
         // First pass. With a `SignatureCheck`, s3s stops after it has verified the signature.
-        let needs_two_passes = form.is_none() && lenient::is_needed(&self.head);
+        let needs_two_passes = form.is_none() && lenient::is_needed(&head);
         let check = needs_two_passes.then(SignatureCheck::default);
         let body = match form {
             Some(form) => form.placeholder_body(),
             None => self.input.body(framing),
         };
-        let mut response = call(self.head.clone(), body, check.clone()).await;
+        let mut response = call(head, body, check.clone()).await;
 
         // s3s refuses regions with capitals, such as s3cmd's `US`. It checks the region after the
         // signature, so this error also proves that the signature is valid.

@@ -2,11 +2,12 @@
 
 use crate::body::SpoolDirectory;
 use crate::context::{CachedBucket, CachedOwner};
+use crate::guard::FailedReplays;
 use crate::health::HealthCheck;
 use crate::host::Domains;
 use crate::keys::KeyCache;
 use crate::limit::{
-    CACHED_BUCKETS_MAX, PERMIT_WAIT, SIGNED_CHUNKS_BYTES_MAX, UNSIGNED_PERMITS_MAX,
+    CACHED_BUCKETS_MAX, CACHED_MD5S_MAX, PERMIT_WAIT, SIGNED_CHUNKS_BYTES_MAX, UNSIGNED_PERMITS_MAX,
 };
 use crate::memory::GatewayMemory;
 use crate::metrics::Metrics;
@@ -63,6 +64,9 @@ pub struct Gateway {
     pub(crate) region: String,
     pub(crate) domains: Domains,
     pub(crate) keys: KeyCache,
+    pub(crate) failed_replays: FailedReplays,
+    /// The MD5s that were computed for s3cmd, by the digest in the ETag of each revision.
+    pub(crate) computed_md5s: Cache<[u8; 16], u128>,
     pub(crate) buckets: Cache<String, CachedBucket>,
     /// Cached bucket owners, used to detect a bucket name at the start of an unknown host name.
     pub(crate) owners: Cache<String, CachedOwner>,
@@ -94,6 +98,8 @@ impl Gateway {
             region: options.region,
             domains: Domains::new(options.domains),
             keys: KeyCache::new(),
+            failed_replays: FailedReplays::new(),
+            computed_md5s: Cache::new(CACHED_MD5S_MAX),
             buckets: Cache::new(CACHED_BUCKETS_MAX),
             owners: Cache::new(CACHED_BUCKETS_MAX),
             memory: GatewayMemory::new(options.memory_bytes),

@@ -5,6 +5,8 @@
 //! | accepts `x-amz-*` headers that are not signed | refuses them, except `x-amz-content-sha256` |
 //! | skips headers that are repeated or not UTF-8 | refuses them where that would skip a check |
 //! | accepts Signature Version 2 in a header, where it never expires | refuses that |
+//! | compares signatures of version 2 in variable time | verifies them first: [`version_2`] |
+//! | compares signatures of chunks in variable time | limits the guesses: [`replay`] |
 //! | accepts links and forms of any lifetime | allows seven days |
 //! | lets parameters that version 2 does not sign choose the operation | refuses them |
 //! | refuses regions, dates, ranges and characters that other servers accept | see [`lenient`] |
@@ -23,15 +25,20 @@ mod chunk;
 mod form;
 mod input;
 pub(crate) mod lenient;
+mod replay;
+mod version_2;
 
 pub(crate) use form::Form;
+pub(crate) use replay::FailedReplays;
+pub(crate) use version_2::Version2Signature;
 pub(crate) use input::{BodyUse, RequestInput};
 
 use crate::api::PRESIGNED_HEADERS;
 use crate::body::sha256_mismatch;
-use crate::error;
+use crate::{checksum, error};
 use crate::limit::{CLOCK_SKEW_SECONDS_MAX, PRESIGNED_SECONDS_MAX};
 use dfs_core::time::WallTime;
+use dfs_core::wire::metadata::ChecksumAlgorithm;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use percent_encoding::percent_decode_str;
@@ -312,7 +319,7 @@ impl Query {
                 return Err(malformed_query("a value has another parameter in it"));
             }
 
-            if !is_allowed_in_version_2(name) {
+            if name.contains(['&', '=']) || !is_allowed_in_version_2(name) {
                 let name = name.escape_default();
                 return Err(s3_error!(
                     AccessDenied,
@@ -324,10 +331,13 @@ impl Query {
             self.single_value(name)?;
         }
 
-        let expiry_seconds = self
+        let expiry_seconds: i64 = self
             .single_value("Expires")?
             .parse()
             .map_err(|_| malformed_query("Expires is no number"))?;
+        if expiry_seconds.saturating_mul(1000) < now.0.cast_signed() {
+            return Err(s3_error!(AccessDenied, "the link has expired"));
+        }
         check_expiry(expiry_seconds, now)
     }
 
@@ -362,6 +372,21 @@ impl Query {
         self.single_value("X-Amz-SignedHeaders")
     }
 
+    /// Returns true if a parameter is the checksum of a body that the signer did not know.
+    ///
+    /// The JavaScript SDK puts the checksum of an empty body into such a URL, and names the
+    /// algorithm in another parameter. Without that one, a SHA is meant to allow only an empty body.
+    fn is_placeholder(&self, name: &str, value: &str) -> bool {
+        let Some(algorithm) = name.strip_prefix("x-amz-checksum-").and_then(checksum::parse) else {
+            return false;
+        };
+
+        let is_sha = matches!(algorithm, ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256);
+        value == checksum::encode(&checksum::of(algorithm, &[]))
+            && self.has("X-Amz-Signature")
+            && (!is_sha || self.has("x-amz-sdk-checksum-algorithm"))
+    }
+
     /// Copies the parameters that stand for headers into `headers`, unless already present.
     ///
     /// Some SDKs move headers into the query when they presign a URL. The signature covers them
@@ -372,11 +397,8 @@ impl Query {
             let is_amz_header =
                 name.starts_with("x-amz-") && !SIGNATURE_PARAMETERS.contains(&name.as_str());
             let is_put_header = method == Method::PUT && PRESIGNED_HEADERS.contains(&name.as_str());
-            // Skip the CRC of an empty body. The JavaScript SDK puts it into presigned URLs as a
-            // placeholder, because it does not know the real body yet.
-            let is_placeholder = name == "x-amz-checksum-crc32" && value == "AAAAAA==";
 
-            if (is_amz_header || is_put_header) && !is_placeholder {
+            if (is_amz_header || is_put_header) && !self.is_placeholder(&name, value) {
                 let invalid = || malformed_query("a parameter is no valid header");
                 let name = HeaderName::try_from(&name).map_err(|_| invalid())?;
                 let value = HeaderValue::try_from(value).map_err(|_| invalid())?;

@@ -104,3 +104,15 @@ pub(crate) const UNSIGNED_PERMIT_TIME: Duration = Duration::from_millis(250);
 pub(crate) const CLIENT_CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// A download larger than this is aborted if its access key is revoked meanwhile.
 pub(crate) const REVOCABLE_BYTES_MIN: u64 = 16 * MIB as u64;
+
+/// The largest file whose MD5 is computed for s3cmd, in bytes.
+pub(crate) const COMPUTED_MD5_BYTES_MAX: u64 = 1 << 30;
+/// How long that may take. Proxies commonly wait 30 s or more for a response.
+pub(crate) const COMPUTED_MD5_TIME_MAX: Duration = Duration::from_secs(20);
+/// The number of computed MD5s that are cached. Each takes less than 100 bytes.
+pub(crate) const CACHED_MD5S_MAX: usize = 100_000;
+
+/// How often a request with signed chunks may fail before its signature is refused.
+pub(crate) const FAILED_REPLAYS_MAX: u32 = 100;
+/// The number of such requests whose failures are counted.
+pub(crate) const REPLAYED_REQUESTS_MAX: usize = 10_000;

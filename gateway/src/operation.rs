@@ -23,6 +23,7 @@ mod multipart;
 mod policy;
 mod property;
 mod put;
+mod s3cmd;
 mod setting;
 mod tagging;
 mod version;

@@ -285,8 +285,10 @@ impl quinn::crypto::HmacKey for ResetKey {
     }
 
     fn verify(&self, data: &[u8], signature: &[u8]) -> Result<(), quinn::crypto::CryptoError> {
-        let expected = self.hkdf.hmac_sign(&self.key, data);
-        if expected.as_ref() == signature { Ok(()) } else { Err(quinn::crypto::CryptoError) }
+        // Compare the MACs of the two signatures, so that the time taken reveals nothing.
+        let mac = |bytes: &[u8]| self.hkdf.hmac_sign(&self.key, bytes);
+        let expected = mac(data);
+        if mac(expected.as_ref()).as_ref() == mac(signature).as_ref() { Ok(()) } else { Err(quinn::crypto::CryptoError) }
     }
 }
 

@@ -4,7 +4,7 @@
 //! file only after it. s3s checks the signature and the policy on a copy of the form that has a
 //! placeholder for the file.
 
-use super::RequestInput;
+use super::{RequestInput, Version2Signature};
 use super::input::InputReader;
 use crate::api::{Operation, TAGGING_XML, XmlDocument};
 use crate::limit::{FORM_FIELDS_BYTES_MAX, FORM_FILE_BYTES_MAX};
@@ -92,6 +92,21 @@ impl Form {
             sizes,
             length: length - file_start as u64,
             extras,
+        })
+    }
+
+    /// Returns the form's signature if it has version 2. s3s refuses one that lacks a field.
+    pub(crate) fn version_2_signature(&self) -> Option<Version2Signature> {
+        // Use the last of repeated fields, as s3s does.
+        let field = |field: &str| {
+            let (_, value) = self.extras.others.iter().rfind(|(name, _)| name == field)?;
+            Some(value.clone())
+        };
+
+        Some(Version2Signature {
+            key_id: field("awsaccesskeyid")?,
+            signature: field("signature")?,
+            texts: vec![self.extras.policy.clone()?],
         })
     }
 

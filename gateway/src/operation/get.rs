@@ -3,7 +3,7 @@
 use super::condition::ReadCondition;
 use super::digest::{self, with_checksum};
 use super::version::{self, Lookup, OpenedVersion};
-use super::{Operations, lock, multipart, property, tagging};
+use super::{Operations, lock, multipart, property, s3cmd, tagging};
 use crate::context::Context;
 use crate::guard::lenient::VerbatimOverrides;
 use crate::{body, error};
@@ -37,7 +37,7 @@ impl Operations {
         Ok(S3Response::with_headers(output, headers))
     }
 
-    /// Returns the headers that GetObject would return, without reading the object's bytes.
+    /// Returns the headers that GetObject would return.
     pub(super) async fn head_object(
         &self,
         request: S3Request<dto::HeadObjectInput>,
@@ -46,11 +46,17 @@ impl Operations {
         let context = Context::of(&request)?;
         let input = input_of_head(request.input);
 
-        let needs_chunk_locations = false;
-        let version = open(&context, &input, needs_chunk_locations).await?;
+        let needs_md5 = s3cmd::is_sender(&context, &request.headers);
+        let version = open(&context, &input, needs_md5).await?;
         let selection = select(&version, &input, &request.headers)?;
 
-        let mut response = response_to_head(describe(&version, &selection, &input));
+        let mut output = describe(&version, &selection, &input);
+        if needs_md5 {
+            let metadata = output.metadata.get_or_insert_default();
+            s3cmd::add_md5(&context, &input.bucket, &version, metadata).await;
+        }
+
+        let mut response = response_to_head(output);
         response.headers.extend(stored_headers(&version, &input));
         response.headers.extend(overrides);
         Ok(response)
@@ -58,7 +64,7 @@ impl Operations {
 }
 
 /// Starts reading a span of an object. Returns `None` if there are no bytes to send.
-async fn stream_body(
+pub(super) async fn stream_body(
     context: &Context,
     bucket: &str,
     version: &OpenedVersion,

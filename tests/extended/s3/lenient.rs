@@ -112,3 +112,24 @@ fn a_prefix_is_public_as_mc_writes_it() {
     anonymous.get("/public-prefix/secret").send().fails(403, "AccessDenied");
     anonymous.get("/public-prefix").send().fails(403, "AccessDenied");
 }
+
+#[test]
+fn a_link_of_the_javascript_sdk_takes_any_body_despite_its_placeholder() {
+    const EMPTY_SHA256: &str = "47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=";
+    let s3 = S3::shared();
+    s3.bucket("placeholder");
+    let put = |algorithm: &str, value: &str| {
+        let name = format!("x-amz-checksum-{}", algorithm.to_lowercase());
+        s3.put("/placeholder/a").query(&name, value).body("text")
+    };
+    let put_of_sdk = |algorithm: &str, value: &str| {
+        put(algorithm, value).query("x-amz-sdk-checksum-algorithm", algorithm).presigned(60).send()
+    };
+
+    put_of_sdk("CRC32C", "AAAAAA==").succeeds();
+    put_of_sdk("SHA256", EMPTY_SHA256).succeeds();
+
+    // A checksum that the signer has chosen still counts.
+    put_of_sdk("CRC32C", "AAAAAQ==").fails(400, "BadDigest");
+    put("SHA256", EMPTY_SHA256).presigned(60).send().fails(400, "BadDigest");
+}

@@ -77,6 +77,8 @@ for forged in ["&attributes", "&retention=1", "&acl&acl", "&x-amz-meta-c=d", "&t
 hidden = link("get_object", ResponseContentType="a/b", VersionId="null").replace("&versionId=", "%26versionId%3D")
 assert "%26versionId" not in hidden or status_of(hidden) in (400, 403)
 assert status_of(link("get_object", -5)) == status_of(link("get_object", 8 * 86400)) == 403
+for listing in ["list_objects", "list_objects_v2", "list_object_versions", "list_multipart_uploads"]:
+    assert status_of(usual.generate_presigned_url(listing, {"Bucket": "boto"})) == 200, listing
 
 form = usual.generate_presigned_post("boto", "formed", ExpiresIn=60)
 assert "signature" in form["fields"], form

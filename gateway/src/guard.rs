@@ -29,14 +29,14 @@ mod replay;
 mod version_2;
 
 pub(crate) use form::Form;
+pub(crate) use input::{BodyUse, RequestInput};
 pub(crate) use replay::FailedReplays;
 pub(crate) use version_2::Version2Signature;
-pub(crate) use input::{BodyUse, RequestInput};
 
 use crate::api::PRESIGNED_HEADERS;
 use crate::body::sha256_mismatch;
-use crate::{checksum, error};
 use crate::limit::{CLOCK_SKEW_SECONDS_MAX, PRESIGNED_SECONDS_MAX};
+use crate::{checksum, error};
 use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::ChecksumAlgorithm;
 use http::request::Parts;

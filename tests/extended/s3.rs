@@ -4,6 +4,7 @@ mod api;
 mod clients;
 mod commands;
 mod guard;
+mod interfaces;
 mod late;
 mod lenient;
 mod references;

@@ -75,6 +75,12 @@ pub enum Behaviour {
     KeepsDamagedReplicas,
     /// A home that is another user's bucket counts for the home's user, or else for the owner.
     HomesKeepTheirQuota,
+    /// The grants of a bucket policy stay at their paths when directories are moved or removed.
+    PoliciesFollowPaths,
+    /// `apply` refuses a bucket over an open upload, and `If-None-Match: *` over a symbolic link.
+    ///
+    /// At lower levels, the leader checks this before it proposes the entry.
+    GuardsNamesInUse,
     /// Orders to encode or rebuild have read tokens for one group, instead of its whole blob.
     GroupReadTokens,
     /// The state sums up the disk space that only the trash and freed blobs occupy.
@@ -103,6 +109,7 @@ impl Behaviour {
             | Behaviour::HomesBelowGrants
             | Behaviour::ChecksHeldFiles => FormatLevel::THIRD,
             Behaviour::CountsReclaimable | Behaviour::ReportsQuotaPurges => FormatLevel::THIRD,
+            Behaviour::PoliciesFollowPaths | Behaviour::GuardsNamesInUse => FormatLevel::THIRD,
             Behaviour::EventsInApply => FormatLevel::SECOND,
             Behaviour::SkipsReplacedBase | Behaviour::UndoSnapshots => FormatLevel::THIRD,
             Behaviour::IndexesReferences | Behaviour::FollowsReferences => FormatLevel::SECOND,

@@ -5,3 +5,4 @@ pub mod command;
 pub mod decision;
 pub mod digest;
 pub mod entry;
+mod name_guard;

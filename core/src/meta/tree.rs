@@ -10,6 +10,7 @@ pub mod link;
 pub mod listing;
 pub mod object;
 pub mod path;
+pub mod policy;
 pub mod quota;
 pub mod recount;
 pub mod removal;

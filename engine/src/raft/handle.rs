@@ -130,6 +130,14 @@ impl RaftHandle {
                 Box::pin(self.check_rights(caller.clone(), proposal.clone())).await?;
             }
 
+            let level = self.local.states.borrow().level;
+            if proposal.needs_name_guard(level) {
+                let caller = caller.clone();
+                let proposal = proposal.clone();
+                Box::pin(self.look_up(move |view| proposal.guard_names(view, &caller, level)))
+                    .await?;
+            }
+
             self.writer.write_proposal(caller, proposal).await
         })
     }

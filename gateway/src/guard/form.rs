@@ -4,8 +4,8 @@
 //! file only after it. s3s checks the signature and the policy on a copy of the form that has a
 //! placeholder for the file.
 
-use super::{RequestInput, Version2Signature};
 use super::input::InputReader;
+use super::{RequestInput, Version2Signature};
 use crate::api::{Operation, TAGGING_XML, XmlDocument};
 use crate::limit::{FORM_FIELDS_BYTES_MAX, FORM_FILE_BYTES_MAX};
 use base64::Engine;

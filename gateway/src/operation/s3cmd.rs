@@ -63,7 +63,8 @@ async fn md5_of(context: &Context, bucket: &str, version: &OpenedVersion) -> Opt
     if let Some(mut body) = stream_body(context, bucket, version, (0..size).into()).await.ok()? {
         while let Some(piece) = body.next().await {
             let piece = piece.ok()?;
-            hasher = context.world().scope.blocking(move || hasher.chain_update(piece)).await.ok()?;
+            hasher =
+                context.world().scope.blocking(move || hasher.chain_update(piece)).await.ok()?;
         }
     }
 

@@ -18,6 +18,7 @@ mod objects;
 mod operation;
 mod operator;
 mod packets;
+mod policy;
 mod references;
 mod repair;
 mod retirement;

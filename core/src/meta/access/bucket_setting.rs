@@ -16,7 +16,7 @@ use crate::meta::inode::{bucket, fence, grants, inodes, mark, retention, usage};
 use crate::meta::record::{PolicyRights, SettingsRecord};
 use crate::meta::state::{BUCKET_SETTINGS, BUCKETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::meta::tree::directory;
+use crate::meta::tree::{directory, policy};
 use crate::model::{
     BucketAcl, BucketChange, BucketInfo, BucketRefusal, ChangeBucket, ChangeGrant, ChangedGrant,
     ChangedGrants, FilePath, FileTarget, Locking, MakeDirectory, Parents, PolicyGrant, Principal,
@@ -68,6 +68,7 @@ pub fn change(
                 privilege::withdraw(tx, Privilege::Policy(id))?;
             }
             editor.withdraw(tx, id, std::mem::take(&mut record.granted))?;
+            record.detached.clear();
             let (text, policy_grants) = policy.map(|policy| (policy.text, policy.grants)).unzip();
             record.settings.policy = text;
             record.granted = editor.grant_policy(tx, id, policy_grants.unwrap_or_default())?;
@@ -304,20 +305,24 @@ impl GrantEditor {
 
     /// Withdraws the rights that a policy added.
     ///
-    /// Skips directories that have left the bucket, because the caller may have no rights on them.
+    /// A directory may have left the bucket at an older format level. Its change is not reported,
+    /// because the caller may have no right to see its new path.
     fn withdraw(
         &mut self,
         tx: &mut Transaction<'_>,
         bucket: InodeId,
         policy_rights: Vec<PolicyRights>,
     ) -> Result<(), MetadataError> {
-        for PolicyRights { directory, principal, added, .. } in policy_rights {
+        for grant in policy_rights {
+            let directory = grant.directory;
             // A removed directory has no links. `mark::above` lists the enclosing buckets, among
             // others.
             let is_in_tree =
                 inodes::get(&tx.state, directory)?.is_some_and(|record| record.links() > 0);
             if is_in_tree && mark::above(&tx.state, directory)?.0.contains(&bucket) {
-                self.change(tx, directory, &principal, Rights::NONE, added)?;
+                self.change(tx, directory, &grant.principal, Rights::NONE, grant.added)?;
+            } else if is_in_tree && tx.has(Behaviour::PoliciesFollowPaths) {
+                policy::withdraw(tx, &grant)?;
             }
         }
         Ok(())

@@ -54,11 +54,16 @@ pub fn delete(tx: &mut Transaction<'_>, id: CredentialId) {
 
 /// Returns true if the key that made a credential is no longer valid, or its user is removed.
 pub fn is_maker_revoked(view: &dyn StateReader, id: CredentialId) -> Result<bool, StateError> {
-    match ORIGINS.get(view, id)?.map(|origin| origin.maker) {
-        Some(Maker::Key { key, name }) => {
-            Ok(has_key_ended(view, key)? || is_revoked(view, &Revoked::User(name))?)
+    ORIGINS.get(view, id)?.map_or(Ok(false), |origin| has_maker_ended(view, &origin.maker))
+}
+
+/// Returns true if a maker is a key that is no longer valid, or whose user is removed.
+pub fn has_maker_ended(view: &dyn StateReader, maker: &Maker) -> Result<bool, StateError> {
+    match maker {
+        Maker::Key { key, name } => {
+            Ok(has_key_ended(view, *key)? || is_revoked(view, &Revoked::User(name.clone()))?)
         }
-        Some(Maker::Unknown | Maker::RecoveryKey | Maker::Issuer(_)) | None => Ok(false),
+        Maker::Unknown | Maker::RecoveryKey | Maker::Issuer(_) => Ok(false),
     }
 }
 

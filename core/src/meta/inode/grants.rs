@@ -46,6 +46,18 @@ pub fn set(
     principal: &Principal,
     rights: Rights,
 ) -> Result<(), MetadataError> {
+    let author = if tx.request.is_privileged { String::new() } else { tx.request.user.clone() };
+    set_as(tx, author, directory, principal, rights)
+}
+
+/// Sets rights like [`set`], but lists the grant under `author` instead of the caller.
+pub fn set_as(
+    tx: &mut Transaction<'_>,
+    author: String,
+    directory: InodeId,
+    principal: &Principal,
+    rights: Rights,
+) -> Result<(), MetadataError> {
     let mut grants = on(&tx.state, directory)?;
     let had_grants = !grants.0.is_empty();
 
@@ -57,7 +69,6 @@ pub fn set(
 
     if !rights.is_empty() {
         grants.0.insert(principal.clone(), rights);
-        let author = if tx.request.is_privileged { String::new() } else { tx.request.user.clone() };
         tx.put(GRANTED_BY, (principal.clone(), author.clone(), directory), &rights);
         tx.put(GRANTED_TO, (principal.clone(), directory), &IndexedGrant { rights, author });
     }

@@ -14,6 +14,7 @@ use crate::meta::record::{Caller, RequestRecord};
 use crate::meta::session::lifetime;
 use crate::meta::state::Transaction;
 use crate::meta::table::{Changes, MetadataError, StateError, StateOverlay, StateReader};
+use crate::meta::tree::policy;
 use crate::model::{
     CAPABILITY_ATTRIBUTE, CredentialId, RequestKey, Revoked, SetAttributes, Signer,
 };
@@ -201,6 +202,9 @@ impl Entry {
     /// Checks the caller's rights, runs the command, and records its events.
     fn authorize_and_run(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
         let permit = self.command.authorize(&Access::of(&tx.state, &self.caller)?)?;
+        if tx.has(Behaviour::GuardsNamesInUse) {
+            self.command.check_names_in_use(&tx.state, &self.caller)?;
+        }
 
         // An entry that was proposed before the upgrade has no wall time. Its leader records the
         // events separately.
@@ -212,6 +216,7 @@ impl Entry {
         };
 
         let outcome = self.command.run(tx)?;
+        policy::attach_all(tx)?;
 
         if let Some(events) = events
             && let Some(time) = *self.wall_time

@@ -1,13 +1,14 @@
 //! The records of buckets, of the versions and multipart uploads in them, and of access keys.
 
 use super::MarkedDirectories;
+use crate::format::Added;
 use crate::id::InodeId;
 use crate::model::{
-    AccessKeyInfo, BucketSettings, ChecksumKind, Digests, KeySecret, MultipartId, ObjectLock,
-    ObjectProperties, Principal, PrivateKey, ReferenceRole, Rights,
+    AccessKeyInfo, BucketSettings, ChecksumKind, Digests, KeySecret, Maker, MultipartId,
+    ObjectLock, ObjectProperties, Principal, PrivateKey, ReferenceRole, Rights,
 };
 use crate::name::NameBytes;
-use crate::time::{ClusterTime, FileTime};
+use crate::time::{ClusterTime, FileTime, WallTime};
 use crate::token::TokenSecret;
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,27 @@ pub struct SettingsRecord {
     pub settings: BucketSettings,
     /// The grants that the bucket's policy created.
     pub granted: Vec<PolicyRights>,
+    /// The policy's grants whose paths have no directory now.
+    pub detached: Added<3, Vec<DetachedGrant>>,
+}
+
+/// A grant of a bucket policy that waits for a directory to get its path.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DetachedGrant {
+    /// The path from the root, with a trailing slash.
+    pub path: NameBytes,
+    /// The user or group that receives the rights.
+    pub principal: Principal,
+    /// The rights to grant.
+    pub rights: Rights,
+    /// The user who made the grant; empty for an administrator.
+    pub author: String,
+    /// The key that made the grant.
+    pub maker: Maker,
+    /// When the grant was made.
+    pub made: WallTime,
+    /// True if the maker was revoked before the grant was detached, and the grant was kept.
+    pub outlives_maker: bool,
 }
 
 /// One grant of a bucket policy.

@@ -376,7 +376,7 @@ versions! {
     RootRecord: 1;
     SecretRecord: 3;
     SessionRecord: 2;
-    SettingsRecord: 1;
+    SettingsRecord: 1, 2 at THIRD;
     SnapshotInfo: 1, 2 at THIRD;
     TrashKey: 1;
     TrashRecord: 2, 3 at THIRD;

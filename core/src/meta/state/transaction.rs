@@ -33,6 +33,8 @@ pub struct Transaction<'v> {
     pub changed_blobs: BTreeSet<BlobNumber>,
     /// The versions that only the trash keeps from now on, or that it no longer keeps alone.
     pub changed_versions: BTreeSet<VersionId>,
+    /// The buckets in which a directory got a name, which their policies may refer to.
+    pub buckets_with_new_directories: BTreeSet<InodeId>,
     /// The counters before the transaction.
     stored: Counters,
 }
@@ -76,6 +78,7 @@ impl<'v> Transaction<'v> {
             usage: UsageChanges::default(),
             roots_above: BTreeMap::new(),
             changed_roots: BTreeSet::new(),
+            buckets_with_new_directories: BTreeSet::new(),
             changed_blobs: BTreeSet::new(),
             changed_versions: BTreeSet::new(),
             stored,

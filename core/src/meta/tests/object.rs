@@ -7,6 +7,7 @@ mod lock;
 mod model;
 mod multipart;
 mod name;
+mod policy;
 mod reference;
 
 use super::*;

@@ -4,7 +4,7 @@
 //! directory has upper bounds for the length and the depth of the names below it, which show
 //! whether a move could make one too long or too deep.
 
-use super::{former_name, path};
+use super::{former_name, path, policy};
 use crate::id::InodeId;
 use crate::limit::{DEPTH_MAX, NAME_BYTES_MAX};
 use crate::meta::inode::facts::{NewAttributes, Origin};
@@ -40,12 +40,16 @@ pub fn add(
         + usize::from(subtree.longest > 0);
     let mut deepest = path.name.components().count() + usize::from(subtree.deepest);
 
+    let mut deepest_old_directory = directory;
     for component in components {
         longest -= component.len() + 1;
         deepest -= 1;
 
         directory = match path::directory_in(&tx.state, directory, component)? {
-            Some(inner) => inner,
+            Some(inner) => {
+                deepest_old_directory = inner;
+                inner
+            }
             None if path.parents == Parents::Existing => return Err(Refusal::DirectoryGone.into()),
             None => {
                 let state = DirectoryState {
@@ -61,6 +65,11 @@ pub fn add(
                 )?
             }
         };
+    }
+
+    let has_new_parents = directory != deepest_old_directory;
+    if has_new_parents || matches!(target, EntryTarget::Directory(_)) {
+        policy::note_new_directory(tx, deepest_old_directory)?;
     }
 
     let link = Link { directory, component: path.name.base().into() };

@@ -3,7 +3,7 @@
 //! A removed name goes to the trash, and the inode follows when it loses its last name. In a bucket
 //! with versioning, the file becomes an older version instead, whichever request removes its name.
 
-use super::{entries, path, versioning};
+use super::{entries, path, policy, versioning};
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::DELETED_FILES_MAX;
@@ -125,6 +125,12 @@ pub fn discard(
         Some(state) if *state.marks.has_snapshots => return Err(SnapshotRefusal::IsRoot.into()),
         Some(state) if state.entries > 0 => return Err(Refusal::DirectoryNotEmpty.into()),
         _ => versioning::forget_version(&mut record),
+    }
+
+    // Keep a policy's grants out of the trash, from where they could return to any path.
+    if record.is_marked() {
+        policy::detach(tx, target)?;
+        record = inodes::referred(&tx.state, target.inode())?;
     }
 
     let id = target.inode();

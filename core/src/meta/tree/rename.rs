@@ -3,7 +3,7 @@
 //! Open uploads keep the name that they were created with.
 
 use super::path::NameLookup;
-use super::{entries, path, removal};
+use super::{entries, path, policy, removal};
 use crate::id::InodeId;
 use crate::meta::inode::{bucket, description, fence, inodes, mark, usage};
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Link};
@@ -43,6 +43,8 @@ pub fn move_name(tx: &mut Transaction<'_>, request: &MoveName) -> Result<MovedNa
         }
     }
 
+    policy::detach(tx, source)?;
+
     // Check that the move splits no hard links across quota or grant boundaries. A syncing mirror
     // is exempt.
     if !fence::is_round_in(tx, old_link.directory, directory)? {
@@ -70,6 +72,9 @@ pub fn exchange(
     check_outside(tx, first_link.directory, second)?;
 
     if first != second {
+        policy::detach(tx, first)?;
+        policy::detach(tx, second)?;
+
         // Neither move may split hard links across a quota, grant or snapshot boundary.
         mark::check_move(&tx.state, first.inode(), first_link.directory, second_link.directory)?;
         mark::check_move(&tx.state, second.inode(), second_link.directory, first_link.directory)?;

@@ -21,6 +21,10 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
                  the trash, in each kind of place. Nobody gains access unless asked.",
             )
             .with_gateways(),
+        scripted("policy-stays-at-path", 1, 3, async |stage| {
+            stage.move_published_directory().await
+        })
+        .shows("A policy's grants leave a moved directory, and go to the next one at its path."),
         scripted("late-change", 1, 3, late_change)
             .shows(
                 "A delayed request that its client abandoned does not undo that client's later \

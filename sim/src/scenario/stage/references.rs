@@ -26,7 +26,7 @@ const BYTES: u64 = 3 * CHUNK_BYTES as u64;
 /// A bucket that a scenario created.
 #[derive(Clone, Copy, Debug)]
 pub struct TestBucket {
-    directory: InodeId,
+    pub(super) directory: InodeId,
     name: &'static str,
 }
 

@@ -147,3 +147,18 @@ fn level_1_reserves_no_bucket_names() {
     let mut machine = cluster_with_s3_user_eve(FormatLevel::FIRST);
     machine.once(new_bucket("home")).unwrap();
 }
+
+#[test]
+fn a_name_with_an_open_upload_cannot_become_a_users_bucket() {
+    let mut machine = cluster_with_s3_user_eve(FormatLevel::THIRD);
+    for (nonce, file) in (1..).zip(["backups/db/dump", "image", "free-1/a", "free0"]) {
+        machine
+            .as_admin(|machine| machine.create(create_request(nonce, file), &[1, 2, 3]))
+            .unwrap();
+    }
+
+    for name in ["backups", "image"] {
+        assert_eq!(machine.once(new_bucket(name)), refused(BucketRefusal::NameReserved), "{name}");
+    }
+    assert_eq!(create_and_remove(&mut machine, "free"), Ok(()));
+}

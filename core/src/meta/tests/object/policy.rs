@@ -1,0 +1,90 @@
+//! The grants of a policy stay at the paths that it names.
+
+use super::*;
+
+fn anonymous() -> Principal {
+    Principal::Group(ANONYMOUS.to_owned())
+}
+
+/// Returns the bucket `pics`, whose policy publishes `site/web/`. The administrator sends requests.
+fn published(level: FormatLevel) -> Bucket {
+    let mut machine = Machine { is_checked: true, ..Machine::at_level(level, 3) };
+    machine.signer = machine.add_signer("alice");
+    let id = machine.once(new_bucket("pics")).unwrap().directory;
+    let mut bucket = Bucket { machine, id };
+
+    let below = Some(name("site/web"));
+    let grants = vec![PolicyGrant { below, principal: anonymous(), rights: Right::Read.into() }];
+    bucket.change(BucketChange::Policy(Some(BucketPolicy { text: "{}".into(), grants }))).unwrap();
+    bucket.machine.signer = None;
+    bucket
+}
+
+fn is_public(machine: &Machine, directory: &str) -> bool {
+    let caller = Caller::Signed { gateway: String::new(), signer: Signer::Anonymous };
+    let access = Access::of(&machine.state, &caller).unwrap();
+    let lookup = access.find_entry(&by_name(&format!("{directory}/page")));
+    lookup.is_ok_and(|lookup| lookup.rights.has(Right::Read))
+}
+
+#[test]
+fn a_moved_directory_is_private_and_the_next_one_at_its_path_is_public() {
+    let Bucket { mut machine, .. } = published(FormatLevel::THIRD);
+    machine.once(move_of("pics/site/web", "pics/old")).unwrap();
+    assert!(!is_public(&machine, "pics/old"));
+
+    machine.upload("pics/site/web/page", 1);
+    assert!(is_public(&machine, "pics/site/web"));
+
+    machine.once(move_of("pics/site", "outside")).unwrap();
+    assert!(!is_public(&machine, "outside/web"));
+    machine.once(move_of("outside", "pics/site")).unwrap();
+    assert!(is_public(&machine, "pics/site/web"));
+
+    let paths = [path("pics/old"), path("pics/site/web")];
+    machine.once(ExchangeNames { paths, expected: None }).unwrap();
+    assert!(is_public(&machine, "pics/site/web") && !is_public(&machine, "pics/old"));
+}
+
+#[test]
+fn a_restored_directory_does_not_bring_back_a_deleted_policy() {
+    let mut bucket = published(FormatLevel::THIRD);
+    let directory = bucket.machine.make_directory(901, "pics/site/web").unwrap().inode;
+    bucket.machine.remove_directory(902, "pics/site/web", false).unwrap();
+    bucket.change(BucketChange::Policy(None)).unwrap();
+
+    let restore = MakeLink { inode: directory, path: path("pics/site/web"), replaces: false };
+    bucket.machine.once(restore).unwrap();
+    assert!(!is_public(&bucket.machine, "pics/site/web"));
+}
+
+#[test]
+fn a_move_does_not_bring_back_a_revoked_right() {
+    let Bucket { mut machine, .. } = published(FormatLevel::THIRD);
+    let read_becomes_list = ChangeGrant {
+        directory: by_name("pics/site/web"),
+        principal: anonymous(),
+        added: Right::List.into(),
+        removed: Right::Read.into(),
+    };
+    machine.once(read_becomes_list).unwrap();
+
+    machine.once(move_of("pics/site/web", "pics/old")).unwrap();
+    machine.upload("pics/site/web/page", 1);
+    assert!(!is_public(&machine, "pics/site/web"));
+}
+
+#[test]
+fn at_level_2_the_leader_refuses_to_move_what_a_policy_names() {
+    let level = FormatLevel::SECOND;
+    let Bucket { mut machine, .. } = published(level);
+    machine.upload("pics/site/web/inner/page", 1);
+
+    let is_allowed = |from| {
+        let proposal: Proposal = machine.key(901).of(move_of(from, "outside")).into();
+        assert!(proposal.needs_name_guard(level));
+        proposal.guard_names(&machine.state, &machine.caller(), level).is_ok()
+    };
+    let sources = ["pics/site", "pics/site/web", "pics/site/web/inner"];
+    assert_eq!(sources.map(is_allowed), [false, false, true]);
+}

@@ -14,5 +14,6 @@ pub mod name_argument;
 pub mod operands;
 pub mod own_client_file;
 pub mod pasted_invitation;
+pub mod preservation;
 pub mod remote_path;
 pub mod runtime;

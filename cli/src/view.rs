@@ -4,6 +4,7 @@ pub mod json;
 pub mod keyboard;
 pub mod leaderless;
 pub mod node_report;
+pub mod omission;
 pub mod output;
 pub mod progress;
 pub mod table;

@@ -9,7 +9,6 @@ pub(crate) mod bucket;
 pub(crate) mod client;
 pub mod cluster;
 pub(crate) mod context;
-pub(crate) mod copying;
 pub(crate) mod download;
 pub(crate) mod error;
 pub(crate) mod facts;

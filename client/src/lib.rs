@@ -77,7 +77,6 @@ pub use admin::verification::{
 };
 pub use files::bucket::Buckets;
 pub use files::client::Client;
-pub use files::copying::CopiedFiles;
 pub use files::download::{DownloadRequest, FileReader, FileRevision, SpanKind};
 pub use files::error::{ClientError, ErrorKind, TransferFailure};
 pub use files::facts::Preserve;

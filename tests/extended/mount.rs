@@ -2,6 +2,7 @@
 //!
 //! `docs/MOUNT.md` names the test for each behaviour that it documents.
 
+mod archives;
 mod buckets;
 mod certificates;
 mod commands;

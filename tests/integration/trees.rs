@@ -219,13 +219,13 @@ fn permissions_and_modification_times_are_restored() {
     let (_, _, script_modified) = files[0];
     assert!(mode & 0o111 == 0 && modified > script_modified, "{mode:o} {modified:?}");
 
-    // A second upload finds all four files unchanged, but a later one notices a new mode.
+    // A second upload finds all four files unchanged, but a later one notices a stricter mode.
     let second_upload = cluster.run(&[&upload[..], &["--json"]].concat()).succeeds();
     assert_eq!(counts(json_lines(&second_upload).last().unwrap()), (0, 4, 0));
 
-    std::fs::set_permissions(root.join("secret"), Permissions::from_mode(0o640)).unwrap();
+    std::fs::set_permissions(root.join("secret"), Permissions::from_mode(0o440)).unwrap();
     cluster.run(&upload).succeeds();
-    assert_eq!(attributes(&download("changed", &[]).join("secret")).0, 0o640);
+    assert_eq!(attributes(&download("changed", &[]).join("secret")).0, 0o400);
 }
 
 /// The attributes that a download must restore for a file or directory.

@@ -7,7 +7,8 @@ use dfs_core::id::InodeId;
 use dfs_core::name::NameBytes;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
-    DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, FileMode, FileOwner,
+    ACCESS_ACL, Acl, DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, FileMode,
+    FileOwner, FileType, ListEntry, PosixPermissions, posix_mode,
 };
 
 /// A file or directory of a tree.
@@ -46,7 +47,7 @@ pub struct FileNode {
 /// Where a file was found.
 #[derive(Clone, Debug)]
 pub enum Origin {
-    Local(LocalInode),
+    Local(LocalInode, Box<EntryAttributes>),
     Stored(Box<FileInfo>),
 }
 
@@ -57,33 +58,172 @@ pub enum FileIdentity {
     Stored(InodeId),
 }
 
-/// The attributes that a transfer copies from the source to the target.
+/// The attributes of a file or directory.
 ///
 /// Absent attributes are neither compared nor changed. An implicit directory, which exists in a
-/// cluster only because it contains files, has no attributes.
+/// cluster only because it contains files, has none unless it inherited an owner or a mode.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EntryAttributes {
     pub modified: Option<FileTime>,
+    /// With an access ACL, this has its [`Acl::safe_permissions`]. A symbolic link has no mode.
     pub mode: Option<FileMode>,
-    /// The owner and the extended attributes are copied only from a cluster to a cluster.
     pub owner: Option<FileOwner>,
+    /// The extended attributes, including the ACLs.
     pub extended: Option<ExtendedAttributes>,
+    /// True if a local entry has further extended attributes, which cannot be copied.
+    pub has_unsupported: bool,
+    pub is_directory: bool,
+}
+
+impl EntryAttributes {
+    /// Returns `base` with the mtime, mode and owner that are present here.
+    pub fn over(&self, base: FileAttributes) -> FileAttributes {
+        FileAttributes {
+            modified: self.modified.unwrap_or(base.modified),
+            mode: self.mode.or(base.mode),
+            owner: self.owner.or(base.owner),
+            ..base
+        }
+    }
+
+    /// Returns only the mtime.
+    pub fn time(&self) -> EntryAttributes {
+        EntryAttributes { modified: self.modified, ..EntryAttributes::default() }
+    }
+
+    /// True if setting these attributes would change an entry with `current`.
+    pub fn changes(&self, current: &EntryAttributes) -> bool {
+        let time_differs = self.modified.is_some() && self.modified != current.modified;
+        time_differs || self.changes_more_than_time(current)
+    }
+
+    /// Like [`EntryAttributes::changes`], but ignores the mtime.
+    pub fn changes_more_than_time(&self, current: &EntryAttributes) -> bool {
+        (self.mode.is_some() && self.mode != current.mode)
+            || (self.owner.is_some() && self.owner != current.owner)
+            || (self.extended.is_some() && self.extended != current.extended)
+    }
+
+    pub fn extended_value(&self, name: &str) -> Option<&Vec<u8>> {
+        self.extended.as_ref()?.0.get(name)
+    }
+
+    /// Makes the selected extended attributes equal to those of `source`, if these are known.
+    pub fn copy_extended(&mut self, source: &EntryAttributes, is_selected: impl Fn(&str) -> bool) {
+        let Some(source) = &source.extended else { return };
+        let selection = source.0.iter().filter(|(name, _)| is_selected(name));
+
+        let extended = &mut self.extended.get_or_insert_default().0;
+        extended.retain(|name, _| !is_selected(name));
+        extended.extend(selection.map(|(name, value)| (name.clone(), value.clone())));
+    }
+
+    /// Returns the access ACL.
+    pub fn acl(&self) -> Option<Acl> {
+        Acl::stored(self.extended.as_ref()?, ACCESS_ACL)
+    }
+
+    /// Sets the access ACL, and the mode that goes with it.
+    pub fn set_acl(&mut self, acl: &Acl) {
+        let mut attributes = self.file_attributes();
+        acl.assign(&mut attributes, self.extended.get_or_insert_default());
+        self.mode = attributes.mode;
+    }
+
+    /// Returns the mode that stat(2) shows, whose group bits are the ACL's mask.
+    pub fn posix_mode(&self) -> Option<FileMode> {
+        let Some(extended) = &self.extended else { return self.mode };
+        posix_mode(&self.file_attributes(), extended)
+    }
+
+    /// Returns who may use the entry.
+    pub fn permissions(&self) -> PosixPermissions {
+        let none = ExtendedAttributes::default();
+        let extended = self.extended.as_ref().unwrap_or(&none);
+        if self.is_directory {
+            PosixPermissions::of_directory(&self.file_attributes(), extended)
+        } else {
+            PosixPermissions::of_file(&self.file_attributes(), extended)
+        }
+    }
+
+    /// Removes the permissions that an entry with `limit` denies.
+    pub fn narrow(&mut self, limit: &EntryAttributes) {
+        if self.mode.is_some() {
+            self.set_acl(&self.permissions().narrowed(&limit.permissions()));
+        }
+    }
+
+    /// True if somebody may have a permission here that an entry with `limit` denies.
+    pub fn allows_more_than(&self, limit: &EntryAttributes) -> bool {
+        let permissions = self.permissions();
+        permissions.narrowed(&limit.permissions()) != permissions.narrowed(&permissions)
+    }
+
+    /// True if this is a directory whose mode lets in a class of users that `source` keeps out.
+    pub fn is_more_open_than(&self, source: &EntryAttributes) -> bool {
+        const GROUP_AND_OTHER_SEARCH: u32 = 0o011;
+
+        let bits = u32::from(self.mode.unwrap_or(FileMode::DEFAULT_DIRECTORY));
+        self.is_directory
+            && source.mode.is_some_and(|mode| bits & !u32::from(mode) & GROUP_AND_OTHER_SEARCH != 0)
+    }
+
+    /// Returns the attributes that a directory has on its way from `current` to these.
+    ///
+    /// It then holds both old and new entries, so it admits only users whom both states admit.
+    /// Returns `None` if it can stay as it is.
+    pub fn interim(&self, current: &EntryAttributes) -> Option<EntryAttributes> {
+        let old_permissions = current.permissions();
+        if self.permissions() == old_permissions {
+            return None;
+        }
+
+        let acl = self.permissions().narrowed(&old_permissions);
+        let mut interim = EntryAttributes { modified: None, ..self.clone() };
+        interim.set_acl(&Acl { owner: old_permissions.acl.owner, ..acl });
+        (self.mode.is_some() && interim.permissions() != old_permissions).then_some(interim)
+    }
+
+    fn file_attributes(&self) -> FileAttributes {
+        self.over(FileTime::default().into())
+    }
 }
 
 impl From<FileAttributes> for EntryAttributes {
-    fn from(FileAttributes { modified, mode, owner, .. }: FileAttributes) -> EntryAttributes {
-        EntryAttributes { modified: Some(modified), mode, owner, extended: None }
+    fn from(attributes: FileAttributes) -> EntryAttributes {
+        EntryAttributes {
+            modified: Some(attributes.modified),
+            mode: attributes.mode.filter(|_| attributes.file_type != FileType::Symlink),
+            owner: attributes.owner,
+            ..EntryAttributes::default()
+        }
+    }
+}
+
+impl From<&FileInfo> for EntryAttributes {
+    fn from(file: &FileInfo) -> EntryAttributes {
+        EntryAttributes { extended: Some(file.extended.clone()), ..file.attributes.into() }
     }
 }
 
 impl From<DirectoryInfo> for EntryAttributes {
     fn from(directory: DirectoryInfo) -> EntryAttributes {
-        // `is_kept` marks an explicitly created directory. Any other directory exists only because
-        // it contains files, and has no attributes to copy.
-        if directory.is_kept {
-            EntryAttributes { extended: Some(directory.extended), ..directory.attributes.into() }
+        // `is_kept` marks an explicitly created directory.
+        let DirectoryInfo { is_kept, attributes, extended, .. } = directory;
+        if is_kept || attributes.mode.is_some() || attributes.owner.is_some() {
+            EntryAttributes { extended: Some(extended), is_directory: true, ..attributes.into() }
         } else {
             EntryAttributes::default()
+        }
+    }
+}
+
+impl From<ListEntry> for EntryAttributes {
+    fn from(entry: ListEntry) -> EntryAttributes {
+        match entry {
+            ListEntry::File(file) => (&file).into(),
+            ListEntry::Directory(directory) => directory.into(),
         }
     }
 }
@@ -98,19 +238,17 @@ impl From<FileInfo> for FileNode {
 }
 
 impl FileNode {
-    /// Returns the attributes that a copy of this file should get.
+    /// Returns all attributes of the file.
     pub fn entry_attributes(&self) -> EntryAttributes {
-        let extended = if let Origin::Stored(file) = &self.origin {
-            Some(file.extended.clone())
-        } else {
-            None
-        };
-        EntryAttributes { extended, ..self.attributes.into() }
+        match &self.origin {
+            Origin::Local(_, attributes) => (**attributes).clone(),
+            Origin::Stored(file) => (&**file).into(),
+        }
     }
 
     pub fn identity(&self) -> FileIdentity {
         match &self.origin {
-            Origin::Local(inode) => FileIdentity::Local(*inode),
+            Origin::Local(inode, _) => FileIdentity::Local(*inode),
             Origin::Stored(file) => FileIdentity::Stored(file.inode),
         }
     }

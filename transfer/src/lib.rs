@@ -2,7 +2,8 @@
 //!
 //! A [`Transfer`] has three stages. `scan` reads trees in the order of their names, with one
 //! request per thousand entries. `plan` decides what to change. `run` carries that out, with the
-//! operations of `side` and `update`. An [`Observer`] gets the results.
+//! operations of `side` and `update`. [`Preservation`] decides who owns the copies and may use
+//! them. An [`Observer`] gets the results.
 //!
 //! A transfer prints nothing, keeps no state between runs, and never changes the source.
 
@@ -14,12 +15,14 @@ mod observer;
 pub mod operand;
 mod overlap;
 mod plan;
+mod preservation;
 mod relay;
 mod root;
 mod run;
 mod save;
 mod scan;
 mod side;
+mod stored;
 mod surplus;
 mod update;
 mod upload;
@@ -31,10 +34,12 @@ pub use local::special_file::is_at as is_special_file;
 pub use observer::{
     Event, FileProgress, Observer, Outcome, PathResult, SaveObserver, Transferred, TreeSize,
 };
+pub use preservation::{Direction, Preservation};
 pub use relay::Relay;
 pub use save::{SaveOptions, Saver, download_file, write_all};
 pub use side::Side;
-pub use upload::{LocalFile, UploadOptions};
+pub use stored::copy_within_cluster;
+pub use upload::{UploadOptions, UploadedFile, Uploader};
 
 use dfs_client::local_file::Links;
 use dfs_transport::world::World;
@@ -71,10 +76,7 @@ pub enum Goal {
     ///
     /// The target is not scanned, so it may be large or contain directories that this user cannot
     /// list. Instead, each file is compared with the target's file of the same name.
-    Add {
-        /// True if an existing local target directory gets the source directory's attributes.
-        sets_root: bool,
-    },
+    Add,
     /// The files of a cluster are read and checked. The target is not used.
     Verify,
 }
@@ -99,6 +101,8 @@ pub struct Comparison {
 pub struct Options {
     /// Whether to mirror, add or verify files.
     pub goal: Goal,
+    /// Also sets owners, ACLs and extended attributes, on existing entries and the root too.
+    pub archive: bool,
     /// Patterns for paths that are neither copied nor deleted.
     pub exclude: Vec<Pattern>,
     /// Whether symbolic links in a local source are followed.
@@ -117,6 +121,7 @@ impl Options {
     pub fn new(goal: Goal) -> Options {
         Options {
             goal,
+            archive: false,
             exclude: Vec::new(),
             links: Links::Refused,
             parallel: None,

@@ -1,5 +1,6 @@
 //! Files and directories on this machine. All functions here block the thread.
 
+pub mod attribute;
 pub mod directory;
 pub mod hard_link;
 pub mod link;

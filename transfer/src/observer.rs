@@ -1,6 +1,7 @@
 //! The events and progress that a transfer reports to its caller.
 
 use dfs_client::failure::Failure;
+use dfs_client::report::Omissions;
 use dfs_client::{FileInfo, FileName, InodeId, NameBytes, Progress};
 
 /// Observes the downloads of a [`Saver`](crate::Saver). The default methods do nothing.
@@ -51,6 +52,8 @@ pub enum Event<'a> {
     Unchanged(u64),
     /// This many files and directories were not deleted, because a path failed or vanished.
     Spared(u64),
+    /// These attributes of some further entries are left out.
+    Omitted(Omissions),
     /// A file from the source replaced this directory, which contained this many files.
     ReplacedDirectory(&'a FileName, u64),
     /// More than this many files have hard links, so some become copies.

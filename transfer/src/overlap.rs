@@ -31,6 +31,15 @@ pub fn check(source: &Side, target: &Side, exclusions: &Exclusions) -> Result<()
         .hint("choose directories of which neither contains the other"))
 }
 
+/// Fails if a copy within a cluster would go into its own source, where the scan would find it.
+pub fn check_copy(source: &Side, target: &Side) -> Result<(), Failure> {
+    if source.shares_cluster_with(target) && target.prefix().starts_with(&source.prefix()) {
+        let message = format!("cannot copy {source} to {target}: that is below {source} itself");
+        return Err(Failure::new(FailureKind::AlreadyExists, message).hint("choose another name"));
+    }
+    Ok(())
+}
+
 /// Returns the cluster directories that a transfer's source or target covers.
 ///
 /// A local tree covers such directories if a cluster is mounted above or below its root.

@@ -5,9 +5,11 @@
 //! the contents of files.
 
 use crate::entry::{Entry, EntryAttributes, FileNode, Node, parent};
+use crate::preservation::Preservation;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::Omissions;
 use dfs_core::name::NameBytes;
-use dfs_core::wire::metadata::{FileMode, FileType};
+use dfs_core::wire::metadata::FileType;
 use std::cmp::Ordering;
 use std::collections::VecDeque;
 
@@ -19,8 +21,6 @@ pub struct Rules {
     pub defers_replacements: bool,
     pub keeps_newer: bool,
     pub compares_contents: bool,
-    /// True if the target does not get the set-user-ID and set-group-ID bits.
-    pub ignores_set_id: bool,
 }
 
 /// Changes to the target. The lists are carried out in the order of the fields.
@@ -32,6 +32,9 @@ pub struct Plan {
     pub vanished: Vec<(NameBytes, Failure)>,
     /// Entries to remove because the source has an entry of another type at their path.
     pub obstacles: Vec<Entry>,
+    /// Existing directories to close before they get new entries, with their interim attributes.
+    pub restricted_directories: Vec<(NameBytes, EntryAttributes)>,
+    /// Directories that the target may lack, with the attributes of their sources.
     pub new_directories: Vec<(NameBytes, EntryAttributes)>,
     pub files: Vec<FileStep>,
     /// Entries to remove because they exist only in the target.
@@ -40,6 +43,8 @@ pub struct Plan {
     pub finished_directories: Vec<DirectoryStep>,
     /// Number of files that need no step.
     pub unchanged: u64,
+    /// The attributes that are left out, except those of `new_directories`.
+    pub omissions: Omissions,
 }
 
 /// A file that may have to change.
@@ -66,6 +71,7 @@ pub enum FileChange {
 #[derive(Debug)]
 pub struct DirectoryStep {
     pub path: NameBytes,
+    /// The attributes to set. For a new directory, its creation decides them instead.
     pub attributes: EntryAttributes,
     /// True if the target's attributes differed from the source's during the scan.
     pub differs: bool,
@@ -85,6 +91,7 @@ impl Plan {
         self.failures.len()
             + self.vanished.len()
             + removals
+            + self.restricted_directories.len()
             + self.new_directories.len()
             + self.files.len()
             + self.finished_directories.len()
@@ -95,6 +102,7 @@ impl Plan {
 #[derive(Debug)]
 pub struct Planner {
     rules: Rules,
+    preservation: Preservation,
     /// The steps so far. The caller may take them at any time.
     pub plan: Plan,
     /// The directories from the root down to the current path.
@@ -138,9 +146,10 @@ enum Fate {
 }
 
 impl Planner {
-    pub fn new(rules: Rules) -> Planner {
+    pub fn new(rules: Rules, preservation: Preservation) -> Planner {
         Planner {
             rules,
+            preservation,
             plan: Plan::default(),
             open: Vec::new(),
             lone_files: Vec::new(),
@@ -225,9 +234,10 @@ impl Planner {
                     _ if self.rules.deletes => Fate::Surplus,
                     _ => return self.keep(path),
                 };
+                let own_attributes = EntryAttributes { modified: None, ..attributes.clone() };
                 let step = DirectoryStep {
                     path,
-                    attributes: EntryAttributes { modified: None, ..attributes },
+                    attributes: self.preservation.remaining(own_attributes, &attributes),
                     differs: false,
                 };
                 self.open.push(OpenDirectory { step, fate, may_change: false, is_pinned: false });
@@ -280,9 +290,14 @@ impl Planner {
             return self.create(path, source);
         }
 
+        let source_attributes = source.entry_attributes();
+        let current = target.entry_attributes();
+        let attributes = self.preservation.of_existing(&source_attributes, &current);
+        self.plan.omissions += self.preservation.omissions(&source_attributes, Some(&attributes));
+
         let change = if type_differs || source.size != target.size {
             FileChange::Copy
-        } else if !self.differs(&source.entry_attributes(), &target.entry_attributes()) {
+        } else if !attributes.changes(&current) {
             FileChange::Nothing
         } else if target.links > source.links {
             // Copy the file, because new attributes would also affect the target's other hard
@@ -291,7 +306,10 @@ impl Planner {
         } else {
             FileChange::Attributes
         };
+
+        // Before a file gets another owner, make sure that it has the source's bytes.
         let contents_may_differ = self.rules.compares_contents
+            || attributes.owner != current.owner
             || source.attributes.modified != target.attributes.modified;
         let needs_comparison = change != FileChange::Copy && source.size > 0 && contents_may_differ;
 
@@ -310,29 +328,9 @@ impl Planner {
         }
     }
 
-    /// Returns true if the source has an attribute that the target should have but lacks.
-    fn differs(&self, source: &EntryAttributes, target: &EntryAttributes) -> bool {
-        let mode = |attributes: &EntryAttributes| {
-            if self.rules.ignores_set_id {
-                attributes.mode.map(FileMode::without_set_id)
-            } else {
-                attributes.mode
-            }
-        };
-        let time_differs = source.modified.is_some() && source.modified != target.modified;
-        let mode_differs = source.mode.is_some() && mode(source) != mode(target);
-
-        // Only a target in a cluster gets an owner and extended attributes. A local one is
-        // recognised by `extended` being `None`.
-        let is_target_stored = target.extended.is_some();
-        let extended_differs = source.extended.is_some() && source.extended != target.extended;
-        let owner_differs = source.owner.is_some() && source.owner != target.owner;
-
-        time_differs || mode_differs || (is_target_stored && (extended_differs || owner_differs))
-    }
-
     /// Plans the copy of a file that the target lacks.
     fn create(&mut self, path: NameBytes, source: FileNode) {
+        self.plan.omissions += self.preservation.omissions(&source.entry_attributes(), None);
         self.mark_parent_changed(&path);
         self.plan.files.push(FileStep {
             path,
@@ -348,19 +346,28 @@ impl Planner {
         // A directory without an mtime is implicit: it would disappear with its last file. Treat it
         // as missing in the target, unless the source's directory is implicit too.
         let target = target.filter(|target| target.modified.is_some() || source.modified.is_none());
-        if target.is_none() {
-            self.mark_parent_changed(&path);
-            self.plan.new_directories.push((path.clone(), source.clone()));
-        }
+        let step = match &target {
+            None => {
+                self.mark_parent_changed(&path);
+                self.plan.new_directories.push((path.clone(), source));
+                DirectoryStep { path, attributes: EntryAttributes::default(), differs: false }
+            }
+            Some(current) => {
+                let attributes = self.preservation.of_existing_directory(&path, &source, current);
+                self.plan.omissions += self.preservation.omissions(&source, Some(&attributes));
+                if let Some(interim) = attributes.interim(current) {
+                    self.plan.restricted_directories.push((path.clone(), interim));
+                }
 
-        // Remember the attributes to set once the directory's entries are done. Keep the target's
-        // mode if the source has none.
-        let differs = target.as_ref().is_some_and(|target| self.differs(&source, target));
-        let attributes = EntryAttributes {
-            mode: source.mode.or(target.as_ref().and_then(|target| target.mode)),
-            ..source
+                let differs = attributes.changes(current);
+                DirectoryStep {
+                    path,
+                    attributes: self.preservation.remaining(attributes, current),
+                    differs,
+                }
+            }
         };
-        let step = DirectoryStep { path, attributes, differs };
+
         self.open.push(OpenDirectory {
             step,
             fate: Fate::Stays,

@@ -5,14 +5,16 @@
 //! too.
 
 use crate::contents::{StoredFile, StoredSource, read_error};
+use crate::preservation::{Direction, Preservation};
+use crate::stored;
 use dfs_client::failure::{Failure, of_upload};
 use dfs_client::{
     Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, Replace, Resume, UploadRequest,
 };
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    BucketName, BucketRefusal, Digests, EtagPattern, FileTarget, FileType, NewObject,
-    ObjectCondition, ObjectKey, ObjectProperties, OpenObject, PartRange, describes_bytes,
+    BucketName, BucketRefusal, Digests, EtagPattern, FileType, NewObject, ObjectCondition,
+    ObjectKey, ObjectProperties, OpenObject, PartRange, describes_bytes,
 };
 use tokio::sync::Mutex;
 
@@ -55,14 +57,22 @@ impl<'a> Relay<'a> {
         request: UploadRequest<'_>,
     ) -> Result<FileInfo, Failure> {
         let name = request.name.clone();
+        let is_archive = false;
+        let preservation = Preservation::new(Direction::BetweenClusters, is_archive);
         let request = UploadRequest {
-            attributes: file.attributes,
+            attributes: preservation.initial(&file.into()).over(file.attributes),
+            preserve: preservation.existing(),
             chunk_size: Some(file.chunk_size),
             resume: Resume::SameTime,
             ..request
         };
 
-        Box::pin(self.upload(file, request)).await.map_err(|error| match error {
+        let copy = async {
+            let copy = self.upload(file, request).await?;
+            stored::complete(self.to.client.tree(), &copy, &file.into(), &preservation).await?;
+            Ok(copy)
+        };
+        Box::pin(copy).await.map_err(|error| match error {
             // Reading from the source cluster failed.
             ClientError::Source(cause) => read_error(cause).into(),
             // An object's only upload condition is that its name is still free.
@@ -98,12 +108,7 @@ impl<'a> Relay<'a> {
                 .await;
         }
 
-        // Otherwise upload a plain file, and copy the extended attributes afterwards.
-        let copy = to.upload(source, request).await?;
-        to.tree()
-            .set_extended(FileTarget::Inode(copy.inode), &copy.extended, &file.extended)
-            .await?;
-        Ok(copy)
+        to.upload(source, request).await
     }
 
     /// Returns true if `target` is an object whose S3 metadata differs from that of `source`.

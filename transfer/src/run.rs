@@ -10,14 +10,16 @@ use crate::entry::{Entry, EntryAttributes, FileIdentity, Node, parent};
 use crate::exclusion::Exclusions;
 use crate::observer::{Event, Outcome, PathResult, Transferred, TreeSize};
 use crate::plan::{DirectoryStep, FileStep, Plan, Planner, Rules};
+use crate::preservation::{Direction, Preservation};
 use crate::root::RootGuard;
-use crate::scan::{Role, Scan};
-use crate::side::Side;
+use crate::scan::{Role, Scan, describe_implicit_directories};
+use crate::side::{ReadyDirectory, Side};
 use crate::surplus::{SURPLUS_PATHS_MAX, SurplusPaths};
 use crate::update::{FileUpdate, FileUpdates};
 use crate::{Comparison, Goal, Transfer, overlap};
 use dfs_client::InodeId;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::Omissions;
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, DELETED_FILES_MAX, DELETED_NAMES_BYTES};
 use dfs_core::name::NameBytes;
 use dfs_core::wire::metadata::FileType;
@@ -25,7 +27,7 @@ use dfs_transport::world::World;
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tokio::sync::mpsc;
 
 /// Number of planned steps in a batch. Each step takes up to a kilobyte of memory.
@@ -64,6 +66,8 @@ impl<'a> Transfer<'a> {
             let source_root = RootGuard::new(world, source, &exclusions).await?;
             if options.is_mirror() {
                 overlap::check(source, target, &exclusions)?;
+            } else {
+                overlap::check_copy(source, target)?;
             }
 
             // Do not let an empty source, such as an unmounted disk, wipe the target by accident.
@@ -74,6 +78,7 @@ impl<'a> Transfer<'a> {
             let run = Run {
                 transfer: self,
                 updates: FileUpdates::new(self),
+                preservation: self.preservation(),
                 exclusions,
                 source_root,
                 target_root: OnceCell::new(),
@@ -82,7 +87,8 @@ impl<'a> Transfer<'a> {
                 planned: Cell::default(),
                 is_incomplete: Cell::new(false),
                 changed: RefCell::default(),
-                missing: RefCell::default(),
+                created: RefCell::default(),
+                failed: RefCell::default(),
             };
             run.compare(Pass::Copy, roots).await?;
             run.delete_surplus().await?;
@@ -113,6 +119,19 @@ impl<'a> Transfer<'a> {
         }
     }
 
+    /// Returns the rules for attributes. Both roots must have been looked up.
+    pub(crate) fn preservation(&self) -> Preservation {
+        let direction = match (self.source, self.target) {
+            (Side::Local(_), _) => Direction::Upload,
+            (_, Side::Local(_)) => Direction::Download(self.options.saving),
+            (source, target) if source.shares_cluster_with(target) => Direction::WithinCluster,
+            _ => Direction::BetweenClusters,
+        };
+
+        let preservation = Preservation::new(direction, self.options.archive);
+        if self.options.is_mirror() { preservation.for_mirror() } else { preservation }
+    }
+
     fn exclusions(&self) -> Result<Exclusions, Failure> {
         Exclusions::new(&self.options.exclude)
             .map_err(|error| Failure::new(FailureKind::Usage, error))
@@ -140,16 +159,10 @@ impl<'a> Transfer<'a> {
             return Err(Failure::new(kind, format_args!("no such directory: {source}")));
         };
 
-        // Copy no attributes to an existing local root (unless `sets_root`), or to a cluster's top
-        // directory, which has none.
-        let keeps_attributes = match target {
-            Side::Local(local) => {
-                options.goal != Goal::Add { sets_root: true } && local.root.exists()
-            }
-            Side::Cluster(cluster) => cluster.prefix.is_empty(),
-        };
+        // Copy no attributes to a cluster's top directory, which has none.
+        let is_top = matches!(target, Side::Cluster(cluster) if cluster.prefix.is_empty());
         Ok(Roots {
-            source: if keeps_attributes { EntryAttributes::default() } else { source_root },
+            source: if is_top { EntryAttributes::default() } else { source_root },
             target: target_root,
         })
     }
@@ -181,6 +194,7 @@ enum Pass {
 struct Run<'a> {
     transfer: Transfer<'a>,
     updates: FileUpdates<'a>,
+    preservation: Preservation,
     exclusions: Exclusions,
     source_root: RootGuard<'a>,
     /// Empty until the root exists, and in a run that changes nothing.
@@ -194,10 +208,12 @@ struct Run<'a> {
     is_incomplete: Cell<bool>,
     /// The unfinished directories of the target that are new, or whose entries have changed.
     changed: RefCell<BTreeSet<NameBytes>>,
-    /// The unfinished directories that could not be created.
+    /// The unfinished directories that the plan listed as new, with the attributes still to set.
+    created: RefCell<BTreeMap<NameBytes, EntryAttributes>>,
+    /// The unfinished directories that could not be created or restricted.
     ///
     /// Their attributes are not set later, because another entry may be at the same path.
-    missing: RefCell<BTreeSet<NameBytes>>,
+    failed: RefCell<BTreeMap<NameBytes, Failure>>,
 }
 
 impl Run<'_> {
@@ -211,21 +227,14 @@ impl Run<'_> {
         let source = self.transfer.scan_source(roots.source, &self.exclusions);
         let target = Scan::new(self.transfer.target, Role::Target, roots.target, &self.exclusions);
         // Each `reading_*` future scans ahead, and fills the queue that the planner reads.
-        let (mut source, reading_source) = Feed::new(world, source);
-        let (mut target, reading_target) = Feed::new(world, target);
+        let (mut source, reading_source) = Feed::new(world, source, Some(self.transfer.source));
+        let (mut target, reading_target) = Feed::new(world, target, None);
 
         let Comparison { deletes, keeps_newer, compares_contents, .. } =
             options.comparison().unwrap_or_default();
-        let ignores_set_id =
-            matches!(self.transfer.target, Side::Local(_)) && !options.saving.privileged;
         let defers_replacements = deletes && pass == Pass::Copy && !options.is_dry_run();
-        let mut planner = Planner::new(Rules {
-            deletes,
-            defers_replacements,
-            keeps_newer,
-            compares_contents,
-            ignores_set_id,
-        });
+        let rules = Rules { deletes, defers_replacements, keeps_newer, compares_contents };
+        let mut planner = Planner::new(rules, self.preservation.clone());
         let steps_max = if options.is_mirror() { STEPS_MAX } else { ADDED_STEPS_MAX };
 
         let planning = async move {
@@ -302,6 +311,9 @@ impl Run<'_> {
 
         // The first pass has reported these.
         plan.unchanged = 0;
+        plan.omissions = Omissions::default();
+        let restricted_paths = plan.restricted_directories.iter().map(|(path, _)| path.clone());
+        self.changed.borrow_mut().extend(restricted_paths);
         for step in &mut plan.finished_directories {
             step.differs = false;
         }
@@ -343,15 +355,20 @@ impl Run<'_> {
             failures,
             vanished,
             obstacles,
+            restricted_directories,
             new_directories,
             files,
             surplus,
             finished_directories,
             unchanged,
+            omissions,
         } = plan;
         let Transfer { source, target, observer, .. } = self.transfer;
 
         observer.report(Event::Unchanged(unchanged));
+        if self.transfer.options.goal != Goal::Verify {
+            observer.report(Event::Omitted(omissions));
+        }
         for (path, failure) in failures {
             self.record(&path, Err(failure))?;
         }
@@ -375,6 +392,10 @@ impl Run<'_> {
 
         // Clear the way, create directories from the top down, and then transfer the files.
         self.remove(obstacles).await?;
+        run_concurrently(restricted_directories, CHANGES_IN_FLIGHT_MAX, async |(path, interim)| {
+            self.restrict(path, interim).await
+        })
+        .await?;
         for level in by_depth(new_directories, |(path, _)| path) {
             run_concurrently(level, CHANGES_IN_FLIGHT_MAX, async |(path, attributes)| {
                 self.make_directory(path, attributes).await
@@ -410,6 +431,28 @@ impl Run<'_> {
         self.transfer.options.goal != Goal::Verify && !self.transfer.options.is_dry_run()
     }
 
+    /// Fails if a directory above `path` has failed, because that may be more open than its source.
+    fn check_ancestors(&self, path: &NameBytes) -> Result<(), Failure> {
+        let failed = self.failed.borrow();
+        let mut ends = (0..path.len()).filter(|end| *end == 0 || path[end - 1] == b'/');
+        let failure = ends.find_map(|end| failed.get(&NameBytes::from(&path[..end])));
+        failure.cloned().map_or(Ok(()), Err)
+    }
+
+    /// Closes an existing directory to the users whom its source keeps out.
+    async fn restrict(&self, path: NameBytes, interim: EntryAttributes) -> Result<(), Failure> {
+        let Transfer { world, target, .. } = self.transfer;
+        if self.changes_target()
+            && let Err(failure) = target
+                .set_attributes(world, &path, FileType::Regular, interim, &self.preservation)
+                .await
+        {
+            self.failed.borrow_mut().insert(path.clone(), failure.clone());
+            return self.record(&path, Err(failure));
+        }
+        Ok(())
+    }
+
     /// Creates a directory in the target, and reports the result.
     async fn make_directory(
         &self,
@@ -417,15 +460,23 @@ impl Run<'_> {
         attributes: EntryAttributes,
     ) -> Result<(), Failure> {
         let Transfer { world, target, options, .. } = self.transfer;
+        // A directory without attributes exists only to hold files. A cluster creates it with them.
+        let is_implicit = !options.is_mirror() && attributes == EntryAttributes::default();
+        if is_implicit && matches!(target, Side::Cluster(_)) {
+            return Ok(());
+        }
+
         let is_directory = true;
         let make = async || {
+            self.check_ancestors(&path)?;
             // Make sure that the parent is writable. The root, whose path is empty, has no parent.
             if options.is_mirror() && !path.is_empty() {
                 target.prepare(world, &path, options.is_mirror()).await?;
             }
-            target.make_directory(world, &path, attributes.clone(), options.saving).await
+            target.make_directory(world, &path, &attributes, &self.preservation).await
         };
-        let mut result = if self.changes_target() { make().await } else { Ok(()) };
+        let mut result =
+            if self.changes_target() { make().await } else { Ok(ReadyDirectory::default()) };
 
         // If a file is in the way and may be replaced, delete it and retry.
         if let Side::Cluster(to) = target
@@ -440,16 +491,19 @@ impl Run<'_> {
             result.clone()?;
         }
 
-        // `finish` later sets the attributes of `changed` directories, and skips `missing` ones.
-        let directories = if result.is_ok() { &self.changed } else { &self.missing };
-        directories.borrow_mut().insert(path.clone());
+        match &result {
+            Ok(ReadyDirectory { remaining, omissions }) => {
+                self.changed.borrow_mut().insert(path.clone());
+                self.created.borrow_mut().insert(path.clone(), remaining.clone());
+                self.transfer.observer.report(Event::Omitted(*omissions));
+            }
+            Err(failure) => drop(self.failed.borrow_mut().insert(path.clone(), failure.clone())),
+        }
 
-        // Do not report an implicit directory, which has no attributes and exists only to hold
-        // files.
-        if !options.is_mirror() && attributes == EntryAttributes::default() && !path.is_empty() {
+        if is_implicit && !path.is_empty() {
             return Ok(());
         }
-        self.record(&path, result.map(|()| Outcome::Created))
+        self.record(&path, result.map(|_| Outcome::Created))
     }
 
     /// Updates one file in the target, and reports the result.
@@ -461,7 +515,11 @@ impl Run<'_> {
         }
 
         let progress = self.transfer.observer.begin_file();
-        let result = match self.updates.update(&step, &*progress).await {
+        let update = async {
+            self.check_ancestors(&step.path)?;
+            self.updates.update(&step, &*progress).await
+        };
+        let result = match update.await {
             // The update failed because the source file was deleted after the scan.
             Err(failure)
                 if failure.kind != FailureKind::Unavailable
@@ -545,21 +603,22 @@ impl Run<'_> {
     /// Sets a directory's attributes after all of its entries are done.
     async fn finish(&self, step: DirectoryStep) -> Result<(), Failure> {
         let DirectoryStep { path, attributes, differs } = step;
-        let Transfer { world, target, options, .. } = self.transfer;
+        let Transfer { world, target, .. } = self.transfer;
+        let attributes = self.created.borrow_mut().remove(&path).unwrap_or(attributes);
 
         // `differs` means that the scan found other attributes. `has_changed` means that this run
         // created the directory or changed its entries, and thus its mtime.
         let has_changed = self.changed.borrow_mut().remove(&path);
 
         // Skip a directory that could not be created.
-        if self.missing.borrow_mut().remove(&path) {
+        if self.failed.borrow_mut().remove(&path).is_some() {
             return Ok(());
         }
 
         if (differs || has_changed)
             && self.changes_target()
             && let Err(failure) = target
-                .set_attributes(world, &path, FileType::Regular, attributes, options.saving)
+                .set_attributes(world, &path, FileType::Regular, attributes, &self.preservation)
                 .await
         {
             return self.record(&path, Err(failure));
@@ -620,12 +679,21 @@ struct Feed {
 impl Feed {
     /// Returns a queue of scanned entries, and the future that runs `scan` to fill it.
     ///
-    /// An empty page marks the end of the tree.
-    fn new(world: &World, mut scan: Scan) -> (Feed, impl Future<Output = Result<(), Failure>>) {
+    /// An empty page marks the end of the tree. If the tree is the `source`, its implicit
+    /// directories get their attributes.
+    fn new(
+        world: &World,
+        mut scan: Scan,
+        source: Option<&Side>,
+    ) -> (Feed, impl Future<Output = Result<(), Failure>>) {
         let (sender, pages) = mpsc::channel(PAGES_AHEAD);
         let reading = async move {
             loop {
-                let entries = scan.next_entries(world).await?;
+                let mut entries = scan.next_entries(world).await?;
+                if let Some(source) = source {
+                    describe_implicit_directories(source, &mut entries).await?;
+                }
+
                 let is_last = entries.is_empty();
                 if sender.send(entries).await.is_err() || is_last {
                     return Ok(());

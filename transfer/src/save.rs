@@ -1,18 +1,23 @@
 //! Restores files of any type at local paths.
 
-use crate::local::part_file::{Kept, Leftovers, PartFile, new_file_mode, set_modified};
-use crate::local::{hard_link, link, special_file};
+use crate::entry::EntryAttributes;
+use crate::local::part_file::{Kept, Leftovers, PartFile, new_file_mode};
+use crate::local::{attribute, hard_link, link, special_file};
 use crate::observer::{Outcome, SaveObserver, Transferred};
+use crate::preservation::Preservation;
 use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::local_file::{blocking, directory_of};
-use dfs_client::{Client, DownloadRequest, FileReader, LocalCopy, Progress};
+use dfs_client::local_file::{Links, blocking, directory_of, to_read};
+use dfs_client::report::Omissions;
+use dfs_client::{Client, DownloadRequest, FileReader, LocalCopy, Preserve, Progress};
 use dfs_core::range::ByteRange;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, FileInfo, FileMode, FileType};
 use dfs_transport::world::World;
+use rustix::fs::CWD;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -26,7 +31,7 @@ pub struct SaveOptions {
     pub no_preserve: bool,
     /// Also restore symbolic links that point outside of the directory.
     pub all_links: bool,
-    /// Also set the set-user-ID and set-group-ID bits, and create device nodes.
+    /// Also restore set-ID bits, device nodes, and an archive's `security.*` and `trusted.*`.
     pub privileged: bool,
 }
 
@@ -51,6 +56,7 @@ pub struct Saver<'a> {
     world: &'a World,
     client: &'a Client,
     pub(crate) options: SaveOptions,
+    preservation: Preservation,
     observer: &'a dyn SaveObserver,
     kept: Kept,
     leftovers: Arc<Leftovers>,
@@ -67,11 +73,26 @@ impl<'a> Saver<'a> {
     pub fn new(
         world: &'a World,
         client: &'a Client,
-        options: SaveOptions,
+        preservation: Preservation,
         kept: &Kept,
         observer: &'a dyn SaveObserver,
     ) -> Saver<'a> {
-        Saver { world, client, options, observer, kept: kept.clone(), leftovers: Arc::default() }
+        let options = preservation.saving().unwrap_or_default();
+        Saver {
+            world,
+            client,
+            options,
+            preservation,
+            observer,
+            kept: kept.clone(),
+            leftovers: Arc::default(),
+        }
+    }
+
+    /// Returns the attributes of `file` that [`Saver::save`] leaves out.
+    #[must_use]
+    pub fn omissions(&self, file: &FileInfo) -> Omissions {
+        self.preservation.omissions(&file.into(), None)
     }
 
     /// Returns the reason why [`Saver::save`] would skip a file, or `None` if it would not.
@@ -170,8 +191,9 @@ impl<'a> Saver<'a> {
         Ok(Transferred { outcome, resumed_bytes })
     }
 
-    /// Returns true if `out` already has the bytes of `file`, and then corrects its mtime.
+    /// Returns true if `out` already has the bytes of `file`, and then corrects its attributes.
     async fn reuse_local_copy(&self, file: &FileInfo, out: &Path) -> Result<bool, Failure> {
+        let to_failure = |cause: io::Error| Failure::local_file("change", out, &cause);
         let target = out.to_owned();
         let size = file.size;
         let Some((copy, local_time)) =
@@ -179,16 +201,28 @@ impl<'a> Saver<'a> {
         else {
             return Ok(false);
         };
-        if self.matching_bytes(file, copy).await? != file.size {
+        if self.matching_bytes(file, copy.try_clone().map_err(to_failure)?).await? != file.size {
             return Ok(false);
         }
 
-        let stored_time = file.attributes.modified;
-        if !self.options.no_preserve && local_time != stored_time {
-            let target = out.to_owned();
-            blocking(self.world, move || change_modified(&target, local_time, stored_time)).await?;
-        }
-        Ok(true)
+        let source = EntryAttributes::from(file);
+        let source_links = u64::from(file.links).max(1);
+        let preservation = self.preservation.clone();
+        let update = move || -> io::Result<bool> {
+            let current = attribute::read(&copy)?;
+            let attributes = preservation.of_existing(&source, &current);
+
+            // Do not reuse a file that has just changed, or whose other names would change too.
+            let affects_other_names = copy.metadata()?.nlink() > source_links
+                && attributes.changes_more_than_time(&current);
+            if affects_other_names || current.modified != Some(local_time) {
+                return Ok(false);
+            }
+
+            attribute::write(&copy, &attributes, preservation.copies_everything())?;
+            Ok(true)
+        };
+        blocking(self.world, update).await?.map_err(to_failure)
     }
 
     /// Returns the path that a symbolic link contains.
@@ -227,6 +261,8 @@ impl<'a> Saver<'a> {
             blocking(self.world, move || link::replace(&path, &temporary, &target, modified))
                 .await?;
         let is_new = result.map_err(|cause| Failure::local_file("write", out, &cause))?;
+
+        self.update_attributes(file, out).await?;
         Ok(if is_new { Outcome::Copied } else { Outcome::Unchanged }.into())
     }
 
@@ -235,7 +271,7 @@ impl<'a> Saver<'a> {
         let path = out.to_owned();
         let temporary = self.temporary(out);
         let file_type = file.attributes.file_type;
-        let mode = self.options.mode(file.attributes.mode).unwrap_or_else(new_file_mode);
+        let mode = self.preservation.initial(&file.into()).mode.unwrap_or_else(new_file_mode);
         let modified = self.options.modified(file.attributes);
 
         let result = blocking(self.world, move || {
@@ -243,7 +279,29 @@ impl<'a> Saver<'a> {
         })
         .await?;
         let is_new = result.map_err(|cause| Failure::local_file("create", out, &cause))?;
+
+        self.update_attributes(file, out).await?;
         Ok(if is_new { Outcome::Copied } else { Outcome::Unchanged }.into())
+    }
+
+    /// Sets the remaining attributes of the symbolic link or special file at `out`.
+    async fn update_attributes(&self, file: &FileInfo, out: &Path) -> Result<(), Failure> {
+        if self.preservation.existing() == Preserve::Nothing {
+            return Ok(());
+        }
+
+        let path = out.to_owned();
+        let file_type = file.attributes.file_type;
+        let source = EntryAttributes::from(file);
+        let preservation = self.preservation.clone();
+        let update = move || {
+            let entry = attribute::open(CWD, &path, file_type)?;
+            let attributes = preservation.of_existing(&source, &attribute::read(&entry)?);
+            attribute::write(&entry, &attributes, preservation.copies_everything())
+        };
+        blocking(self.world, update)
+            .await?
+            .map_err(|cause| Failure::local_file("change", out, &cause))
     }
 
     /// Returns an unused name next to `out`, for a link or a special file that is then renamed.
@@ -251,7 +309,7 @@ impl<'a> Saver<'a> {
         directory_of(out).join(format!(".{:016x}.link", self.world.entropy.number()))
     }
 
-    /// Sets the mtime and the mode that a partial download gets when it is complete.
+    /// Sets the attributes that a partial download gets when it is complete.
     fn with_attributes(
         &self,
         file: &FileInfo,
@@ -259,12 +317,10 @@ impl<'a> Saver<'a> {
         mut part: PartFile,
     ) -> PartFile {
         // A byte range is not a full copy, so it does not get the file's modification time.
-        let modified =
-            if request.range.is_none() { self.options.modified(file.attributes) } else { None };
-        part.set_attributes(modified, self.options.mode(file.attributes.mode));
-        if self.options.privileged {
-            part.allow_set_id();
-        }
+        let mut source = EntryAttributes::from(file);
+        source.modified = source.modified.filter(|_| request.range.is_none());
+
+        part.set_source(source, self.preservation.clone());
         part
     }
 
@@ -290,6 +346,7 @@ impl<'a> Saver<'a> {
         let path = path.to_owned();
         let relative_path = relative_path.to_owned();
         let all_links = self.options.all_links;
+        let preservation = self.preservation.clone();
 
         let link = move || {
             // Check a symbolic link again: from this directory, its target may be outside the tree.
@@ -299,6 +356,19 @@ impl<'a> Saver<'a> {
                     .is_ok_and(|target| !link::stays_inside(&relative_path, &target))
             {
                 return None;
+            }
+
+            // A replaced file would get the owner and the permissions of `first`.
+            let metadata = first.symlink_metadata().ok()?;
+            if let Ok(old) = path.symlink_metadata()
+                && old.is_file()
+                && old.ino() != metadata.ino()
+            {
+                let new = attribute::read_at(&first, &metadata, Links::Refused).ok()?;
+                let old = attribute::read_at(&path, &old, Links::Refused).ok()?;
+                if !preservation.may_link(&new, &old) {
+                    return None;
+                }
             }
             hard_link::replace(&path, &temporary, &first).ok()
         };
@@ -365,22 +435,10 @@ fn open_of_size(path: &Path, size: u64) -> Option<(File, FileTime)> {
         return None;
     }
 
-    let file = File::open(path).ok()?;
+    let file = to_read(Links::Refused).open(path).ok()?;
     let metadata = file.metadata().ok()?;
     let modified = metadata.modified().ok()?.into();
     if size > 0 && metadata.len() == size { Some((file, modified)) } else { None }
-}
-
-/// Sets a file's modification time to `to`, if it still is `from`.
-fn change_modified(path: &Path, from: FileTime, to: FileTime) {
-    if let Ok(file) = File::open(path)
-        && file
-            .metadata()
-            .and_then(|metadata| metadata.modified())
-            .is_ok_and(|time| FileTime::from(time) == from)
-    {
-        set_modified(&file, to);
-    }
 }
 
 /// Downloads a file into the hidden file `part`, and renames that to its target.

@@ -7,6 +7,7 @@
 
 use crate::entry::{Entry, EntryAttributes, FileNode, Node, Origin};
 use crate::exclusion::Exclusions;
+use crate::local::attribute;
 use crate::local::hard_link::LocalInode;
 use crate::local::part_file::is_unfinished;
 use crate::local::special_file::attributes;
@@ -15,11 +16,12 @@ use dfs_client::ListedName;
 use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_client::local_file::{Links, blocking};
 use dfs_client::{ClientError, Listing};
-use dfs_core::limit::LIST_PAGE_MAX;
+use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, LIST_PAGE_MAX};
 use dfs_core::name::{FileName, InvalidName, NameBytes};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::ListEntry;
+use dfs_core::wire::metadata::{FileAttributes, ListEntry};
 use dfs_transport::world::World;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::ffi::OsStr;
 use std::fs::Metadata;
 use std::io;
@@ -98,6 +100,32 @@ impl Scan {
             }
         }
     }
+}
+
+/// Looks up the attributes of the implicit directories among `entries`, which listings leave out.
+///
+/// Such a directory inherited its owner and mode, and may be all that keeps its files private.
+pub async fn describe_implicit_directories(
+    side: &Side,
+    entries: &mut [Entry],
+) -> Result<(), Failure> {
+    let Side::Cluster(cluster) = side else { return Ok(()) };
+    let is_implicit = |entry: &&mut Entry| {
+        !entry.path.is_empty()
+            && matches!(&entry.node, Node::Directory(attributes) if attributes.modified.is_none())
+    };
+
+    let lookups = entries.iter_mut().filter(is_implicit).map(|entry| async move {
+        let lookup = async { cluster.tree.find(cluster.name(&entry.path)?).await };
+        entry.node = match lookup.await.map_err(Failure::from) {
+            Ok(Some(ListEntry::Directory(directory))) => Node::Directory(directory.into()),
+            Ok(_) => Node::Vanished(Failure::new(FailureKind::NotFound, "no such directory")),
+            Err(failure) if failure.kind == FailureKind::Unavailable => return Err(failure),
+            Err(failure) => Node::Unreadable(failure),
+        };
+        Ok(())
+    });
+    stream::iter(lookups).buffer_unordered(CHANGES_IN_FLIGHT_MAX).try_collect().await
 }
 
 /// Turns a cluster's listing into entries, and adds the implicit directories.
@@ -218,7 +246,11 @@ impl LocalScan {
                 (_, Err(error)) => Node::Unreadable(Failure::new(FailureKind::LocalFile, error)),
                 (Err(cause), _) if has_vanished => Node::Vanished(self.unreadable(&path, &cause)),
                 (Err(cause), _) if is_followed => Node::Unreadable(self.unreadable(&path, &cause)),
-                (metadata, Ok(())) => node(&metadata?, is_followed)?,
+                (metadata, Ok(())) => {
+                    let links = if is_followed { Links::Followed } else { Links::Refused };
+                    node(&child.path(), &metadata?, links)
+                        .unwrap_or_else(|cause| self.failed_node(&path, &cause))
+                }
             };
             entries.push(Entry { path, node });
         }
@@ -244,6 +276,14 @@ impl LocalScan {
             return Err(io::Error::other("it is a symbolic link to a directory above it"));
         }
         Ok(target)
+    }
+
+    /// Returns the node of an entry that could not be read.
+    fn failed_node(&self, path: &NameBytes, cause: &io::Error) -> Node {
+        // The root, whose path is empty, must exist, so its absence counts as unreadable.
+        let is_gone = cause.kind() == io::ErrorKind::NotFound && !path.is_empty();
+        let failure = self.unreadable(path, cause);
+        if is_gone { Node::Vanished(failure) } else { Node::Unreadable(failure) }
     }
 
     /// Returns the failure for an unreadable path.
@@ -280,35 +320,27 @@ impl Iterator for LocalScan {
         if let Node::Directory(_) = entry.node {
             match self.read(&entry.path) {
                 Ok(entries) => self.pending.extend(entries),
-                Err(cause) => {
-                    // The root, whose path is empty, must exist, so its absence counts as
-                    // unreadable.
-                    let is_gone = cause.kind() == io::ErrorKind::NotFound && !entry.path.is_empty();
-                    let failure = self.unreadable(&entry.path, &cause);
-                    entry.node =
-                        if is_gone { Node::Vanished(failure) } else { Node::Unreadable(failure) };
-                }
+                Err(cause) => entry.node = self.failed_node(&entry.path, &cause),
             }
         }
         Some(entry)
     }
 }
 
-/// Converts local metadata into a node.
+/// Describes the local entry at `path`, which has `metadata`. Blocks the thread.
 ///
-/// A file reached through a symbolic link (`is_followed`) is not treated as a hard link.
-fn node(metadata: &Metadata, is_followed: bool) -> io::Result<Node> {
-    let attributes = attributes(metadata)?;
+/// A file reached through a symbolic link is not treated as a hard link.
+pub fn node(path: &Path, metadata: &Metadata, links: Links) -> io::Result<Node> {
+    let entry = attribute::read_at(path, metadata, links)?;
     if metadata.is_dir() {
-        return Ok(Node::Directory(attributes.into()));
+        return Ok(Node::Directory(entry));
     }
 
-    let origin = Origin::Local(LocalInode::of(metadata));
     Ok(Node::File(FileNode {
         size: metadata.len(),
-        attributes,
-        links: if is_followed { 1 } else { metadata.nlink() },
-        origin,
+        attributes: FileAttributes { mode: entry.mode, ..attributes(metadata)? },
+        links: if links == Links::Followed { 1 } else { metadata.nlink() },
+        origin: Origin::Local(LocalInode::of(metadata), Box::new(entry)),
     }))
 }
 

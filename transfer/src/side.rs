@@ -4,27 +4,28 @@
 //! local target.
 
 use crate::entry::{Entry, EntryAttributes, FileIdentity, Node, parent};
+use crate::local::attribute;
 use crate::local::directory::{NEW_DIRECTORY_MODE, create_directories, open_below};
-use crate::local::special_file::{attributes, set_mode};
-use crate::save::SaveOptions;
+use crate::preservation::Preservation;
+use crate::stored;
 use dfs_client::failure::{Failure, FailureKind, of_directory};
-use dfs_client::local_file::{blocking, set_modified_at, sync};
-use dfs_client::{Client, ClientError, FileTarget, OperationId, Tree};
+use dfs_client::local_file::{Links, blocking, sync};
+use dfs_client::report::Omissions;
+use dfs_client::{Client, ClientError, OperationId, Tree};
 use dfs_core::name::{FileName, NameBytes};
-use dfs_core::wire::metadata::{AttributeChange, DeleteFile, FileAttributes, FileType, ListEntry};
+use dfs_core::wire::metadata::{AttributeChange, DeleteFile, FileType, ListEntry};
 use dfs_transport::world::World;
-use rustix::fs::{AtFlags, unlinkat};
+use rustix::fs::{AtFlags, CWD, unlinkat};
 use rustix::io::Errno;
 use std::ffi::OsStr;
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 /// The permissions that the owner of a directory needs to change its entries.
 const OWNER_ALL: u32 = 0o700;
-const SET_GROUP_ID: u32 = 0o2000;
 
 /// A directory on this machine or in a cluster.
 #[derive(Debug)]
@@ -53,6 +54,15 @@ pub struct ClusterSide {
     name: Option<FileName>,
     /// The name to show in messages.
     display_name: String,
+}
+
+/// A directory in the target that is ready for its entries.
+#[derive(Clone, Debug, Default)]
+pub struct ReadyDirectory {
+    /// The attributes to set after the last entry.
+    pub remaining: EntryAttributes,
+    /// The source's attributes that the directory does not get.
+    pub omissions: Omissions,
 }
 
 impl Side {
@@ -103,8 +113,11 @@ impl Side {
 
         match self {
             Side::Local(LocalSide { root }) => {
-                match root.read_dir().and_then(|_| attributes(&root.metadata()?)) {
-                    Ok(attributes) => Ok(Some(attributes.into())),
+                match root
+                    .read_dir()
+                    .and_then(|_| attribute::read_at(root, &root.metadata()?, Links::Followed))
+                {
+                    Ok(attributes) => Ok(Some(attributes)),
                     Err(cause) if cause.kind() == io::ErrorKind::NotFound => Ok(None),
                     Err(cause) if cause.kind() == io::ErrorKind::NotADirectory => {
                         Err(not_a_directory(FailureKind::LocalFile))
@@ -142,30 +155,26 @@ impl Side {
         }
     }
 
-    /// Creates a directory, unless it exists.
+    /// Creates the copy of a directory with the attributes `source`, or prepares an existing one.
     pub(crate) async fn make_directory(
         &self,
         world: &World,
         path: &NameBytes,
-        attributes: EntryAttributes,
-        saving: SaveOptions,
-    ) -> Result<(), Failure> {
+        source: &EntryAttributes,
+        preservation: &Preservation,
+    ) -> Result<ReadyDirectory, Failure> {
         match self {
             Side::Local(local) => {
                 let local = local.clone();
                 let path = path.clone();
-                blocking(world, move || local.make_directory(&path, &attributes, saving)).await?
+                let source = source.clone();
+                let preservation = preservation.clone();
+                blocking(world, move || local.make_directory(&path, &source, &preservation)).await?
             }
             Side::Cluster(cluster) => {
                 let name = cluster.name(path)?;
-                let modified = attributes.modified.unwrap_or(world.wall_clock.now().into());
-                let attributes = FileAttributes {
-                    mode: attributes.mode,
-                    owner: attributes.owner,
-                    ..modified.into()
-                };
-                let result = cluster.tree.make_directory(name.clone(), attributes).await;
-                result.map(drop).map_err(|error| of_directory(error, &name))
+                let result = cluster.make_directory(world, path, source, preservation).await;
+                result.map_err(|error| of_directory(error, &name))
             }
         }
     }
@@ -206,7 +215,7 @@ impl Side {
         path: &NameBytes,
         file_type: FileType,
         attributes: EntryAttributes,
-        saving: SaveOptions,
+        preservation: &Preservation,
     ) -> Result<(), Failure> {
         // The default value has no attributes to set.
         if attributes == EntryAttributes::default() {
@@ -214,30 +223,22 @@ impl Side {
         }
 
         match self {
-            Side::Local(_) if saving.no_preserve => Ok(()),
             Side::Local(local) => {
                 let local = local.clone();
                 let path = path.clone();
+                let is_strict = preservation.copies_everything();
                 blocking(world, move || {
-                    local.set_attributes(&path, file_type, &attributes, saving.privileged)
+                    local.set_attributes(&path, file_type, &attributes, is_strict)
                 })
                 .await?
             }
             Side::Cluster(cluster) => {
-                let EntryAttributes { modified, mode, owner, extended } = attributes;
+                // Set the mtime. The reply shows whether anything else differs.
                 let change =
-                    AttributeChange { modified, mode, owner, ..AttributeChange::default() };
-                let (inode, old_extended) =
-                    match cluster.tree.set_attributes(cluster.name(path)?, change, None).await? {
-                        ListEntry::File(file) => (file.inode, file.extended),
-                        ListEntry::Directory(directory) => (directory.inode, directory.extended),
-                    };
-
-                let Some(new_extended) = extended else { return Ok(()) };
-                Ok(cluster
-                    .tree
-                    .set_extended(FileTarget::Inode(inode), &old_extended, &new_extended)
-                    .await?)
+                    AttributeChange { modified: attributes.modified, ..AttributeChange::default() };
+                let entry = cluster.tree.set_attributes(cluster.name(path)?, change, None).await?;
+                stored::set_attributes(&cluster.tree, &entry, &attributes).await?;
+                Ok(())
             }
         }
     }
@@ -299,6 +300,47 @@ impl ClusterSide {
         Ok(FileName::new(NameBytes::concat(&[&self.prefix, path]).without_slash())?)
     }
 
+    /// Implements [`Side::make_directory`].
+    async fn make_directory(
+        &self,
+        world: &World,
+        path: &NameBytes,
+        source: &EntryAttributes,
+        preservation: &Preservation,
+    ) -> Result<ReadyDirectory, ClientError> {
+        let name = self.name(path)?;
+        let now = world.wall_clock.now();
+        let initial = preservation.initial(source).over(now.into());
+        let (directory, is_new) = match self.tree.make_new_directory(name.clone(), initial).await {
+            // A request without a mode only makes an existing directory explicit.
+            Err(ClientError::NameExists { .. }) => {
+                (self.tree.make_directory(name, now).await?, false)
+            }
+            result => (result?, true),
+        };
+
+        let mut current = EntryAttributes::from(directory.clone());
+        let attributes = if is_new {
+            preservation.of_new(source, &current)
+        } else {
+            preservation.of_existing_directory(path, source, &current)
+        };
+
+        // Complete a new directory at once: after an interruption, it counts as an existing one.
+        let first_change = if is_new && preservation.copies_everything() {
+            Some(attributes.clone())
+        } else {
+            attributes.interim(&current)
+        };
+        if let Some(change) = first_change {
+            stored::set_attributes(&self.tree, &ListEntry::Directory(directory), &change).await?;
+            current = change;
+        }
+
+        let omissions = preservation.omissions(source, Some(&attributes));
+        Ok(ReadyDirectory { remaining: preservation.remaining(attributes, &current), omissions })
+    }
+
     /// Deletes files with one request, or removes one directory.
     ///
     /// Returns a flag for each entry, which is false for a file that was already gone.
@@ -352,60 +394,61 @@ impl LocalSide {
         open_below(&self.root, parent_path).map_err(to_failure)
     }
 
-    /// Creates a directory that its owner can write to. It gets its final mode later.
+    /// Opens an entry for its attributes. Only the root itself may be a symbolic link to it.
+    fn open(&self, path: &NameBytes, file_type: FileType) -> Result<File, Failure> {
+        let result = if path.is_empty() {
+            attribute::open(CWD, &self.root.join("."), file_type)
+        } else {
+            attribute::open(self.open_parent(path)?, Path::new(base_name(path)), file_type)
+        };
+        result.map_err(|cause| Failure::local_file("change", &self.path(path), &cause))
+    }
+
+    /// Implements [`Side::make_directory`]. The directory's owner can then write to it.
     fn make_directory(
         &self,
         path: &NameBytes,
-        attributes: &EntryAttributes,
-        saving: SaveOptions,
-    ) -> Result<(), Failure> {
-        let mode = saving.mode(attributes.mode).map_or(NEW_DIRECTORY_MODE, u32::from);
+        source: &EntryAttributes,
+        preservation: &Preservation,
+    ) -> Result<ReadyDirectory, Failure> {
+        let to_failure = |cause: io::Error| Failure::local_file("change", &self.path(path), &cause);
+        let is_new = !self.path(path).exists();
+        let mode = preservation.initial(source).mode.map_or(NEW_DIRECTORY_MODE, u32::from);
         create_directories(&self.root, relative(path), mode | OWNER_ALL)?;
 
-        // An earlier run may have made the directory read-only. Make it writable, but only if it
-        // has attributes (an mtime) that are restored afterwards.
-        if !path.is_empty()
-            && attributes.modified.is_some()
-            && let Ok(directory) = open_below(&self.root, relative(path))
-        {
+        let directory = self.open(path, FileType::Regular)?;
+        let mut current = attribute::read(&directory).map_err(to_failure)?;
+        let attributes = if is_new {
+            preservation.of_new(source, &current)
+        } else {
+            preservation.of_existing_directory(path, source, &current)
+        };
+
+        if !is_new && let Some(interim) = attributes.interim(&current) {
+            attribute::write(&directory, &interim, preservation.copies_everything())
+                .map_err(to_failure)?;
+            current = interim;
+        }
+        // An earlier run may have made the directory read-only. Without an mtime to set, it is not
+        // a copy.
+        if attributes.modified.is_some() {
             make_writable(&directory);
         }
-        Ok(())
+
+        let omissions = preservation.omissions(source, Some(&attributes));
+        Ok(ReadyDirectory { remaining: preservation.remaining(attributes, &current), omissions })
     }
 
-    /// Sets an entry's mode and mtime, as far as permissions and the file system allow.
+    /// Sets an entry's attributes. See [`attribute::write`].
     fn set_attributes(
         &self,
         path: &NameBytes,
         file_type: FileType,
         attributes: &EntryAttributes,
-        is_privileged: bool,
+        is_strict: bool,
     ) -> Result<(), Failure> {
-        // Fail if the path passes through a symbolic link.
-        self.open_parent(path)?;
-
-        // The root itself may be a symbolic link. Its path ends with a slash, so it is followed.
-        let path = self.path(path);
-        let metadata = path
-            .symlink_metadata()
-            .map_err(|cause| Failure::local_file("change", &path, &cause))?;
-
-        if let Some(mode) = attributes.mode
-            && file_type != FileType::Symlink
-        {
-            // Keep a directory's set-group-ID bit, so that new entries still inherit its group.
-            let group_bit = if metadata.is_dir() { metadata.mode() & SET_GROUP_ID } else { 0 };
-            let mode = if is_privileged {
-                mode
-            } else {
-                (u32::from(mode.without_set_id()) | group_bit).into()
-            };
-            let _ = set_mode(&path, file_type, mode);
-        }
-        if let Some(modified) = attributes.modified {
-            set_modified_at(&path, modified);
-        }
-        Ok(())
+        attribute::write(&self.open(path, file_type)?, attributes, is_strict)
+            .map_err(|cause| Failure::local_file("change", &self.path(path), &cause))
     }
 
     /// Durably removes entries of one directory.
@@ -416,9 +459,8 @@ impl LocalSide {
         let directory = self.prepare(first)?;
 
         let remove = |path: &NameBytes| {
-            let name = OsStr::from_bytes(&path.without_slash()[parent(path).len()..]);
             let flags = if path.ends_with(b"/") { AtFlags::REMOVEDIR } else { AtFlags::empty() };
-            match unlinkat(&directory, name, flags) {
+            match unlinkat(&directory, base_name(path), flags) {
                 Ok(()) => Ok(true),
                 Err(Errno::NOENT) => Ok(false),
                 Err(cause) => Err(Failure::local_file("delete", &self.path(path), &cause.into())),
@@ -437,6 +479,11 @@ pub fn relative(path: &NameBytes) -> &Path {
     Path::new(OsStr::from_bytes(path.without_slash()))
 }
 
+/// Returns the last component of an entry's path.
+fn base_name(path: &NameBytes) -> &OsStr {
+    OsStr::from_bytes(&path.without_slash()[parent(path).len()..])
+}
+
 /// Gives the owner full access to a directory.
 ///
 /// Ignores errors, because the change that follows then fails with a better message.
@@ -444,13 +491,14 @@ fn make_writable(directory: &File) {
     if let Ok(mode) = directory.metadata().map(|metadata| metadata.mode())
         && mode & OWNER_ALL != OWNER_ALL
     {
-        let _ = directory.set_permissions(Permissions::from_mode(mode | OWNER_ALL));
+        let _ = attribute::set_mode(directory, mode | OWNER_ALL);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Direction, SaveOptions};
     use dfs_client::sample::names;
     use dfs_core::time::FileTime;
 
@@ -475,14 +523,15 @@ mod tests {
             ..EntryAttributes::default()
         };
 
-        // Every change through the link fails. The last call affects only the link itself.
-        let is_privileged = false;
+        // Every change through the link fails.
+        let preservation = Preservation::new(Direction::Download(SaveOptions::default()), false);
+        let is_strict = false;
         side.prepare(&"link/new".into()).unwrap_err();
-        side.make_directory(&"link/new/".into(), attributes, SaveOptions::default()).unwrap_err();
+        side.make_directory(&"link/new/".into(), attributes, &preservation).unwrap_err();
         side.remove(&["link/file".into()]).unwrap_err();
-        side.set_attributes(&"link/file".into(), FileType::Regular, attributes, is_privileged)
+        side.set_attributes(&"link/file".into(), FileType::Regular, attributes, is_strict)
             .unwrap_err();
-        side.set_attributes(&"link/".into(), FileType::Regular, attributes, is_privileged).unwrap();
+        side.set_attributes(&"link/".into(), FileType::Regular, attributes, is_strict).unwrap_err();
 
         assert_eq!((state(), names(outside.path())), (before, vec!["file".to_owned()]));
     }

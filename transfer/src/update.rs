@@ -8,23 +8,28 @@ use crate::entry::{FileIdentity, FileNode, Origin};
 use crate::local::hard_link::HardLinks;
 use crate::observer::{Outcome, Transferred};
 use crate::plan::{FileChange, FileStep};
+use crate::preservation::Preservation;
 use crate::relay::Relay;
 use crate::save::{Saver, write_all};
 use crate::side::{ClusterSide, LocalSide, Side, relative};
-use crate::upload::{UploadMemory, UploadOptions};
+use crate::stored::{complete, copy_within_cluster};
+use crate::upload::{UploadMemory, UploadOptions, Uploader};
 use crate::{Goal, Transfer, contents};
 use dfs_client::failure::{Failure, FailureKind, of_upload};
 use dfs_client::local_file::blocking;
-use dfs_client::{ClientError, DownloadRequest, Progress, Replace, TransferMemory, UploadRequest};
+use dfs_client::{
+    ClientError, DownloadRequest, Preserve, Progress, Replace, TransferMemory, UploadRequest,
+};
 use dfs_core::limit::{DOWNLOADS_AT_ONCE, UPLOADS_AT_ONCE};
 use dfs_core::name::NameBytes;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::FileInfo;
+use dfs_core::wire::metadata::{FileInfo, FileTarget, ListEntry};
 
 /// The state that the updates of all files share.
 pub struct FileUpdates<'a> {
     transfer: Transfer<'a>,
     route: Route<'a>,
+    preservation: Preservation,
     upload_memory: UploadMemory,
     pub hard_links: HardLinks<FileIdentity, LinkTarget>,
 }
@@ -62,11 +67,12 @@ pub struct LinkTarget {
 impl<'a> FileUpdates<'a> {
     /// Chooses how files are copied, depending on which sides of `transfer` are clusters.
     pub fn new(transfer: Transfer<'a>) -> Self {
-        let Transfer { world, source, target, options, observer, kept } = transfer;
+        let Transfer { world, source, target, observer, kept, .. } = transfer;
+        let preservation = transfer.preservation();
         let route = match (source, target) {
             (Side::Local(from), Side::Cluster(to)) => Route::Upload { from, to },
             (Side::Cluster(from), Side::Local(to)) => {
-                let saver = Saver::new(world, &from.client, options.saving, kept, observer);
+                let saver = Saver::new(world, &from.client, preservation.clone(), kept, observer);
                 Route::Download { from, to, saver, memory: TransferMemory::default() }
             }
             (Side::Cluster(_), Side::Cluster(to)) if source.shares_cluster_with(target) => {
@@ -83,6 +89,7 @@ impl<'a> FileUpdates<'a> {
         FileUpdates {
             transfer,
             route,
+            preservation,
             upload_memory: UploadMemory::default(),
             hard_links: HardLinks::default(),
         }
@@ -184,11 +191,8 @@ impl<'a> FileUpdates<'a> {
         // If the hard link cannot be made, fall through to the planned change.
         let is_dry_run = self.transfer.options.is_dry_run();
         if let Some(first) = first {
-            let outcome = if is_dry_run {
-                Some(Outcome::Linked)
-            } else {
-                self.link(first, &step.path).await?
-            };
+            let outcome =
+                if is_dry_run { Some(Outcome::Linked) } else { self.link(first, step).await? };
             if let Some(outcome) = outcome {
                 return Ok(FileUpdate::new(first.identity, outcome));
             }
@@ -252,25 +256,28 @@ impl<'a> FileUpdates<'a> {
         }
     }
 
-    /// Gives the target file the source's attributes.
-    async fn set_attributes(
-        &self,
-        FileStep { path, source, .. }: &FileStep,
-    ) -> Result<(), Failure> {
-        let Transfer { world, target, options, .. } = self.transfer;
+    /// Updates the attributes of the target file that the scan found.
+    async fn set_attributes(&self, step: &FileStep) -> Result<(), Failure> {
+        let FileStep { path, source, target: Some(current), .. } = step else { return Ok(()) };
+        let Transfer { world, target, .. } = self.transfer;
+        let preservation = &self.preservation;
+
+        // In a cluster, change the scanned inode: another file may have its name by now.
+        if let Side::Cluster(to) = target {
+            complete(&to.tree, stored(current), &source.entry_attributes(), preservation).await?;
+            return Ok(());
+        }
+
+        let attributes =
+            preservation.of_existing(&source.entry_attributes(), &current.entry_attributes());
         target
-            .set_attributes(
-                world,
-                path,
-                source.attributes.file_type,
-                source.entry_attributes(),
-                options.saving,
-            )
+            .set_attributes(world, path, source.attributes.file_type, attributes, preservation)
             .await
     }
 
-    /// Makes `path` a hard link to `first`. Returns `None` if it must be copied instead.
-    async fn link(&self, first: &LinkTarget, path: &NameBytes) -> Result<Option<Outcome>, Failure> {
+    /// Makes the target file a hard link to `first`. Returns `None` if it must be copied instead.
+    async fn link(&self, first: &LinkTarget, step: &FileStep) -> Result<Option<Outcome>, Failure> {
+        let path = &step.path;
         let Transfer { world, target, options, .. } = self.transfer;
         match (&self.route, target, first.identity) {
             (Route::Download { to, saver, .. }, ..) => {
@@ -282,13 +289,25 @@ impl<'a> FileUpdates<'a> {
                 let replaces = options.uploading.replace != Replace::Never;
 
                 // Only a mirror has scanned the target. Other transfers must look the name up.
-                let existing_entry =
-                    if options.is_mirror() { None } else { to.tree.find(name.clone()).await? };
+                let existing_entry = if options.is_mirror() {
+                    step.target.as_ref().map(|file| ListEntry::File(stored(file).clone()))
+                } else {
+                    to.tree.find(name.clone()).await?
+                };
                 match existing_entry {
                     Some(entry) if entry.inode() == inode => return Ok(Some(Outcome::Unchanged)),
                     // The name is taken and may not be replaced. Fall back to a copy, which
                     // succeeds if the existing file is equal.
                     Some(_) if !replaces => return Ok(None),
+                    // The replaced file would get the owner and the permissions of `first`.
+                    Some(ListEntry::File(old)) if self.preservation.existing() != Preserve::All => {
+                        let new = to.tree.find(FileTarget::Inode(inode)).await?;
+                        if !new.is_some_and(|new| {
+                            self.preservation.may_link(&new.into(), &(&old).into())
+                        }) {
+                            return Ok(None);
+                        }
+                    }
                     _ => {}
                 }
 
@@ -298,7 +317,9 @@ impl<'a> FileUpdates<'a> {
                     // would cross a boundary such as a bucket or a quota.
                     Err(
                         ClientError::NotFound { .. }
-                        | ClientError::Refused(Refusal::TooManyLinks | Refusal::CrossesMark),
+                        | ClientError::Refused(
+                            Refusal::TooManyLinks | Refusal::CrossesMark | Refusal::Bucket(_),
+                        ),
                     ) => Ok(None),
                     Err(error) => Err(of_upload(error, &name)),
                 }
@@ -328,15 +349,23 @@ impl<'a> FileUpdates<'a> {
 
         let (file, outcome) = match &self.route {
             Route::Upload { from, to } => {
-                self.transfer
-                    .upload(&from.path(path), source, &to.client, request(to)?, &self.upload_memory)
-                    .await?
+                let chunk_size = chunk_size.unwrap_or_default();
+                let parallel = to.client.parallel_chunks(parallel, chunk_size);
+                let _memory = self.upload_memory.reserve(source.size, chunk_size, parallel).await;
+
+                let uploader = Uploader {
+                    world: self.transfer.world,
+                    client: &to.client,
+                    preservation: &self.preservation,
+                    links: options.links,
+                    // A mirror has compared the files already.
+                    skips_equal_files: !options.is_mirror(),
+                };
+                let request = UploadRequest { parallel: Some(parallel), ..request(to)? };
+                let upload = uploader.upload(&from.path(path), source, request).await?;
+                (upload.file, upload.outcome)
             }
-            Route::WithinCluster(side) => {
-                let name = side.name(path)?;
-                let result = side.tree.copy_revision(stored(source), name.clone(), replace).await;
-                (result.map_err(|error| of_upload(error, &name))?, Outcome::Copied)
-            }
+            Route::WithinCluster(side) => self.copy_stored(side, stored(source), path).await?,
             Route::BetweenClusters { to, relay, .. } => {
                 let file = stored(source);
                 let parallel = to.client.parallel_chunks(parallel, file.chunk_size);
@@ -355,6 +384,37 @@ impl<'a> FileUpdates<'a> {
             }
         };
         Ok(FileUpdate::new(Some(FileIdentity::Stored(file.inode)), outcome))
+    }
+
+    /// Copies `file` to `path` in the same cluster, unless an earlier run has done that.
+    async fn copy_stored(
+        &self,
+        side: &ClusterSide,
+        file: &FileInfo,
+        path: &NameBytes,
+    ) -> Result<(FileInfo, Outcome), Failure> {
+        let name = side.name(path)?;
+        let replace = self.transfer.options.uploading.replace;
+        let error =
+            match copy_within_cluster(&side.tree, file, name.clone(), replace, &self.preservation)
+                .await
+            {
+                Ok(copy) => return Ok((copy, Outcome::Copied)),
+                Err(error) => error,
+            };
+
+        if let ClientError::NameExists { .. } = error
+            && let Ok(copy) = side.tree.stat(name.clone()).await
+            && copy.size == file.size
+            && copy.links <= file.links.max(1)
+            && copy.attributes.file_type == file.attributes.file_type
+            && copy.attributes.modified == file.attributes.modified
+            && contents::share_chunks(&side.client, file, &copy).await?
+        {
+            let is_updated = complete(&side.tree, &copy, &file.into(), &self.preservation).await?;
+            return Ok((copy, if is_updated { Outcome::Updated } else { Outcome::Unchanged }));
+        }
+        Err(of_upload(error, &name))
     }
 
     /// Downloads the source file into the local tree `to`.
@@ -383,12 +443,6 @@ impl<'a> FileUpdates<'a> {
             return Ok(transferred);
         }
 
-        // A mirror must also set the attributes, because a download keeps the permissions of the
-        // file that it replaces or reuses.
-        if target.is_some() || transferred.outcome == Outcome::Unchanged {
-            self.set_attributes(step).await?;
-        }
-
         // The plan found a difference, so report a copy even if the local bytes were reused.
         Ok(Transferred { outcome: Outcome::Copied, ..transferred })
     }
@@ -413,6 +467,6 @@ impl ClusterSide {
 fn stored(node: &FileNode) -> &FileInfo {
     match &node.origin {
         Origin::Stored(file) => file,
-        Origin::Local(_) => unreachable!("a cluster has no local files"),
+        Origin::Local(..) => unreachable!("a cluster has no local files"),
     }
 }

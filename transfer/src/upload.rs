@@ -1,14 +1,19 @@
 //! Stores a local file of any type in a cluster.
 
 use crate::Transfer;
-use crate::entry::FileNode;
+use crate::entry::{EntryAttributes, FileNode, Node};
+use crate::local::attribute;
 use crate::observer::{Event, Outcome};
-use crate::side::ClusterSide;
+use crate::preservation::Preservation;
+use crate::side::{ClusterSide, Side};
+use crate::{scan, stored};
 use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind, of_upload};
 use dfs_client::local_file::{Links, blocking, to_read};
+use dfs_client::report::Omissions;
 use dfs_client::{
-    Client, ClientError, FileInfo, FileName, FileSource, Replace, Resume, Source, UploadRequest,
+    Client, ClientError, FileInfo, FileName, FileSource, Preserve, Replace, Resume, Source,
+    UploadRequest,
 };
 use dfs_core::limit::{BLOCK_BYTES, CLIENT_IN_FLIGHT_BYTES};
 use dfs_core::unit::ChunkSize;
@@ -72,15 +77,15 @@ impl UploadMemory {
 
 /// A local file, and the request to upload it.
 #[derive(Clone, Copy, Debug)]
-pub struct LocalFile<'a> {
+struct LocalFile<'a> {
     /// The file's name in the cluster, its attributes and the upload options.
-    pub request: &'a UploadRequest<'a>,
+    request: &'a UploadRequest<'a>,
     /// The size in bytes, or `None` if it is not known in advance.
-    pub size: Option<u64>,
+    size: Option<u64>,
     /// The local path.
-    pub path: &'a Path,
+    path: &'a Path,
     /// Whether `path` may be a symbolic link.
-    pub links: Links,
+    links: Links,
 }
 
 impl LocalFile<'_> {
@@ -88,11 +93,7 @@ impl LocalFile<'_> {
     ///
     /// Compares the contents if `request.resume` is [`Resume::AnyTime`], otherwise the size and the
     /// modification time.
-    pub async fn find_same(
-        &self,
-        world: &World,
-        client: &Client,
-    ) -> Result<Option<FileInfo>, Failure> {
+    async fn find_same(&self, world: &World, client: &Client) -> Result<Option<FileInfo>, Failure> {
         let LocalFile { request, size, path, links } = *self;
         let Some(size) = size else { return Ok(None) };
         let file = match client.tree().stat(request.name.clone()).await {
@@ -104,20 +105,22 @@ impl LocalFile<'_> {
             return Ok(None);
         }
 
-        let mode_differs =
-            file.attributes.mode.is_some() && file.attributes.mode != request.attributes.mode;
         // A file without data has no chunks, so the cluster does not keep its chunk size.
         let chunk_size_differs =
             file.stored_bytes > 0 && request.chunk_size.is_some_and(|size| size != file.chunk_size);
         let replication_differs =
             request.replication.is_some_and(|replication| replication != file.replication);
-        let is_stored_differently = mode_differs || chunk_size_differs || replication_differs;
+        let is_stored_differently =
+            is_too_open(&file, request) || chunk_size_differs || replication_differs;
         // These differences count only if the upload may replace the file to correct them.
         if is_stored_differently && request.replace != Replace::Never {
             return Ok(None);
         }
 
-        let is_same = if request.resume == Resume::AnyTime {
+        // Before a file gets another owner, make sure that it has the source's bytes.
+        let owner = request.attributes.owner;
+        let changes_owner = owner.is_some() && owner != file.attributes.owner;
+        let is_same = if request.resume == Resume::AnyTime || changes_owner {
             let owned_path = path.to_owned();
             let result = blocking(world, move || to_read(links).open(owned_path)).await?;
             let copy = result.map_err(|cause| Failure::local_file("read", path, &cause))?;
@@ -129,62 +132,158 @@ impl LocalFile<'_> {
     }
 }
 
-impl Transfer<'_> {
-    /// Uploads the file at `path`, which the scan described as `node`.
+/// Uploads the local files of one command, with their attributes.
+#[derive(Clone, Copy)]
+pub struct Uploader<'a> {
+    /// Tasks, clocks and entropy.
+    pub world: &'a World,
+    /// The client of the target cluster.
+    pub client: &'a Client,
+    /// Decides which attributes the files get.
+    pub preservation: &'a Preservation,
+    /// Whether symbolic links are followed, or uploaded as links.
+    pub links: Links,
+    /// True if a file is not sent again when the cluster has an equal one under its name.
+    pub skips_equal_files: bool,
+}
+
+impl std::fmt::Debug for Uploader<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.preservation.fmt(f)
+    }
+}
+
+/// A local file that the cluster now has.
+#[derive(Debug)]
+pub struct UploadedFile {
+    /// The file in the cluster, before its extended attributes were set.
+    pub file: FileInfo,
+    /// Whether the file was copied, updated or unchanged.
+    pub outcome: Outcome,
+    /// The attributes that were left out.
+    pub omissions: Omissions,
+}
+
+impl Uploader<'_> {
+    /// Uploads one file of any type. Its attributes replace those in `request`.
     ///
-    /// Skips the upload if the target has an equal file. A mirror has checked that already.
+    /// # Errors
+    /// `path` is a directory or cannot be read, or the cluster refuses the file or an attribute.
+    pub async fn upload_path(
+        &self,
+        path: &Path,
+        request: UploadRequest<'_>,
+    ) -> Result<UploadedFile, Failure> {
+        let owned_path = path.to_owned();
+        let links = self.links;
+        let inspect = move || {
+            let metadata = match links {
+                Links::Followed => owned_path.metadata(),
+                Links::Refused => owned_path.symlink_metadata(),
+            };
+            scan::node(&owned_path, &metadata?, links)
+        };
+
+        match blocking(self.world, inspect).await? {
+            Ok(Node::File(node)) => self.upload(path, &node, request).await,
+            Ok(_) => Err(Failure::local_file("read", path, &Errno::ISDIR.into())),
+            Err(cause) => Err(Failure::local_file("read", path, &cause)),
+        }
+    }
+
+    /// Uploads the file at `path`, which a scan described as `node`.
     pub(crate) async fn upload(
         &self,
         path: &Path,
         node: &FileNode,
-        client: &Client,
         request: UploadRequest<'_>,
-        memory: &UploadMemory,
-    ) -> Result<(FileInfo, Outcome), Failure> {
-        if node.attributes.file_type != FileType::Regular {
-            return self.upload_special(path, client, request).await;
+    ) -> Result<UploadedFile, Failure> {
+        let Uploader { world, client, preservation, links, .. } = *self;
+
+        // Take a regular file's attributes from the descriptor that also delivers its bytes.
+        let mut source = None;
+        let attributes = if node.attributes.file_type == FileType::Regular {
+            let source = source.insert(open_scanned_file(world, path, links).await?);
+            let result = source.inspect(attribute::read).await;
+            result.map_err(|cause| Failure::local_file("read", path, &cause))?
+        } else {
+            node.entry_attributes()
+        };
+        let request = UploadRequest {
+            attributes: preservation.initial(&attributes).over(node.attributes),
+            preserve: preservation.existing(),
+            ..request
+        };
+
+        // An equal file cannot be reused if its new attributes would reach further hard links.
+        let is_reusable = |file: &FileInfo| {
+            let current = EntryAttributes::from(file);
+            u64::from(file.links) <= node.links
+                || !preservation.of_existing(&attributes, &current).changes_more_than_time(&current)
+        };
+        let (file, mut outcome) = match source {
+            Some(source) => self.upload_regular(path, source, request, is_reusable).await?,
+            None => self.upload_special(path, request, is_reusable).await?,
+        };
+
+        // An equal file may lack attributes too, if an earlier run was interrupted here.
+        let was_incomplete =
+            stored::complete(client.tree(), &file, &attributes, preservation).await?;
+        if was_incomplete && outcome == Outcome::Unchanged {
+            outcome = Outcome::Updated;
         }
+        Ok(UploadedFile { file, outcome, omissions: preservation.omissions(&attributes, None) })
+    }
 
-        let world = self.world;
-        let links = self.options.links;
-        let parallel =
-            client.parallel_chunks(request.parallel, request.chunk_size.unwrap_or_default());
-        let _memory =
-            memory.reserve(node.size, request.chunk_size.unwrap_or_default(), parallel).await;
-
-        let source = open_scanned_file(world, path, links).await?;
-        let attributes = source.attributes().unwrap_or(request.attributes);
-        let request = UploadRequest { attributes, parallel: Some(parallel), ..request };
+    /// Uploads the bytes of a regular file, unless the cluster has an equal, reusable one.
+    async fn upload_regular(
+        &self,
+        path: &Path,
+        source: FileSource,
+        request: UploadRequest<'_>,
+        is_reusable: impl Fn(&FileInfo) -> bool,
+    ) -> Result<(FileInfo, Outcome), Failure> {
+        let Uploader { world, client, links, skips_equal_files, .. } = *self;
         let local = LocalFile { request: &request, size: source.size(), path, links };
 
         // Look for an equal file before an upload that could replace it. Any other upload fails at
         // once if the name is taken, so it can do the lookup afterwards. That saves a request for
         // each new file.
-        if !self.options.is_mirror()
+        if skips_equal_files
             && request.replace != Replace::Never
-            && let Some(file) = local.find_same(world, client).await?
+            && let Some(file) = local.find_same(world, client).await?.filter(&is_reusable)
         {
             return Ok((file, Outcome::Unchanged));
         }
 
-        let error = match client.upload(source, request.clone()).await {
+        let failure = match client.upload(source, request.clone()).await {
             Ok(file) => return Ok((file, Outcome::Copied)),
-            Err(error) => error,
+            Err(error @ ClientError::NameExists { .. }) => of_upload(error, &request.name),
+            Err(error) => return Err(of_upload(error, &request.name)),
         };
-        if let ClientError::NameExists { .. } = &error
-            && let Some(file) = local.find_same(world, client).await?
-        {
-            return Ok((file, Outcome::Unchanged));
+
+        match local.find_same(world, client).await.map(|file| file.filter(is_reusable)) {
+            Ok(Some(file)) if skips_equal_files => Ok((file, Outcome::Unchanged)),
+            // An earlier run may have succeeded but lost its last response.
+            Ok(Some(file)) => {
+                let compares_bytes = request.resume == Resume::AnyTime;
+                let criterion = if compares_bytes { "bytes" } else { "size and modification time" };
+                Err(failure.hint(format_args!(
+                    "it is already uploaded: inode {} has the same {criterion}",
+                    file.inode
+                )))
+            }
+            Err(failure) if skips_equal_files => Err(failure),
+            _ => Err(failure),
         }
-        Err(of_upload(error, &request.name))
     }
 
     /// Uploads a symbolic link, a named pipe, a socket or a device node.
     async fn upload_special(
         &self,
         path: &Path,
-        client: &Client,
         request: UploadRequest<'_>,
+        is_reusable: impl Fn(&FileInfo) -> bool,
     ) -> Result<(FileInfo, Outcome), Failure> {
         // A link's content is its target. The other types have no content.
         let content = if request.attributes.file_type == FileType::Symlink {
@@ -196,30 +295,36 @@ impl Transfer<'_> {
             Bytes::new()
         };
 
-        // Skip an equal file. A mirror has made that comparison already.
-        if !self.options.is_mirror()
-            && let Some(file) = find_same_special(client, &content, &request).await?
+        if self.skips_equal_files
+            && let Some(file) = find_same_special(self.client, &content, &request).await?
+            && is_reusable(&file)
         {
             return Ok((file, Outcome::Unchanged));
         }
 
         let name = request.name.clone();
-        let result = client.upload(content, UploadRequest { progress: &(), ..request }).await;
+        let result = self.client.upload(content, UploadRequest { progress: &(), ..request }).await;
         result.map(|file| (file, Outcome::Copied)).map_err(|error| of_upload(error, &name))
     }
+}
 
+impl Transfer<'_> {
     /// Deletes the entries that keep a new file or directory from being created at `name`.
     ///
     /// An obstacle is a file where a directory is needed, or a directory where the new file goes.
-    /// Returns true if a retry may succeed. Does nothing if files may not be replaced, or in a
-    /// mirror, whose plan already removes obstacles.
+    /// Returns true if a retry may succeed. Only an upload that may replace files does this. A
+    /// mirror's plan already removes obstacles.
     pub(crate) async fn remove_obstacles(
         &self,
         to: &ClusterSide,
         name: &FileName,
         is_directory: bool,
     ) -> bool {
-        if self.options.is_mirror() || self.options.uploading.replace == Replace::Never {
+        let is_upload = matches!(self.source, Side::Local(_));
+        if !is_upload
+            || self.options.is_mirror()
+            || self.options.uploading.replace == Replace::Never
+        {
             return false;
         }
 
@@ -247,6 +352,13 @@ impl Transfer<'_> {
     }
 }
 
+/// Returns true if replacing `file` is the only way to remove permissions that its source lacks.
+fn is_too_open(file: &FileInfo, request: &UploadRequest<'_>) -> bool {
+    request.preserve == Preserve::Nothing
+        && request.attributes.mode.is_some()
+        && EntryAttributes::from(file).allows_more_than(&request.attributes.into())
+}
+
 /// Returns the cluster's symbolic link or special file, if it already equals the local one.
 ///
 /// Always compares the content, because it is short or empty.
@@ -266,10 +378,8 @@ async fn find_same_special(
         return Ok(None);
     }
 
-    let mode_differs =
-        request.attributes.mode.is_some() && file.attributes.mode != request.attributes.mode;
-    // A different mode counts only if the upload may replace the file to correct it.
-    if mode_differs && request.replace != Replace::Never {
+    // The mode counts only if the upload may replace the file to correct it.
+    if is_too_open(&file, request) && request.replace != Replace::Never {
         return Ok(None);
     }
 

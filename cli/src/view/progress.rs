@@ -273,7 +273,7 @@ impl SharedProgress {
             }
             Event::TooManyHardLinks(limit) => self
                 .warn(format_args!("more than {limit} files have hard links; some became copies")),
-            Event::Done(_) | Event::Unchanged(_) | Event::Spared(_) => {}
+            Event::Done(_) | Event::Unchanged(_) | Event::Spared(_) | Event::Omitted(_) => {}
         }
     }
 

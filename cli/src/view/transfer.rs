@@ -1,10 +1,11 @@
 //! Counts the results of uploads and downloads, prints them, and derives the exit code.
 
+use crate::view::omission::note_omissions;
 use crate::view::output::{JsonLines, note};
 use crate::view::progress::SharedProgress;
 use crate::view::table::count;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::report::{TransferReport, TransferTotalsReport};
+use dfs_client::report::{Omissions, TransferReport, TransferTotalsReport};
 use dfs_client::{FileInfo, NameBytes};
 use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
@@ -65,6 +66,11 @@ pub struct TransferTotals {
     failed: u64,
     bytes: u64,
     resumed_bytes: u64,
+    omissions: Omissions,
+    /// True with `--archive`.
+    is_archive: bool,
+    /// The source and the target of a copy within a cluster, which has no speed to report.
+    copy_paths: Option<String>,
     /// The kinds of the failures so far, which determine the exit code.
     kinds: BTreeSet<FailureKind>,
 }
@@ -81,8 +87,25 @@ impl TransferTotals {
             failed: 0,
             bytes: 0,
             resumed_bytes: 0,
+            omissions: Omissions::default(),
+            is_archive: false,
+            copy_paths: None,
             kinds: BTreeSet::new(),
         }
+    }
+
+    /// Returns the totals of a copy within a cluster. `paths` is a phrase such as `a/ to b/`.
+    pub fn of_copy(paths: String) -> TransferTotals {
+        let json = false;
+        let mut totals = TransferTotals::new("copied", json);
+        totals.copy_paths = Some(paths);
+        totals
+    }
+
+    /// Records whether the command has `--archive`, which changes the advice about omissions.
+    pub fn with_archive(mut self, is_archive: bool) -> TransferTotals {
+        self.is_archive = is_archive;
+        self
     }
 
     /// Counts one file's result, and prints it with `--json`.
@@ -91,8 +114,8 @@ impl TransferTotals {
             Ok(Transferred { outcome: Outcome::Unchanged, .. }) => self.unchanged += 1,
             Ok(Transferred { outcome: Outcome::SkippedLink, .. }) => self.skipped_links += 1,
             Ok(Transferred { outcome: Outcome::SkippedDevice, .. }) => self.skipped_devices += 1,
-            // A hard link transfers no bytes.
-            Ok(Transferred { outcome: Outcome::Linked, .. }) => self.done += 1,
+            // A hard link or a change of attributes transfers no bytes.
+            Ok(Transferred { outcome: Outcome::Linked | Outcome::Updated, .. }) => self.done += 1,
             Ok(transferred) => {
                 self.done += 1;
                 self.bytes += file.bytes.unwrap_or(0);
@@ -128,12 +151,16 @@ impl TransferTotals {
         progress.clear();
         let had_nothing_to_do = self.is_empty() && fatal_error.is_none();
         if self.done > 0 || had_nothing_to_do {
-            // `finish` appends the directory's name, as in `uploaded 7 files below photos`.
-            progress.finish(&format!(
-                "{} {} below",
-                self.past_verb,
-                count(self.done, "file", "files")
-            ));
+            let files = count(self.done, "file", "files");
+            match &self.copy_paths {
+                // `finish` appends the directory's name, as in `uploaded 7 files below photos`.
+                None => progress.finish(&format!("{} {files} below", self.past_verb)),
+                Some(_) if progress.is_quiet() => {}
+                Some(paths) => note(format_args!(
+                    "copied {paths} within the cluster: {files}, {}",
+                    ByteCount(self.bytes)
+                )),
+            }
         }
 
         if self.unchanged > 0 && !progress.is_quiet() {
@@ -152,6 +179,9 @@ impl TransferTotals {
             let devices = count(self.skipped_devices, "device node", "device nodes");
             note(format_args!("skipped {devices}; --privileged creates them too"));
         }
+        if !progress.is_quiet() {
+            note_omissions(self.omissions, self.is_archive);
+        }
 
         let lines = self.print_totals(fatal_error.as_ref()).unwrap_or_default();
         let result = match fatal_error {
@@ -169,6 +199,7 @@ impl TransferTotals {
             failed: self.failed,
             bytes: self.bytes,
             resumed_bytes: self.resumed_bytes,
+            left_out: self.omissions,
             error: fatal_error.map(|failure| failure.message.clone()),
         }
     }
@@ -203,12 +234,12 @@ impl Drop for TransferTotals {
     }
 }
 
-/// Shows the upload or download of a tree.
+/// Shows the upload, download or copy of a tree.
 #[derive(Debug)]
 pub struct TreeView<'a> {
     pub progress: SharedProgress,
     pub totals: RefCell<TransferTotals>,
-    /// The local directory, unless files are only verified.
+    /// The local directory, if there is one.
     pub root: Option<&'a Path>,
     /// The common prefix of the files' names in the cluster.
     pub prefix: NameBytes,
@@ -254,6 +285,7 @@ impl Observer for TreeView<'_> {
             // Ignore this size: the progress bar gets its total from a separate scan of the whole
             // source.
             Event::Planned(_) => {}
+            Event::Omitted(omissions) => self.totals.borrow_mut().omissions += omissions,
             other => self.progress.show(other),
         }
     }

@@ -12,7 +12,7 @@ use crate::files::facts::Preserve;
 use crate::files::object::Objects;
 use crate::files::tree::Tree;
 use crate::files::writer::Replace;
-use dfs_core::id::{InodeId, OperationId};
+use dfs_core::id::OperationId;
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, LIST_PAGE_MAX};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;

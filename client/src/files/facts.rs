@@ -1,11 +1,13 @@
 //! Gives a file or directory the owner, mode, ACLs and extended attributes of another one.
 
-use crate::files::error::ClientError;
+use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
+use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::wire::metadata::{
-    ACCESS_ACL, AttributeChange, ExtendedAttributes, ExtendedChange, FileAttributes, FileTarget,
-    ListEntry, posix_mode,
+    ACCESS_ACL, AttributeChange, DirectoryInfo, ExtendedAttributes, ExtendedChange, FileAttributes,
+    FileTarget, ListEntry, posix_mode,
 };
+use futures_util::stream::{FuturesUnordered, StreamExt};
 
 /// Which attributes of its source a new file gets even if it replaces another file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,5 +70,55 @@ impl Tree {
 
         self.set_extended(target, changed_entry.extended(), extended).await?;
         Ok(true)
+    }
+
+    /// Changes the extended attributes of a file or directory from `old_set` to `new_set`.
+    pub async fn set_extended(
+        &self,
+        target: FileTarget,
+        old_set: &ExtendedAttributes,
+        new_set: &ExtendedAttributes,
+    ) -> Result<(), ClientError> {
+        let removals =
+            old_set.0.keys().filter(|name| !new_set.0.contains_key(*name)).map(|name| (name, None));
+        let updates = new_set.0.iter().filter(|(name, value)| old_set.0.get(*name) != Some(value));
+
+        // Remove attributes first, because their total size is limited.
+        for (name, value) in
+            removals.chain(updates.map(|(name, value)| (name, Some(value.clone()))))
+        {
+            let change = ExtendedChange { name: name.clone(), value };
+            self.set_attributes(target.clone(), AttributeChange::default(), Some(change)).await?;
+        }
+
+        Ok(())
+    }
+
+    /// Restores the modification times of directories after entries were added to them.
+    pub(crate) async fn set_directory_times(
+        &self,
+        directories: &[DirectoryInfo],
+    ) -> Result<(), ClientError> {
+        for batch in directories.chunks(CHANGES_IN_FLIGHT_MAX) {
+            let mut changes = FuturesUnordered::new();
+            for directory in batch {
+                let change = AttributeChange {
+                    modified: Some(directory.attributes.modified),
+                    ..AttributeChange::default()
+                };
+                changes.push(self.set_attributes(FileTarget::Inode(directory.inode), change, None));
+            }
+
+            while let Some(result) = changes.next().await {
+                // Ignore a directory that another client has removed.
+                if let Err(error) = result
+                    && error.kind() != ErrorKind::NotFound
+                {
+                    return Err(error);
+                }
+            }
+        }
+
+        Ok(())
     }
 }

@@ -6,14 +6,16 @@ use dfs_core::checksum::crc32c_append;
 use dfs_core::limit::KEPT_HOLE_BYTES_MIN;
 use dfs_core::range::FileSpan;
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::FileAttributes;
+use dfs_core::wire::metadata::{ACCESS_ACL, Acl, FileAttributes};
 use dfs_transport::world::Scope;
+use rustix::fs::{fgetxattr, fgetxattr_query};
+use rustix::io::Errno;
 use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::fs::{File, Metadata, OpenOptions};
 use std::future::Future;
 use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -115,6 +117,23 @@ pub struct FileSource {
     is_checked: bool,
 }
 
+/// Returns a mode that gives nobody more than the file does.
+///
+/// With an access ACL, stat(2) shows its mask in place of the group's permissions.
+fn safe_mode(file: &File, metadata: &Metadata) -> io::Result<u32> {
+    const PERMISSION_BITS: u32 = 0o777;
+
+    let mut value = match fgetxattr_query(file, ACCESS_ACL) {
+        Ok(0) | Err(Errno::NODATA | Errno::NOTSUP) => return Ok(metadata.mode()),
+        length => vec![0_u8; length?],
+    };
+    let length = fgetxattr(file, ACCESS_ACL, &mut value[..])?;
+
+    let acl =
+        Acl::decode(&value[..length]).ok_or_else(|| io::Error::other("its ACL is invalid"))?;
+    Ok(metadata.mode() & !PERMISSION_BITS | u32::from(acl.safe_permissions()))
+}
+
 impl FileSource {
     /// Opens a file as the source of an upload. Blocking file operations run as tasks of `scope`.
     ///
@@ -137,11 +156,12 @@ impl FileSource {
         options: OpenOptions,
     ) -> io::Result<FileSource> {
         let owned_path = path.to_owned();
-        let (file, metadata) = scope
+        let (file, metadata, mode) = scope
             .blocking(move || {
                 let file = options.open(owned_path)?;
                 let metadata = file.metadata()?;
-                io::Result::Ok((file, metadata))
+                let mode = safe_mode(&file, &metadata)?;
+                io::Result::Ok((file, metadata, mode))
             })
             .await??;
         if !metadata.is_file() {
@@ -165,7 +185,7 @@ impl FileSource {
             size: has_size.then_some(metadata.len()),
             modified: metadata.modified().ok(),
             ctime: (metadata.ctime(), metadata.ctime_nsec()),
-            mode: metadata.permissions().mode(),
+            mode,
             may_have_holes: unallocated_bytes >= KEPT_HOLE_BYTES_MIN / 2,
             unread: data.clone().into(),
             data,
@@ -175,7 +195,7 @@ impl FileSource {
         })
     }
 
-    /// Returns the file's modification time and permissions.
+    /// Returns the file's modification time, and a mode that allows no more than its ACL does.
     ///
     /// Returns `None` if the local file system records no modification times.
     #[must_use]
@@ -184,6 +204,17 @@ impl FileSource {
             mode: Some(self.mode.into()),
             ..FileTime::from(self.modified?).into()
         })
+    }
+
+    /// Calls `read` with the open file on a blocking thread. It must not move the file's offset.
+    ///
+    /// # Errors
+    /// Those of `read`.
+    pub async fn inspect<T: Send + 'static>(
+        &mut self,
+        read: impl FnOnce(&File) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        self.reader.with_reader(move |file| read(file)).await
     }
 
     fn changed_error(&self) -> io::Error {

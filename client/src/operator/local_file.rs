@@ -52,17 +52,22 @@ pub fn rename_durably(temporary: &Path, path: &Path) -> io::Result<()> {
 /// Sets a file's modification time without opening it or following a symbolic link.
 ///
 /// Ignores errors, because the user may lack the permission, or the file system may not support it.
-pub fn set_modified_at(path: &Path, FileTime(nanoseconds): FileTime) {
+pub fn set_modified_at(path: &Path, modified: FileTime) {
+    let _ = utimensat(CWD, path, &modification_timestamps(modified), AtFlags::SYMLINK_NOFOLLOW);
+}
+
+/// Returns the argument with which utimensat(2) sets only the modification time.
+#[must_use]
+pub fn modification_timestamps(FileTime(nanoseconds): FileTime) -> Timestamps {
     const NANOSECONDS_PER_SECOND: i64 = 1_000_000_000;
 
-    let times = Timestamps {
+    Timestamps {
         last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
         last_modification: Timespec {
             tv_sec: nanoseconds.div_euclid(NANOSECONDS_PER_SECOND),
             tv_nsec: nanoseconds.rem_euclid(NANOSECONDS_PER_SECOND),
         },
-    };
-    let _ = utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW);
+    }
 }
 
 /// Makes an open file durable.

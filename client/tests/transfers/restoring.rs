@@ -1,4 +1,4 @@
-//! Tests of deleting, restoring and copying trees.
+//! Tests of deleting and restoring trees.
 
 use crate::fake::Cluster;
 use crate::finding::{download, named, upload};
@@ -6,7 +6,7 @@ use dfs_client::{
     Client, EarlierOperation, FileTarget, Replace, Restoration, RestoreScope, WallTime,
 };
 use dfs_core::limit::DELETED_DIRECTORIES_MAX;
-use dfs_core::wire::metadata::{AttributeChange, FileAttributes, ListEntry};
+use dfs_core::wire::metadata::{FileAttributes, ListEntry};
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -173,24 +173,6 @@ async fn a_replaced_file_is_restored_with_its_inode() {
         old.inode
     );
     assert_eq!(download(&client, "file").await.unwrap(), b"old");
-}
-
-#[tokio::test]
-async fn copied_directories_keep_their_times() {
-    let cluster = Cluster::start();
-    let client = cluster.client();
-    create_tree(&client).await;
-    let change =
-        AttributeChange { modified: Some(WallTime(3).into()), ..AttributeChange::default() };
-    client.tree().set_attributes(named("p"), change, None).await.unwrap();
-
-    let totals =
-        client.tree().copy_directory(&named("p"), &named("q"), Replace::Never).await.unwrap();
-    assert_eq!((totals.files, totals.directories), (2, 2));
-
-    let attributes_below =
-        async |prefix| entries(&client, prefix).await.iter().map(attributes).collect::<Vec<_>>();
-    assert_eq!(attributes_below("q/").await, attributes_below("p/").await);
 }
 
 #[tokio::test]

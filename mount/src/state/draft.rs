@@ -9,7 +9,7 @@
 use super::{Draft, DraftBase, DraftOrigin, InodeState, Lifecycle};
 use crate::names::EntryName;
 use dfs_client::{FileInfo, FilePath};
-use dfs_core::wire::metadata::{Commit, CommitTarget, Expect, NewInode};
+use dfs_core::wire::metadata::{Commit, CommitTarget, Expect, NewInode, posix_mode};
 use rustix::io::Errno;
 use tokio::time::Instant;
 
@@ -128,7 +128,7 @@ impl InodeState {
             && attributes.owner == old_version.attributes.owner;
         let keeps_set_id = self.has_set_id() && is_unchanged;
         if keeps_set_id {
-            commit.attributes.mode = attributes.mode;
+            commit.attributes.mode = posix_mode(&old_version.attributes, &old_version.extended);
             commit.attributes.owner = attributes.owner;
         } else {
             attributes.mode = None;

@@ -233,7 +233,7 @@ fn grants_and_new_homes_say_what_else_they_open() {
     let grant = || site.admin("grant home --user login --allow all").succeeds().stderr;
     assert!(!grant().contains("snapshots"));
 
-    site.admin("snapshot create home/alice").succeeds();
+    site.admin("snapshot create home/alice first").succeeds();
     assert!(grant().contains("snapshots of home/alice"));
 
     for line in ["users add bob", "invite user carol"] {

@@ -34,7 +34,8 @@ pub fn replace(
     target: &Path,
     modified: Option<FileTime>,
 ) -> io::Result<bool> {
-    let already_exists = path.read_link().is_ok_and(|old_target| old_target == target);
+    let already_exists =
+        path.read_link().is_ok_and(|old_target| old_target.as_os_str() == target.as_os_str());
     if already_exists {
         if let Some(modified) = modified {
             set_modified_at(path, modified);

@@ -8,11 +8,14 @@
 //! The next run locks the hidden file, checks every byte and resumes. Hidden files that may belong
 //! to another user are left alone.
 
+use crate::entry::EntryAttributes;
+use crate::local::attribute;
+use crate::preservation::{Direction, Preservation};
+use crate::save::SaveOptions;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::local_file::{directory_of, is_named, sync_directory, umask};
+use dfs_client::local_file::{Links, directory_of, is_named, sync_directory, umask};
 use dfs_core::checksum::Digest;
 use dfs_core::id::Revision;
-use dfs_core::time::FileTime;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{FileInfo, FileMode};
 use dfs_transport::world::Entropy;
@@ -21,10 +24,10 @@ use rustix::fs::OFlags;
 use rustix::process::geteuid;
 use std::collections::VecDeque;
 use std::ffi::OsString;
-use std::fs::{File, FileTimes, Metadata, OpenOptions, Permissions};
+use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Seek, SeekFrom};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,10 +37,6 @@ const SUFFIX: &str = ".part";
 const DIGEST_CHARACTERS: usize = 12;
 /// Maximum number of characters of the target's name in a hidden file's name.
 const NAME_CHARACTERS_MAX: usize = 40;
-const SET_USER_ID: u32 = 0o4000;
-const SET_GROUP_ID: u32 = 0o2000;
-const GROUP_PERMISSIONS: u32 = 0o070;
-const OTHER_PERMISSIONS: u32 = 0o007;
 /// The mode of unfinished downloads: private, because the finished file may be private too.
 const HIDDEN_MODE: u32 = 0o600;
 /// The mode of a new file if the cluster has no permissions for it.
@@ -60,14 +59,10 @@ pub struct PartFile {
     temporary: PathBuf,
     target: PathBuf,
     file: File,
-    /// The modification time that the complete file gets.
-    modified: Option<FileTime>,
-    /// The permissions that the complete file gets, unless it replaces another file.
-    ///
-    /// Defaults to [`new_file_mode`].
-    mode: Option<FileMode>,
-    /// True if the complete file may have the set-user-ID and set-group-ID bits.
-    allows_set_id: bool,
+    /// The attributes of the file in the cluster.
+    source: EntryAttributes,
+    /// Decides which of them the complete file gets.
+    preservation: Preservation,
     /// When to keep the hidden file after an interruption. Absent if it is never kept.
     keep: Option<KeepPolicy>,
 }
@@ -159,13 +154,16 @@ impl PartFile {
     }
 
     fn new(temporary: PathBuf, target: &Path, file: File, keep: Option<KeepPolicy>) -> PartFile {
+        let is_archive = false;
         PartFile {
             temporary,
             target: target.to_owned(),
             file,
-            modified: None,
-            mode: None,
-            allows_set_id: false,
+            source: EntryAttributes::default(),
+            preservation: Preservation::new(
+                Direction::Download(SaveOptions::default()),
+                is_archive,
+            ),
             keep,
         }
     }
@@ -175,15 +173,10 @@ impl PartFile {
         &self.target
     }
 
-    /// Sets the attributes that the complete file gets. A replaced file keeps its permissions.
-    pub fn set_attributes(&mut self, modified: Option<FileTime>, mode: Option<FileMode>) {
-        self.modified = modified;
-        self.mode = mode;
-    }
-
-    /// Lets the complete file keep its set-user-ID and set-group-ID bits.
-    pub fn allow_set_id(&mut self) {
-        self.allows_set_id = true;
+    /// Lets the complete file get the attributes of `source` that `preservation` selects.
+    pub(crate) fn set_source(&mut self, source: EntryAttributes, preservation: Preservation) {
+        self.source = source;
+        self.preservation = preservation;
     }
 
     /// Opens the unverified bytes that an earlier run downloaded, if there are any.
@@ -219,15 +212,9 @@ impl PartFile {
 
         // Set the owner and the mode only after the slow fsync. If this process is killed between
         // here and the rename, the next run may lack the permission to resume.
-        let mode = match self.target.symlink_metadata() {
-            Ok(replaced) if replaced.is_file() => take_owner(&self.file, &replaced)?,
-            _ => self.mode.unwrap_or_else(new_file_mode),
-        };
-        let mode = if self.allows_set_id { mode } else { mode.without_set_id() };
-        // Ignore a failure: some file systems have fixed permissions.
-        let _ = self.file.set_permissions(Permissions::from_mode(mode.into()));
-        if let Some(modified) = self.modified {
-            set_modified(&self.file, modified);
+        if let Err(cause) = self.set_attributes() {
+            self.keep = None;
+            return Err(cause);
         }
 
         // Rename only if the hidden name still refers to our file.
@@ -243,6 +230,33 @@ impl PartFile {
             return Err(io::Error::other("another program has replaced the unfinished file"));
         }
         sync_directory(directory_of(&self.target))
+    }
+
+    /// Gives the hidden file its final attributes, which depend on the file that it replaces.
+    fn set_attributes(&self) -> io::Result<()> {
+        let PartFile { file, target, source, preservation, .. } = self;
+        let is_archive = preservation.copies_everything();
+
+        let attributes = match target.symlink_metadata() {
+            Ok(metadata) if metadata.is_file() => {
+                // Try to keep the old owner, unless the source's replaces it. Use two calls, because
+                // changing the group may be permitted where changing the user is not.
+                if !is_archive || source.owner.is_none() {
+                    let _ = fchown(file, None, Some(metadata.gid()));
+                    let _ = fchown(file, Some(metadata.uid()), None);
+                }
+
+                let old = attribute::read_at(target, &metadata, Links::Refused)?;
+                preservation.of_replacement(source, &old, &attribute::read(file)?)
+            }
+            _ => {
+                // Start from the permissions that a file gets if its source has none.
+                let mut current = attribute::read(file)?;
+                current.set_acl(&current.permissions().acl.with_mode(new_file_mode()));
+                preservation.of_new(source, &current)
+            }
+        };
+        attribute::write(file, &attributes, is_archive)
     }
 }
 
@@ -378,35 +392,9 @@ fn check_target(target: &Path) -> Result<HiddenNames<'_>, Failure> {
     Ok(HiddenNames { directory: directory_of(target), prefix: format!(".{short_name}.{digest}.") })
 }
 
-/// Sets a file's modification time. Ignores errors, such as a lack of permission.
-pub fn set_modified(file: &File, modified: FileTime) {
-    let _ = file.set_times(FileTimes::new().set_modified(modified.into()));
-}
-
 /// Returns the default permissions of a new file: 0666 without the bits of the umask.
 pub fn new_file_mode() -> FileMode {
     (NEW_FILE_MODE & !umask()).into()
-}
-
-/// Tries to give a download the owner and the group of the file that it replaces.
-///
-/// Returns the replaced file's mode, without the rights that would pass to another user or group.
-fn take_owner(file: &File, replaced: &Metadata) -> io::Result<FileMode> {
-    // Use two calls, because changing the group may be permitted where changing the owner is not.
-    let _ = fchown(file, None, Some(replaced.gid()));
-    let _ = fchown(file, Some(replaced.uid()), None);
-
-    let metadata = file.metadata()?;
-    let mut mode = replaced.mode() & 0o7777;
-    if metadata.uid() != replaced.uid() {
-        mode &= !SET_USER_ID;
-    }
-    if metadata.gid() != replaced.gid() {
-        // Give the new group no more rights than all other users have.
-        let allowed_group_permissions = (mode & OTHER_PERMISSIONS) << 3;
-        mode &= !(SET_GROUP_ID | GROUP_PERMISSIONS) | allowed_group_permissions;
-    }
-    Ok(mode.into())
 }
 
 /// Opens or creates the hidden file of a partial download, and locks it.

@@ -1,14 +1,14 @@
 //! Named pipes, sockets and device nodes. They have no bytes, and are never opened for reading or
 //! writing.
 
+use crate::local::attribute;
 use dfs_client::local_file::{rename_durably, set_modified_at};
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, FileMode, FileType};
-use rustix::fs::{CWD, FileType as LocalType, Mode, OFlags, mknodat};
-use std::fs::{File, Metadata, Permissions};
+use rustix::fs::{CWD, FileType as LocalType, Mode, mknodat};
+use std::fs::Metadata;
 use std::io;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Returns the type that a local file gets in the cluster. A directory counts as `Regular`.
@@ -84,33 +84,15 @@ pub fn replace(
 
     // Restore the permissions that the umask removed. Ignore a failure: some file systems have
     // fixed permissions.
-    let _ = set_mode(temporary, file_type, mode);
+    let _ = attribute::open(CWD, temporary, file_type)
+        .and_then(|file| attribute::set_mode(&file, mode.into()));
     set_time(temporary);
 
     rename_durably(temporary, path)?;
     Ok(true)
 }
 
-/// Changes a file's permissions. Fails unless the file has the expected type.
-pub fn set_mode(path: &Path, expected_type: FileType, mode: FileMode) -> io::Result<()> {
-    // Go through a descriptor: chmod(2) on the path would follow a symbolic link that another user
-    // has put there.
-    let file = File::from(rustix::fs::open(
-        path,
-        OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC,
-        Mode::empty(),
-    )?);
-    if file_type(&file.metadata()?) != expected_type {
-        return Err(io::ErrorKind::InvalidInput.into());
-    }
-
-    std::fs::set_permissions(
-        format!("/proc/self/fd/{}", file.as_raw_fd()),
-        Permissions::from_mode(mode.into()),
-    )
-}
-
-/// Returns the attributes that a local file or directory gets in the cluster.
+/// Returns the type, mtime and mode that stat(2) shows. [`attribute::read`] also considers ACLs.
 pub fn attributes(metadata: &Metadata) -> io::Result<FileAttributes> {
     let file_type = file_type(metadata);
     // The permissions of a symbolic link have no meaning.

@@ -16,7 +16,18 @@ pub struct Operands<'a> {
     ///
     /// The target may then be an existing directory, and the sources may be files even with `-r`.
     is_positional: bool,
-    is_recursive: bool,
+    recursion: Recursion,
+}
+
+/// Which sources are uploaded as directories.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Recursion {
+    /// Every source must be a file.
+    None,
+    /// Directories, and symbolic links to them.
+    Recursive,
+    /// Directories. As with `cp -a`, a symbolic link stays one unless its path ends with a slash.
+    Archive,
 }
 
 /// A local file or directory, or standard input, and its name in the cluster.
@@ -39,7 +50,7 @@ impl<'a> Operands<'a> {
     pub fn of(
         paths: &'a [PathBuf],
         name: Option<&FileName>,
-        is_recursive: bool,
+        recursion: Recursion,
     ) -> Result<Operands<'a>, Failure> {
         let (sources, last) = split_target(paths);
         let target = match (last, name) {
@@ -52,7 +63,7 @@ impl<'a> Operands<'a> {
         };
         target.check_new()?;
 
-        let operands = Operands { sources, target, is_positional: last.is_some(), is_recursive };
+        let operands = Operands { sources, target, is_positional: last.is_some(), recursion };
         if operands.target.is_directory() {
             // The names do not depend on the cluster in this case, so validate them now.
             let is_directory = true;
@@ -114,8 +125,12 @@ impl<'a> Operands<'a> {
 
     /// Returns true if `source` is uploaded recursively, as a directory.
     fn is_tree(&self, source: &Path) -> bool {
-        // With `-r` but no target argument, every source is assumed to be a directory.
-        self.is_recursive && (!self.is_positional || source.is_dir())
+        match self.recursion {
+            Recursion::None => false,
+            // With `-r` but no target argument, every source is assumed to be a directory.
+            Recursion::Recursive => !self.is_positional || source.is_dir(),
+            Recursion::Archive => source.symlink_metadata().is_ok_and(|metadata| metadata.is_dir()),
+        }
     }
 }
 

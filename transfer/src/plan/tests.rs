@@ -1,4 +1,6 @@
 use super::*;
+use crate::Direction;
+use dfs_client::FileInfo;
 use dfs_client::sample::file_info;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::FileAttributes;
@@ -8,7 +10,6 @@ const KEEP: Rules = Rules {
     defers_replacements: false,
     keeps_newer: false,
     compares_contents: false,
-    ignores_set_id: false,
 };
 const DELETE: Rules = Rules { deletes: true, ..KEEP };
 
@@ -21,7 +22,16 @@ fn tree(words: &str) -> VecDeque<Entry> {
         let has = |word| flags.split(',').any(|flag| flag == word);
         let attributes = FileAttributes {
             file_type: if has("symlink") { FileType::Symlink } else { FileType::Regular },
-            mode: Some(if has("setuid") { 0o4755 } else { 0o755 }.into()),
+            mode: Some(
+                if has("setuid") {
+                    0o4755
+                } else if has("private") {
+                    0o700
+                } else {
+                    0o755
+                }
+                .into(),
+            ),
             ..FileTime(has("newer").into()).into()
         };
 
@@ -32,12 +42,8 @@ fn tree(words: &str) -> VecDeque<Entry> {
             "implicit" => Node::Directory(EntryAttributes::default()),
             _ if path.is_empty() || path.ends_with('/') => Node::Directory(attributes.into()),
             _ => {
-                let file = file_info(path, 1 + u64::from(has("larger")));
-                Node::File(FileNode {
-                    attributes,
-                    links: 1 + u64::from(has("linked")),
-                    ..file.into()
-                })
+                let file = FileInfo { attributes, ..file_info(path, 1 + u64::from(has("larger"))) };
+                Node::File(FileNode { links: 1 + u64::from(has("linked")), ..file.into() })
             }
         };
         Entry { path: path.into(), node }
@@ -52,7 +58,7 @@ fn tree(words: &str) -> VecDeque<Entry> {
 
 /// Plans a sync between two trees, given in the notation of [`tree`].
 fn plan(rules: Rules, source: &str, target: &str) -> Plan {
-    let mut planner = Planner::new(rules);
+    let mut planner = Planner::new(rules, Preservation::new(Direction::Upload, false).for_mirror());
     let mut source = tree(source);
     let mut target = tree(target);
 
@@ -104,7 +110,6 @@ fn size_and_time_decide_whether_contents_are_looked_at() {
         "a b",
         "compare or nothing a, copy b",
     );
-    check(Rules { ignores_set_id: true, ..KEEP }, "a=setuid", "a", "");
 }
 
 /// A hard-linked target file is replaced instead of updated, so its other names stay unchanged.
@@ -203,4 +208,13 @@ fn the_target_keeps_what_has_vanished_from_the_source_and_loses_the_rest() {
     check(DELETE, "a/=vanished", "a/ a/x b", "delete b");
     assert_eq!(plan(DELETE, "a/=vanished", "").vanished.len(), 1);
     check(DELETE, "a/ a/x", "a/=vanished b/=vanished", "mkdir a/, copy a/x");
+}
+
+#[test]
+fn a_directory_closes_before_its_entries_change_and_opens_afterwards() {
+    let plan = plan(KEEP, "closes/=private opens/", "closes/ opens/=private");
+
+    let [(path, interim)] = &plan.restricted_directories[..] else { panic!("{plan:?}") };
+    assert_eq!((path.to_string(), interim.mode), ("closes/".to_owned(), Some(0o700.into())));
+    assert_eq!(plan.finished_directories.len(), 2);
 }

@@ -15,7 +15,6 @@ use dfs_core::wire::request::RequestClass;
 use dfs_transport::lock::Mutex;
 use dfs_transport::share::ClientShares;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;

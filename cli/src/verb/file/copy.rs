@@ -10,10 +10,11 @@ use super::upload::UploadArgs;
 use crate::command::bandwidth::TransferArgs;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
+use crate::command::preservation::PreservationArgs;
 use crate::command::runtime::{run_with_client, warn_of_filled_holes};
 use crate::view::output::note;
-use crate::view::progress::ProgressDisplay;
-use crate::view::table::count;
+use crate::view::progress::{ProgressDisplay, SharedProgress};
+use crate::view::transfer::{TransferTotals, TreeView};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::location::Location;
@@ -24,7 +25,10 @@ use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::ListEntry;
 use dfs_transfer::operand::{check_distinct, check_target};
-use dfs_transfer::{Kept, Relay};
+use dfs_transfer::{
+    Direction, Goal, Kept, Options, Preservation, Relay, Side, Transfer, UploadOptions,
+    copy_within_cluster,
+};
 use dfs_transport::world::World;
 use std::ffi::OsString;
 
@@ -33,6 +37,7 @@ Examples:
   dfs-cli cp cat.jpg dog.jpg dfs:photos/    uploads
   dfs-cli cp -r dfs:photos pictures         downloads
   dfs-cli cp -r photos archive/             copies within the cluster
+  dfs-cli cp -a /srv/files dfs:files        keeps owners, ACLs and extended attributes
   dfs-cli cp prod:big.iso spare:images/     copies to another cluster
 
 If a path begins with dfs: or with the name of a cluster and a colon, the other paths are local. \
@@ -41,8 +46,9 @@ If a path begins with dfs: or with the name of a cluster and a colon, the other 
 Copies within a cluster take no time and no space: both files use the same data until one of them \
                         changes. The exception is an edited file whose copy has other grants or \
                         another quota. Copying a file is atomic; copying a directory is not. If \
-                        the new directory exists, the files are added to it. Hard links become \
-                        separate files.";
+                        the new directory exists, the files are added to it. Without --archive, \
+                        existing directories and replaced files keep their owners, and gain no \
+                        permissions.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -62,6 +68,8 @@ pub struct CopyArgs {
     /// Replace existing files in the cluster; local ones are always replaced
     #[arg(long)]
     overwrite: bool,
+    #[command(flatten)]
+    preservation: PreservationArgs,
     /// Print errors only
     #[arg(short, long)]
     quiet: bool,
@@ -91,15 +99,29 @@ impl CopyArgs {
             }
 
             // If exactly one side is local, the copy is an upload or a download.
-            let CopyArgs { recursive, overwrite, quiet, .. } = self;
+            let CopyArgs { recursive, preservation, overwrite, quiet, .. } = self;
             match (sources.iter().all(Location::is_local), target.is_local()) {
                 (true, false) => {
                     let paths = self.paths.into_iter().map(Into::into).collect();
-                    return UploadArgs::of_copy(paths, recursive, overwrite, quiet, self.cluster)
-                        .run();
+                    return UploadArgs::of_copy(
+                        paths,
+                        recursive,
+                        preservation,
+                        overwrite,
+                        quiet,
+                        self.cluster,
+                    )
+                    .run();
                 }
                 (false, true) => {
-                    return DownloadArgs::of_copy(self.paths, recursive, quiet, self.cluster).run();
+                    return DownloadArgs::of_copy(
+                        self.paths,
+                        recursive,
+                        preservation,
+                        quiet,
+                        self.cluster,
+                    )
+                    .run();
                 }
                 _ => {}
             }
@@ -203,11 +225,14 @@ impl CopyArgs {
                 _ => return Err(source.not_found()),
             };
 
-            if source.cluster == target.cluster {
-                let outcome = self.copy_within_cluster(clients.source, from, file, name).await;
-                return outcome.map_err(|error| explain(error, from, name));
-            }
+            let is_within_cluster = source.cluster == target.cluster;
             match file {
+                Some(file) if is_within_cluster => {
+                    self.copy_file(clients.source, from, &file, name).await
+                }
+                None if is_within_cluster => {
+                    self.copy_directory(world, clients.source, from, name).await
+                }
                 Some(file) => self.send_file(clients, &file, name).await,
                 None => {
                     let mut copy = RemotePath::from(name.clone());
@@ -223,33 +248,63 @@ impl CopyArgs {
         if self.overwrite { Replace::Any } else { Replace::Never }
     }
 
-    /// Copies `from` to `to` within one cluster. `file` is `None` if `from` is a directory.
-    async fn copy_within_cluster(
+    /// Copies a file within its cluster.
+    async fn copy_file(
         &self,
         client: &Client,
         from: &FileName,
-        file: Option<FileInfo>,
+        file: &FileInfo,
         to: &FileName,
-    ) -> Result<(), ClientError> {
-        let message = match file {
-            Some(file) => {
-                let copy = client.tree().copy_revision(&file, to.clone(), self.replace()).await?;
-                format!("copied {from} to {to} within the cluster: {}", ByteCount(copy.size))
-            }
-            None => {
-                let totals = client.tree().copy_directory(from, to, self.replace()).await?;
-                format!(
-                    "copied {from}/ to {to}/ within the cluster: {}, {}",
-                    count(totals.files, "file", "files"),
-                    ByteCount(totals.bytes)
-                )
-            }
-        };
+    ) -> Result<(), Failure> {
+        let preservation = Preservation::new(Direction::WithinCluster, self.preservation.archive);
+        let copy =
+            copy_within_cluster(client.tree(), file, to.clone(), self.replace(), &preservation)
+                .await
+                .map_err(|error| explain(error, from, to))?;
 
         if !self.quiet {
-            note(message);
+            note(format_args!(
+                "copied {from} to {to} within the cluster: {}",
+                ByteCount(copy.size)
+            ));
         }
         Ok(())
+    }
+
+    /// Copies a directory within its cluster.
+    async fn copy_directory(
+        &self,
+        world: &World,
+        client: &Client,
+        from: &FileName,
+        to: &FileName,
+    ) -> Result<(), Failure> {
+        let side = |name: &FileName| {
+            Side::cluster(world, client.clone(), Some(name.clone()), name.to_string())
+        };
+        let archive = self.preservation.archive;
+        let uploading = UploadOptions { replace: self.replace(), ..UploadOptions::default() };
+
+        let view = TreeView {
+            progress: SharedProgress::new("copying", &from.to_string(), self.quiet),
+            totals: TransferTotals::of_copy(format!("{from}/ to {to}/"))
+                .with_archive(archive)
+                .into(),
+            root: None,
+            prefix: from.prefix(),
+            is_upload: false,
+        };
+        let transfer = Transfer {
+            world,
+            source: &side(from),
+            target: &side(to),
+            options: &Options { archive, uploading, ..Options::new(Goal::Add) },
+            observer: &view,
+            kept: &Kept::default(),
+        };
+
+        let failure = view.progress.counting(transfer.measure(), transfer.run()).await.err();
+        view.totals.into_inner().conclude(&view.progress, failure)
     }
 
     /// Copies a file to another cluster.
@@ -297,7 +352,7 @@ impl CopyArgs {
             world,
             &source,
             &target,
-            &SyncOptions::of_copy(self.quiet),
+            &SyncOptions::of_copy(self.preservation, self.quiet),
             &self.cluster,
             &Kept::default(),
         )

@@ -3,8 +3,10 @@
 use crate::command::bandwidth::TransferArgs;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
+use crate::command::preservation::PreservationArgs;
 use crate::command::runtime::run_with_client;
 use crate::local::standard_stream::StandardOutput;
+use crate::view::omission::note_omissions;
 use crate::view::output::{JsonLines, note};
 use crate::view::progress::{ProgressDisplay, SharedProgress};
 use crate::view::transfer::{FileResult, TransferTotals, TreeView, note_resuming};
@@ -18,8 +20,8 @@ use dfs_core::range::ByteRange;
 use dfs_core::wire::metadata::FileInfo;
 use dfs_transfer::operand::download::{LocalTarget, Operands};
 use dfs_transfer::{
-    Goal, Kept, Options, Outcome, SaveObserver, SaveOptions, Saver, Side, Transfer, Transferred,
-    create_directories, is_special_file, write_all,
+    Direction, Goal, Kept, Options, Outcome, Preservation, SaveObserver, SaveOptions, Saver, Side,
+    Transfer, Transferred, create_directories, is_special_file, write_all,
 };
 use dfs_transport::world::World;
 use std::ffi::{OsStr, OsString};
@@ -33,6 +35,7 @@ Examples:
   dfs-cli get photos/cat.jpg photos/dog.jpg pets/
   dfs-cli get -r photos/2026 pictures       creates pictures
   dfs-cli get -r photos/2026 pictures/      creates pictures/2026
+  dfs-cli get -a files /srv/files --privileged --all-links
   dfs-cli get backups/etc.tar - | tar t
 
 The local file appears once it is complete. To resume an interrupted download, run the same \
@@ -41,8 +44,8 @@ The local file appears once it is complete. To resume an interrupted download, r
                         directory, named pipes and sockets are restored. Sparse files keep their \
                         holes.
 
-Downloaded files belong to the user who runs the command. With --privileged, anybody who can write \
-                        to the cluster can therefore create programs that run as this user.";
+Without --archive, new files belong to the user who runs the command. With --privileged, anybody \
+                        who can write to the cluster can create programs that run as this user.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -61,7 +64,7 @@ pub struct DownloadArgs {
     #[arg(short, long, value_name = "PATH")]
     out: Option<PathBuf>,
     /// Bytes to download, as in HTTP: FIRST-LAST, FIRST- or -COUNT
-    #[arg(long, value_name = "RANGE", allow_hyphen_values = true, conflicts_with = "recursive")]
+    #[arg(long, value_name = "RANGE", allow_hyphen_values = true, conflicts_with_all = ["recursive", "archive"])]
     range: Option<ByteRange>,
     /// Read and check one copy of every chunk without saving anything
     #[arg(long, conflicts_with = "out")]
@@ -89,19 +92,15 @@ struct SaveArgs {
     no_resume: bool,
     /// Do not restore modification times and permissions; new files get the current time and
     /// default permissions
-    #[arg(long)]
+    #[arg(long, conflicts_with = "archive")]
     no_preserve: bool,
-    /// Also restore symbolic links that point outside of the directory
-    #[arg(long)]
-    all_links: bool,
-    /// Also set the set-user-ID and set-group-ID bits, and create device nodes
-    #[arg(long)]
-    privileged: bool,
+    #[command(flatten)]
+    preservation: PreservationArgs,
 }
 
 impl From<SaveArgs> for SaveOptions {
-    fn from(SaveArgs { no_resume, no_preserve, all_links, privileged }: SaveArgs) -> SaveOptions {
-        SaveOptions { no_resume, no_preserve, all_links, privileged }
+    fn from(SaveArgs { no_resume, no_preserve, preservation }: SaveArgs) -> SaveOptions {
+        SaveOptions { no_resume, no_preserve, ..preservation.saving() }
     }
 }
 
@@ -133,6 +132,7 @@ impl DownloadArgs {
     pub fn of_copy(
         paths: Vec<OsString>,
         recursive: bool,
+        preservation: PreservationArgs,
         quiet: bool,
         cluster: TransferArgs,
     ) -> DownloadArgs {
@@ -143,7 +143,7 @@ impl DownloadArgs {
             out: None,
             range: None,
             verify_only: false,
-            saving: SaveArgs::default(),
+            saving: SaveArgs { preservation, ..SaveArgs::default() },
             parallel: None,
             quiet,
             json: false,
@@ -156,8 +156,14 @@ impl DownloadArgs {
         let writes_files = !self.verify_only;
         let operands =
             Operands::of(&self.paths, self.name.as_ref(), self.out.as_deref(), writes_files)?;
-        if operands.is_standard_output() && (self.recursive || self.json) {
-            let flag = if self.json { "--json" } else { "--recursive" };
+        let flags = [
+            ("--json", self.json),
+            ("--recursive", self.recursive),
+            ("--archive", self.is_archive()),
+        ];
+        if operands.is_standard_output()
+            && let Some((flag, _)) = flags.iter().find(|(_, is_set)| *is_set)
+        {
             return Err(Failure::new(
                 FailureKind::Usage,
                 format_args!("{flag} cannot be used with --out -"),
@@ -170,7 +176,9 @@ impl DownloadArgs {
         let outcome = run_with_client(
             |world| self.cluster.of(&operands.sources)?.client(world),
             async |world, client| {
-                let saver = Saver::new(world, client, self.saving.into(), &kept, &self);
+                let direction = Direction::Download(self.saving.into());
+                let preservation = Preservation::new(direction, self.is_archive());
+                let saver = Saver::new(world, client, preservation, &kept, &self);
                 let download = Download { world, client, arguments: &self, saver, kept: &kept };
                 for_each(&operands.sources, async |source| download.run(&operands, source).await)
                     .await
@@ -198,6 +206,10 @@ impl DownloadArgs {
         if self.verify_only { "verifying" } else { "downloading" }
     }
 
+    fn is_archive(&self) -> bool {
+        self.saving.preservation.archive
+    }
+
     fn is_quiet(&self) -> bool {
         self.quiet || self.json
     }
@@ -208,8 +220,9 @@ impl Download<'_> {
     async fn run(&self, operands: &Operands<'_>, source: &RemotePath) -> Result<(), Failure> {
         // In `download -r NAME` without further paths, NAME is always treated as a directory. With
         // several paths, ask the cluster whether this one is a file.
-        let implies_directory = !operands.is_positional && operands.sources.len() == 1;
-        let is_tree = self.arguments.recursive
+        let implies_directory =
+            self.arguments.recursive && !operands.is_positional && operands.sources.len() == 1;
+        let is_tree = (self.arguments.recursive || self.arguments.is_archive())
             && (implies_directory || !source.select(self.client).await?.is_file());
 
         let target = operands.target_of(source, is_tree);
@@ -226,7 +239,8 @@ impl Download<'_> {
         let prefix = path.prefix();
         let display_name = if prefix.is_empty() { "/".to_owned() } else { prefix.to_string() };
         let progress = SharedProgress::new(arguments.verb(), &display_name, arguments.is_quiet());
-        let totals = TransferTotals::new(arguments.past_verb(), arguments.json);
+        let totals = TransferTotals::new(arguments.past_verb(), arguments.json)
+            .with_archive(arguments.is_archive());
 
         // Fail early if there is nothing below the directory.
         match client.tree().list(&prefix).next_entry().await {
@@ -243,16 +257,11 @@ impl Download<'_> {
         }
 
         let root = if arguments.verify_only { None } else { Some(target.path.as_path()) };
-        let goal = if arguments.verify_only {
-            Goal::Verify
-        } else {
-            // The target gets the source directory's attributes only if it is named after the
-            // source.
-            Goal::Add { sets_root: target.has_source_name }
-        };
+        let goal = if arguments.verify_only { Goal::Verify } else { Goal::Add };
         let options = &Options {
             parallel: arguments.parallel.map(usize::from),
             saving: arguments.saving.into(),
+            archive: arguments.is_archive(),
             ..Options::new(goal)
         };
 
@@ -339,6 +348,14 @@ impl Download<'_> {
                 }
             }
             _ => progress.finish(arguments.past_verb()),
+        }
+
+        let is_whole_copy = arguments.range.is_none() && out.is_some_and(|out| !is_stream(out));
+        if is_whole_copy
+            && !arguments.is_quiet()
+            && let Ok(file) = &lookup
+        {
+            note_omissions(self.saver.omissions(file), arguments.is_archive());
         }
         Ok(())
     }

@@ -3,11 +3,12 @@
 pub mod report;
 
 use crate::command::bandwidth::TransferArgs;
+use crate::command::preservation::PreservationArgs;
 use crate::command::runtime::{run_interruptible, warn_of_filled_holes};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::location::Location;
-use dfs_transfer::{Comparison, Goal, Kept, Options, Pattern, SaveOptions, Side, Transfer};
+use dfs_transfer::{Comparison, Goal, Kept, Options, Pattern, Side, Transfer};
 use dfs_transport::world::World;
 use report::SyncView;
 use std::ffi::OsString;
@@ -17,12 +18,14 @@ Examples:
   dfs-cli sync photos dfs:photos
   dfs-cli sync dfs:photos /backup/photos --delete --dry-run
   dfs-cli sync src prod:src --exclude target/ --exclude '*.o' --bwlimit 10M
+  dfs-cli sync --archive /srv/files dfs:files
   dfs-cli sync prod:photos spare:photos
 
 TARGET gets what is in SOURCE, with or without a slash at the end of either. Files with the same \
                         size and modification time count as equal. Modification times, \
                         permissions, symbolic links, hard links and empty directories are kept. \
-                        To resume, run the same command again.
+                        An existing TARGET keeps its own owner and permissions, unless you give \
+                        --archive. To resume, run the same command again.
 
 --delete removes no excluded file, and nothing if a path has failed or vanished (exit code 24). \
                         It refuses a SOURCE without \
@@ -68,12 +71,8 @@ pub struct SyncOptions {
     /// Compare the contents of files even if their sizes and modification times are equal
     #[arg(short, long)]
     checksum: bool,
-    /// In a local target, also create symbolic links that point outside of it
-    #[arg(long)]
-    all_links: bool,
-    /// In a local target, also set the set-user-ID and set-group-ID bits, and create device nodes
-    #[arg(long)]
-    privileged: bool,
+    #[command(flatten)]
+    preservation: PreservationArgs,
     /// List each change
     #[arg(short, long, conflicts_with = "quiet")]
     verbose: bool,
@@ -87,8 +86,8 @@ pub struct SyncOptions {
 
 impl SyncOptions {
     /// Returns the options for `copy`: exclude and delete nothing, and compare all contents.
-    pub fn of_copy(quiet: bool) -> SyncOptions {
-        SyncOptions { checksum: true, quiet, ..SyncOptions::default() }
+    pub fn of_copy(preservation: PreservationArgs, quiet: bool) -> SyncOptions {
+        SyncOptions { checksum: true, preservation, quiet, ..SyncOptions::default() }
     }
 }
 
@@ -167,12 +166,12 @@ impl From<&SyncOptions> for Options {
             compares_contents: flags.checksum,
             is_dry_run: flags.dry_run,
         };
-        let saving = SaveOptions {
-            all_links: flags.all_links,
-            privileged: flags.privileged,
-            ..SaveOptions::default()
-        };
 
-        Options { exclude: flags.exclude.clone(), saving, ..Options::new(Goal::Mirror(comparison)) }
+        Options {
+            exclude: flags.exclude.clone(),
+            archive: flags.preservation.archive,
+            saving: flags.preservation.saving(),
+            ..Options::new(Goal::Mirror(comparison))
+        }
     }
 }

@@ -3,26 +3,29 @@
 use crate::command::bandwidth::TransferArgs;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
+use crate::command::preservation::PreservationArgs;
 use crate::command::runtime;
 use crate::local::standard_stream::standard_input;
+use crate::view::omission::note_omissions;
 use crate::view::output::{JsonLines, note};
 use crate::view::progress::{ProgressDisplay, SharedProgress};
 use crate::view::transfer::{FileResult, TransferTotals, TreeView};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind, of_upload, plain};
 use dfs_client::local_file::{Links, to_read};
+use dfs_client::report::Omissions;
 use dfs_client::{
-    Client, ClientError, FileSource, PARALLEL_MAX, PipeSource, Replace, Resume, Source,
-    UploadRequest,
+    Client, ClientError, FileSource, PARALLEL_MAX, PipeSource, Replace, Resume, UploadRequest,
 };
 use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::name::FileName;
 use dfs_core::unit::{ByteCount, ChunkSize};
-use dfs_core::wire::metadata::FileInfo;
+use dfs_core::wire::metadata::{FileInfo, FileType};
 pub use dfs_transfer::operand::upload::base_name;
-use dfs_transfer::operand::upload::{Operands, PlannedUpload, is_piped};
+use dfs_transfer::operand::upload::{Operands, PlannedUpload, Recursion, is_piped};
 use dfs_transfer::{
-    Goal, Kept, LocalFile, Options, Outcome, Side, Transfer, Transferred, UploadOptions,
+    Direction, Goal, Kept, Options, Outcome, Preservation, Side, Transfer, Transferred,
+    UploadOptions, UploadedFile, Uploader,
 };
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
@@ -34,6 +37,7 @@ Examples:
   dfs-cli put *.jpg photos/2026/
   dfs-cli put -r photos backup/             creates backup/photos
   dfs-cli put -r photos backup/2026         creates backup/2026
+  dfs-cli put -a /srv/files files           keeps owners, ACLs and extended attributes
   tar c /etc | dfs-cli put - backups/etc.tar
 
 The file appears once it is durable, and not before. To resume an interrupted upload, run the same \
@@ -43,8 +47,8 @@ The file appears once it is durable, and not before. To resume an interrupted up
                         keep their holes.
 
 --overwrite gives the name to a new file, so other hard links keep the old bytes. With -r, it also \
-                        replaces a file with a directory, and a directory with a file. Standard \
-                        input gets the owner and the permissions of the file that it replaces.
+                        replaces a file with a directory, and a directory with a file. Without \
+                        --archive, a replaced file keeps its owner and gains no permissions.
 
 A pipe does not report whether the program that writes to it failed. Its partial output is then \
                         stored as a complete file, unless you give --size.";
@@ -68,6 +72,8 @@ pub struct UploadArgs {
     /// With -r, upload what symbolic links point to, instead of the links
     #[arg(long, requires = "recursive")]
     follow: bool,
+    #[command(flatten)]
+    preservation: PreservationArgs,
     /// Number of copies of each chunk, 1 to 8 [default: that of the directory, or of the cluster]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(REPLICATION_MAX)))]
     replication: Option<u8>,
@@ -115,6 +121,7 @@ impl UploadArgs {
     pub fn of_copy(
         paths: Vec<PathBuf>,
         recursive: bool,
+        preservation: PreservationArgs,
         overwrite: bool,
         quiet: bool,
         cluster: TransferArgs,
@@ -125,6 +132,7 @@ impl UploadArgs {
             file: None,
             name: None,
             follow: false,
+            preservation,
             replication: None,
             chunk_size: None,
             parallel: None,
@@ -143,7 +151,14 @@ impl UploadArgs {
     /// resume it.
     pub fn run(self) -> Result<(), Failure> {
         let paths = if self.file.is_some() { self.file.as_slice() } else { &self.paths[..] };
-        let operands = Operands::of(paths, self.name.as_ref(), self.recursive)?;
+        let operands = Operands::of(paths, self.name.as_ref(), self.recursion())?;
+        if self.preservation.archive && operands.reads_input() {
+            return Err(Failure::new(
+                FailureKind::Usage,
+                "standard input has no attributes to keep",
+            )
+            .hint("leave out --archive"));
+        }
         if self.size.is_some() && !operands.reads_input() {
             return Err(Failure::new(FailureKind::Usage, "--size is for standard input")
                 .hint("a file tells its size itself"));
@@ -169,6 +184,16 @@ impl UploadArgs {
             FailureKind::Interrupted if !operands.reads_input() => failure.hint(self.retry_hint()),
             _ => failure,
         })
+    }
+
+    fn recursion(&self) -> Recursion {
+        if self.preservation.archive && !self.follow {
+            Recursion::Archive
+        } else if self.recursive {
+            Recursion::Recursive
+        } else {
+            Recursion::None
+        }
     }
 
     /// Returns the advice to print after an interrupted upload.
@@ -214,18 +239,26 @@ impl UploadArgs {
         let progress =
             ProgressDisplay::new("uploading", upload.shown.as_str(), self.quiet || self.json);
         let outcome = if is_piped(path) {
-            self.upload_input(world, client, request, &progress).await
+            let result = self.upload_input(world, client, request, &progress).await;
+            result.map(|file| UploadedFile {
+                file,
+                outcome: Outcome::Copied,
+                omissions: Omissions::default(),
+            })
         } else {
             self.upload_file(world, client, path, request, &progress).await
         };
-        if outcome.is_ok() {
+        if let Ok(upload) = &outcome {
             progress.finish("uploaded");
+            if !self.quiet && !self.json {
+                note_omissions(upload.omissions, self.preservation.archive);
+            }
         }
 
-        let id = outcome.as_ref().ok().map(|file| file.inode);
-        let bytes = outcome.as_ref().ok().map(|file| file.size);
+        let id = outcome.as_ref().ok().map(|upload| upload.file.inode);
+        let bytes = outcome.as_ref().ok().map(|upload| upload.file.size);
         let resumed_bytes = progress.resumed_bytes();
-        let result = outcome.map(|_| Transferred { outcome: Outcome::Copied, resumed_bytes });
+        let result = outcome.map(|upload| Transferred { outcome: upload.outcome, resumed_bytes });
 
         let mut lines = JsonLines::default();
         if self.json {
@@ -258,11 +291,11 @@ impl UploadArgs {
             request.clone();
         let links = if self.follow { Links::Followed } else { Links::Refused };
         let uploading = UploadOptions { chunk_size, replication, replace, resume };
-        let options =
-            &Options { links, parallel, uploading, ..Options::new(Goal::Add { sets_root: true }) };
+        let archive = self.preservation.archive;
+        let options = &Options { archive, links, parallel, uploading, ..Options::new(Goal::Add) };
 
         let progress = SharedProgress::new("uploading", &upload.shown, self.quiet || self.json);
-        let totals = TransferTotals::new("uploaded", self.json).into();
+        let totals = TransferTotals::new("uploaded", self.json).with_archive(archive).into();
         let view = TreeView {
             progress,
             totals,
@@ -321,7 +354,7 @@ impl UploadArgs {
         })
     }
 
-    /// Uploads one local file.
+    /// Uploads one local file. With `--archive`, it may be a symbolic link or a special file.
     async fn upload_file(
         &self,
         world: &World,
@@ -329,35 +362,26 @@ impl UploadArgs {
         path: &Path,
         request: UploadRequest<'_>,
         progress: &ProgressDisplay,
-    ) -> Result<FileInfo, Failure> {
-        let name = request.name.clone();
-        let source = open(world, path).await?;
-        let size = source.size();
-        let request = with_attributes(&source, request);
-
-        let outcome = client.upload(source, UploadRequest { progress, ..request.clone() }).await;
-        match outcome {
-            Ok(file) => {
-                self.note_growth(path, &file);
-                Ok(file)
-            }
-            Err(error @ ClientError::NameExists { .. }) => {
-                // The upload fails in any case. Add a hint if the existing file equals the local
-                // one: an earlier run may have succeeded but lost its last response.
-                let local_file =
-                    LocalFile { request: &request, size, path, links: Links::Followed };
-                let same_file = local_file.find_same(world, client).await;
-                let failure = of_upload(error, &name);
-                let Ok(Some(file)) = same_file else { return Err(failure) };
-
-                let criterion = if self.checksum { "bytes" } else { "size and modification time" };
-                Err(failure.hint(format_args!(
-                    "it is already uploaded: inode {} has the same {criterion}",
-                    file.inode
-                )))
-            }
-            Err(error) => Err(of_upload(error, &name)),
+    ) -> Result<UploadedFile, Failure> {
+        let is_archive = self.preservation.archive;
+        if !is_archive {
+            check_regular(path)?;
         }
+
+        let uploader = Uploader {
+            world,
+            client,
+            preservation: &Preservation::new(Direction::Upload, is_archive),
+            links: if is_archive && !self.follow { Links::Refused } else { Links::Followed },
+            // Let a repeated command complete the attributes of an interrupted one.
+            skips_equal_files: is_archive && !self.overwrite,
+        };
+        let upload = uploader.upload_path(path, UploadRequest { progress, ..request }).await?;
+
+        if upload.file.attributes.file_type == FileType::Regular {
+            self.note_growth(path, &upload.file);
+        }
+        Ok(upload)
     }
 
     /// Tells the user if the local file grew during the upload.
@@ -385,13 +409,16 @@ fn input_failure(cause: &std::io::Error) -> Failure {
     )
 }
 
-/// Copies the local file's attributes into the request, if the source has any.
-fn with_attributes<'a>(source: &FileSource, request: UploadRequest<'a>) -> UploadRequest<'a> {
-    UploadRequest { attributes: source.attributes().unwrap_or(request.attributes), ..request }
-}
-
 /// Opens a local file for an upload. Fails if the path is not a regular file.
 pub async fn open(world: &World, path: &Path) -> Result<FileSource, Failure> {
+    check_regular(path)?;
+
+    let source = FileSource::open_with(&world.scope, path, to_read(Links::Followed)).await;
+    source.map_err(|cause| Failure::local_file("read", path, &cause))
+}
+
+/// Fails with advice unless `path` leads to a regular file.
+fn check_regular(path: &Path) -> Result<(), Failure> {
     let metadata = path.metadata().map_err(|cause| Failure::local_file("read", path, &cause))?;
     if metadata.is_dir() {
         return Err(Failure::new(
@@ -407,9 +434,7 @@ pub async fn open(world: &World, path: &Path) -> Result<FileSource, Failure> {
         )
         .hint("pipe its contents into dfs-cli put - NAME"));
     }
-
-    let source = FileSource::open_with(&world.scope, path, to_read(Links::Followed)).await;
-    source.map_err(|cause| Failure::local_file("read", path, &cause))
+    Ok(())
 }
 
 #[cfg(test)]

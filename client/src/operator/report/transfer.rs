@@ -4,6 +4,7 @@ use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
 use schemars::JsonSchema;
 use serde::Serialize;
+use std::ops::AddAssign;
 
 /// The result of uploading or downloading one file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -43,6 +44,36 @@ pub struct TransferTotalsReport {
     pub bytes: u64,
     /// Number of bytes that interrupted runs had already transferred.
     pub resumed_bytes: u64,
+    /// The attributes that the copies lack.
+    pub left_out: Omissions,
     /// The error that stopped the command before it had tried all files.
     pub error: Option<String>,
+}
+
+/// The attributes that a copy left out. Each field counts files and directories.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct Omissions {
+    /// Entries with another owner or group than their source.
+    pub owners: u64,
+    /// Entries without the access ACL or the default ACL of their source.
+    pub acls: u64,
+    /// Entries without the `user.*` attributes of their source.
+    pub extended_attributes: u64,
+    /// Entries without the set-ID bits, `security.*` or `trusted.*` attributes of their source.
+    pub privileges: u64,
+    /// Existing directories that stay more open than their source.
+    pub directory_modes: u64,
+    /// Entries with extended attributes that no option keeps, such as NFSv4 ACLs.
+    pub unsupported: u64,
+}
+
+impl AddAssign for Omissions {
+    fn add_assign(&mut self, other: Omissions) {
+        self.owners += other.owners;
+        self.acls += other.acls;
+        self.extended_attributes += other.extended_attributes;
+        self.privileges += other.privileges;
+        self.directory_modes += other.directory_modes;
+        self.unsupported += other.unsupported;
+    }
 }

@@ -82,7 +82,17 @@ impl NewAttributes {
             self.extended.0.extend(labels.map(|(name, value)| (name.clone(), value.clone())));
         }
         if overrides.mode.is_some() || self.attributes.file_type == FileType::Symlink {
-            return self.complete(tx, origin, directory, Some(old));
+            let has_own_acl = self.extended.0.contains_key(ACCESS_ACL);
+            let mut file = self.complete(tx, origin, directory, Some(old))?;
+
+            // Limit the old file's ACL as chmod(2) does, even if its stored mode was the same.
+            if let Some(mode) = overrides.mode.filter(|_| !has_own_acl) {
+                file.permissions()
+                    .acl
+                    .with_mode(mode)
+                    .assign(&mut file.attributes, &mut file.extended);
+            }
+            return Ok(file);
         }
 
         self.attributes.mode = old.attributes.mode.map(FileMode::without_set_id);

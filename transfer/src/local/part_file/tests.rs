@@ -3,7 +3,9 @@ use dfs_client::sample::{file_info, names};
 use dfs_core::id::CommitNumber;
 use dfs_core::unit::ChunkSize;
 use dfs_transport::world::World;
+use std::fs::Permissions;
 use std::io::{Read, Write};
+use std::os::unix::fs::PermissionsExt;
 
 #[tokio::test]
 async fn a_file_appears_whole_by_rename() {
@@ -45,25 +47,20 @@ async fn set_id_bits_are_set_only_on_request() {
     let entropy = World::production("test").entropy;
     let directory = tempfile::tempdir().unwrap();
     // Simulates the download of a file with `stored_mode`, and returns the local file's mode.
-    let download = |name: &str, stored_mode: u32, allows_set_id: bool| {
+    let download = |name: &str, stored_mode: u32, privileged: bool| {
         let target = directory.path().join(name);
         let mut part = PartFile::create(&target, &entropy).unwrap();
-        part.set_attributes(None, Some(stored_mode.into()));
-        if allows_set_id {
-            part.allow_set_id();
-        }
+        let source =
+            EntryAttributes { mode: Some(stored_mode.into()), ..EntryAttributes::default() };
+        let saving = SaveOptions { privileged, ..SaveOptions::default() };
+        part.set_source(source, Preservation::new(Direction::Download(saving), false));
         part.finish().unwrap();
         target.metadata().unwrap().mode() & 0o7777
     };
 
     assert_eq!(download("plain", 0o7755, false), 0o1755);
     assert_eq!(download("program", 0o4755, true), 0o4755);
-    assert_eq!(download("program", 0o600, true), 0o4755, "a replaced file keeps its mode");
-    assert_eq!(
-        download("program", 0o600, false),
-        0o755,
-        "but other bytes do not get its privileges"
-    );
+    assert_eq!(download("program", 0o4777, true), 0o755, "a replaced file loses its privileges");
 }
 
 #[tokio::test]

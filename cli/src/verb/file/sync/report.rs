@@ -1,10 +1,12 @@
 //! Counts and prints the changes that `sync` makes.
 
 use super::SyncOptions;
+use crate::view::omission::note_omissions;
 use crate::view::output::{JsonLines, note, print};
 use crate::view::progress::SharedProgress;
 use crate::view::table::count;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::Omissions;
 use dfs_client::report::moment::span;
 use dfs_core::name::NameBytes;
 use dfs_core::unit::ByteCount;
@@ -23,7 +25,7 @@ pub enum SyncAction {
     Copy,
     /// A name becomes a hard link to another file of the target.
     Link,
-    /// A file or directory gets another modification time or other permissions.
+    /// A file or directory gets other attributes, such as its modification time or mode.
     Update,
     /// A directory is created.
     Mkdir,
@@ -76,6 +78,8 @@ pub struct SyncTotalsReport {
     pub vanished: u64,
     /// Number of paths that failed.
     pub failed: u64,
+    /// The attributes that the target lacks.
+    pub left_out: Omissions,
     /// The error that stopped the run before it had tried all paths.
     pub error: Option<String>,
 }
@@ -116,6 +120,7 @@ impl Observer for SyncView {
         // `record` takes the path, the action, the number of copied bytes and an error message.
         match event {
             Event::Unchanged(files) => journal.totals.unchanged += files,
+            Event::Omitted(omissions) => journal.totals.left_out += omissions,
             // `--delete` left these paths in place because a path failed or vanished.
             Event::Spared(paths) => journal.spared += paths,
             Event::Done(PathResult { path, bytes, result: Ok(transfer), .. }) => match transfer
@@ -168,6 +173,7 @@ struct Journal {
     /// True if each change is printed as a line of text.
     lists_changes: bool,
     is_quiet: bool,
+    is_archive: bool,
     /// The kinds of the failures so far, which determine the exit code.
     failure_kinds: BTreeSet<FailureKind>,
     start_time: Instant,
@@ -182,6 +188,7 @@ impl Journal {
             lines: options.json.then(JsonLines::default),
             lists_changes: !is_quiet && (options.verbose || options.dry_run),
             is_quiet,
+            is_archive: options.preservation.archive,
             failure_kinds: BTreeSet::new(),
             start_time: Instant::now(),
         }
@@ -230,6 +237,9 @@ impl Journal {
                  --privileged",
                 count(self.totals.skipped, "file", "files")
             ));
+        }
+        if !self.is_quiet {
+            note_omissions(self.totals.left_out, self.is_archive);
         }
 
         let lines = self.print_totals(fatal_error.as_ref()).unwrap_or_default();

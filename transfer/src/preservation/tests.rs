@@ -1,0 +1,87 @@
+use super::*;
+use dfs_core::wire::metadata::{Acl, ExtendedAttributes};
+
+const ROOT: u32 = 0;
+const ALICE: u32 = 1001;
+const BOB: u32 = 1002;
+
+/// Returns a file whose group has the same number as its user.
+fn file(user: u32, mode: u32) -> EntryAttributes {
+    EntryAttributes {
+        mode: Some(mode.into()),
+        owner: Some(FileOwner { user, group: user }),
+        extended: Some(ExtendedAttributes::default()),
+        ..EntryAttributes::default()
+    }
+}
+
+/// Returns a private file that user 77 can read and write through an ACL.
+fn shared_file(user: u32) -> EntryAttributes {
+    let mut file = file(user, 0o600);
+    file.set_acl(&Acl { owner: 6, users: vec![(77, 6)], mask: Some(6), ..Acl::default() });
+    file
+}
+
+fn download_by(user: u32, is_archive: bool) -> Preservation {
+    let ids = FileOwner { user, group: user };
+    Preservation {
+        user: LocalUser { ids, supplementary_groups: Vec::new() },
+        ..Preservation::new(Direction::Download(SaveOptions::default()), is_archive)
+    }
+}
+
+#[test]
+fn only_an_archive_changes_an_existing_root() {
+    let source = file(ALICE, 0o755);
+    let home = file(BOB, 0o700);
+
+    for direction in [Direction::Upload, Direction::WithinCluster, Direction::BetweenClusters] {
+        for (is_archive, expected) in [(false, &home), (true, &source)] {
+            let rules = Preservation::new(direction, is_archive).for_mirror();
+            assert_eq!(rules.of_existing_directory(&"".into(), &source, &home), *expected);
+        }
+    }
+}
+
+#[test]
+fn a_mirror_sets_the_mode_but_makes_no_program_of_another_user() {
+    let rules = Preservation::new(Direction::WithinCluster, false).for_mirror();
+    assert_eq!(rules.of_existing(&file(ALICE, 0o4755), &file(BOB, 0o700)), file(BOB, 0o755));
+}
+
+#[test]
+fn a_mirror_keeps_an_acl_in_effect_only_if_the_source_has_it_too() {
+    let rules = Preservation::new(Direction::Upload, false).for_mirror();
+    let target = shared_file(ALICE);
+
+    assert_eq!(rules.of_existing(&target, &target), target);
+    assert_eq!(rules.of_existing(&file(ALICE, 0o600), &target).acl().unwrap().mask, Some(0));
+}
+
+#[test]
+fn a_replaced_local_file_allows_no_more_than_the_old_file_or_the_source() {
+    let replace = |source: EntryAttributes, old: EntryAttributes| {
+        download_by(BOB, false).of_replacement(&source, &old, &file(BOB, 0o600))
+    };
+
+    assert_eq!(replace(file(BOB, 0o600), file(BOB, 0o4755)), file(BOB, 0o600));
+    assert_eq!(replace(file(BOB, 0o666), shared_file(BOB)), shared_file(BOB));
+    assert_eq!(replace(file(BOB, 0o666), file(ALICE, 0o660)), file(BOB, 0o600));
+}
+
+#[test]
+fn an_owner_that_cannot_be_set_closes_the_file_and_is_reported() {
+    let source = file(ALICE, 0o640);
+    let rules = download_by(BOB, true);
+    assert_eq!(rules.of_new(&source, &file(BOB, 0o600)), file(BOB, 0o600));
+    assert_eq!(rules.omissions(&source, None), Omissions { owners: 1, ..Omissions::default() });
+
+    assert_eq!(download_by(ROOT, true).of_new(&source, &file(ROOT, 0o600)), source);
+}
+
+#[test]
+fn an_unfinished_copy_gives_nothing_to_the_users_of_an_inherited_acl() {
+    let rules = Preservation::new(Direction::Upload, true);
+    assert_eq!(rules.initial(&file(ALICE, 0o660)).mode, Some(0o600.into()));
+    assert_eq!(rules.initial(&file(ALICE, 0o644)).mode, Some(0o644.into()));
+}

@@ -1,0 +1,49 @@
+//! Sets the attributes of entries in a cluster, and copies files within one.
+
+use crate::entry::EntryAttributes;
+use crate::preservation::Preservation;
+use dfs_client::{ClientError, FileInfo, FileName, Preserve, Replace, Tree};
+use dfs_core::wire::metadata::ListEntry;
+
+/// Copies `file` to `name` in the same cluster. The copy usually shares the file's blobs.
+///
+/// # Errors
+/// The same as those of [`Tree::copy`].
+pub async fn copy_within_cluster(
+    tree: &Tree,
+    file: &FileInfo,
+    name: FileName,
+    replace: Replace,
+    preservation: &Preservation,
+) -> Result<FileInfo, ClientError> {
+    let copy = tree.copy_preserving(file, name, replace, preservation.existing()).await?;
+    complete(tree, &copy, &file.into(), preservation).await?;
+    Ok(copy)
+}
+
+/// Gives `copy` the attributes of `source` that its commit could not set.
+///
+/// Returns true if it lacked any. Most files lack none, and need no request.
+pub async fn complete(
+    tree: &Tree,
+    copy: &FileInfo,
+    source: &EntryAttributes,
+    preservation: &Preservation,
+) -> Result<bool, ClientError> {
+    if preservation.existing() == Preserve::Nothing {
+        return Ok(false);
+    }
+
+    let attributes = preservation.of_existing(source, &copy.into());
+    set_attributes(tree, &ListEntry::File(copy.clone()), &attributes).await
+}
+
+/// Sets the attributes that are present in `new`. Returns true if any differed.
+pub async fn set_attributes(
+    tree: &Tree,
+    entry: &ListEntry,
+    new: &EntryAttributes,
+) -> Result<bool, ClientError> {
+    let extended = new.extended.as_ref().unwrap_or(entry.extended());
+    tree.set_facts(entry, new.over(entry.attributes()), extended).await
+}

@@ -3,9 +3,7 @@
 //! The kernel checks the inode that it knows. If the mount continues with another one, it must
 //! repeat that check (ADR 0085).
 
-use dfs_core::wire::metadata::{
-    ACCESS_ACL, Acl, ExtendedAttributes, FileAttributes, FileMode, FileOwner,
-};
+use dfs_core::wire::metadata::{Acl, FileOwner, PosixPermissions};
 
 /// The permission to read, within the three bits of one class of users.
 pub const READ: u16 = 0o4;
@@ -16,11 +14,6 @@ pub const SEARCH: u16 = 0o1;
 
 /// The user id that passes every check.
 pub const ROOT_USER: u32 = 0;
-
-/// The mode of a file that has no stored one.
-pub const DEFAULT_FILE_MODE: u32 = 0o644;
-/// The mode of a directory that has no stored one.
-pub const DEFAULT_DIRECTORY_MODE: u32 = 0o755;
 
 /// The user and the groups of a program.
 #[derive(Clone, Debug)]
@@ -35,25 +28,19 @@ pub struct Credentials {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permissions {
     pub owner: FileOwner,
+    /// True for a directory with the sticky bit.
     pub is_sticky: bool,
     /// The access control list, or the one that is equivalent to the mode.
     acl: Acl,
 }
 
 impl Permissions {
-    /// Extracts an inode's permissions. The defaults apply if it has no mode or no owner.
-    pub fn new(
-        attributes: &FileAttributes,
-        extended: &ExtendedAttributes,
-        default_mode: u32,
-        default_owner: FileOwner,
-    ) -> Permissions {
-        let mode = attributes.mode.unwrap_or(FileMode::from(default_mode));
+    /// Completes an inode's stored permissions. It belongs to `default_owner` if it has no owner.
+    pub fn new(stored: PosixPermissions, default_owner: FileOwner) -> Permissions {
         Permissions {
-            owner: attributes.owner.unwrap_or(default_owner),
-            is_sticky: u32::from(mode) & libc::S_ISVTX != 0,
-            acl: Acl::stored(extended, ACCESS_ACL)
-                .unwrap_or_else(|| Acl::default().with_mode(mode)),
+            owner: stored.owner.unwrap_or(default_owner),
+            is_sticky: false,
+            acl: stored.acl,
         }
     }
 

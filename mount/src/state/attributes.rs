@@ -4,7 +4,6 @@ use super::InodeState;
 use crate::interface::{Attributes, FileKind, InodeNumber};
 use crate::limit::CACHE_TIME;
 use crate::ownership::Ownership;
-use crate::permissions::{DEFAULT_DIRECTORY_MODE, DEFAULT_FILE_MODE};
 use dfs_client::{FileTarget, InodeId};
 use dfs_core::limit::LARGE_ATTRIBUTES_BYTES_MAX;
 use dfs_core::time::FileTime;
@@ -150,8 +149,10 @@ impl InodeState {
 
         let attributes = self.shown_attributes();
         let (kind, default_mode, device) = match attributes.file_type {
-            _ if self.is_directory() => (FileKind::Directory, DEFAULT_DIRECTORY_MODE, 0),
-            FileType::Regular => (FileKind::File, DEFAULT_FILE_MODE, 0),
+            _ if self.is_directory() => {
+                (FileKind::Directory, u32::from(FileMode::DEFAULT_DIRECTORY), 0)
+            }
+            FileType::Regular => (FileKind::File, u32::from(FileMode::DEFAULT_FILE), 0),
             FileType::Symlink => (FileKind::Link, 0o777, 0),
             FileType::Fifo => (FileKind::Fifo, 0o644, 0),
             FileType::Socket => (FileKind::Socket, 0o644, 0),

@@ -7,11 +7,9 @@
 
 use super::InodeState;
 use crate::interface::Caller;
-use crate::permissions::{
-    Credentials, DEFAULT_DIRECTORY_MODE, DEFAULT_FILE_MODE, Permissions, READ, WRITE,
-};
+use crate::permissions::{Credentials, Permissions, READ, WRITE};
 use dfs_client::{FileInfo, InodeId};
-use dfs_core::wire::metadata::{FileOwner, FileType};
+use dfs_core::wire::metadata::{FileOwner, FileType, PosixPermissions};
 use libc::{O_ACCMODE, O_CREAT, O_RDONLY, O_TRUNC, O_WRONLY};
 use rustix::io::Errno;
 
@@ -47,8 +45,19 @@ enum Difference {
 impl InodeState {
     /// Returns the inode's permissions. It belongs to `default_owner` if it has no owner.
     pub fn permissions(&self, default_owner: FileOwner) -> Permissions {
-        let mode = if self.is_directory() { DEFAULT_DIRECTORY_MODE } else { DEFAULT_FILE_MODE };
-        Permissions::new(&self.shown_attributes(), self.attributes.extended(), mode, default_owner)
+        let attributes = self.shown_attributes();
+        let extended = self.attributes.extended();
+        if !self.is_directory() {
+            return Permissions::new(
+                PosixPermissions::of_file(&attributes, extended),
+                default_owner,
+            );
+        }
+
+        let stored = PosixPermissions::of_directory(&attributes, extended);
+        let mut permissions = Permissions::new(stored, default_owner);
+        permissions.is_sticky = attributes.mode.map_or(0, u32::from) & libc::S_ISVTX != 0;
+        permissions
     }
 
     /// Returns the version that a draft's programs opened, or published last.
@@ -94,8 +103,10 @@ impl InodeState {
         }
 
         let original = self.permissions(default_owner);
-        let substitute =
-            Permissions::new(&file.attributes, &file.extended, DEFAULT_FILE_MODE, default_owner);
+        let substitute = Permissions::new(
+            PosixPermissions::of_file(&file.attributes, &file.extended),
+            default_owner,
+        );
 
         // Check even if the permissions are equal: a draft's owner can give it any mode.
         let Substitution { openers, difference, .. } = &mut self.substitution;

@@ -305,15 +305,19 @@ impl Preservation {
 
     /// True if `entry` may get the source's set-ID bits and privileged extended attributes.
     ///
-    /// A program must not run as a third user, whose file it has merely replaced.
+    /// A program must not run as a third user, whose file it has merely replaced. In an archive,
+    /// it must not run as the caller in place of its owner either.
     fn may_copy_privileges(&self, source: &EntryAttributes, entry: &EntryAttributes) -> bool {
         let belongs_to_caller = entry
             .owner
             .is_none_or(|owner| self.saving().is_some() && owner.user == self.user.ids.user);
         let has_source_owner = entry.owner == source.owner;
+        let needs_source_owner = self.is_archive && source.owner.is_some();
 
         !self.withholds_privileges()
-            && (entry.is_directory || has_source_owner || belongs_to_caller)
+            && (entry.is_directory
+                || has_source_owner
+                || (belongs_to_caller && !needs_source_owner))
     }
 
     /// Counts the attributes of `source` that its copy lacks.

@@ -45,6 +45,8 @@ struct Roots {
     source: EntryAttributes,
     /// The current attributes of the target's root. Absent if it is missing or not scanned.
     target: Option<EntryAttributes>,
+    /// True if a private root is copied into a cluster's top directory, which is open to all.
+    is_opened: bool,
 }
 
 impl<'a> Transfer<'a> {
@@ -74,6 +76,13 @@ impl<'a> Transfer<'a> {
             let Comparison { deletes, allows_empty, .. } = options.comparison().unwrap_or_default();
             let scan_source = || self.scan_source(roots.source.clone(), &exclusions);
             let may_delete = !deletes || allows_empty || has_file(world, scan_source()).await?;
+
+            if roots.is_opened {
+                self.observer.report(Event::Omitted(Omissions {
+                    directory_modes: 1,
+                    ..Omissions::default()
+                }));
+            }
 
             let run = Run {
                 transfer: self,
@@ -161,7 +170,9 @@ impl<'a> Transfer<'a> {
 
         // Copy no attributes to a cluster's top directory, which has none.
         let is_top = matches!(target, Side::Cluster(cluster) if cluster.prefix.is_empty());
+        let top = EntryAttributes { is_directory: true, ..EntryAttributes::default() };
         Ok(Roots {
+            is_opened: is_top && top.is_more_open_than(&source_root),
             source: if is_top { EntryAttributes::default() } else { source_root },
             target: target_root,
         })

@@ -80,6 +80,15 @@ fn an_owner_that_cannot_be_set_closes_the_file_and_is_reported() {
 }
 
 #[test]
+fn an_archived_program_is_set_user_id_only_for_its_own_user() {
+    let direction = Direction::Download(SaveOptions { privileged: true, ..SaveOptions::default() });
+    let rules = Preservation { direction, ..download_by(BOB, true) };
+
+    assert_eq!(rules.of_new(&file(ALICE, 0o4755), &file(BOB, 0o600)), file(BOB, 0o755));
+    assert_eq!(rules.of_new(&file(BOB, 0o4755), &file(BOB, 0o600)), file(BOB, 0o4755));
+}
+
+#[test]
 fn an_unfinished_copy_gives_nothing_to_the_users_of_an_inherited_acl() {
     let rules = Preservation::new(Direction::Upload, true);
     assert_eq!(rules.initial(&file(ALICE, 0o660)).mode, Some(0o600.into()));

@@ -23,14 +23,14 @@ fn missing_parents_come_back_as_they_were() {
 
     Mounted::shared().run(&format!(
         r#"{FUNCTIONS}
-        for name in snapshot name id moved; do private $name; done; id=$(stat -c %i id/pay)
+        for name in snapshot name id moved both; do private $name; done; id=$(stat -c %i id/pay)
         $DFS snapshot create $PREFIX monday
-        rm -r snapshot name id moved/pay; mv moved elsewhere
+        rm -r snapshot name id {{moved,both}}/pay; mv moved elsewhere; mv both gone; rmdir gone
         mkdir name; rmdir name; setfacl -d -m u:1002:rwx .
 
         $DFS snapshot restore $PREFIX monday snapshot/pay --yes
-        $DFS undelete $PREFIX/name/pay $PREFIX/moved/pay; $DFS undelete --id $id
-        for name in snapshot name id moved; do
+        $DFS undelete $PREFIX/{{name,moved,both}}/pay; $DFS undelete --id $id
+        for name in snapshot name id moved both; do
             soon has '700 1001' $name; is secret cat $name/pay; is '' getfacl -sR $name
         done"#
     ));
@@ -58,7 +58,11 @@ fn nothing_is_restored_into_a_directory_that_other_users_can_enter() {
 
         # A whole restore resets the mode, but cannot withdraw the grant.
         fails 'another directory' $DFS snapshot restore $PREFIX monday --yes --no-undo
-        soon has '700 1001' open; soon test -e open/pay; is own ls granted"#
+        soon has '700 1001' open; soon test -e open/pay; is own ls granted
+
+        # A directory with the same grants can take the files.
+        rm -r granted; mkdir granted; $DFS grant $PREFIX/granted --user successor --allow all
+        $DFS undelete $PREFIX/granted/own"#
     ));
 }
 

@@ -128,14 +128,41 @@ impl<'a> ParentRestorer<'a> {
             return Ok(());
         }
 
-        // The trash does not keep an implicit directory without attributes. A link recreates it.
-        let Some(former) = tree.find_directory(FileTarget::Inode(former_inode)).await? else {
-            return match live {
-                Some(live) => tree.check_grants(&live, former_inode).await,
-                None => Ok(()),
-            };
-        };
-        tree.restore_directory(&DirectoryInfo { name: name.clone(), ..former }).await.map(drop)
+        if let Some(former) = self.find_former(name, former_inode).await? {
+            return tree.restore_directory(&former).await.map(drop);
+        }
+
+        // The directory is gone, or it was renamed before its removal.
+        let may_replace = false;
+        match (tree.link(former_inode, name.clone(), may_replace).await, live) {
+            // The trash does not keep an implicit directory without attributes.
+            (Err(ClientError::NotFound { .. }), None) | (Ok(_), _) => Ok(()),
+            (Err(ClientError::NotFound { .. }), Some(live)) => {
+                tree.check_grants(&live, former_inode).await
+            }
+            // Without its attributes, the two directories cannot be compared.
+            (Err(ClientError::NameExists { .. }), Some(_)) => {
+                Err(ClientError::OtherDirectory { directory: name.clone() })
+            }
+            (Err(error), _) => Err(error),
+        }
+    }
+
+    /// Finds a directory that had `name`: anywhere in the tree, or under that name in the trash.
+    async fn find_former(
+        &self,
+        name: &FileName,
+        inode: InodeId,
+    ) -> Result<Option<DirectoryInfo>, ClientError> {
+        let id = FileTarget::Inode(inode);
+        if let Some(directory) = self.tree.find_directory(id.clone()).await? {
+            return Ok(Some(DirectoryInfo { name: name.clone(), ..directory }));
+        }
+
+        match self.tree.removal_of(&id, name).await? {
+            Some(DeletedFile { entry: ListEntry::Directory(directory), .. }) => Ok(Some(directory)),
+            _ => Ok(None),
+        }
     }
 }
 

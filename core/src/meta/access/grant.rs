@@ -1,12 +1,13 @@
 //! Changes and lists grants.
 
 use super::{Access, user};
+use crate::id::InodeId;
 use crate::meta::inode::{description, grants, inodes, mark};
 use crate::meta::record::IndexedGrant;
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, PageBudget};
 use crate::meta::tree::path;
-use crate::model::{ChangeGrant, ChangedGrant, EventPlace, Principal, Right, Rights};
+use crate::model::{ChangeGrant, ChangedGrant, EventPlace, FileTarget, Principal, Right, Rights};
 use crate::refusal::Refusal;
 use crate::wire::metadata::{Grant, ListGrants, ShowGrants};
 
@@ -78,14 +79,27 @@ impl Access<'_> {
         Ok(page)
     }
 
+    /// Returns `target` if it is a directory, even one in the trash, and otherwise its parent.
+    fn directory_with_grants(&self, target: &FileTarget) -> Result<InodeId, MetadataError> {
+        if let FileTarget::Inode(id) = *target
+            && inodes::get(self.view, id)?.is_some_and(|record| record.directory().is_some())
+        {
+            return Ok(id);
+        }
+
+        let (id, _, record) = path::resolve(self.view, None, target)?;
+        path::nearest_directory(self.view, target, id, &record)
+    }
+
     /// Returns one page of the grants that apply to a file or directory in the tree.
+    ///
+    /// For a directory in the trash, returns the grants that would come back with it.
     ///
     /// # Errors
     /// The caller has no right there, or the target does not exist.
     pub fn show_grants(&self, request: &ShowGrants) -> Result<Vec<Grant>, MetadataError> {
         self.check_visible(&request.target)?.ok_or(Refusal::NotFound)?;
-        let (id, _, record) = path::resolve(self.view, None, &request.target)?;
-        let nearest_directory = path::nearest_directory(self.view, &request.target, id, &record)?;
+        let nearest_directory = self.directory_with_grants(&request.target)?;
         let is_manager =
             self.requester.in_directory(self.view, nearest_directory)?.has(Right::Manage);
 

@@ -5,7 +5,7 @@
 //! the contents of files.
 
 use crate::entry::{Entry, EntryAttributes, FileNode, Node, parent};
-use crate::preservation::Preservation;
+use crate::preservation::{DirectoryGoal, Preservation};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::Omissions;
 use dfs_core::name::NameBytes;
@@ -353,8 +353,10 @@ impl Planner {
                 DirectoryStep { path, attributes: EntryAttributes::default(), differs: false }
             }
             Some(current) => {
-                let attributes = self.preservation.of_existing_directory(&path, &source, current);
-                self.plan.omissions += self.preservation.omissions(&source, Some(&attributes));
+                let is_new = false;
+                let DirectoryGoal { attributes, omissions } =
+                    self.preservation.of_directory(&path, &source, current, is_new);
+                self.plan.omissions += omissions;
                 if let Some(interim) = attributes.interim(current) {
                     self.plan.restricted_directories.push((path.clone(), interim));
                 }

@@ -50,6 +50,13 @@ pub enum Direction {
     BetweenClusters,
 }
 
+/// The state of a directory after a transfer.
+pub struct DirectoryGoal {
+    pub attributes: EntryAttributes,
+    /// The source's attributes that the directory does not get.
+    pub omissions: Omissions,
+}
+
 /// The ids with which this process creates local files.
 #[derive(Clone, Debug)]
 struct LocalUser {
@@ -160,17 +167,25 @@ impl Preservation {
         self.merge(source, current, self.existing)
     }
 
-    /// Like [`Preservation::of_existing`], for the directory at `path`, which may be the root.
-    pub(crate) fn of_existing_directory(
+    /// Decides the final attributes of the directory at `path`, which may be the root.
+    pub(crate) fn of_directory(
         &self,
         path: &NameBytes,
         source: &EntryAttributes,
         current: &EntryAttributes,
-    ) -> EntryAttributes {
-        if path.is_empty() && !self.is_archive {
-            return EntryAttributes { modified: None, ..current.clone() };
+        is_new: bool,
+    ) -> DirectoryGoal {
+        if path.is_empty() && !is_new && !self.is_archive {
+            // Do not count the owner: the advice to use `--archive` could give a home away.
+            return DirectoryGoal {
+                attributes: EntryAttributes { modified: None, ..current.clone() },
+                omissions: Omissions { owners: 0, ..self.omissions(source, Some(current)) },
+            };
         }
-        self.of_existing(source, current)
+
+        let attributes =
+            if is_new { self.of_new(source, current) } else { self.of_existing(source, current) };
+        DirectoryGoal { omissions: self.omissions(source, Some(&attributes)), attributes }
     }
 
     /// Returns the part of a directory's final `attributes` to set after its last entry.

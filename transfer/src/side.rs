@@ -6,7 +6,7 @@
 use crate::entry::{Entry, EntryAttributes, FileIdentity, Node, parent};
 use crate::local::attribute;
 use crate::local::directory::{NEW_DIRECTORY_MODE, create_directories, open_below};
-use crate::preservation::Preservation;
+use crate::preservation::{DirectoryGoal, Preservation};
 use crate::stored;
 use dfs_client::failure::{Failure, FailureKind, of_directory};
 use dfs_client::local_file::{Links, blocking, sync};
@@ -320,11 +320,8 @@ impl ClusterSide {
         };
 
         let mut current = EntryAttributes::from(directory.clone());
-        let attributes = if is_new {
-            preservation.of_new(source, &current)
-        } else {
-            preservation.of_existing_directory(path, source, &current)
-        };
+        let DirectoryGoal { attributes, omissions } =
+            preservation.of_directory(path, source, &current, is_new);
 
         // Complete a new directory at once: after an interruption, it counts as an existing one.
         let first_change = if is_new && preservation.copies_everything() {
@@ -337,7 +334,6 @@ impl ClusterSide {
             current = change;
         }
 
-        let omissions = preservation.omissions(source, Some(&attributes));
         Ok(ReadyDirectory { remaining: preservation.remaining(attributes, &current), omissions })
     }
 
@@ -418,11 +414,8 @@ impl LocalSide {
 
         let directory = self.open(path, FileType::Regular)?;
         let mut current = attribute::read(&directory).map_err(to_failure)?;
-        let attributes = if is_new {
-            preservation.of_new(source, &current)
-        } else {
-            preservation.of_existing_directory(path, source, &current)
-        };
+        let DirectoryGoal { attributes, omissions } =
+            preservation.of_directory(path, source, &current, is_new);
 
         if !is_new && let Some(interim) = attributes.interim(&current) {
             attribute::write(&directory, &interim, preservation.copies_everything())
@@ -435,7 +428,6 @@ impl LocalSide {
             make_writable(&directory);
         }
 
-        let omissions = preservation.omissions(source, Some(&attributes));
         Ok(ReadyDirectory { remaining: preservation.remaining(attributes, &current), omissions })
     }
 

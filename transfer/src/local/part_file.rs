@@ -239,7 +239,7 @@ impl PartFile {
 
         let attributes = match target.symlink_metadata() {
             Ok(metadata) if metadata.is_file() => {
-                // Try to keep the old owner, unless the source's replaces it. Use two calls, because
+                // Try to keep the old owner, unless the source's replaces it. Use two calls:
                 // changing the group may be permitted where changing the user is not.
                 if !is_archive || source.owner.is_none() {
                     let _ = fchown(file, None, Some(metadata.gid()));

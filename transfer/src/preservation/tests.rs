@@ -38,7 +38,10 @@ fn only_an_archive_changes_an_existing_root() {
     for direction in [Direction::Upload, Direction::WithinCluster, Direction::BetweenClusters] {
         for (is_archive, expected) in [(false, &home), (true, &source)] {
             let rules = Preservation::new(direction, is_archive).for_mirror();
-            assert_eq!(rules.of_existing_directory(&"".into(), &source, &home), *expected);
+            let is_new = false;
+            let goal = rules.of_directory(&"".into(), &source, &home, is_new);
+            assert_eq!(goal.attributes, *expected);
+            assert_eq!(goal.omissions.owners, 0);
         }
     }
 }

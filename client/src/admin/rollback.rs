@@ -69,8 +69,9 @@ pub struct Rollback {
 /// The error for a rollback that did not restore all names.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{} not restored; the first is {first_name}: {cause}",
-    count(*failed_names, "name was", "names were")
+    "{} not restored; the first is {}: {cause}",
+    count(*failed_names, "name was", "names were"),
+    if first_name.is_empty() { "the target itself".to_owned() } else { first_name.to_string() }
 )]
 pub struct IncompleteRollback {
     /// Number of names that were not restored.

@@ -145,7 +145,9 @@ impl RollbackReport {
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for UnrestoredName { name, error } in &self.failed {
-            lines.push(format!("not restored: {name}: {error}"));
+            // The directory that was to be restored has the empty name.
+            let subject = if name.is_empty() { String::new() } else { format!("{name}: ") };
+            lines.push(format!("not restored: {subject}{error}"));
         }
         for MissingSettings { directory, settings } in &self.missing_settings {
             lines.push(format!("{directory} is restored without its {}", settings.join(", ")));

@@ -8,6 +8,7 @@
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
+use dfs_core::checksum::Digest;
 use dfs_core::id::{ChunkId, Epoch, NodeId};
 use dfs_core::meta::CopyChange;
 use dfs_core::meta::inspect::{GroupRecord, NodeCopies};
@@ -53,11 +54,13 @@ impl CopiesAreAccountedFor {
             }
 
             // The new replica must have the chunk's checksum. Skip receipts for another epoch of
-            // the chunk.
+            // the chunk, and for parity whose record was deleted and has returned as a placeholder,
+            // because another chunk of its group was found after a recovery.
             let group = tables.groups.get(&(chunk.blob.number, chunk.index.group()));
             let slot = chunk.index.slot();
             let current_group = group.filter(|group| epoch_of(group, slot) == Some(epoch));
             if let Some(checksum) = current_group.and_then(|group| group.checksum(slot))
+                && checksum != Digest::UNKNOWN
                 && checksum != *read_back
             {
                 return Err(format!(
@@ -99,6 +102,10 @@ impl CopiesAreAccountedFor {
                     "storage node {node} is listed for chunk {chunk}, which does not exist"
                 ));
             };
+
+            if group.checksum(slot) == Some(Digest::UNKNOWN) {
+                return Err(format!("storage node {node} is listed for the placeholder {chunk}"));
+            }
 
             let is_placed = placement.nodes.iter().any(|placed| holder.is_on(*placed));
             // If receipts were dropped before this check read them, one of them may explain the

@@ -24,7 +24,7 @@ use crate::exchange::{BiStream, CallError, Exchange, TransferLimits, WaitLimits}
 use crate::frame;
 use crate::lock::Mutex;
 use dfs_core::build::Build;
-use dfs_core::id::{NodeId, Role};
+use dfs_core::id::{KeyId, NodeId, Role};
 use dfs_core::wire::Request;
 use futures_util::future::{BoxFuture, FutureExt};
 use serde::{Deserialize, Serialize};
@@ -235,6 +235,16 @@ impl Peers {
             exchange.send_request(request.into_frame(deadline_ms)?).await?;
             Ok(exchange)
         })
+    }
+
+    /// Connects to a peer, and returns the key in its certificate.
+    ///
+    /// Returns `None` if the peer cannot be reached within `timeout`.
+    pub async fn key_of(&self, to: &Destination, timeout: Duration) -> Option<KeyId> {
+        let slot = self.slot(to, ConnectionClass::Control);
+        let attempt = self.shared.world.scope.timeout(timeout, slot.connection(&self.shared));
+        let connection = attempt.await.ok()?.ok()?;
+        identify(&self.shared, &connection).ok().map(|certificate| certificate.key)
     }
 
     /// Returns true if a connection to the peer is open.

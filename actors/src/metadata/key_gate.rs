@@ -13,7 +13,7 @@ use dfs_core::model::KeyHolder;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::{Join, ShowTime, WhoLeads};
-use dfs_core::wire::{Request, Service};
+use dfs_core::wire::{NodeAddress, Request, Service};
 use dfs_engine::raft::{self, RaftHandle};
 use dfs_transport::endpoint::{Endpoint, InboundRequest, PeerKey};
 use dfs_transport::identity::PeerIdentity;
@@ -29,6 +29,8 @@ use tokio::time::{Instant, sleep};
 const PASSED_KEYS_MAX: usize = 20_000;
 /// How often a node checks that its own key is listed. Also the timeout for the leader's reply.
 const OWN_KEY_PAUSE: Duration = Duration::from_secs(2);
+/// Timeout for connecting to a member, to learn its key.
+const MEMBER_KEY_WITHIN: Duration = Duration::from_secs(3);
 
 /// Decides whether the leader serves a key that is not revoked. Clones share one cache.
 #[derive(Clone)]
@@ -37,7 +39,7 @@ pub struct KeyGate {
     endpoint: Endpoint,
     /// The cache of accepted keys, each with the identity that it was accepted for.
     passed: Arc<Mutex<BTreeMap<KeyId, PeerIdentity>>>,
-    /// The keys from which this node accepted Raft requests although it knew no such member.
+    /// The keys from which this node accepted Raft requests.
     raft_peers: Arc<Mutex<BTreeSet<KeyId>>>,
 }
 
@@ -100,7 +102,7 @@ impl KeyGate {
         KeyGate { raft, endpoint, passed: Arc::default(), raft_peers: Arc::default() }
     }
 
-    /// Describes a key and its certificate in the form that the state machine checks.
+    /// Describes this node's own key, or one that the root key certified, for the state machine.
     pub(crate) fn presented(
         &self,
         holder: KeyHolder,
@@ -109,13 +111,51 @@ impl KeyGate {
     ) -> PresentedKey {
         // The state machine cannot see the Raft membership, so tell it whether the holder is a
         // member.
-        let is_member = self
-            .raft
-            .state()
-            .members
-            .iter()
-            .any(|member| Some(NodeName::metadata(member.node)) == holder.node());
+        let is_member = self.member_named(&holder).is_some();
         PresentedKey { key, holder, signed_after, is_member }
+    }
+
+    /// Returns the member of the metadata cluster that has the holder's name.
+    fn member_named(&self, holder: &KeyHolder) -> Option<NodeAddress> {
+        let name = holder.node()?;
+        let members = self.raft.state().members;
+        members.iter().find(|member| NodeName::metadata(member.node) == name).copied()
+    }
+
+    /// Describes a peer's key. It counts as a member's only if the member really uses it.
+    ///
+    /// The name is not enough after a recovery, which can give a lost key's name to a new node.
+    /// Fails with [`Refusal::Unavailable`] if the member must be asked, and does not respond.
+    async fn identify(&self, peer: &PeerKey) -> Result<PresentedKey, Refusal> {
+        let PeerKey { key, signed_after, .. } = *peer;
+        let holder = holder_of(&peer.peer);
+        let stranger = PresentedKey { key, holder, signed_after, is_member: false };
+        let Some(member) = self.member_named(&stranger.holder) else { return Ok(stranger) };
+
+        let is_member = !self.needs_admission(stranger.clone()).await
+            || Box::pin(self.key_of(member)).await? == key;
+        Ok(PresentedKey { is_member, ..stranger })
+    }
+
+    /// Returns true if the cluster was recovered, and this node's state does not accept the key.
+    async fn needs_admission(&self, key: PresentedKey) -> bool {
+        if self.raft.state().cluster.is_none_or(|cluster| cluster.history.number() == 0) {
+            return false;
+        }
+
+        let verdict = self.raft.read_local(move |view| meta::judge_key(view, &key)).await;
+        !matches!(verdict, Ok(KeyVerdict::Listed | KeyVerdict::New))
+    }
+
+    /// Returns the key that a member presents at its address.
+    async fn key_of(&self, NodeAddress { node, address }: NodeAddress) -> Result<KeyId, Refusal> {
+        if self.endpoint.identity().node() == Some(node) {
+            return Ok(self.endpoint.key_id());
+        }
+
+        let destination = Destination { address, role: Role::Metadata, node: Some(node) };
+        let key = self.endpoint.peers().key_of(&destination, MEMBER_KEY_WITHIN).await;
+        key.ok_or(Refusal::Unavailable)
     }
 
     /// Checks the keys of a request's sender and forwarder, and lists them if they are new.
@@ -157,8 +197,10 @@ impl KeyGate {
             return Ok(KeyCheckOutcome::Unchecked);
         }
 
-        let key = self.presented(holder_of(&sender.peer), sender.key, sender.signed_after);
         // Box this rare path, so that it does not enlarge the future of every request.
+        let Sender { ref peer, key, signed_after, .. } = *sender;
+        let key =
+            Box::pin(self.identify(&PeerKey { peer: peer.clone(), key, signed_after })).await?;
         let outcome =
             Box::pin(self.judge(key, waits_for_revocation_lists(sender), may_stay_unlisted))
                 .await?;
@@ -195,7 +237,7 @@ impl KeyGate {
     ///
     /// After a recovery, only members pass before the revocation lists are restored.
     async fn check_node(&self, node: &PeerKey) -> Result<(), Refusal> {
-        let presented = self.presented(holder_of(&node.peer), node.key, node.signed_after);
+        let presented = self.identify(node).await?;
         let needs_lists = !presented.is_member;
         let is_cached = self.passed.lock().get(&node.key) == Some(&node.peer);
         if is_cached && !needs_lists {
@@ -217,15 +259,20 @@ impl KeyGate {
             return Box::pin(self.check_node(sender)).await;
         }
 
-        let validator = self.endpoint.validator();
-        let is_member = sender.peer.node().is_some_and(|node| validator.is_member(node));
-        if is_member || self.raft_peers.lock().contains(&sender.key) {
+        if self.raft_peers.lock().contains(&sender.key) {
             return Ok(());
         }
 
-        // The sender may have joined while this node was offline, so a refusal makes this node ask
-        // the other members.
-        let check = Box::pin(self.check_raft_stranger(sender));
+        // Accept a node that joined while this one was offline, if the other members report it.
+        // Its key is checked once this node has caught up, and knows its address.
+        let validator = self.endpoint.validator();
+        let is_reported = sender.peer.node().is_some_and(|node| validator.is_member(node));
+        if is_reported && self.member_named(&holder_of(&sender.peer)).is_none() {
+            return Ok(());
+        }
+
+        // A refusal makes this node ask for that report.
+        let check = Box::pin(self.check_new_raft_peer(sender));
         check.await.inspect_err(|_| validator.doubt_members())?;
 
         // Remember the key: a new node that catches up passes through states that predate its
@@ -237,10 +284,10 @@ impl KeyGate {
         Ok(())
     }
 
-    /// Checks the key of a Raft peer that is no known member against this node's own state.
-    async fn check_raft_stranger(&self, sender: &PeerKey) -> Result<(), Refusal> {
-        // The endpoint's copy of the membership can lag, and an empty node knows no keys.
-        let presented = self.presented(holder_of(&sender.peer), sender.key, sender.signed_after);
+    /// Checks the key of a Raft peer against this node's own state.
+    async fn check_new_raft_peer(&self, sender: &PeerKey) -> Result<(), Refusal> {
+        let presented = self.identify(sender).await?;
+        // An empty node knows no keys.
         if presented.is_member || self.raft.state().cluster.is_none() {
             return Ok(());
         }
@@ -257,12 +304,12 @@ impl KeyGate {
         signer: &PeerKey,
         sender: NodeId,
     ) -> Result<(), Refusal> {
-        let presented = self.presented(holder_of(&signer.peer), signer.key, signer.signed_after);
         let awaited_nodes = self.raft.read(|view| meta::admission_waits(view)).await?.lists;
         if awaited_nodes.contains(&sender) {
             return Ok(());
         }
 
+        let presented = self.identify(signer).await?;
         let candidate = presented.clone();
         let verdict = self.raft.read(move |view| meta::judge_key(view, &candidate)).await?;
         if verdict != KeyVerdict::Unknown {

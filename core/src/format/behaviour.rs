@@ -100,30 +100,34 @@ impl Behaviour {
     #[must_use]
     pub const fn level(self) -> FormatLevel {
         match self {
-            Behaviour::AdoptsParity
-            | Behaviour::KeepsDamagedReplicas
-            | Behaviour::HomesKeepTheirQuota
-            | Behaviour::GroupReadTokens => FormatLevel::THIRD,
-            Behaviour::ListsPrivileges
-            | Behaviour::DisablesAdministrators
-            | Behaviour::HomesBelowGrants
-            | Behaviour::ChecksHeldFiles => FormatLevel::THIRD,
-            Behaviour::CountsReclaimable | Behaviour::ReportsQuotaPurges => FormatLevel::THIRD,
-            Behaviour::PoliciesFollowPaths | Behaviour::GuardsNamesInUse => FormatLevel::THIRD,
-            Behaviour::EventsInApply => FormatLevel::SECOND,
-            Behaviour::SkipsReplacedBase | Behaviour::UndoSnapshots => FormatLevel::THIRD,
-            Behaviour::IndexesReferences | Behaviour::FollowsReferences => FormatLevel::SECOND,
-            Behaviour::KeepsFilesPrivate => FormatLevel::THIRD,
-            Behaviour::ReservedNames | Behaviour::UserSettings | Behaviour::ResumesSessions => {
-                FormatLevel::SECOND
-            }
-            Behaviour::CommonFacts | Behaviour::RestoresVersions | Behaviour::ChargesData => {
-                FormatLevel::SECOND
-            }
-            Behaviour::CredentialOrigins
+            Behaviour::AllCredentialsRevoked
+            | Behaviour::ChargesData
+            | Behaviour::CommonFacts
+            | Behaviour::CredentialOrigins
+            | Behaviour::EventsInApply
+            | Behaviour::FollowsReferences
+            | Behaviour::IndexesReferences
             | Behaviour::KeyAdmission
-            | Behaviour::AllCredentialsRevoked => FormatLevel::SECOND,
-            Behaviour::IgnoresOldClients => FormatLevel::THIRD,
+            | Behaviour::ReservedNames
+            | Behaviour::RestoresVersions
+            | Behaviour::ResumesSessions
+            | Behaviour::UserSettings => FormatLevel::SECOND,
+            Behaviour::AdoptsParity
+            | Behaviour::ChecksHeldFiles
+            | Behaviour::CountsReclaimable
+            | Behaviour::DisablesAdministrators
+            | Behaviour::GroupReadTokens
+            | Behaviour::GuardsNamesInUse
+            | Behaviour::HomesBelowGrants
+            | Behaviour::HomesKeepTheirQuota
+            | Behaviour::IgnoresOldClients
+            | Behaviour::KeepsDamagedReplicas
+            | Behaviour::KeepsFilesPrivate
+            | Behaviour::ListsPrivileges
+            | Behaviour::PoliciesFollowPaths
+            | Behaviour::ReportsQuotaPurges
+            | Behaviour::SkipsReplacedBase
+            | Behaviour::UndoSnapshots => FormatLevel::THIRD,
         }
     }
 }

@@ -279,4 +279,16 @@ async fn a_metadata_key_that_a_recovery_lost_can_neither_use_raft_nor_forward() 
     };
     assert_eq!(thief.call(&leader, &as_carol).await.err(), refusal);
     assert!(site.admin("certs admit").succeeds().stdout.contains("metadata-2"));
+
+    // The key stays refused when an honest node gets its name.
+    site.join(3, &site.invite("metadata"), "--data a3").succeeds();
+    site.start(3);
+    wait_until("the new node is a member", || site.admin("nodes metadata-2").code == 0);
+    for (call, method) in all_calls(Service::Raft).into_iter().zip(1..) {
+        if method != INTRODUCE {
+            assert_eq!(call(&thief, &leader).await, refusal, "request {method}");
+        }
+    }
+    assert_eq!(thief.call(&leader, &as_carol).await.err(), refusal);
+    assert_eq!(thief.call(&leader, &ExportKeySecret {}).await.err(), refusal);
 }

@@ -35,7 +35,7 @@ pub struct PresentedKey {
     /// Absent if an issuer has signed it, because an issuer can state any time. Also absent if the
     /// request was forwarded.
     pub signed_after: Option<WallTime>,
-    /// True if the certificate names a member of the metadata cluster.
+    /// True if the key belongs to a member of the metadata cluster.
     pub is_member: bool,
 }
 

@@ -137,8 +137,7 @@ impl Objects<'_> {
             spans,
             download,
         );
-        let outcome =
-            Box::pin(self.put_sparse(reader, layout, request, target, Some(file.revision()))).await;
+        let outcome = Box::pin(self.put_sparse(reader, layout, request, target, Some(file))).await;
 
         outcome.map_err(|error| match error {
             // The upload's source is a download, so unwrap the download's own error.

@@ -10,10 +10,10 @@ use crate::files::sparse::SparseLayout;
 use crate::files::upload::{StageRequest, StagedUpload, Stager};
 use crate::files::writer::{FileChange, FileWriter};
 use bytes::Bytes;
-use dfs_core::id::Revision;
+use dfs_core::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    AbortUpload, Commit, CommitTarget, Committed, Expect, StoredObject,
+    AbortUpload, Commit, CommitTarget, Committed, Expect, FileInfo, StoredObject,
 };
 use std::io;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl Objects<'_> {
             }
         };
 
-        Ok(upload.commit(commit, staged, None).await?)
+        Ok(upload.commit(commit, staged, None, None).await?)
     }
 
     /// Stores a sparse object or part. `data` delivers the data ranges of `layout`.
@@ -74,7 +74,7 @@ impl Objects<'_> {
         layout: SparseLayout,
         request: StageRequest<'_>,
         target: CommitTarget,
-        source: Option<Revision>,
+        source: Option<&FileInfo>,
     ) -> Result<StoredObject, ClientError> {
         let request = StageRequest { needs_open_upload: layout.needs_map(), ..request };
         let mut upload = BodyUpload::new(self.0, data, request);
@@ -83,8 +83,8 @@ impl Objects<'_> {
             Err(error) => return Err(upload.fail(error).await),
         };
 
-        let commit = Commit { base: source, ..Commit::whole(target, Expect::Any, layout.size) };
-        upload.commit(commit, staged, Some(layout)).await
+        let commit = Commit::whole(target, Expect::Any, layout.size);
+        upload.commit(commit, staged, Some(layout), source).await
     }
 }
 
@@ -152,16 +152,20 @@ impl<'a, S: Source> BodyUpload<'a, S> {
         commit: Commit<()>,
         staged: StagedUpload,
         layout: Option<SparseLayout>,
+        source: Option<&FileInfo>,
     ) -> Result<StoredObject, ClientError> {
+        let commit = Commit { base: source.map(FileInfo::revision), ..commit };
         let mut change =
             BodyCommit { stager: &mut self.stager, commit, layout, staged: Some(staged) };
         let mut result = Box::pin(FileWriter::new(self.client).write(&mut change)).await;
 
         // Retry without a base that has too many extents for format level 2. That level takes no
-        // permissions from it anyway.
+        // permissions from it anyway. Large extended attributes can cause the same refusal at any
+        // level, and must not make a copy lose its source's permissions.
         if matches!(result, Err(ClientError::Refused(Refusal::TooLarge)))
-            && change.commit.base.take().is_some()
+            && source.is_some_and(|file| file.extended.bytes() <= EXTENDED_ATTRIBUTES_BYTES_MAX)
         {
+            change.commit.base = None;
             result = Box::pin(FileWriter::new(self.client).write(&mut change)).await;
         }
 

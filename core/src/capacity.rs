@@ -83,6 +83,27 @@ pub fn divide_shared(nodes: &mut [NodeSpace]) {
     }
 }
 
+/// Returns how many bytes of deleted chunks a node's file system has yet to report as free.
+///
+/// `unreleased_bytes` is the result for the `old` load, and `new` is the node's next one.
+#[must_use]
+pub fn unreleased_after(unreleased_bytes: u64, old: &StorageLoad, new: &StorageLoad) -> u64 {
+    let size = |load: &StorageLoad| load.chunk_bytes.saturating_add(load.available_bytes);
+    let missing_bytes = unreleased_bytes.saturating_add(size(old)).saturating_sub(size(new));
+
+    // Other programs can take space too, so count no more than was deleted.
+    let deleted_bytes = old.chunk_bytes.saturating_sub(new.chunk_bytes);
+    missing_bytes.min(unreleased_bytes.saturating_add(deleted_bytes))
+}
+
+/// Returns a node's load once its file system has released `bytes` of deleted chunks.
+#[must_use]
+pub fn after_release(load: StorageLoad, bytes: u64) -> StorageLoad {
+    let available_bytes = load.available_bytes.saturating_add(bytes);
+    let regains_space = load.is_full() && available_bytes >= u64::from(CHUNK_BYTES_DEFAULT);
+    StorageLoad { available_bytes, refuses_chunks: load.refuses_chunks && !regains_space, ..load }
+}
+
 /// Returns the live `nodes` as they will be once all deleted data is freed.
 ///
 /// `reclaimable_bytes` returns the cluster's deleted data, with redundancy, without the blobs that

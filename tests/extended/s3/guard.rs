@@ -350,15 +350,14 @@ fn an_upload_of_a_range_is_not_taken_for_the_whole_object() {
         .fails(501, "NotImplemented");
 }
 
-/// Repeated overwrites fill a quota's trash. The gateway then returns `SlowDown` instead of
-/// waiting.
+/// The trash that the quota gives up counts for the writer, so no upload has to slow down.
 #[test]
-fn an_upload_that_would_wait_long_for_the_trash_of_its_quota_is_told_to_slow_down() {
+fn repeated_overwrites_do_not_wait_for_the_trash_of_their_quota() {
     let s3 = S3::shared();
     s3.cluster.run(&["quota", &s3.bucket("full-trash"), "--bytes", "1MiB"]).succeeds();
-    let mut responses =
-        (0..20).map(|round| s3.put("/full-trash/a").body(bytes(400_000, round)).send());
-    responses.find(|response| response.status != 200).expect("a refusal").fails(503, "SlowDown");
+    for round in 0..12 {
+        assert_eq!(s3.put("/full-trash/a").body(bytes(400_000, round)).send().status, 200);
+    }
 }
 
 /// Imports a key for `dev`, and returns an S3 client that signs with it.

@@ -42,13 +42,20 @@ impl NamespaceServer {
             }
         }
 
+        // Read the loads after the deleted data, so that a deletion in between is in one of them.
+        let deleted_bytes = self.deleted_bytes().await?;
+        let mut expected_spaces = targets.clone();
+        for space in &mut expected_spaces {
+            space.load = self.freed.expected_load(space.node).unwrap_or(space.load);
+        }
+
         // Count a file system only once if several nodes share it.
         capacity::divide_shared(&mut targets);
+        capacity::divide_shared(&mut expected_spaces);
         let capacity_bytes = targets.iter().map(|node| node.load.capacity_bytes).sum();
         let available_bytes = targets.iter().map(|node| node.load.available_bytes).sum();
 
-        let deleted_bytes = self.deleted_bytes().await?;
-        let mut reclaimed = capacity::after_reclaiming(&targets, records.len(), |node| {
+        let mut reclaimed = capacity::after_reclaiming(&expected_spaces, records.len(), |node| {
             deleted_bytes.get(&node).copied().unwrap_or(0)
         });
 

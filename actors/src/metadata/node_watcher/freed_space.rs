@@ -55,6 +55,8 @@ const LOW_SPACE_BYTES: u64 = 16 * CHUNK_BYTES_DEFAULT as u64;
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// A write counts as waiting for this long after its last try.
 const WRITE_WAITS_FOR: Duration = Duration::from_secs(30);
+/// How long a storage node may take to release the space of deleted chunks, by holes or compaction.
+const RELEASE_TIME_MAX: Duration = Duration::from_secs(90);
 /// Maximum number of unreleased parts of the freed list. Beyond it, adjacent parts are merged.
 const PARTS_MAX: usize = 256;
 /// Maximum age of metadata backups while storage nodes are low on space.
@@ -83,6 +85,8 @@ struct Progress {
     deleted: BTreeMap<NodeId, u64>,
     /// The space of each live storage node, and when it was reported.
     space: BTreeMap<NodeId, (Instant, StorageLoad)>,
+    /// The space of deleted chunks that each storage node does not report as free yet.
+    unreleased: BTreeMap<NodeId, UnreleasedSpace>,
     /// When a write was last told to wait for the space of deleted files.
     write_waited_at: Option<Instant>,
     /// True if storage nodes are low on space, so deleted files are freed early.
@@ -115,6 +119,14 @@ impl Progress {
             self.parts.iter().find(|part| part.end >= self.urgent_before).or(self.parts.back())?;
         Some(part.index)
     }
+}
+
+/// The space of chunks that a storage node has deleted, but that its file system still holds.
+#[derive(Clone, Copy, Debug)]
+struct UnreleasedSpace {
+    bytes: u64,
+    /// When the first of these chunks was deleted.
+    since: Instant,
 }
 
 /// Returns true if a storage node would still be low on space after deleting `freed_bytes`.
@@ -186,10 +198,28 @@ impl FreedSpace {
     /// Records the space of a storage node. A disk that hangs or has failed counts like a dead one.
     pub fn record_space(&self, node: NodeId, load: &StorageLoad) {
         let mut progress = self.progress.lock();
-        if !load.is_faulty() {
-            progress.space.insert(node, (Instant::now(), *load));
+        if !load.is_faulty()
+            && let Some((_, old_load)) = progress.space.insert(node, (Instant::now(), *load))
+        {
+            let earlier = progress
+                .unreleased
+                .remove(&node)
+                .filter(|space| space.since.elapsed() < RELEASE_TIME_MAX)
+                .unwrap_or(UnreleasedSpace { bytes: 0, since: Instant::now() });
+            let bytes = capacity::unreleased_after(earlier.bytes, &old_load, load);
+            if bytes > 0 {
+                progress.unreleased.insert(node, UnreleasedSpace { bytes, ..earlier });
+            }
         }
         progress.backup_bytes = progress.backup_bytes.max(load.backup_bytes);
+    }
+
+    /// Returns a storage node's latest load, with the chunks that it has just deleted as free space.
+    pub fn expected_load(&self, node: NodeId) -> Option<StorageLoad> {
+        let progress = self.progress.lock();
+        let (_, load) = *progress.space.get(&node)?;
+        let bytes = progress.unreleased.get(&node).map_or(0, |space| space.bytes);
+        Some(capacity::after_release(load, bytes))
     }
 
     /// Returns the size of the largest backup that a storage node has reported to this leader, in
@@ -536,6 +566,27 @@ mod tests {
         );
         assert_eq!(freed.record(NodeId(1), 3, Some(120), None), 9);
         assert!(!is_asked(None), "other content waits for the next regular backup");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn deleted_chunks_count_as_free_while_the_file_system_releases_them() {
+        let freed = FreedSpace::default();
+        let expected_mib = |chunk_mib: u64, free_mib: u64| {
+            let load = StorageLoad {
+                chunk_bytes: chunk_mib << 20,
+                available_bytes: free_mib << 20,
+                ..Default::default()
+            };
+            freed.record_space(NodeId(1), &load);
+            freed.expected_load(NodeId(1)).unwrap().available_bytes >> 20
+        };
+
+        assert_eq!(expected_mib(100, 0), 0);
+        assert_eq!(expected_mib(60, 0), 40);
+        assert_eq!(expected_mib(60, 30), 40);
+
+        tokio::time::advance(RELEASE_TIME_MAX).await;
+        assert_eq!(expected_mib(60, 30), 30);
     }
 
     #[test]

@@ -143,6 +143,43 @@ fn overwrite_replaces_a_file_with_a_directory_and_back() {
     assert_eq!(user.tree("copy"), user.tree("two"));
 }
 
+#[test]
+fn an_implicit_target_may_lose_its_last_entry() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    user.write("file", "new");
+    user.run("put file implicit/source/a").succeeds();
+    user.run("put file implicit/target/a/b").succeeds();
+
+    user.run("sync --delete dfs:implicit/source dfs:implicit/target").succeeds();
+    assert_eq!(cluster.get("implicit/target/a"), b"new");
+}
+
+#[test]
+fn a_new_mode_does_not_reach_a_former_hard_link() {
+    let cluster = Cluster::shared();
+    let user = User::of(&cluster);
+    let set_mode = |mode| fs::set_permissions(user.path("source/a"), Permissions::from_mode(mode));
+    let sync_both = || {
+        user.run("sync source dfs:relinked").succeeds();
+        user.run("sync dfs:relinked copy").succeeds();
+    };
+
+    user.write("source/a", "text");
+    set_mode(0o600).unwrap();
+    fs::hard_link(user.path("source/a"), user.path("source/b")).unwrap();
+    sync_both();
+
+    // `a` becomes a public file that again has two names. `b` stays private.
+    fs::remove_file(user.path("source/a")).unwrap();
+    user.write("source/a", "text");
+    set_mode(0o644).unwrap();
+    fs::hard_link(user.path("source/a"), user.path("source/c")).unwrap();
+    sync_both();
+
+    assert_eq!(user.tree("copy"), user.tree("source"));
+}
+
 /// Changes a tree after a transfer is planned, and before it copies the first file.
 struct Disturbance<F> {
     change: RefCell<Option<F>>,

@@ -299,9 +299,11 @@ impl Planner {
             FileChange::Copy
         } else if !attributes.changes(&current) {
             FileChange::Nothing
-        } else if target.links > source.links {
+        } else if target.links > source.links
+            || (target.links > 1 && attributes.changes_more_than_time(&current))
+        {
             // Copy the file, because new attributes would also affect the target's other hard
-            // links.
+            // links. Even if the source has as many, they may be other names.
             FileChange::Copy
         } else {
             FileChange::Attributes

@@ -7,7 +7,7 @@ use crate::exclusion::Exclusions;
 use crate::side::Side;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{blocking, unescape_mount_path};
-use dfs_client::{ClientError, InodeId};
+use dfs_client::{ClientError, FileTarget, InodeId};
 use dfs_core::name::NameBytes;
 use dfs_core::wire::metadata::ListEntry;
 use dfs_transport::world::World;
@@ -61,6 +61,27 @@ impl<'a> RootGuard<'a> {
         let mut mount_points = mount_points(side);
         mount_points.retain(|path| !exclusions.covers(path));
         Ok(RootGuard { side, identity, _directory: directory, mount_points })
+    }
+
+    /// Like [`RootGuard::new`], for the tree that a transfer changes.
+    ///
+    /// An implicit root in a cluster is not guarded. It disappears when the transfer removes its
+    /// last entry, and returns as another inode with the next one.
+    pub async fn of_target(
+        world: &World,
+        side: &'a Side,
+        exclusions: &Exclusions,
+    ) -> Result<RootGuard<'a>, Failure> {
+        let mut guard = RootGuard::new(world, side, exclusions).await?;
+
+        if let (Side::Cluster(cluster), Some(RootIdentity::Stored(inode))) = (side, guard.identity)
+            && let Ok(Some(ListEntry::Directory(root))) =
+                cluster.tree.find(FileTarget::Inode(inode)).await
+            && !root.is_kept
+        {
+            guard.identity = None;
+        }
+        Ok(guard)
     }
 
     /// Fails if the root's path no longer leads to the same directory.

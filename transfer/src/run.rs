@@ -335,7 +335,7 @@ impl Run<'_> {
     async fn guard_target_root(&self) -> Result<(), Failure> {
         let Transfer { world, target, .. } = self.transfer;
         if self.target_root.get().is_none() && self.changes_target() {
-            let guard = RootGuard::new(world, target, &self.exclusions).await?;
+            let guard = RootGuard::of_target(world, target, &self.exclusions).await?;
             self.target_root.get_or_init(|| guard);
         }
         Ok(())

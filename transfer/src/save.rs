@@ -206,15 +206,14 @@ impl<'a> Saver<'a> {
         }
 
         let source = EntryAttributes::from(file);
-        let source_links = u64::from(file.links).max(1);
         let preservation = self.preservation.clone();
         let update = move || -> io::Result<bool> {
             let current = attribute::read(&copy)?;
             let attributes = preservation.of_existing(&source, &current);
 
             // Do not reuse a file that has just changed, or whose other names would change too.
-            let affects_other_names = copy.metadata()?.nlink() > source_links
-                && attributes.changes_more_than_time(&current);
+            let affects_other_names =
+                copy.metadata()?.nlink() > 1 && attributes.changes_more_than_time(&current);
             if affects_other_names || current.modified != Some(local_time) {
                 return Ok(false);
             }

@@ -216,9 +216,11 @@ impl Uploader<'_> {
         };
 
         // An equal file cannot be reused if its new attributes would reach further hard links.
+        // An upload that replaces nothing completes an earlier one, which has made the same links.
+        let links_max = if request.replace == Replace::Never { node.links } else { 1 };
         let is_reusable = |file: &FileInfo| {
             let current = EntryAttributes::from(file);
-            u64::from(file.links) <= node.links
+            u64::from(file.links) <= links_max
                 || !preservation.of_existing(&attributes, &current).changes_more_than_time(&current)
         };
         let (file, mut outcome) = match source {

@@ -475,36 +475,36 @@ impl<'a> RunningUpload<'a> {
             // Wait for a placement reply, a finished write, the source's next chunk, or the end of
             // a backoff.
             tokio::select! {
-                            biased;
-                            placement = await_if_some(&mut self.placing) => {
-                                self.placing = None;
-                                self.plan.handle_placed(placement?)?;
-            self.plan.excuse_slow_placement(Instant::now());
-                            }
-                            Some(outcome) = self.transfers.next() => {
-                                // Aborted transfers have no result.
-                                if let Ok((write, outcome)) = outcome {
-                                    self.finish_write(&write, outcome)?;
-                                }
-                            }
-                            next = receiver.recv(), if has_more_chunks => match next {
-                                Some(NextChunk::Missing(chunk)) => self.queue_chunk(chunk),
-                                Some(NextChunk::Stored(index, length)) => {
-                                    self.plan.handle_stored(index);
-                                    self.progress.advanced(u64::from(length));
-                                }
-                                Some(NextChunk::Differs(chunk, epoch)) => {
-                                    self.progress.differed(chunk.index, chunk.sums.length);
-                                    self.plan.handle_differs(chunk.index, epoch);
-                                    self.queue_chunk(chunk);
-                                }
-                                None => {
-                                    has_more_chunks = false;
-                                    self.plan.handle_end();
-                                }
-                            },
-                            () = self.stopwatch.sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {}
-                        }
+                biased;
+                placement = await_if_some(&mut self.placing) => {
+                    self.placing = None;
+                    self.plan.handle_placed(placement?)?;
+                    self.plan.excuse_slow_placement(Instant::now());
+                }
+                Some(outcome) = self.transfers.next() => {
+                    // Aborted transfers have no result.
+                    if let Ok((write, outcome)) = outcome {
+                        self.finish_write(&write, outcome)?;
+                    }
+                }
+                next = receiver.recv(), if has_more_chunks => match next {
+                    Some(NextChunk::Missing(chunk)) => self.queue_chunk(chunk),
+                    Some(NextChunk::Stored(index, length)) => {
+                        self.plan.handle_stored(index);
+                        self.progress.advanced(u64::from(length));
+                    }
+                    Some(NextChunk::Differs(chunk, epoch)) => {
+                        self.progress.differed(chunk.index, chunk.sums.length);
+                        self.plan.handle_differs(chunk.index, epoch);
+                        self.queue_chunk(chunk);
+                    }
+                    None => {
+                        has_more_chunks = false;
+                        self.plan.handle_end();
+                    }
+                },
+                () = self.stopwatch.sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {}
+            }
         }
     }
 

@@ -25,6 +25,15 @@ pub(super) fn admits_more(directory: &DirectoryInfo, other: &DirectoryInfo) -> b
     permissions(directory).admits_more_than(&permissions(other))
 }
 
+/// Returns true if another user's directory has replaced `former`, and one of them is private.
+pub(super) fn is_foreign(live: &DirectoryInfo, former: &DirectoryInfo) -> bool {
+    let user = |info: &DirectoryInfo| info.attributes.owner.unwrap_or(ROOT_OWNER).user;
+
+    live.inode != former.inode.original()
+        && user(live) != user(former)
+        && (admits_more(live, former) || admits_more(former, live))
+}
+
 /// Returns the attributes that make `live` behave like `former`.
 ///
 /// A mode or an owner cannot be removed, so this replaces those that `former` lacks.

@@ -7,7 +7,7 @@
 //! Directories with grants, a quota or snapshots of their own stay where they are, unless the
 //! rollback undoes a mirror's round.
 
-use super::former_access::admits_more;
+use super::former_access::{admits_more, is_foreign};
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::facts::Preserve;
 use crate::files::snapshot::Snapshots;
@@ -196,6 +196,7 @@ impl Snapshots {
             shared_inodes: BTreeSet::new(),
             unlinked_inodes: BTreeSet::new(),
             restored_links: BTreeMap::new(),
+            foreign_directories: BTreeSet::new(),
             directories: Vec::new(),
             report: Rollback::default(),
         };
@@ -284,6 +285,8 @@ struct RollbackRun {
     unlinked_inodes: BTreeSet<InodeId>,
     /// Maps the original inode of each restored hard-linked file to its live inode.
     restored_links: BTreeMap<InodeId, InodeId>,
+    /// Other users' directories whose removal was tried. One with a quota, for example, stays.
+    foreign_directories: BTreeSet<InodeId>,
     /// The directories whose attributes are restored at the end, parents first.
     directories: Vec<(Vec<u8>, DirectoryInfo)>,
     report: Rollback,
@@ -489,10 +492,24 @@ impl RollbackRun {
             // Handle removals, directories and hard links in order, and collect the other files.
             let mut file_names = Vec::new();
             let mut file_steps = Vec::new();
-            for ((name, is_recursive), lookup) in batch.into_iter().zip(lookups) {
+            let mut remaining = batch.into_iter().zip(lookups);
+            for ((name, is_recursive), lookup) in remaining.by_ref() {
                 // Skip the name: its directory is another one, or lacks its permissions.
                 if self.is_below_failure(&name) {
                     continue;
+                }
+
+                if let Ok((Some(ListEntry::Directory(past)), Some(ListEntry::Directory(live)))) =
+                    &lookup
+                    && !self.is_exact()
+                    && is_foreign(live, past)
+                    && self.foreign_directories.insert(live.inode)
+                {
+                    let result = Box::pin(self.remove_foreign(&name, live, past)).await;
+                    if self.record(&name, result)?.is_some() {
+                        names.insert(name, true);
+                    }
+                    break;
                 }
 
                 let pending = if is_recursive { Some(&mut names) } else { None };
@@ -507,6 +524,11 @@ impl RollbackRun {
                 progress();
             }
 
+            // The removal of a foreign directory makes the remaining lookups stale.
+            for ((name, is_recursive), _) in remaining {
+                *names.entry(name).or_default() |= is_recursive;
+            }
+
             // Restore the collected files concurrently.
             let restores: Vec<_> =
                 file_steps.into_iter().map(|step| self.restore_file(step)).collect();
@@ -518,6 +540,26 @@ impl RollbackRun {
             }
         }
 
+        Ok(())
+    }
+
+    /// Moves another user's directory to the trash, so that `past` is restored into new inodes.
+    ///
+    /// If it were reused, a program that waits inside it could read the restored files. And its
+    /// own files could return from the trash into a directory that no longer protects them.
+    async fn remove_foreign(
+        &mut self,
+        name: &[u8],
+        live: &DirectoryInfo,
+        past: &DirectoryInfo,
+    ) -> Result<(), ClientError> {
+        self.tree.check_grants(live, past.inode.original()).await?;
+        self.remove(ListEntry::Directory(live.clone())).await?;
+
+        // Implicit directories above the restored part may have vanished with it.
+        if name.is_empty() {
+            self.restore_parents(name).await?;
+        }
         Ok(())
     }
 
@@ -555,7 +597,10 @@ impl RollbackRun {
                 }
 
                 if live.is_none_or(|live| live.inode() != past.inode.original()) {
-                    self.report_settings(&join(&self.live_root, name), &past);
+                    let path = join(&self.live_root, name);
+                    self.report_settings(&path, &past);
+                    // A foreign directory may have stayed, but the snapshot does not lack its name.
+                    self.report.kept_directories.remove(&NameBytes::from(&path[..]));
                 }
                 self.directories.push((name.to_vec(), past));
             }

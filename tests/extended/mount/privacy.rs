@@ -67,6 +67,26 @@ fn nothing_is_restored_into_a_directory_that_other_users_can_enter() {
 }
 
 #[test]
+fn a_restore_does_not_reuse_the_directory_of_another_user() {
+    needs!();
+    if lacks_root() {
+        return;
+    }
+
+    Mounted::shared().run(&format!(
+        r#"{FUNCTIONS}
+        mkdir -p -m 755 x/sub; echo old > x/sub/moved; $DFS snapshot create $PREFIX monday
+        mv x/sub/moved .; rm -r x; private x; mkdir x/sub; mv moved x/sub
+        foreign=$(stat -c %i x/sub)
+
+        $DFS snapshot restore $PREFIX monday --yes --no-undo
+        is old $DFS cat $PREFIX/x/sub/moved
+        replaced() {{ test $(stat -c %i x/sub) != $foreign; }}; soon replaced
+        fails 'another directory' $DFS undelete $PREFIX/x/pay"#
+    ));
+}
+
+#[test]
 fn a_strangers_change_clears_set_group_id() {
     needs!("setpriv", "fallocate");
     if lacks_root() {

@@ -68,6 +68,8 @@ struct TrackedNode {
     last_index: Option<u64>,
     /// Kept until the node stores a backup, because only chosen nodes report their failures.
     failure: Option<BackupFailure>,
+    /// True if the node must not see the metadata. It then counts like a dead one.
+    is_excluded: bool,
 }
 
 /// A chosen node's failure to store a backup.
@@ -80,12 +82,14 @@ struct BackupFailure {
 
 impl TrackedNode {
     fn new(candidate: BackupCandidate) -> TrackedNode {
-        TrackedNode { candidate, load: None, last_index: None, failure: None }
+        TrackedNode { candidate, load: None, last_index: None, failure: None, is_excluded: false }
     }
 
-    /// Returns true unless the node is dead, or its disk hangs.
+    /// Returns true unless the node is dead or excluded, or its disk hangs.
     fn is_live(&self) -> bool {
-        self.candidate.health != Health::Dead && self.load.is_none_or(|load| !load.disk_hangs)
+        !self.is_excluded
+            && self.candidate.health != Health::Dead
+            && self.load.is_none_or(|load| !load.disk_hangs)
     }
 
     /// Returns true unless the node's last backup failed for lack of space.
@@ -130,9 +134,20 @@ impl BackupTracker {
         let is_younger = load.backup_age_ms < node.load.and_then(|load| load.backup_age_ms);
         let has_new_backup = last_index.is_some() && (last_index > node.last_index || is_younger);
         let failure = if has_new_backup { None } else { node.failure };
-        *node = TrackedNode { candidate, load: Some(load), last_index, failure };
+        *node =
+            TrackedNode { candidate, load: Some(load), last_index, failure, is_excluded: false };
 
         if has_changed {
+            self.refresh(now);
+        }
+    }
+
+    /// Keeps backups off a node until [`BackupTracker::handle_heartbeat`] is next called for it.
+    pub fn exclude(&mut self, id: NodeId, now: Duration) {
+        if let Some(node) = self.nodes.get_mut(&id)
+            && !node.is_excluded
+        {
+            *node = TrackedNode { is_excluded: true, ..TrackedNode::new(node.candidate) };
             self.refresh(now);
         }
     }

@@ -75,8 +75,8 @@ pub use cluster::admission::{
 pub use cluster::event::RecordEvents;
 pub use cluster::history::{ConfirmPosition, has_position};
 pub use cluster::host::{
-    Enrol, Enrolment, RecordHolder, host_description, host_names, host_of, nodes_of_host,
-    nodes_without_host, numbered_host_name,
+    Enrol, Enrolment, RecordHolder, host_description, host_names, host_of, lacks_enrolment,
+    nodes_of_host, nodes_without_host, numbered_host_name,
 };
 pub use cluster::invitation::{AddInvitation, invitations, valid_invitation};
 pub use cluster::issuer::{

@@ -66,6 +66,18 @@ fn backups_are_spread_over_hosts_and_zones() {
 }
 
 #[test]
+fn an_excluded_node_gets_no_backup_and_delays_no_deletion() {
+    let mut cluster = Cluster::on_hosts(&[1, 2]);
+    cluster.tracker.exclude(NodeId(2), cluster.now);
+    cluster.back_up(1, 100);
+    assert_eq!(cluster.chosen(), [1]);
+    cluster.expect_coverage(None, Some(100));
+
+    cluster.report(2, StorageLoad::default(), None);
+    assert_eq!(cluster.chosen(), [1, 2]);
+}
+
+#[test]
 fn backups_on_one_host_permit_no_deletion() {
     let mut cluster = Cluster::on_hosts(&[1, 1, 2, 2, 3, 3]);
     cluster.back_up(1, 100);

@@ -58,6 +58,11 @@ impl BackupNodes {
         self.tracker.lock().handle_heartbeat(node, candidate, load, last_index, now);
     }
 
+    /// Keeps backups off a node until [`BackupNodes::record`] is next called for it.
+    pub fn exclude(&self, node: NodeId) {
+        self.tracker.lock().exclude(node, self.started.elapsed());
+    }
+
     /// Returns true if this node was chosen to keep backups.
     #[must_use]
     pub fn is_chosen(&self, node: NodeId) -> bool {

@@ -8,7 +8,7 @@ use crate::metadata::key_gate::Sender;
 use crate::metadata::repair_scheduler::{NodeOrders, OtherNodes, RepairMessage};
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::format::{Behaviour, FormatLevel};
-use dfs_core::id::{Incarnation, NodeId};
+use dfs_core::id::{Incarnation, KeyId, NodeId};
 use dfs_core::limit::{
     CODING_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX,
     REPORTS_PER_HEARTBEAT_MAX,
@@ -398,7 +398,11 @@ impl WatcherArguments {
         } = heartbeat;
 
         // Record the node's health, space and reports.
-        self.backups.record(node, &self.raft.storage_nodes(), load, backup);
+        if self.is_key_lost(inbound.key).await? {
+            self.backups.exclude(node);
+        } else {
+            self.backups.record(node, &self.raft.storage_nodes(), load, backup);
+        }
         let keeps_backups = self.backups.is_chosen(node);
         let health_report =
             ReceivedHeartbeat { node, incarnation, load, working_bytes, leaving, slow, unreached };
@@ -458,6 +462,16 @@ impl WatcherArguments {
             level: state.level,
             lacks_chunks: (self.repair.lacks_chunks() || delays_check).into(),
         })
+    }
+
+    /// Returns true if a recovery has lost the record of a node's key, which may be a thief's.
+    async fn is_key_lost(&self, key: KeyId) -> Result<bool, Refusal> {
+        let is_recovered =
+            self.raft.state().cluster.is_some_and(|cluster| cluster.history.number() > 0);
+        if !is_recovered {
+            return Ok(false);
+        }
+        self.raft.look_up_local(move |view| meta::lacks_enrolment(view, key)).await
     }
 
     /// Adds the tokens that `source` needs to carry out its orders.

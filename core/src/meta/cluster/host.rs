@@ -408,6 +408,16 @@ pub fn nodes_without_host(
     Ok(nodes.iter().map(|record| record.node).filter(is_lost).take(TROUBLED_NODES_MAX).collect())
 }
 
+/// Returns true if the cluster has no record that it, or its recovery key, certified a node's key.
+///
+/// A cluster with an external authority records no hosts, so its result is false.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn lacks_enrolment(view: &dyn StateReader, key: KeyId) -> Result<bool, StateError> {
+    Ok(!HOLDERS.contains(view, key)? && LAST_NUMBERS.contains(view, Role::Host.to_string())?)
+}
+
 /// Stores the description of a host, unless the host was removed meanwhile.
 pub fn describe(
     tx: &mut Transaction<'_>,

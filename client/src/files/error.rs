@@ -85,6 +85,12 @@ pub enum ClientError {
         /// The path that the old directory had.
         directory: FileName,
     },
+    /// A restore needs a directory that protected the files, but it has left the trash.
+    #[error("{directory} was a private directory, and can no longer be restored")]
+    PrivateDirectoryGone {
+        /// The path that the directory had.
+        directory: FileName,
+    },
     /// Too few storage nodes are available for a durable write.
     #[error("a durable write needs {needed} storage nodes, and {available} can take work now")]
     TooFewNodes {
@@ -273,6 +279,7 @@ impl ClientError {
             | ClientError::Unavailable { .. }
             | ClientError::Abandoned => ErrorKind::Unavailable,
             ClientError::NotFound { .. }
+            | ClientError::PrivateDirectoryGone { .. }
             | ClientError::Refused(Refusal::DirectoryGone)
             | ClientError::ClusterFile(ClusterFileError::Missing { .. }) => ErrorKind::NotFound,
             ClientError::NameExists { .. }

@@ -4,12 +4,23 @@
 //! possible memberships.
 
 use super::{ACCESS_ACL, Acl, ExtendedAttributes, FileAttributes, FileMode, FileOwner};
+use crate::id::InodeId;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The read, write and execute bits.
 const RWX: u16 = 0o7;
 /// The execute bits of the owner, the group and others. On a directory, they allow lookups.
 const SEARCH_BITS: u16 = 0o111;
+
+/// A directory on the path of a trash item, at the time of the item's removal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrashParent {
+    /// The directory. It may have been moved or deleted since.
+    pub inode: InodeId,
+    /// True if its mode or ACL kept some users out. The item must then not return without it.
+    pub is_private: bool,
+}
 
 /// Who may use an inode through a shared mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,10 +80,16 @@ impl PosixPermissions {
         acl
     }
 
+    /// Returns true if all users may enter this directory.
+    #[must_use]
+    pub fn admits_everybody(&self) -> bool {
+        self.acl.safe_permissions() & SEARCH_BITS == SEARCH_BITS
+    }
+
     /// Returns true if this directory may let in a user whom the directory `other` keeps out.
     #[must_use]
     pub fn admits_more_than(&self, other: &PosixPermissions) -> bool {
-        if other.acl.safe_permissions() & SEARCH_BITS == SEARCH_BITS {
+        if other.admits_everybody() {
             return false;
         }
 

@@ -32,7 +32,10 @@ fn missing_parents_come_back_as_they_were() {
         $DFS undelete $PREFIX/{{name,moved,both}}/pay; $DFS undelete --id $id
         for name in snapshot name id moved both; do
             soon has '700 1001' $name; is secret cat $name/pay; is '' getfacl -sR $name
-        done"#
+        done
+
+        private lost; rm lost/pay; mv lost purged; rmdir purged; $DFS purge -r $PREFIX/purged --yes
+        fails 'was a private directory' $DFS undelete $PREFIX/lost/pay"#
     ));
 }
 

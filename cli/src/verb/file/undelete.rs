@@ -238,8 +238,11 @@ fn restored_message(entry: &ListEntry) -> String {
 
 /// Converts the error from restoring one file, and adds a hint for the user.
 fn explain(error: ClientError) -> Failure {
-    // This error has its own advice: --overwrite would not help.
-    if matches!(error, ClientError::OtherDirectory { .. }) {
+    // These errors have their own advice: --overwrite would not help.
+    if matches!(
+        error,
+        ClientError::OtherDirectory { .. } | ClientError::PrivateDirectoryGone { .. }
+    ) {
         return error.into();
     }
 

@@ -7,7 +7,7 @@ use crate::files::tree::Tree;
 use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{DeletedFile, DirectoryInfo, FileTarget, ListEntry};
+use dfs_core::wire::metadata::{DeletedFile, DirectoryInfo, FileTarget, ListEntry, TrashParent};
 use std::ops::Range;
 
 /// Restores missing parents, and checks those that other directories have replaced.
@@ -22,6 +22,8 @@ pub(super) struct ParentRestorer<'a> {
 struct CheckedParent {
     name: FileName,
     former: FormerParent,
+    /// True if the former directory is known to have kept some users out.
+    was_private: bool,
     /// False if the directory that has the name now must not get the former one's entries.
     is_safe: bool,
 }
@@ -57,19 +59,21 @@ impl<'a> ParentRestorer<'a> {
         &mut self,
         path: &[u8],
         item_number: u64,
-        recorded_parents: &[InodeId],
+        recorded_parents: &[TrashParent],
     ) -> Result<(), ClientError> {
         let slashes: Vec<usize> = (0..path.len()).filter(|index| path[*index] == b'/').collect();
 
         for (depth, slash) in slashes.into_iter().enumerate() {
             let name = FileName::new(&path[..slash])?;
-            let inode = recorded_parents.get(depth).copied();
+            let recorded = recorded_parents.get(depth);
+            let inode = recorded.map(|parent| parent.inode);
+            let was_private = recorded.is_some_and(|parent| parent.is_private);
             let is_checked = self.checked_parents.get(depth).is_some_and(|parent| {
                 let has_same_former = match inode {
                     Some(_) => parent.former.inode == inode,
                     None => parent.former.items.contains(&item_number),
                 };
-                parent.name == name && has_same_former
+                parent.name == name && parent.was_private == was_private && has_same_former
             });
 
             if !is_checked {
@@ -77,13 +81,18 @@ impl<'a> ParentRestorer<'a> {
                     Some(_) => FormerParent { inode, items: Range::default() },
                     None => self.infer_former(&name, item_number).await?,
                 };
-                let is_safe = match self.restore(&name, former.inode).await {
+                let is_safe = match self.restore(&name, former.inode, was_private).await {
                     Ok(()) => true,
                     Err(ClientError::OtherDirectory { .. }) => false,
                     Err(error) => return Err(error),
                 };
                 self.checked_parents.truncate(depth);
-                self.checked_parents.push(CheckedParent { name: name.clone(), former, is_safe });
+                self.checked_parents.push(CheckedParent {
+                    name: name.clone(),
+                    former,
+                    was_private,
+                    is_safe,
+                });
             }
 
             if !self.checked_parents[depth].is_safe {
@@ -120,6 +129,7 @@ impl<'a> ParentRestorer<'a> {
         &self,
         name: &FileName,
         former_inode: Option<InodeId>,
+        was_private: bool,
     ) -> Result<(), ClientError> {
         let tree = self.tree;
         let Some(former_inode) = former_inode else { return Ok(()) };
@@ -135,6 +145,9 @@ impl<'a> ParentRestorer<'a> {
         // The directory is gone, or it was renamed before its removal.
         let may_replace = false;
         match (tree.link(former_inode, name.clone(), may_replace).await, live) {
+            (Err(ClientError::NotFound { .. }), _) if was_private => {
+                Err(ClientError::PrivateDirectoryGone { directory: name.clone() })
+            }
             // The trash does not keep an implicit directory without attributes.
             (Err(ClientError::NotFound { .. }), None) | (Ok(_), _) => Ok(()),
             (Err(ClientError::NotFound { .. }), Some(live)) => {

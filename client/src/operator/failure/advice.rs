@@ -115,6 +115,9 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::NameExists { .. } => {
             "choose another name, delete the file first, or replace it with --overwrite"
         }
+        ClientError::PrivateDirectoryGone { .. } => {
+            "restore the file into another private directory with --to"
+        }
         ClientError::OtherDirectory { .. } => {
             "rename that directory and try again, or restore to another name with --to"
         }

@@ -9,7 +9,10 @@ use crate::meta::record::{
 };
 use crate::meta::state::{INODES, TRASH};
 use crate::meta::table::{StateError, StateReader};
-use crate::model::{DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, ListEntry};
+use crate::model::{
+    DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, ListEntry, PosixPermissions,
+    TrashParent,
+};
 use crate::name::{FileName, NameBytes};
 use crate::quorum::Redundancy;
 
@@ -22,7 +25,7 @@ pub fn whole_name(view: &dyn StateReader, link: &Link) -> Result<FileName, State
 pub fn name_and_parents(
     view: &dyn StateReader,
     link: &Link,
-) -> Result<(FileName, Vec<InodeId>), StateError> {
+) -> Result<(FileName, Vec<TrashParent>), StateError> {
     let mut components = vec![link.component.to_vec()];
     let mut parents = Vec::new();
     let mut directory = link.directory;
@@ -35,7 +38,9 @@ pub fn name_and_parents(
             _ => return Err(INODES.damaged(directory).into()),
         };
         components.push(directory_link.component.to_vec());
-        parents.push(directory);
+
+        let permissions = PosixPermissions::of_directory(&record.attributes, &record.extended);
+        parents.push(TrashParent { inode: directory, is_private: !permissions.admits_everybody() });
         directory = directory_link.directory;
     }
 

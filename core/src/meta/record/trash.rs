@@ -2,9 +2,9 @@
 
 use super::{ChangeId, EntryTarget, MarkedDirectories, VersionId};
 use crate::format::Added;
-use crate::id::{InodeId, OperationId};
+use crate::id::OperationId;
 use crate::meta::table::Key;
-use crate::model::RemovalReason;
+use crate::model::{RemovalReason, TrashParent};
 use crate::name::{FileName, NameBytes};
 use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
@@ -54,9 +54,7 @@ pub struct TrashRecord {
     /// The stored bytes that deleting the item frees. Until then, they are charged to `marked`.
     pub stored_bytes: u64,
     /// The directories on the path in `origin`, from the top down, or empty if they are unknown.
-    ///
-    /// They may have been moved or deleted since.
-    pub parents: Added<3, Vec<InodeId>>,
+    pub parents: Added<3, Vec<TrashParent>>,
 }
 
 /// The content of a trash item.

@@ -3,6 +3,7 @@
 use super::edit::with_100_byte_file_a;
 use super::*;
 use crate::limit::DISPLACED_KEPT_MS;
+use crate::model::TrashParent;
 
 /// Lists the inodes in the trash below a prefix, in pages of `limit` items.
 fn inodes(machine: &Machine, prefix: &str, limit: u32) -> Vec<InodeId> {
@@ -14,7 +15,7 @@ fn a_deleted_file_can_be_restored_for_a_while_with_its_identity() {
     let mut machine = Machine::checked();
     let file = machine.upload("a/b", 2);
     let other = machine.upload("a/bc", 0);
-    let parent = machine.inode("a");
+    let parent = TrashParent { inode: machine.inode("a"), is_private: false };
     machine.now = 1_000;
     machine.operation = OperationId(7);
     let entry = ListEntry::File(machine.remove("a/b"));

@@ -23,8 +23,8 @@ use crate::time::{ClusterTime, whole_milliseconds};
 use crate::wire::metadata::{DeletedFile, DeletedPage, ListDeleted};
 use std::cmp::Reverse;
 
-/// The longest encoding of an inode id, a variable-length integer.
-const ENCODED_ID_BYTES_MAX: usize = 10;
+/// The longest encoding of an item's parent: a variable-length id, and a flag.
+const ENCODED_PARENT_BYTES_MAX: usize = 11;
 
 /// Returns true if an inode can get a new name, because it is neither purged nor expired.
 pub fn can_link(record: &InodeRecord, grace: &RemovalGrace) -> bool {
@@ -102,7 +102,7 @@ pub fn list_deleted(
 
         let file = if grace.is_over(key) { None } else { restorable(view, key, &grace)? };
         let has_space = if let Some(file) = &file {
-            budget.take(file.entry.bytes() + file.parents.len() * ENCODED_ID_BYTES_MAX)
+            budget.take(file.entry.bytes() + file.parents.len() * ENCODED_PARENT_BYTES_MAX)
         } else {
             // Limit the number of skipped rows, so that one page never takes long.
             unrestorable_rows += 1;

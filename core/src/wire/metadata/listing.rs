@@ -1,6 +1,6 @@
 //! Requests that list files, directories, or open uploads.
 
-use super::{FileTarget, ListEntry, RemovalReason, Rights};
+use super::{FileTarget, ListEntry, RemovalReason, Rights, TrashParent};
 use crate::format::Added;
 use crate::id::{BlobNumber, InodeId, OperationId};
 use crate::name::{FileName, NameBytes};
@@ -131,7 +131,7 @@ pub struct DeletedFile {
     /// directory.
     pub written_ms: Added<2, Option<u64>>,
     /// The directories that were on the item's path, from the top down. Empty if they are unknown.
-    pub parents: Added<3, Vec<InodeId>>,
+    pub parents: Added<3, Vec<TrashParent>>,
 }
 
 /// Lists open uploads, ordered by file name. Uploads of the same name are listed newest first.

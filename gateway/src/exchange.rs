@@ -8,7 +8,7 @@ use crate::guard::{self, Form, Framing, Query, RequestInput, Version2Signature};
 use crate::host::Addressing;
 use crate::limit::{
     CLOCK_SKEW_SECONDS_MAX, DOCUMENT_BYTES_MAX, FORM_FIELDS_BYTES_MAX, FORM_FILE_BYTES_MAX,
-    PERMIT_WAIT, PRESIGNED_SECONDS_MAX, UNSIGNED_PERMIT_TIME,
+    PRESIGNED_SECONDS_MAX, UNSIGNED_PERMIT_TIME, UNSIGNED_PERMIT_WAIT,
 };
 use crate::operation::Operations;
 use crate::overload::slow_down;
@@ -108,7 +108,7 @@ async fn respond(
     let record = AccessRecord::begin(&server, &head, running);
     let gateway = Arc::clone(&server.gateway);
     let started_at = Instant::now();
-    let acquire_permit = || timeout(PERMIT_WAIT, gateway.unsigned_permits.acquire());
+    let acquire_permit = || timeout(UNSIGNED_PERMIT_WAIT, gateway.unsigned_permits.acquire());
 
     let may_be_signed = may_be_signed(&head);
     let original_headers = lenient::transcode(&mut head.headers);

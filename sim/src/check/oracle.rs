@@ -104,8 +104,9 @@ fn attributes_of(id: ContentId) -> FileAttributes {
         owner: None,
         modified: FileTime(id.cast_signed()),
         accessed: id.is_multiple_of(3).then_some(FileTime(-id.cast_signed())),
-        // Multiply by an odd factor, so that even small ids exercise all twelve mode bits.
-        mode: u32::try_from(id.wrapping_mul(1_237) % 4_096).ok().map(Into::into),
+        // Multiply by an odd factor, so that even small ids exercise all mode bits. Leave out the
+        // set-ID bits, which a file loses if it replaces another.
+        mode: u32::try_from(id.wrapping_mul(1_237) % 0o2000).ok().map(Into::into),
         file_type: if id.is_multiple_of(2) { FileType::Symlink } else { FileType::Regular },
     }
 }

@@ -23,7 +23,9 @@ use crate::cluster::User;
 use crate::workload::content::{Content, ContentChecker};
 use crate::world::trace::Trace;
 use composed::ComposedFiles;
-use dfs_client::{ClientError, DownloadRequest, Progress, Replace, Resume, UploadRequest};
+use dfs_client::{
+    ClientError, DownloadRequest, Preserve, Progress, Replace, Resume, UploadRequest,
+};
 use dfs_core::id::InodeId;
 use dfs_core::limit::DISK_PIECE_BYTES;
 use dfs_core::name::FileName;
@@ -270,6 +272,7 @@ impl CheckedUser<'_> {
         progress: &'a dyn Progress,
     ) -> UploadRequest<'a> {
         let mut request = UploadRequest::new(name.clone(), attempt.attributes());
+        request.preserve = Preserve::Mode;
         request.replace = if !attempt.overwrites {
             Replace::Never
         } else if self.shared.replaces_any && attempt.id.is_multiple_of(2) {

@@ -245,17 +245,25 @@ fn grants_and_new_homes_say_what_else_they_open() {
 async fn a_metadata_key_that_a_recovery_lost_can_neither_use_raft_nor_forward() {
     /// The number of `introduce`, which is answered without effect.
     const INTRODUCE: u8 = 7;
+    const NODE: &str = "metadata-1002";
 
     let site = Site::with_disks("a1");
     site.add_admin("carol", None);
     site.admin("meta backup saved").succeeds();
-    site.join(2, &site.invite("metadata"), "--data a2").succeeds();
-    site.recover();
-    site.start(1);
-    site.until_reachable(1);
 
-    let [ca, certificate, key] =
-        ["m2/ca.pem", "m2/metadata-2.pem", "m2/metadata-2.key"].map(|name| site.path(name));
+    // After two recoveries from one backup, the next metadata node gets the same number.
+    let recover = || {
+        let _ = fs::remove_file(site.path("rescuer.toml"));
+        site.recover();
+        site.start(1);
+        wait_until("machines can be invited", || site.admin("invite storage").code == 0);
+    };
+    recover();
+    site.join(2, &site.invite("metadata"), "--data a2").succeeds();
+    recover();
+
+    let [certificate, key] = ["pem", "key"].map(|kind| site.path(&format!("m2/{NODE}.{kind}")));
+    let ca = site.path("m2/ca.pem");
     let identity = Identity::load(&ca, &certificate, &key).unwrap();
     let refusal = Some(CallError::Refused(Refusal::KeyNotAdmitted { key: identity.key_id() }));
     let thief = TestPeer::with_identity(identity);
@@ -278,12 +286,12 @@ async fn a_metadata_key_that_a_recovery_lost_can_neither_use_raft_nor_forward() 
         request: ForwardRequest::new(&ExportKeySecret {}),
     };
     assert_eq!(thief.call(&leader, &as_carol).await.err(), refusal);
-    assert!(site.admin("certs admit").succeeds().stdout.contains("metadata-2"));
+    assert!(site.admin("certs admit").succeeds().stdout.contains(NODE));
 
     // The key stays refused when an honest node gets its name.
     site.join(3, &site.invite("metadata"), "--data a3").succeeds();
     site.start(3);
-    wait_until("the new node is a member", || site.admin("nodes metadata-2").code == 0);
+    wait_until("the new node is a member", || site.admin(&format!("nodes {NODE}")).code == 0);
     for (call, method) in all_calls(Service::Raft).into_iter().zip(1..) {
         if method != INTRODUCE {
             assert_eq!(call(&thief, &leader).await, refusal, "request {method}");

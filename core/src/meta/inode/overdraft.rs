@@ -30,7 +30,7 @@ use std::cmp::Reverse;
 const STORED_QUOTAS_MAX: i128 = 3;
 
 /// A user's allowance is this multiple of the quota, unless [`DISPLACED_BYTES_ALLOWED`] is higher.
-const ALLOWED_QUOTAS_MAX: u64 = 2;
+const DISPLACED_QUOTAS_MAX: u64 = 2;
 
 /// The leader replaces the limit for all overdrafts when it is off by more than 1/N.
 const LIMIT_TOLERANCE_PART: u64 = 16;
@@ -77,7 +77,7 @@ pub fn plan_overdraft_limit(
 
 /// Returns a user's limit for overdrafts, and for overwritten bytes, under this byte quota.
 pub fn user_allowance(quota_bytes: u64) -> u64 {
-    quota_bytes.saturating_mul(ALLOWED_QUOTAS_MAX).max(DISPLACED_BYTES_ALLOWED)
+    quota_bytes.saturating_mul(DISPLACED_QUOTAS_MAX).max(DISPLACED_BYTES_ALLOWED)
 }
 
 /// The bytes that a directory with a byte quota stores, and those that a write adds.

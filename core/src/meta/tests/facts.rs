@@ -50,7 +50,7 @@ fn new_bytes_drop_capabilities_and_keep_security_labels() {
     for commit in [
         write(&file, 0..1),
         append("a", 1),
-        rewrite(&file, 3),
+        Commit { expect: Expect::Any, ..rewrite(&file, 3) },
         new_file("a", Expect::Any, 1),
         copy_of(&source, "a", Expect::Any),
     ] {

@@ -203,9 +203,9 @@ async fn freed_early(stage: &Stage<'_>) {
 
 /// Checks that `df` counts the trash of full disks as free, and that this space can be written.
 async fn write_waits_for_trash(stage: &Stage<'_>) {
+    stage.leave_space(AllStorage, mib(12)).await;
     stage.upload("a", mib(9)).await;
     stage.expect_copies("a", 3).await;
-    stage.leave_space(AllStorage, mib(1)).await;
     stage.expect_status("the disks are full", |status| status.usable.free_bytes == 0).await;
 
     stage.delete("a").await;

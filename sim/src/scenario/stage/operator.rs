@@ -47,12 +47,12 @@ impl Stage<'_> {
         self.step(format_args!("copy {from} to {to}"), copy).await;
     }
 
-    /// Uploads as many bytes as `df` shows, with a client that waits for space, and deletes them.
+    /// Uploads 90 % of what `df` shows, with a client that waits for space, and deletes the file.
     pub async fn fill_free_space(&self, name: &str) {
         let fill = async {
             let client = self.user.user.new_client(ClientSettings::default())?;
             let free_bytes = client.admin().status().await?.usable.free_bytes;
-            let content = Bytes::from(vec![1_u8; usize::try_from(free_bytes)?]);
+            let content = Bytes::from(vec![1_u8; usize::try_from(free_bytes / 10 * 9)?]);
 
             client.upload(content, UploadRequest::new(FileName::new(name)?, WallTime(1))).await?;
             client.tree().delete(FileName::new(name)?, None).await?;

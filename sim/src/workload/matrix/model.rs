@@ -455,8 +455,12 @@ async fn check_read_only(target: &mut impl Interfaces, model: &Model) -> Result<
                 owner: (9, 9),
             };
 
-            // Deleting a missing key may succeed, as it does in S3, because it changes nothing.
-            let is_change = kind != Kind::Delete || model.files.contains_key(name);
+            // An operation that changes nothing may succeed, as deleting a missing key does in S3.
+            let is_change = match (kind, model.files.get(name)) {
+                (Kind::Delete, None) => false,
+                (Kind::SetAcl, Some(file)) => file.acl != Some(test_acl()),
+                _ => true,
+            };
             if target.perform(&operation).await.is_ok() && is_change {
                 return Err(format!("{interface:?} {kind:?} {name} succeeds in the target"));
             }

@@ -292,6 +292,9 @@ async fn a_metadata_key_that_a_recovery_lost_can_neither_use_raft_nor_forward() 
     site.join(3, &site.invite("metadata"), "--data a3").succeeds();
     site.start(3);
     wait_until("the new node is a member", || site.admin(&format!("nodes {NODE}")).code == 0);
+
+    // Connect again, because the old connection has timed out meanwhile.
+    let thief = TestPeer::with_identity(Identity::load(&ca, &certificate, &key).unwrap());
     for (call, method) in all_calls(Service::Raft).into_iter().zip(1..) {
         if method != INTRODUCE {
             assert_eq!(call(&thief, &leader).await, refusal, "request {method}");

@@ -4,7 +4,7 @@ use crate::permissions::all_calls;
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Service;
-use dfs_core::wire::metadata::{ExportKeySecret, ForwardRequest, ServeForwarded};
+use dfs_core::wire::metadata::{ExportKeySecret, ForwardRequest, ServeForwarded, ShowSettings};
 use dfs_tests::cluster::wait_until;
 use dfs_tests::peer::TestPeer;
 use dfs_tests::site::Site;
@@ -301,5 +301,5 @@ async fn a_metadata_key_that_a_recovery_lost_can_neither_use_raft_nor_forward() 
         }
     }
     assert_eq!(thief.call(&leader, &as_carol).await.err(), refusal);
-    assert_eq!(thief.call(&leader, &ExportKeySecret {}).await.err(), refusal);
+    assert_eq!(thief.call(&leader, &ShowSettings {}).await.err(), refusal);
 }

@@ -41,16 +41,26 @@ impl Volume {
         (self.now().0.saturating_sub(time.0) < CACHE_TIME.as_nanos() as i64).then_some(time)
     }
 
-    /// Postpones a commit while its subqueue is stopped, because it would pass the lost changes.
+    /// Refuses a commit while its subqueue is stopped, because it would pass the lost changes.
+    ///
+    /// The changes of an open file wait. Those of a closed file are lost with the queued ones.
     pub(super) fn check_commit_order(&self, inode: &Inode) -> Result<(), WriteBackError> {
-        // At the mount's end, postponing would lose the bytes of unrelated files, such as logs. A
-        // new name must still not appear without the earlier ones.
-        if self.writes_back() && self.is_stopping() && !inode.is_local() {
-            return Ok(());
+        let subqueue = inode.state.lock().subqueue();
+        let Err(error) = self.check_subqueue(subqueue) else { return Ok(()) };
+        if !self.writes_back() {
+            return Err(WriteBackError::Temporary(error));
         }
 
-        let subqueue = inode.state.lock().subqueue();
-        self.check_subqueue(subqueue).map_err(WriteBackError::Temporary)
+        if !inode.state.lock().handles().has_writers() {
+            return Err(WriteBackError::Final(error));
+        }
+
+        // At the mount's end, waiting would lose the bytes of unrelated files, such as logs. A new
+        // name must still not appear without the earlier ones.
+        if self.is_stopping() && !inode.is_local() {
+            return Ok(());
+        }
+        Err(WriteBackError::Temporary(error))
     }
 
     /// Uploads and commits a file's pending changes, and updates the cached inode and name.

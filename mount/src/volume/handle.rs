@@ -2,7 +2,7 @@
 
 use super::read::ReadAhead;
 use super::{Durability, Volume};
-use crate::error::errno;
+use crate::error::{WriteBackError, errno};
 use crate::inode::Inode;
 use crate::interface::{Caller, HandleNumber};
 use crate::names::EntryName;
@@ -341,7 +341,7 @@ impl Volume {
     pub async fn release(self: &Arc<Self>, handle: HandleNumber) -> Result<(), Errno> {
         let file = self.files.get(handle)?;
         if file.is_writer {
-            let lock = self.lock_inode(&file.inode).await;
+            let mut lock = self.lock_inode(&file.inode).await;
 
             // Write back only for the last writer or after memory-mapped writes. The kernel sends
             // this request after `close` returns, so the pending changes may belong to the next
@@ -350,6 +350,12 @@ impl Volume {
             let awaits_retry = file.inode.store_error().is_some();
             if !awaits_retry && (is_last_writer || file.is_mapped.load(Ordering::Relaxed)) {
                 drop(self.store_with(&file.inode, lock, self.close_durability()).await);
+            } else if is_last_writer
+                && self.writes_back()
+                && let Err(error) = self.check_subqueue(file.subqueue)
+            {
+                // `close` has failed. A retry could outlast the stop, and pass the lost changes.
+                self.drop_changes_as_lost(&file.inode, &mut lock, WriteBackError::Final(error));
             }
             self.queue_losses.lock().lift_fence(file.inode.id);
         }

@@ -116,6 +116,27 @@ fn a_stopped_queue_does_not_lose_the_bytes_of_other_open_files() {
 }
 
 #[test]
+fn a_file_whose_close_reports_a_stopped_queue_is_not_stored_later() {
+    needs!();
+    let mut mount = Mounted::new(Cluster::start(1, 1), &["--write-back"]);
+    let process = mount.process.id();
+    let storage = mount.cluster.process("storage-1").as_raw_nonzero();
+
+    mount.run(&format!(
+        "{BURST}touch index; mkdir d; cd d; hold {storage} 'seq 20000 >f'
+        cd; $DFS quota $PREFIX/d --bytes 1KiB
+
+        exec 3> >(exec tee -a $ROOT/index >/dev/null 2>errors); echo f >&3; soon test -s $ROOT/index
+        kill -CONT {storage}; soon grep -q 'queue stopped' log
+        exec 3>&-; soon grep -q quota errors; soon grep -q 'are lost.*index' log
+        kill -TERM {process}; soon grep -q 'could not be stored' log"
+    ));
+
+    assert!(!mount.process.wait().unwrap().success());
+    assert_eq!(mount.stored("index"), b"");
+}
+
+#[test]
 fn a_sync_of_the_mount_point_waits_for_the_queues_of_all_users() {
     needs!("setpriv");
     if lacks_root() {

@@ -79,8 +79,10 @@ impl Participant for Delegations<'_> {
     }
 
     async fn after_faults(&mut self, run: &mut Run<'_>) -> Verdict {
-        // Nothing is delegated for a while after a snapshot has had to wait.
-        run.watch(TREE_BAR_TIME).await?;
+        // Nothing is delegated for a while after a snapshot has had to wait. And a disk that was
+        // filled counts as full until its node has measured and reported the space.
+        let settings = run.judge.user.client().admin().settings().await?;
+        run.watch(TREE_BAR_TIME.max(3 * settings.heartbeat_interval())).await?;
         run_burst(self.healthy.clone(), &mut self.random).await?;
         run.watch(TREE_BAR_TIME).await?;
 

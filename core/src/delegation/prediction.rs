@@ -8,11 +8,11 @@ use crate::id::{CommitNumber, InodeId, Revision};
 use crate::limit::{DEPTH_MAX, LARGE_ATTRIBUTES_BYTES_MAX, NAME_BYTES_MAX, SMALL_FILE_BYTES_MAX};
 use crate::meta::{InodeOrigin, NewAttributes};
 use crate::model::{
-    ACCESS_ACL, Acl, AttributeChange, CAPABILITY_ATTRIBUTE, Change, ChangeResult, Commit,
-    CommitMode, CommitTarget, Committed, DEFAULT_ACL, DelegatedDirectory, DeleteFile,
-    DirectoryInfo, EditedRange, Expect, ExtendedAttributes, ExtendedChange, FileAttributes,
-    FileInfo, FileOwner, FilePath, FileTarget, FileType, ListEntry, MakeDirectory, MoveName,
-    MovedName, NewInode, Parents, RemoveDirectory, Right, SNAPSHOTS_DIRECTORY, depends_on_bytes,
+    AttributeChange, CAPABILITY_ATTRIBUTE, Change, ChangeResult, Commit, CommitMode, CommitTarget,
+    Committed, DEFAULT_ACL, DelegatedDirectory, DeleteFile, DirectoryInfo, EditedRange, Expect,
+    ExtendedAttributes, ExtendedChange, FileAttributes, FileInfo, FileOwner, FilePath, FileTarget,
+    FileType, ListEntry, MakeDirectory, MoveName, MovedName, NewInode, Parents, RemoveDirectory,
+    Right, SNAPSHOTS_DIRECTORY, depends_on_bytes,
 };
 use crate::name::{FileName, NameBytes};
 use crate::time::FileTime;
@@ -460,9 +460,6 @@ fn change_attributes(
     attributes: &mut FileAttributes,
     extended: &mut ExtendedAttributes,
 ) {
-    *attributes = change.apply(*attributes);
-
-    if let Some((mode, acl)) = change.mode.zip(Acl::stored(extended, ACCESS_ACL)) {
-        acl.with_mode(mode).assign(attributes, extended);
-    }
+    change.apply_with_acl(attributes, extended);
+    change.clear_masked_set_id(attributes, extended);
 }

@@ -4,7 +4,7 @@
 //! does not enforce the list would give the mask to the whole group. So the stored mode is
 //! [`Acl::safe_permissions`], and [`posix_mode`] computes the usual one.
 
-use super::{ExtendedAttributes, ExtendedChange, FileAttributes, FileMode};
+use super::{AttributeChange, ExtendedAttributes, ExtendedChange, FileAttributes, FileMode};
 use crate::refusal::Refusal;
 
 /// The extended attribute that holds the access ACL of a file or directory.
@@ -67,6 +67,36 @@ pub fn posix_mode(attributes: &FileAttributes, extended: &ExtendedAttributes) ->
     match Acl::stored(extended, ACCESS_ACL) {
         Some(acl) => Some(with_permissions(attributes.mode, acl.permissions())),
         None => attributes.mode,
+    }
+}
+
+impl AttributeChange {
+    /// Applies the change to an inode that may have an access ACL. A new mode updates that ACL.
+    pub fn apply_with_acl(
+        self,
+        attributes: &mut FileAttributes,
+        extended: &mut ExtendedAttributes,
+    ) {
+        *attributes = self.apply(*attributes);
+
+        if let Some((mode, acl)) = self.mode.zip(Acl::stored(extended, ACCESS_ACL)) {
+            acl.with_mode(mode).assign(attributes, extended);
+        }
+    }
+
+    /// Clears a set-group-ID bit that [`AttributeChange::apply`] took for harmless.
+    ///
+    /// The bit gives privileges if the ACL's mask allows execution, which the stored mode can hide.
+    pub fn clear_masked_set_id(
+        self,
+        attributes: &mut FileAttributes,
+        extended: &ExtendedAttributes,
+    ) {
+        if self.clears_set_id
+            && posix_mode(attributes, extended).is_some_and(|mode| mode != mode.unprivileged())
+        {
+            attributes.mode = attributes.mode.map(FileMode::without_set_id);
+        }
     }
 }
 

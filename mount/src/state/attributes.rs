@@ -219,7 +219,11 @@ impl InodeState {
         if self.is_directory() && self.attributes.has_newer_local_change() {
             attributes.modified = self.shown_changed();
         }
-        self.pending.attributes().apply(attributes)
+
+        let change = self.pending.attributes();
+        attributes = change.apply(attributes);
+        change.clear_masked_set_id(&mut attributes, &self.attributes.extended);
+        attributes
     }
 
     /// Returns the ctime with the pending changes.
@@ -241,8 +245,7 @@ impl InodeState {
 
     /// Returns true if this is a file with set-ID bits that grant privileges.
     pub fn has_set_id(&self) -> bool {
-        !self.is_directory()
-            && self.shown_attributes().mode.is_some_and(|mode| mode != mode.unprivileged())
+        !self.is_directory() && self.shown_mode().is_some_and(|mode| mode != mode.unprivileged())
     }
 
     /// Returns true if this is a file with the set-group-ID bit, even if that grants no privilege.

@@ -1,7 +1,7 @@
 //! Guarantee 111: files and directories keep their identity, in every mount and under every name.
 
 use dfs_tests::cluster::Cluster;
-use dfs_tests::mount::{Mounted, wait_for_exit};
+use dfs_tests::mount::{Mounted, lacks_root, wait_for_exit};
 use dfs_tests::needs;
 use std::os::unix::net::{UnixListener, UnixStream};
 
@@ -174,6 +174,20 @@ fn special_files_and_mode_bits_are_stored() {
         for name in below file; do is $(stat -c %g team) stat -c %g $OTHER/team/$name; done
         $DFS download -q -n $PREFIX/program -o $LOCAL/program; is 755 stat -c %a $LOCAL/program
         chown $UID program; is 755 stat -c %a program"#,
+    );
+}
+
+#[test]
+fn an_edit_clears_set_group_id_if_only_a_named_user_may_execute() {
+    needs!("setfacl");
+    if lacks_root() {
+        return;
+    }
+
+    Mounted::new(Cluster::shared(), &["--shared"]).run(
+        "echo x >program; chmod 2740 program; setfacl -m u:1001:rx program
+        is 2750 stat -c %a program
+        echo y | $DFS append -q - $PREFIX/program; soon is 750 stat -c %a program",
     );
 }
 

@@ -289,13 +289,14 @@ fn inherit_from_replaced(new: FileAttributes, old: FileAttributes) -> FileAttrib
 
 /// Changes the times, the owner or the mode. A new mode also updates the access ACL.
 pub fn change(tx: &Transaction<'_>, record: &mut InodeRecord, change: AttributeChange) {
-    record.attributes = change.apply(record.attributes);
+    if tx.has(Behaviour::CommonFacts) {
+        change.apply_with_acl(&mut record.attributes, &mut record.extended);
+    } else {
+        record.attributes = change.apply(record.attributes);
+    }
 
-    if let Some(mode) = change.mode
-        && tx.has(Behaviour::CommonFacts)
-        && let Some(acl) = Acl::stored(&record.extended, ACCESS_ACL)
-    {
-        acl.with_mode(mode).assign(&mut record.attributes, &mut record.extended);
+    if tx.has(Behaviour::KeepsFilesPrivate) {
+        change.clear_masked_set_id(&mut record.attributes, &record.extended);
     }
 }
 

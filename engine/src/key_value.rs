@@ -117,6 +117,26 @@ pub trait KeyValueStores: Send + Sync + 'static {
     /// not be open twice.
     fn open(&self, name: &str) -> Result<Arc<dyn KeyValue>, KeyValueError>;
 
+    /// Creates the store `name` from pages of pairs, much faster than commits would.
+    ///
+    /// The store must not exist, and the keys must strictly ascend. The pairs are durable when this
+    /// returns. After an error or a crash the store may have only some, so mark it as complete with
+    /// a commit afterwards.
+    fn load(
+        &self,
+        name: &str,
+        pages: &mut dyn Iterator<Item = Result<Pairs, KeyValueError>>,
+    ) -> Result<Arc<dyn KeyValue>, KeyValueError> {
+        let store = self.open(name)?;
+        for page in pages {
+            let changes = page?.into_iter().map(|(key, value)| Change::Put(key, value)).collect();
+            store.commit(Batch { changes }, Durability::Buffered)?;
+        }
+
+        store.persist()?;
+        Ok(store)
+    }
+
     /// Removes the key-value store `name` if it exists. The store must not be open.
     fn remove(&self, name: &str) -> Result<(), KeyValueError>;
 

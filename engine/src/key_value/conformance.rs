@@ -22,8 +22,10 @@ pub fn check(stores: &dyn KeyValueStores) {
         stores.remove(NAME).expect("a closed store can be removed");
     }
 
-    reopening(stores);
-    stores.remove(NAME).expect("a closed store can be removed");
+    for test in [reopening, loading] {
+        test(stores);
+        stores.remove(NAME).expect("a closed store can be removed");
+    }
 }
 
 /// Checks that stores can be listed, removed and set aside, and that their names can be reused.
@@ -197,6 +199,23 @@ fn reopening(stores: &dyn KeyValueStores) {
     for number in 0..8_u8 {
         assert_eq!(get(&*store, &[number]).as_deref(), Some(&large_value[..]));
     }
+}
+
+/// Checks that loaded pairs survive reopening, and that later commits replace them.
+fn loading(stores: &dyn KeyValueStores) {
+    let mut pages = [b"a", b"b", b"c"].into_iter().map(|key| Ok(vec![(key.to_vec(), vec![1])]));
+    let store = stores.load(NAME, &mut pages).expect("a store can be loaded");
+    assert_eq!(get(&*store.snapshot(), b"a"), Some(vec![1]));
+    drop(store);
+
+    let store = stores.open(NAME).expect("a store opens again");
+    put(&*store, &[(b"a", b"2")]);
+    delete(&*store, b"b");
+    drop(store);
+
+    let store = stores.open(NAME).expect("a store opens again");
+    let pairs = store.scan(Unbounded, Unbounded, 10).expect("a store is readable");
+    assert_eq!(pairs, [(b"a".to_vec(), b"2".to_vec()), (b"c".to_vec(), vec![1])]);
 }
 
 fn get<V: KeyValueView + ?Sized>(view: &V, key: &[u8]) -> Option<Vec<u8>> {

@@ -108,10 +108,8 @@ impl FjallStores {
 
         Ok(names)
     }
-}
 
-impl KeyValueStores for FjallStores {
-    fn open(&self, name: &str) -> Result<Arc<dyn KeyValue>, KeyValueError> {
+    fn open_store(&self, name: &str) -> Result<FjallStore, KeyValueError> {
         fs::create_dir_all(&self.root)?;
         let path = self.root.join(format!("{name}{SUFFIX}"));
 
@@ -128,6 +126,37 @@ impl KeyValueStores for FjallStores {
         }
 
         self.sync_root()?;
+        Ok(store)
+    }
+}
+
+impl KeyValueStores for FjallStores {
+    fn open(&self, name: &str) -> Result<Arc<dyn KeyValue>, KeyValueError> {
+        Ok(Arc::new(self.open_store(name)?))
+    }
+
+    /// Writes sorted tables directly, without the journal, the write buffers or a compaction.
+    fn load(
+        &self,
+        name: &str,
+        pages: &mut dyn Iterator<Item = Result<Pairs, KeyValueError>>,
+    ) -> Result<Arc<dyn KeyValue>, KeyValueError> {
+        let store = self.open_store(name)?;
+        let mut ingestion = store.keyspace.start_ingestion()?;
+
+        let mut previous_key = Vec::new();
+        for page in pages {
+            for (key, value) in page? {
+                // fjall would panic on such a key.
+                if key <= previous_key || key.len() > usize::from(u16::MAX) {
+                    return Err(KeyValueError::Damaged("a key is too long or out of order".into()));
+                }
+                ingestion.write(key.as_slice(), value.as_slice())?;
+                previous_key = key;
+            }
+        }
+
+        ingestion.finish()?;
         Ok(Arc::new(store))
     }
 

@@ -27,6 +27,15 @@ impl KeyValueStores for MeteredStores {
         Ok(Arc::new(MeteredStore { store: self.stores.open(name)?, syncs: self.syncs.clone() }))
     }
 
+    fn load(
+        &self,
+        name: &str,
+        pages: &mut dyn Iterator<Item = Result<Pairs, KeyValueError>>,
+    ) -> Result<Arc<dyn KeyValue>, KeyValueError> {
+        let store = self.stores.load(name, pages)?;
+        Ok(Arc::new(MeteredStore { store, syncs: self.syncs.clone() }))
+    }
+
     fn remove(&self, name: &str) -> Result<(), KeyValueError> {
         self.stores.remove(name)
     }

@@ -9,6 +9,7 @@ pub mod node_watcher;
 pub mod raft_actor;
 pub mod repair_scheduler;
 pub mod revocation_follower;
+pub mod scan_store;
 pub mod session_watcher;
 pub mod snapshot_scheduler;
 mod token_issuer;

@@ -44,6 +44,7 @@ pub mod recent_writes;
 pub mod refusal;
 pub mod repair;
 pub mod resume;
+pub mod scan;
 pub mod settings;
 pub mod slowness;
 pub mod survival;

@@ -136,6 +136,7 @@ pub use tree::usage::{WriteLimits, root_quota, wasteful_files};
 pub use upkeep::lifecycle::{ExpireObjects, LifecyclePass};
 pub use upkeep::reclaim::{ReclaimSpace, can_reclaim, expired_uploads};
 pub use upkeep::recovery::{self, DiscardChunks};
+pub use upkeep::scan::{RecordScan, stored_scan};
 
 /// The state key of the record that holds the cluster's secrets.
 ///

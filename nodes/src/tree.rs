@@ -10,6 +10,7 @@ use dfs_actors::metadata::namespace::{self, NamespaceActor, NamespaceMessage, Na
 use dfs_actors::metadata::node_watcher::{self, NodeWatcher, WatcherArguments};
 use dfs_actors::metadata::raft_actor::{self, RaftActor, RaftArguments, RaftMessage};
 use dfs_actors::metadata::repair_scheduler::{RepairArguments, RepairScheduler};
+use dfs_actors::metadata::scan_store::ScanStore;
 use dfs_actors::metadata::session_watcher::{SessionArguments, SessionWatcher};
 use dfs_actors::metadata::snapshot_scheduler::{ScheduleArguments, SnapshotScheduler};
 use dfs_actors::runtime::listener::{ListenerActor, ListenerArguments, ListenerMessage, Route};
@@ -87,8 +88,9 @@ fn metadata_actors(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<C
             (RaftActor, RaftArguments { scope, raft, endpoint, revocations, keys })
         }),
         child("RepairScheduler", &namespace.repair.slot, upkeep, |shared, scope| {
+            let scans = scan_store(&shared);
             let NamespaceServer { raft, repair: handle, events, .. } = shared;
-            (RepairScheduler, RepairArguments { scope, raft, handle, events })
+            (RepairScheduler, RepairArguments { scope, raft, handle, events, scans })
         }),
         child("NodeWatcher", &namespace.watcher.0, upkeep, |shared, scope| {
             let NamespaceServer {
@@ -137,6 +139,15 @@ fn metadata_actors(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<C
             (SnapshotScheduler, ScheduleArguments { scope, raft: shared.raft, wall_clock })
         }),
     ]
+}
+
+/// Returns the store for the positions of the leader's scans.
+fn scan_store(shared: &NamespaceServer) -> ScanStore {
+    ScanStore {
+        raft: shared.raft.clone().without_barriers(),
+        wall_clock: shared.endpoint.world().wall_clock.clone(),
+        statuses: shared.repair.scans.clone(),
+    }
 }
 
 /// Returns a storage node's actors in start order. Each can restart without the others.

@@ -22,6 +22,7 @@ mod census;
 mod round;
 
 use crate::metadata::event_log::EventLog;
+use crate::metadata::scan_store::{ScanStatuses, ScanStore};
 use announcer::Announcer;
 use census::CensusTask;
 use dfs_core::checksum::Digest;
@@ -140,6 +141,8 @@ pub enum RepairMessage {
 pub struct RepairHandle {
     /// Where the actor receives its messages.
     pub slot: ActorSlot<RepairMessage>,
+    /// The progress of the leader's paced scans.
+    pub scans: ScanStatuses,
     /// The last time at which repair was known not to be copying any chunks.
     no_copies_at: Arc<Mutex<Option<Instant>>>,
     /// True if some chunks had no usable replica at the last observation.
@@ -264,6 +267,8 @@ pub struct RepairArguments {
     pub handle: RepairHandle,
     /// Records decisions for operators.
     pub events: EventLog,
+    /// Stores the positions of the paced scans.
+    pub scans: ScanStore,
 }
 
 /// The state of a running [`RepairScheduler`].

@@ -3,3 +3,4 @@
 pub mod lifecycle;
 pub mod reclaim;
 pub mod recovery;
+pub mod scan;

@@ -156,6 +156,7 @@ impl RowKind {
             | TableId::ReplacedSigners
             | TableId::ExcusedMembers
             | TableId::HostDescription
+            | TableId::Scan
             | TableId::OldClients => None,
         }
     }

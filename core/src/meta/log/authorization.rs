@@ -24,6 +24,7 @@ impl Command {
             | Command::ForgetDelegations(_)
             | Command::AddLeaseHolder(_)
             | Command::RemoveLeaseHolders(_)
+            | Command::RecordScan(_)
             | Command::UncountCopies(_)
             | Command::UncountSpreadCopies(_)
             | Command::AdvanceCoding(_)

@@ -62,6 +62,7 @@ use crate::meta::tree::{attribute, deleted, directory, link, quota, removal, ren
 use crate::meta::upkeep::lifecycle::{self, ExpireObjects};
 use crate::meta::upkeep::reclaim::ReclaimSpace;
 use crate::meta::upkeep::recovery::DiscardChunks;
+use crate::meta::upkeep::scan::{self, RecordScan};
 use crate::meta::upkeep::{reclaim, recovery};
 use crate::model::{
     AbortMultipart, AbortUpload, AccessKeyInfo, AddUser, AdmitKey, BucketInfo, ChangeBucket,
@@ -292,6 +293,7 @@ commands! {
     repeatable RevokeDelegation => (),             delegation::lifetime::revoke;
     repeatable ForgetDelegations => (),            delegation::lifetime::forget;
     once       ReportStoppedQueue => (),           delegation::lifetime::report_stopped_queue;
+    repeatable RecordScan      => (),              scan::record;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -723,6 +725,9 @@ impl fmt::Display for Command {
             }
             Command::RemoveLeaseHolders(RemoveLeaseHolders { holders }) => {
                 write!(f, "remove {} lease holders", holders.len())
+            }
+            Command::RecordScan(RecordScan { kind, .. }) => {
+                write!(f, "record the position of the {} scan", kind.as_str())
             }
             Command::SetOverdraftLimit(SetOverdraftLimit { bytes }) => {
                 write!(f, "limit the overdrafts of all quotas to {bytes} bytes")

@@ -123,6 +123,7 @@ impl Command {
             | Command::ForgetDelegations(_)
             | Command::AddLeaseHolder(_)
             | Command::RemoveLeaseHolders(_)
+            | Command::RecordScan(_)
             | Command::UncountCopies(_)
             | Command::UncountSpreadCopies(_)
             | Command::AdvanceCoding(_)

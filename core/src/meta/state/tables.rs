@@ -31,6 +31,7 @@ use crate::model::{HostDescription, SnapshotInfo};
 use crate::name::NameBytes;
 use crate::position::{LeadershipId, LogPosition};
 use crate::repair::{GroupId, RecordedNeed};
+use crate::scan::ScanRecord;
 use crate::time::ClusterTime;
 use std::cmp::Reverse;
 
@@ -338,6 +339,8 @@ tables! {
     0x46 LEASE_HOLDERS: Table<HolderId, LeaseHolderRecord> => LeaseHolder;
     /// The claims that may have more locks than programs hold, with the receivers of their recalls.
     0x4F CACHED_CLAIMS: Table<(SessionId, InodeId), HolderId> => CachedClaim;
+    /// The positions of the leader's paced scans, by the number of their kind.
+    0xB0 SCANS: Table<u32, ScanRecord> => Scan;
 }
 
 /// Implements [`Record`] with a first format version, and the later versions with their levels.
@@ -408,6 +411,7 @@ versions! {
     Revoked: 1;
     Rights: 1;
     RootRecord: 1;
+    ScanRecord: 1;
     SecretRecord: 3;
     SessionRecord: 2;
     SettingsRecord: 1, 2 at THIRD;

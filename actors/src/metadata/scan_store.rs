@@ -1,0 +1,93 @@
+//! Loads and stores the leader's [paced scans](dfs_core::scan), and shows their progress.
+//!
+//! Below format level 3 nothing is stored, so each new leader begins its scans again.
+
+use dfs_core::format::FormatLevel;
+use dfs_core::meta::{self, RecordScan};
+use dfs_core::refusal::Refusal;
+use dfs_core::scan::{PacedScan, ScanKind, ScanPace, ScanStatus};
+use dfs_engine::raft::{RaftHandle, StateView};
+use dfs_transport::lock::Mutex;
+use dfs_transport::world::WallClock;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The latest progress of this node's scans. Clones share it. It is outdated on a follower.
+#[derive(Clone, Debug, Default)]
+pub struct ScanStatuses(Arc<Mutex<BTreeMap<ScanKind, ScanStatus>>>);
+
+impl ScanStatuses {
+    /// Returns the progress of each scan.
+    #[must_use]
+    pub fn all(&self) -> Vec<ScanStatus> {
+        self.0.lock().values().copied().collect()
+    }
+}
+
+/// The access of a scan's owner to the stored records.
+#[derive(Clone)]
+pub struct ScanStore {
+    /// The Raft engine, which stores the records.
+    pub raft: RaftHandle,
+    /// The clock that dates the passes.
+    pub wall_clock: Arc<dyn WallClock>,
+    /// Where operators read the progress.
+    pub statuses: ScanStatuses,
+}
+
+impl ScanStore {
+    /// Resumes a scan from its stored record. Call this in each term in which this node leads.
+    ///
+    /// # Errors
+    /// Fails if this node does not lead, or cannot read the state.
+    pub async fn resume(
+        &self,
+        kind: ScanKind,
+        pace: ScanPace,
+        now: Duration,
+    ) -> Result<PacedScan, Refusal> {
+        let wall_time = self.wall_clock.now();
+        let stored = self.raft.read(move |view: &StateView| meta::stored_scan(view, kind)).await?;
+
+        let scan = PacedScan::resume(kind, pace, stored, now, wall_time);
+        self.publish(scan.status(None));
+        Ok(scan)
+    }
+
+    /// Publishes the progress of `scan`, and stores its record if that is due.
+    pub async fn checkpoint(
+        &self,
+        scan: &mut PacedScan,
+        expected_items: Option<u64>,
+        now: Duration,
+    ) {
+        self.publish(scan.status(expected_items));
+
+        if let Some(record) = scan.take_record_to_store(now)
+            && !self.store(RecordScan { kind: scan.kind(), record }).await
+        {
+            scan.handle_store_failure();
+        }
+    }
+
+    /// Shows a scan's progress to operators.
+    pub fn publish(&self, status: ScanStatus) {
+        self.statuses.0.lock().insert(status.kind, status);
+    }
+
+    /// Writes a record to the log. Returns false if it may not have been stored.
+    pub async fn store(&self, command: RecordScan) -> bool {
+        let level = self.raft.look_up_local(meta::format_level).await;
+        if !level.is_ok_and(|level| level >= FormatLevel::THIRD) {
+            return false;
+        }
+
+        let scan = command.kind.as_str();
+        let outcome = self.raft.write(command).await;
+        if let Err(refusal) = &outcome {
+            tracing::debug!(%refusal, scan, "the position of a scan was not stored");
+        }
+        outcome.is_ok()
+    }
+}

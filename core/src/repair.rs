@@ -30,6 +30,7 @@
 //! Planning uses no clock and no randomness. The node for a new replica is derived from the chunk
 //! id, so that a new leader tends to plan the same copy as the previous one.
 
+mod audit;
 mod backlog;
 mod balancer;
 mod converter;
@@ -51,6 +52,7 @@ mod working_space;
 mod tests;
 
 use crate::format::Added;
+pub use audit::{AUDIT_PACE, assess_audited};
 pub use backlog::{DegradedBlobs, GroupNeeds, RepairBacklog, assess};
 pub use balancer::{BalanceLeft, BalanceState, BalanceSummary, Balancer};
 pub use converter::{CodingProgress, Converter};

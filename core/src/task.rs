@@ -99,6 +99,8 @@ task_names! {
     KeyRegistration = "key-registration",
     /// Reads the groups of chunks that need repair.
     RepairScan = "repair-scan",
+    /// Compares all groups of chunks with the indexes that repair relies on.
+    Audit = "audit",
     /// Keeps track of the failures that all chunks survive.
     Census = "census",
     /// Records the progress of erasure coding.

@@ -18,12 +18,14 @@
 //! task of this actor keeps track of what all chunks survive (`census`).
 
 mod announcer;
+mod audit;
 mod census;
 mod round;
 
 use crate::metadata::event_log::EventLog;
 use crate::metadata::scan_store::{ScanStatuses, ScanStore};
 use announcer::Announcer;
+use audit::AuditedPage;
 use census::CensusTask;
 use dfs_core::checksum::Digest;
 use dfs_core::health::Problem;
@@ -33,7 +35,7 @@ use dfs_core::meta::StorageNodes;
 use dfs_core::repair::{
     Balancer, ChunkExplanation, ClusterView, Converter, DegradedBlobs, GroupFacts, GroupId,
     KnownNodes, NodeFacts, OrderLeases, OrderOutbox, RepairBacklog, RepairSummary, ScanSchedule,
-    assess, explain, needs_six_hosts, plan,
+    assess, assess_audited, explain, needs_six_hosts, plan,
 };
 use dfs_core::settings::ClusterSettings;
 use dfs_core::survival::CensusReport;
@@ -128,6 +130,8 @@ pub enum RepairMessage {
     Census(RpcReplyPort<CensusReport>),
     /// The census found that these groups depend on one failure domain. Check them.
     BadlySpread(Vec<GroupId>),
+    /// The audit has read a page. Add the groups that need repair to the backlog.
+    Audited(AuditedPage),
     /// Reply with the blobs that lack the most replicas.
     Degraded(RpcReplyPort<DegradedBlobs>),
     /// Explain the state of the least healthy chunk in these groups. Only a leader replies.
@@ -293,6 +297,8 @@ struct RepairProgress {
     /// The task that writes erasure coding progress to the log.
     advancing: Option<OwnedTask<()>>,
     announcer: Announcer,
+    /// The task that audits all groups. `None` if this node is not the leader.
+    audit: Option<OwnedTask<()>>,
     /// The task that takes the census. `None` if this node is not the leader.
     census: Option<CensusTask>,
     /// The task that reads groups of chunks from the metadata. `None` if no groups are being read.
@@ -397,6 +403,7 @@ impl RepairState {
             progress.leases.expect_unknown_copies(now);
         }
 
+        progress.audit.get_or_insert_with(|| audit::start(&self.arguments));
         progress.census.get_or_insert_with(|| CensusTask::start(&self.arguments));
 
         // Drop the orders that timed out, or whose nodes died or restarted.
@@ -482,19 +489,8 @@ impl RepairState {
         let (Some(observation), Some(contents)) = (&progress.observation, round.found) else {
             return;
         };
-        let FoundGroups { groups, next, unindexed, movable, convertible, coding } = contents;
+        let FoundGroups { groups, next, movable, convertible, coding } = contents;
         progress.converter.note(coding);
-
-        if let Some((blob, group)) = unindexed.first() {
-            let groups = unindexed.len();
-            tracing::error!(
-                groups,
-                %blob,
-                %group,
-                "an index of the metadata lacks groups of chunks; please report this bug"
-            );
-        }
-        progress.unindexed_groups += unindexed.len() as u64;
 
         // Groups that no longer exist need no repair.
         for id in round
@@ -509,7 +505,6 @@ impl RepairState {
         let mut groups_to_repair = Vec::new();
         for group in groups {
             let needs = assess(&group, &observation.nodes);
-            progress.schedule.note(&group);
             if observation.listened {
                 progress.converter.review(&group, &observation.nodes);
             }
@@ -695,6 +690,24 @@ impl RepairState {
         self.read(me);
     }
 
+    /// Adds the audited groups that need repair to the backlog. The next round reads them again.
+    fn audited(&mut self, page: &AuditedPage, me: &ActorRef<RepairMessage>) {
+        let now = self.now();
+        let progress = &mut self.progress;
+        let Some(observation) = &progress.observation else { return };
+        progress.unindexed_groups += page.unindexed.len() as u64;
+
+        for group in &page.groups {
+            if observation.listened {
+                progress.converter.review(group, &observation.nodes);
+            }
+            if let Some(needs) = assess_audited(group, &observation.nodes) {
+                progress.backlog.note(group, needs, now);
+            }
+        }
+        self.read(me);
+    }
+
     /// Checks groups that the census found badly spread.
     fn check_spread(&mut self, groups: Vec<GroupId>, me: &ActorRef<RepairMessage>) {
         let now = self.now();
@@ -853,10 +866,11 @@ impl Actor for RepairScheduler {
                 let _ = port.send(RepairStatus {
                     summary,
                     confined_chunks: progress.backlog.confined(),
-                    has_single_copies: progress.schedule.has_single_copies(),
+                    has_single_copies: false,
                     coding_problems,
                 });
             }
+            RepairMessage::Audited(page) => state.audited(&page, &me),
             RepairMessage::Degraded(port) => drop(port.send(state.degraded_blobs())),
             RepairMessage::Explain(groups, port) => state.explain(&groups, port),
             RepairMessage::Deposed => state.progress = RepairProgress::default(),

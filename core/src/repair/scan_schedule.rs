@@ -4,13 +4,10 @@
 //! these groups page by page and repeatedly: the first time without pauses, so that a new leader
 //! soon knows all losses, and later a page at a time. Scans take turns, so that a long one does not
 //! delay others.
-//!
-//! In addition, the leader slowly scans all groups. This is an audit: it finds missing index
-//! entries, which are bugs. It also finds replicas to check again because their node has restarted.
 
-use super::{GroupFacts, KnownNodes};
+use super::KnownNodes;
 use crate::id::NodeId;
-use crate::limit::{AUDIT_PAUSE_MS, SWEEP_PAUSE_MS};
+use crate::limit::SWEEP_PAUSE_MS;
 use crate::wire::metadata::Health;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -62,10 +59,6 @@ pub struct ScanSchedule {
     generations: BTreeMap<NodeId, u32>,
     /// Number of pages that were read.
     pages: u64,
-    /// True if the previous scan of all groups found a file with a replication factor of one.
-    unreplicated_in_last_audit: bool,
-    /// True if the running scan of all groups has found a file with a replication factor of one.
-    unreplicated_in_this_audit: bool,
 }
 
 /// The progress of one scan. A scan starts over when it reaches its end.
@@ -90,20 +83,13 @@ impl ScanRange {
 }
 
 impl Default for ScanSchedule {
-    /// Starts the permanent scans: for missing replicas, pending checks, replaced disks and the
-    /// audit.
+    /// Starts the permanent scans: for missing replicas, pending checks and replaced disks.
     fn default() -> ScanSchedule {
         let needs = [RecordedNeed::Copies, RecordedNeed::Checks].map(ScanRange::Needing);
-        let ranges = needs.into_iter().chain([ScanRange::OnReplacedStores, ScanRange::All]);
+        let ranges = needs.into_iter().chain([ScanRange::OnReplacedStores]);
         let scans = ranges.map(|range| (range, ScanProgress::default())).collect();
 
-        ScanSchedule {
-            scans,
-            generations: BTreeMap::new(),
-            pages: 0,
-            unreplicated_in_last_audit: false,
-            unreplicated_in_this_audit: false,
-        }
+        ScanSchedule { scans, generations: BTreeMap::new(), pages: 0 }
     }
 }
 
@@ -138,19 +124,6 @@ impl ScanSchedule {
     fn restart(&mut self, range: ScanRange) {
         let number = self.scans.get(&range).map_or(0, |scan| scan.number + 1);
         self.scans.insert(range, ScanProgress { number, ..ScanProgress::default() });
-    }
-
-    /// Notes whether a scanned group is unreplicated.
-    ///
-    /// Call this for each group of a page before [`ScanSchedule::read`].
-    pub fn note(&mut self, group: &GroupFacts) {
-        self.unreplicated_in_this_audit |= group.replication == 1 && group.is_stored();
-    }
-
-    /// Returns true if the current or previous audit found a file with a replication factor of one.
-    #[must_use]
-    pub fn has_single_copies(&self) -> bool {
-        self.unreplicated_in_last_audit || self.unreplicated_in_this_audit
     }
 
     /// Returns true if a scan for missing replicas has not finished its first pass.
@@ -191,12 +164,7 @@ impl ScanSchedule {
         let Some(progress) = self.scans.get_mut(&page.range).filter(is_next) else { return };
 
         self.pages += 1;
-        // The audit of all groups pauses after every page. Other scans pause only between passes.
-        let pause_ms = match (page.range, &next) {
-            (ScanRange::All, _) => AUDIT_PAUSE_MS,
-            (_, None) => SWEEP_PAUSE_MS,
-            (_, Some(_)) => 0,
-        };
+        let pause_ms = if next.is_some() { 0 } else { SWEEP_PAUSE_MS };
         progress.due = now + Duration::from_millis(pause_ms);
         progress.turn = self.pages;
         progress.after = next;
@@ -206,9 +174,6 @@ impl ScanSchedule {
 
         // The pass is complete.
         progress.ended = Some(now);
-        if page.range == ScanRange::All {
-            self.unreplicated_in_last_audit = std::mem::take(&mut self.unreplicated_in_this_audit);
-        }
     }
 
     /// Returns when the scans for missing replicas last completed: the oldest of their end times.

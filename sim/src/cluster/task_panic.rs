@@ -53,7 +53,11 @@ const NODE_TASKS: &[TaskGroup] = {
             RestartsActor("RaftActor"),
             &[RaftHealth, ClusterId, ClusterTime, Revocations, KeyRegistration],
         ),
-        group(METADATA, RestartsActor("RepairScheduler"), &[RepairScan, Census, CodingProgress]),
+        group(
+            METADATA,
+            RestartsActor("RepairScheduler"),
+            &[RepairScan, Audit, Census, CodingProgress],
+        ),
         group(
             METADATA,
             RestartsActor("NodeWatcher"),

@@ -5,7 +5,7 @@
 use super::RepairArguments;
 use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::meta::{self, StateError};
-use dfs_core::repair::{CodingProgress, GroupFacts, GroupId, GroupScan, ScanCursor, ScanRange};
+use dfs_core::repair::{CodingProgress, GroupFacts, GroupId, GroupScan, ScanCursor};
 use dfs_core::wire::membership::OrderMark;
 use dfs_engine::raft::StateView;
 
@@ -29,8 +29,6 @@ pub struct FoundGroups {
     pub groups: Vec<GroupFacts>,
     /// Where the scan continues. `None` if it is finished, or if no page was due.
     pub next: Option<ScanCursor>,
-    /// Groups that are missing from an index. Only a full scan detects them.
-    pub unindexed: Vec<GroupId>,
     /// The page that was read for rebalancing.
     pub movable: Option<ScannedPage>,
     /// The page that was read for erasure coding.
@@ -94,13 +92,8 @@ fn read(
     background: BackgroundScans,
 ) -> Result<FoundGroups, StateError> {
     let mut next = None;
-    let mut unindexed = Vec::new();
     if let Some(scan) = page {
         let (groups, cursor) = meta::scan_groups(view, &scan, REPAIR_PAGE_MAX)?;
-        // A full scan also checks that the indexes list each group.
-        if scan.range == ScanRange::All {
-            unindexed = meta::unindexed_groups(view, &groups)?;
-        }
         next = cursor;
         group_ids.extend(groups);
     }
@@ -119,7 +112,6 @@ fn read(
     Ok(FoundGroups {
         groups: meta::group_facts(view, &group_ids)?,
         next,
-        unindexed,
         movable,
         convertible,
         coding,

@@ -1,10 +1,9 @@
 //! When the leader scans which groups for repair work.
 
 use super::*;
-use crate::limit::{AUDIT_PAUSE_MS, SWEEP_PAUSE_MS};
+use crate::limit::SWEEP_PAUSE_MS;
 
 const PAUSE: Duration = Duration::from_millis(SWEEP_PAUSE_MS);
-const AUDIT_PAUSE: Duration = Duration::from_millis(AUDIT_PAUSE_MS);
 
 const COPIES: ScanRange = ScanRange::Needing(RecordedNeed::Copies);
 const CHECKS: ScanRange = ScanRange::Needing(RecordedNeed::Checks);
@@ -46,19 +45,18 @@ fn a_new_leader_first_reads_the_groups_that_can_miss_copies() {
     // `swept` is the time at which the urgent scans finished. The routine scans follow.
     assert!(!schedule.is_urgent());
     assert_eq!(schedule.swept(), Some(HOUR));
-    assert_eq!(read_all(&mut schedule, HOUR), [CHECKS, ScanRange::All]);
+    assert_eq!(read_all(&mut schedule, HOUR), [CHECKS]);
 }
 
-/// Scans repeat after a pause. The audit, which reads all groups, also pauses after each page.
+/// Scans repeat after a pause.
 ///
 /// `read` takes the cursor at which a page ends (`None` ends the scan), and returns the page's
 /// range and start cursor.
 #[test]
-fn all_scans_are_repeated_and_the_audit_pauses_after_each_page() {
+fn all_scans_are_repeated_after_a_pause() {
     let mut schedule = ScanSchedule::default();
-    assert_eq!(read_all(&mut schedule, HOUR).len(), 4);
-    assert_eq!(read(&mut schedule, Some(7), HOUR + AUDIT_PAUSE), Some((ScanRange::All, None)));
-    assert_eq!(schedule.next(HOUR + AUDIT_PAUSE), None);
+    assert_eq!(read_all(&mut schedule, HOUR).len(), 3);
+    assert_eq!(schedule.next(HOUR + PAUSE / 2), None);
 
     // After the pause, all scans are due again and take turns page by page.
     let later = HOUR + PAUSE;
@@ -67,7 +65,6 @@ fn all_scans_are_repeated_and_the_audit_pauses_after_each_page() {
     assert!(!schedule.is_urgent());
     assert_eq!(read(&mut schedule, Some(2), later), Some((COPIES, None)));
     assert_eq!(read(&mut schedule, None, later), Some((CHECKS, None)));
-    assert_eq!(read(&mut schedule, None, later), Some((ScanRange::All, Some(7))));
     assert_eq!(read(&mut schedule, None, later), Some((ScanRange::OnReplacedStores, Some(1))));
     assert_eq!(read(&mut schedule, None, later), Some((COPIES, Some(2))));
     assert_eq!((schedule.next(later), schedule.swept()), (None, Some(later)));

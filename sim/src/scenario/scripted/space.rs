@@ -1,4 +1,7 @@
 //! Scenarios about reclaiming the space of deleted files and unfinished uploads.
+//!
+//! They wait for many virtual minutes, in which Raft's heartbeats would take most of the CPU time.
+//! So those about storage nodes alone have one metadata node.
 
 use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted};
 use crate::cluster::fault::FaultKind::{Crash, OlderDisk, PowerCut};
@@ -19,13 +22,13 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("space-returns", 3, 3, space_returns).shows(
             "The space of deleted files, replaced files and unfinished uploads is reclaimed (51).",
         ),
-        scripted("space-returns-everywhere", 3, 3, space_returns_everywhere).shows(
+        scripted("space-returns-everywhere", 1, 3, space_returns_everywhere).shows(
             "A storage node that was offline when files were deleted frees their space when it \
              returns (51).",
         ),
-        scripted("left-over-chunks", 3, 3, left_over_chunks)
+        scripted("left-over-chunks", 1, 3, left_over_chunks)
             .shows("A disk that returns after its files were freed loses their chunks (51)."),
-        scripted("room-returns", 3, 3, space_is_reused).shows(
+        scripted("room-returns", 1, 3, space_is_reused).shows(
             "A cluster that stores and deletes many times its capacity does not stay full (51).",
         ),
         scripted("freed-early", 1, 3, freed_early).shows(
@@ -34,27 +37,27 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("write-waits-for-trash", 3, 3, write_waits_for_trash).shows(
             "The space of a deleted file is available at once, and a write waits for it (51).",
         ),
-        scripted("room-returns-without-holes", 3, 3, space_returns_without_holes)
+        scripted("room-returns-without-holes", 1, 3, space_returns_without_holes)
             .shows("Space is also reclaimed on file systems that cannot punch holes (51)."),
-        scripted("surplus-copies", 3, 4, surplus_copies).shows(
+        scripted("surplus-copies", 1, 4, surplus_copies).shows(
             "A storage node that returns after its replicas were replaced deletes its own (41).",
         ),
         scripted("counted-surplus", 3, 4, counted_surplus).shows(
             "A surplus replica stops counting before it is deleted, and only if the other \
              replicas are alive (41).",
         ),
-        scripted("copy-outlives-original", 3, 3, copy_outlives_original)
+        scripted("copy-outlives-original", 1, 3, copy_outlives_original)
             .shows("A copy of a file keeps the shared chunks when the original is freed (85)."),
         scripted("quarantine", 3, 3, quarantine)
             .shows("If a metadata recovery loses a file, its chunks are kept and reported (72)."),
-        scripted("missing-copies", 3, 3, missing_copies).shows(
+        scripted("missing-copies", 1, 3, missing_copies).shows(
             "Chunks that are missing on the disk of a storage node are noticed, and copied again \
              (41).",
         ),
-        scripted("scrubbed", 3, 3, scrubbed).shows(
+        scripted("scrubbed", 1, 3, scrubbed).shows(
             "Scrubbing finds a damaged replica that no client reads, and repair replaces it (48).",
         ),
-        scripted("deleted-while-verified", 3, 3, deleted_while_verified).shows(
+        scripted("deleted-while-verified", 1, 3, deleted_while_verified).shows(
             "Verification reports no missing replicas for a file that was freed meanwhile (87).",
         ),
         scripted("space-after-backup", 3, 3, space_after_backup).shows(

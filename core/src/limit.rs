@@ -530,6 +530,8 @@ pub const METADATA_SCANS_MAX: usize = METADATA_THREADS_MAX - 4;
 
 /// Waits between attempts to reach a node that failed: 50 ms at first, 1 s at most.
 pub const PEER_BACKOFF: Backoff = Backoff::new(50, 1_000);
+/// Waits between attempts while a node is overloaded: 250 ms at first, 4 s at most.
+pub const OVERLOAD_BACKOFF: Backoff = Backoff::new(250, 4_000);
 /// A client's time-out for a metadata node that sends neither a reply nor a keep-alive.
 pub const METADATA_ATTEMPT_MS: u64 = 500;
 /// Maximum time that a client waits for a reply while the leader sends keep-alives.

@@ -25,6 +25,7 @@
 mod cache;
 mod change;
 mod journal;
+mod pacing;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -32,5 +33,6 @@ mod tests;
 pub use cache::{CacheMiss, KernelLoan, LeaseCache, LoanId, OwnChange, ReadTicket};
 pub use change::{AppliedChange, Footprint, Invalidation, LeasePath};
 pub use journal::JournalMark;
+pub use pacing::{StartLimiter, renewal_wait};
 pub use table::{Barrier, LeaseCounts, LeaseOwner, ReadLeaseTable};
 pub(crate) use table::{LateRecall, Penalties};

@@ -134,7 +134,9 @@ pub fn route(slot: &ActorSlot<NamespaceMessage>) -> Route {
         .shared(METADATA_REQUESTS_PER_CLIENT_MAX)
         .with_waiters()
         .reserving("lease-renewals", LEASE_RENEWALS_MAX, |inbound| {
+            // A mount must not lose its locks because other mounts of its user are busy.
             ACKNOWLEDGING_METHODS.contains(&inbound.method)
+                || inbound.method == RenewSession::METHOD
         })
         .reserving("forwarded-renewals", FORWARDED_RENEWALS_MAX, forward::encloses_acknowledgement)
 }

@@ -181,6 +181,7 @@ impl ClusterArgs {
             trash_timeout: defaults.trash_timeout.min(timeout),
             space_timeout: timeout,
             read_timeout: timeout,
+            overload_timeout: timeout,
             ..defaults
         }
     }

@@ -508,6 +508,15 @@ pub enum TransferFailure {
 }
 
 impl TransferFailure {
+    /// The node works, but has too many other requests.
+    pub(crate) const OVERLOADED: TransferFailure =
+        TransferFailure::Call(CallError::Refused(Refusal::Overloaded));
+
+    /// Returns true if the node only asks the client to come back later.
+    pub(crate) fn is_overload(&self) -> bool {
+        matches!(self, TransferFailure::Call(CallError::Refused(Refusal::Overloaded)))
+    }
+
     /// Replaces a transport error with its likely cause. `stopwatch` has timed the transfer.
     ///
     /// A lost connection becomes `Suspended` if this process was paused long enough for the

@@ -63,6 +63,8 @@ pub struct ClientSettings {
     /// How long to retry all replicas of a chunk before the read fails. They are tried at least
     /// twice.
     pub read_timeout: Duration,
+    /// How long the read or write of one chunk is retried while storage nodes are overloaded.
+    pub overload_timeout: Duration,
 }
 
 impl ClientSettings {
@@ -99,6 +101,7 @@ impl Default for ClientSettings {
             stall_timeout: Duration::from_secs(5),
             read_patience: Duration::from_millis(600),
             read_timeout: Duration::from_secs(10),
+            overload_timeout: Duration::from_secs(600),
         }
     }
 }

@@ -14,6 +14,7 @@
 //! An upload can resume an interrupted one ([`resume_state`]). The cluster stores all the state
 //! that this needs; the client stores none.
 
+mod allocation;
 mod chunk_feed;
 mod chunker;
 mod plan;
@@ -34,6 +35,7 @@ use crate::files::error::{ClientError, ErrorKind, Subject, TransferFailure};
 use crate::files::memory::MemoryBudget;
 use crate::files::progress::{AlreadyStored, Progress};
 use crate::files::source::Source;
+use allocation::allocate;
 use chunk_feed::{ChunkFeed, NextChunk, StoredChecksums};
 use chunker::{Chunk, Chunker};
 use dfs_core::checksum::Digest;
@@ -268,6 +270,7 @@ impl<'a, S: Source> Stager<'a, S> {
         let settings = &self.client.settings;
         UploadTimeouts {
             group: settings.operation_timeout,
+            overload: settings.overload_timeout,
             node_first: settings.write_patience.min(settings.stall_timeout),
             node_max: settings.stall_timeout,
         }
@@ -400,8 +403,7 @@ impl<'a> OpenedUpload<'a> {
             source_time: request.source_time,
         };
 
-        let created: CreatedBlob =
-            client.leader.ask(&create, Subject::Upload(&request.target)).await?;
+        let created: CreatedBlob = Box::pin(allocate(client, &create, &request.target)).await?;
         let CreatedBlob { blob, first_group, .. } = created;
         Ok(OpenedUpload {
             blob,
@@ -574,8 +576,7 @@ impl<'a> RunningUpload<'a> {
             match self.plan.next_step(now, &client.peer_health.failed()) {
                 UploadStep::Wait(until) => return until,
                 UploadStep::Place(request) => {
-                    let call =
-                        async move { client.leader.ask(&request, Subject::Upload(target)).await };
+                    let call = async move { allocate(client, &request, target).await };
                     self.placing = Some(Box::pin(call));
                 }
                 UploadStep::Write(write) => {

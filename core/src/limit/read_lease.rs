@@ -6,8 +6,14 @@ use std::time::Duration;
 pub const READ_LEASE_TERM: Duration = Duration::from_secs(3);
 /// How long the leader counts that term. The extra tenth covers clocks that run at different rates.
 pub const READ_LEASE_TERM_AT_LEADER: Duration = Duration::from_millis(3300);
-/// How long the leader delays its reply to a renewal if there are no recalls.
+/// How long the leader delays its reply to a renewal at most if there are no recalls.
 pub const LEASE_RENEWAL_WAIT: Duration = Duration::from_secs(1);
+/// The leader sends such replies together, at this interval.
+pub const RENEWAL_BATCH_INTERVAL: Duration = Duration::from_millis(250);
+/// Number of holders that one user can start at once, as after an election.
+pub const HOLDER_STARTS_BURST: u32 = 4096;
+/// Beyond that, a user can start one holder in this time. Each start costs a log entry.
+pub const HOLDER_START_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A lease that is recalled twice within this time is not granted for the same time.
 pub const BUSY_LEASE_TIME: Duration = Duration::from_secs(10);
@@ -24,7 +30,9 @@ pub const LEASE_BAN_TIME: Duration = Duration::from_secs(120);
 
 /// Maximum number of holders in a cluster. One user can have half of those that others leave free.
 pub const LEASE_HOLDERS_MAX: usize = 8 * 1024;
-/// Maximum number of concurrent requests that renew or end leases. One user can have half.
+/// Maximum number of concurrent requests that renew sessions, or renew or end leases.
+///
+/// One user can have half.
 pub const LEASE_RENEWALS_MAX: usize = 2 * LEASE_HOLDERS_MAX;
 /// Maximum number of such requests that a follower forwards at once. One user can have half.
 ///

@@ -311,7 +311,10 @@ impl ReadLeaseTable {
         }
 
         let mut rows = std::mem::take(&mut self.hidden_rows);
-        rows.retain(|_, barrier| !self.is_open(barrier));
+        let mut is_open = BTreeMap::new();
+        rows.retain(|_, barrier| {
+            !*is_open.entry(Arc::as_ptr(barrier)).or_insert_with(|| self.is_open(barrier))
+        });
         self.hidden_rows = rows;
 
         self.busy_leases.prune(now);
@@ -419,9 +422,7 @@ impl ReadLeaseTable {
         }
 
         // A row that is overwritten stays hidden for its earlier change too.
-        for earlier_barrier in change.rows.iter().filter_map(|row| self.hidden_rows.get(row)) {
-            self.merge(&mut barrier, earlier_barrier);
-        }
+        self.merge(&mut barrier, change.rows.iter().filter_map(|row| self.hidden_rows.get(row)));
         if !barrier.recalls.is_empty() {
             let shared_barrier = Arc::new(barrier.clone());
             let rows = change.rows.into_iter().map(|row| (row, Arc::clone(&shared_barrier)));
@@ -436,17 +437,14 @@ impl ReadLeaseTable {
         let awaits_former_holders = !footprint.is_empty() && !self.former_holders.is_empty();
         let mut barrier = Barrier { recalls: BTreeMap::new(), awaits_former_holders };
 
-        for row_barrier in footprint.keys.iter().filter_map(|key| self.hidden_rows.get(key)) {
-            self.merge(&mut barrier, row_barrier);
-        }
-        for range in &footprint.ranges {
+        let key_barriers = footprint.keys.iter().filter_map(|key| self.hidden_rows.get(key));
+        let range_barriers = footprint.ranges.iter().flat_map(|range| {
             // Compare the end separately, because a reversed range makes `BTreeMap` panic.
             let rows =
                 self.hidden_rows.range::<Vec<u8>, _>((range.start_bound(), Bound::Unbounded));
-            for (_, row_barrier) in rows.take_while(|(row, _)| range.contains(*row)) {
-                self.merge(&mut barrier, row_barrier);
-            }
-        }
+            rows.take_while(move |(row, _)| range.contains(*row)).map(|(_, barrier)| barrier)
+        });
+        self.merge(&mut barrier, key_barriers.chain(range_barriers));
         barrier
     }
 
@@ -476,10 +474,14 @@ impl ReadLeaseTable {
         })
     }
 
-    /// Adds the pending recalls of `other` to `barrier`.
-    fn merge(&self, barrier: &mut Barrier, other: &Barrier) {
-        for (id, recall) in self.pending_recalls(other) {
-            barrier.add(id, recall);
+    /// Adds the pending recalls of some rows' barriers to `barrier`.
+    fn merge<'b>(&self, barrier: &mut Barrier, others: impl Iterator<Item = &'b Arc<Barrier>>) {
+        // Visit each barrier once: all rows of a change share one, which can name every holder.
+        let mut visited_barriers = BTreeSet::new();
+        for other in others.filter(|other| visited_barriers.insert(Arc::as_ptr(other))) {
+            for (id, recall) in self.pending_recalls(other) {
+                barrier.add(id, recall);
+            }
         }
     }
 

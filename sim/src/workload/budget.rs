@@ -5,6 +5,7 @@
 //!
 //! Deliberately absent: faults, and CPU time, which the virtual clock does not count.
 
+mod crowd;
 mod git;
 mod meter;
 mod program;

@@ -6,11 +6,9 @@
 use super::NamespaceServer;
 use super::dispatch::PendingReply;
 use dfs_core::id::{HolderId, RequestId};
-use dfs_core::limit::{
-    LEASE_FACTS_BYTES_MAX, LEASE_RENEWAL_WAIT, MESSAGE_BYTES_MAX, READ_LEASE_TERM,
-};
+use dfs_core::limit::{LEASE_FACTS_BYTES_MAX, MESSAGE_BYTES_MAX, READ_LEASE_TERM};
 use dfs_core::meta::{Access, AddLeaseHolder, Caller, LeaseOffer, LeasedResult, StateReader};
-use dfs_core::read_lease::JournalMark;
+use dfs_core::read_lease::{JournalMark, renewal_wait};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     CachedItem, Declaration, EndLeases, HolderHeader, HolderReply, LeaseAnswer, LeaseFacts,
@@ -63,7 +61,7 @@ impl NamespaceServer {
         request: RenewLeases,
         client: &Caller,
     ) -> Result<LeaseRenewal, Refusal> {
-        let reply_at = Instant::now() + LEASE_RENEWAL_WAIT;
+        let reply_at = Instant::now() + renewal_wait(self.raft.cluster_time());
         let Some(holder) = self.own_holder(request.holder, client)? else {
             // The holder may belong to a newer leader, which the client must then look for.
             self.raft.read_index().await?;

@@ -8,6 +8,9 @@
 //! [decoded](super::stripe) from its stripe. If damage defeats all of these, the part is
 //! [salvaged](super::salvage) block by block.
 //!
+//! An overloaded node has not failed. The read backs off, and then waits for its turn without
+//! hedging, which would only add load.
+//!
 //! Each additional read needs memory from the budget of the transfer. If none is free, the read
 //! that has made no progress for the longest time is aborted, and the new read uses its memory.
 
@@ -25,7 +28,7 @@ use crate::files::peer_health::PeerRank;
 use bytes::Bytes;
 use dfs_core::erasure::Stripe;
 use dfs_core::id::{BlobNumber, ChunkIndex, InodeId, NodeId, Role};
-use dfs_core::limit::PEER_BACKOFF;
+use dfs_core::limit::{OVERLOAD_BACKOFF, PEER_BACKOFF};
 use dfs_core::range::ChunkSpan;
 use dfs_core::refusal::Refusal;
 use dfs_transport::connection::allowance;
@@ -110,11 +113,12 @@ pub(super) async fn fetch_part(
     let ReadTarget { inode, blob, index, .. } = target;
     let mut failures = Failures::new();
     let mut location = locations.find(index, &client.peer_health.ranks()).ok_or(CHUNK_MISSING)?;
+    let mut overloaded_until = Duration::ZERO;
 
     // Each round tries all replicas.
     for round in 1.. {
         let outcome = race_once(client, target, &location, budget, &mut failures).await;
-        if outcome.is_none() || !failures.is_empty() {
+        if location.replicas.is_empty() || !failures.values().all(TransferFailure::is_overload) {
             locations.record_failure();
         }
 
@@ -125,13 +129,25 @@ pub(super) async fn fetch_part(
             return Ok(bytes);
         }
 
-        if let Some(bytes) = Box::pin(salvage_part(client, target, &location, &mut failures)).await
+        // An overloaded node may have the whole part, so wait for it instead of salvaging blocks.
+        let is_overloaded = failures.values().any(TransferFailure::is_overload)
+            && stopwatch.elapsed() < client.settings.overload_timeout;
+        if is_overloaded {
+            sleep(OVERLOAD_BACKOFF.after(round, client.world.entropy.number())).await;
+            overloaded_until = stopwatch.elapsed();
+
+            // Spare the leader if nothing suggests that the chunk has moved.
+            if failures.values().all(TransferFailure::is_overload) {
+                continue;
+            }
+        } else if let Some(bytes) =
+            Box::pin(salvage_part(client, target, &location, &mut failures)).await
         {
             return Ok(bytes);
         }
 
         let is_hopeless = failures.values().all(is_permanent)
-            || stopwatch.elapsed() >= client.settings.read_timeout;
+            || stopwatch.elapsed().saturating_sub(overloaded_until) >= client.settings.read_timeout;
         if round >= ROUNDS_MIN && is_hopeless {
             break;
         }
@@ -151,6 +167,8 @@ pub(super) async fn fetch_part(
 }
 
 /// Races the replicas of a chunk. Returns the winner's bytes, or `None` if all fail.
+///
+/// `failures` has those of the earlier rounds, and is updated.
 async fn race_once(
     client: &ClientContext,
     target: ReadTarget,
@@ -169,7 +187,13 @@ async fn race_once(
 
     // `race` decides when to start another read. `comparison` picks the fastest of the running
     // reads.
-    let mut race = Race::new(&location.replicas, patience, client.settings.read_patience + delay);
+    let mut race = if failures.values().any(TransferFailure::is_overload) {
+        Race::without_hedging(&location.replicas, client.settings.operation_timeout)
+    } else {
+        Race::new(&location.replicas, patience, client.settings.read_patience + delay)
+    };
+    failures.retain(|_, failure| !failure.is_overload());
+
     let stopwatch = client.world.scope.stopwatch();
     let mut comparison = Comparison::default();
     let mut reads = FuturesUnordered::new();
@@ -229,6 +253,9 @@ async fn race_once(
                 {
                     read.abort_handle.abort();
                     race.handle_aborted(node);
+                    if read.progress.was_queued() {
+                        failures.insert(node, TransferFailure::OVERLOADED);
+                    }
                     let is_silent = false;
                     record_overtaken(client, node, is_silent);
                 }
@@ -283,6 +310,10 @@ async fn race_once(
                     client.hedging.record_read(&timing);
                 }
                 return Some(bytes);
+            }
+            Err(failure) if failure.is_overload() => {
+                failures.insert(node, failure);
+                race.handle_failed(node);
             }
             Err(failure) => {
                 tracing::info!(

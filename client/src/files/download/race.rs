@@ -88,6 +88,11 @@ impl Race {
         }
     }
 
+    /// Creates a race that gives each replica the time `wait` before it also reads the next one.
+    pub(super) fn without_hedging(replicas: &[Replica], wait: Duration) -> Race {
+        Race::new(replicas, ReadPatience { stall: wait, total: wait, is_measured: false }, wait)
+    }
+
     /// Decides whether to start a read from another replica, to wait, or to fail.
     ///
     /// If all running reads are late, the race asks `may_add` for permission to start another read.

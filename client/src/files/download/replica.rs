@@ -35,6 +35,7 @@ pub(super) struct ReadProgress {
     /// Microseconds from `started_at` to the last progress.
     last_progress_micros: AtomicU64,
     arrived: AtomicBool,
+    queued: AtomicBool,
     /// If this read fetches a shard for decoding, the progress of that decoding.
     parent: Option<Arc<ReadProgress>>,
 }
@@ -47,6 +48,7 @@ impl ReadProgress {
             received: AtomicU32::new(0),
             last_progress_micros: AtomicU64::new(0),
             arrived: AtomicBool::new(false),
+            queued: AtomicBool::new(false),
             parent: None,
         }
     }
@@ -84,6 +86,11 @@ impl ReadProgress {
     /// Returns true if all bytes of the read have arrived.
     pub(super) fn has_arrived(&self) -> bool {
         self.arrived.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if the node has reported that the read waits for other reads.
+    pub(super) fn was_queued(&self) -> bool {
+        self.queued.load(Ordering::Relaxed)
     }
 
     fn record_progress(&self) {
@@ -182,6 +189,7 @@ impl ReplicaRead {
                 if let ReadAnswer::Found(answer) = exchange.receive_message().await? {
                     return Ok::<_, CallError>(answer);
                 }
+                progress.queued.store(true, Ordering::Relaxed);
             }
         };
         let answer = tokio::select! {

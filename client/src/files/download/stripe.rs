@@ -156,6 +156,7 @@ impl Decoding<'_> {
         let mut inputs = <[Option<Bytes>; SHARDS]>::default();
         let mut shards_missing = needed;
         let stopwatch = self.progress.stopwatch();
+        let started_at = stopwatch.now();
         let mut last_failure = TransferFailure::NoAddress;
 
         while shards_missing > 0 {
@@ -199,10 +200,17 @@ impl Decoding<'_> {
                     shards_missing -= 1;
                 }
                 Err(error) => {
-                    if tries < TRIES_MAX && !is_permanent(&error) {
+                    // Wait for an overloaded node, so that the other shards were not read in vain.
+                    let waits = error.is_overload()
+                        && stopwatch.now() < started_at + self.client.settings.operation_timeout;
+                    if waits || (tries < TRIES_MAX && !is_permanent(&error)) {
                         waiting.push_back((shard, tries));
                     }
-                    last_failure = error;
+
+                    // Report an overload in preference, because the caller waits for its end.
+                    if !waits && !last_failure.is_overload() {
+                        last_failure = error;
+                    }
                 }
             }
         }

@@ -18,7 +18,7 @@
 //!   group gets a new placement: transfers to the failed nodes are aborted, other transfers finish
 //!   first, and durable chunks are reported and kept. Other groups that would use the failed nodes
 //!   get a new placement too.
-//! - The upload fails if a group has made no progress for too long.
+//! - The upload fails if a group has made no progress for too long. Overloaded nodes get more time.
 
 use super::reaction::Reaction;
 use super::report::PendingReports;
@@ -71,6 +71,8 @@ pub(super) struct ChunkWrite {
 pub(super) struct UploadTimeouts {
     /// How long a group of chunks may make no progress before the upload fails.
     pub(super) group: Duration,
+    /// The same while storage nodes refuse the group's chunks as overloaded.
+    pub(super) overload: Duration,
     /// How long a storage node may be silent at first before the client replaces it.
     pub(super) node_first: Duration,
     /// Upper limit for the allowed silence, which doubles each time a group's nodes are replaced.
@@ -123,6 +125,8 @@ struct OpenGroup {
     not_before: Option<Instant>,
     /// When the first write failed since a chunk of the group last became durable.
     failing_since: Option<Instant>,
+    /// When a primary last refused a chunk of the group as overloaded.
+    overloaded_at: Option<Instant>,
     /// Number of chunks of the group that have been read from the source or were already stored.
     chunks_seen: u32,
     /// Chunks of the group that have been read but are not durable yet.
@@ -148,6 +152,7 @@ impl OpenGroup {
             epoch_to_request: Some(epoch_to_request),
             not_before: None,
             failing_since: None,
+            overloaded_at: None,
             chunks_seen,
             pending: BTreeMap::new(),
         }
@@ -467,11 +472,19 @@ impl UploadPlan {
         self.writes_in_flight -= 1;
         let Some(group) = self.groups.get_mut(&index.group()) else { return Ok(Vec::new()) };
 
+        if failure.is_overload() {
+            group.overloaded_at = Some(now);
+        }
+        let overload_timeout = match group.overloaded_at {
+            Some(at) if now < at + self.patience.group => self.patience.overload,
+            _ => Duration::ZERO,
+        };
+
         // Fail only after both the timeout and a minimum number of placement changes.
         let is_first_failure = group.failing_since.is_none();
         let failing_since = *group.failing_since.get_or_insert(now);
         let waited = now.saturating_duration_since(failing_since);
-        if waited >= self.patience.group && group.changes >= CHANGES_MIN {
+        if waited >= self.patience.group.max(overload_timeout) && group.changes >= CHANGES_MIN {
             return Err(ClientError::ChunkUnwritable {
                 chunk: write.request.chunk(),
                 waited,

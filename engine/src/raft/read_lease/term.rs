@@ -5,7 +5,9 @@ use dfs_core::delegation::{Contender, DelegationStatistics, DelegationTable};
 use dfs_core::id::{DelegationId, HolderId, MountId};
 use dfs_core::meta::DelegationRecord;
 use dfs_core::model::DelegationConflict;
-use dfs_core::read_lease::{AppliedChange, Barrier, Footprint, LeaseCounts, ReadLeaseTable};
+use dfs_core::read_lease::{
+    AppliedChange, Barrier, Footprint, LeaseCounts, ReadLeaseTable, StartLimiter,
+};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::Recalls;
 use dfs_transport::lock::Mutex;
@@ -29,6 +31,7 @@ pub struct TermLeases {
 struct OpenTable {
     table: ReadLeaseTable,
     delegations: DelegationTable,
+    starts: StartLimiter,
     clock: LeaseClock,
     replies: Vec<WaitingReply>,
     /// The waiting renewal of each holder. Dropping the sender wakes it.
@@ -150,6 +153,7 @@ impl TermLeases {
         let state = OpenTable {
             table: ReadLeaseTable::new(former_holders, Duration::ZERO),
             delegations,
+            starts: StartLimiter::default(),
             clock: LeaseClock::start(),
             replies: Vec::new(),
             renewals: BTreeMap::new(),
@@ -258,7 +262,13 @@ impl TermLeases {
     /// # Errors
     /// [`Refusal::Unavailable`] if the term is over.
     pub fn add_holder(&self, id: HolderId, user: &str, mount: MountId) -> Result<bool, Refusal> {
-        let is_added = self.update(|table, now| table.handle_start(id, user, mount, now))?;
+        let is_admitted = self.with_state(|state| {
+            let now = state.now();
+            state.starts.admit(user, now)
+        })?;
+
+        let is_added =
+            is_admitted && self.update(|table, now| table.handle_start(id, user, mount, now))?;
         if is_added {
             self.activity.notify_one();
         }

@@ -28,6 +28,12 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("Delegations do not slow down two mounts whose turns are short bursts."),
         scripted("budget-hundred-readers", 3, 1, hundred_readers)
             .shows("A writer keeps half of its speed in a directory that a hundred mounts read."),
+        scripted("budget-hundred-mounts", 3, 1, hundred_mounts)
+            .shows("A hundred mounts with one client file write, lock and outlast an election."),
+        scripted("budget-unused-mount", 1, 1, unused_mount)
+            .shows("A mount that no program has used for twelve minutes sends nothing."),
+        scripted("budget-read-storm", 1, 2, read_storm)
+            .shows("Two hundred clients overload the storage nodes of one file, and all finish."),
         scripted("budget-shuffled", 1, 1, shuffled)
             .shows("Leases add no calls and few bytes to shuffled reads that overflow the caches."),
         scripted("budget-no-holders", 3, 1, no_holders)
@@ -77,6 +83,18 @@ async fn long_turns(stage: &Stage<'_>) {
 
 async fn hundred_readers(stage: &Stage<'_>) {
     stage.check_budgets(async |test| test.write_among_readers(100).await).await;
+}
+
+async fn hundred_mounts(stage: &Stage<'_>) {
+    stage.check_budgets(async |test| test.share_client_file(100).await).await;
+}
+
+async fn unused_mount(stage: &Stage<'_>) {
+    stage.check_budgets(async |test| test.leave_mount_unused().await).await;
+}
+
+async fn read_storm(stage: &Stage<'_>) {
+    stage.check_budgets(async |test| test.read_all_at_once(200).await).await;
 }
 
 async fn shuffled(stage: &Stage<'_>) {

@@ -62,6 +62,8 @@ pub struct Cost {
     pub recalls: u64,
     /// The bytes that the user's machine received from all nodes.
     pub bytes: u64,
+    /// The packets that all machines sent.
+    pub packets: u64,
     /// Virtual time, in milliseconds.
     pub time_ms: u64,
 }
@@ -81,17 +83,17 @@ impl Cost {
 
 impl fmt::Display for Cost {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Cost { workload, requests, entries, recalls, bytes, time_ms } = self;
+        let Cost { workload, requests, entries, recalls, bytes, packets, time_ms } = self;
         let calls = self.calls();
         write!(
             formatter,
             "{workload}: {calls} calls, {entries} entries, {recalls} recalls, {bytes} bytes, \
-             {time_ms} ms, {requests:?}"
+             {packets} packets, {time_ms} ms, {requests:?}"
         )
     }
 }
 
-/// Measures one workload at a time. The cluster must keep its leader meanwhile.
+/// Measures one workload at a time. An election resets the count of recalls.
 pub struct Meter<'c> {
     cluster: &'c TestCluster,
     trace: &'c Trace,
@@ -130,8 +132,9 @@ impl<'c> Meter<'c> {
             workload: workload.to_owned(),
             requests: growth.filter(|(_, count)| *count > 0).collect(),
             entries: after.entries - before.entries,
-            recalls: after.recalls - before.recalls,
+            recalls: after.recalls.saturating_sub(before.recalls),
             bytes: after.bytes - before.bytes,
+            packets: after.packets - before.packets,
             time_ms,
         };
         self.trace.record("cost", format_args!("{cost}"));
@@ -167,7 +170,8 @@ impl<'c> Meter<'c> {
     /// Returns the cost of everything since the cluster started.
     async fn totals(&self) -> Result<Cost, AnyError> {
         sleep(SETTLE_TIME).await;
-        let mut totals = Cost::default();
+        let mut totals =
+            Cost { packets: self.cluster.network.statistics().sent, ..Cost::default() };
 
         for node in &self.cluster.cluster.metadata {
             let metrics = node.metrics().await;

@@ -10,6 +10,7 @@ use dfs_transport::world::World;
 
 const PATIENCE: UploadTimeouts = UploadTimeouts {
     group: Duration::from_secs(30),
+    overload: Duration::from_secs(600),
     node_first: Duration::from_millis(750),
     node_max: Duration::from_secs(5),
 };
@@ -250,6 +251,17 @@ async fn a_busy_primary_is_tried_again_later_but_not_for_ever() {
 
 #[tokio::test(start_paused = true)]
 async fn a_group_that_never_succeeds_fails_the_upload_in_bounded_time() {
+    assert!(time_to_fail(&TransferFailure::Stalled) < PATIENCE.group + Duration::from_secs(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_waits_longer_for_overloaded_nodes() {
+    let expected_time = PATIENCE.overload..PATIENCE.overload + Duration::from_secs(2);
+    assert!(expected_time.contains(&time_to_fail(&TransferFailure::OVERLOADED)));
+}
+
+/// Returns how long an upload retries if each write ends with `failure`.
+fn time_to_fail(failure: &TransferFailure) -> Duration {
     let start = Instant::now();
     let mut now = start;
     let chunks_total = None;
@@ -258,13 +270,13 @@ async fn a_group_that_never_succeeds_fails_the_upload_in_bounded_time() {
     let mut plan = plan(chunks_total, parallel);
     plan.handle_missing(ChunkIndex(0), chunk_bytes);
 
-    // Grant every placement, stall every write and skip every pause, until the plan gives up.
+    // Grant every placement, fail every write and skip every pause, until the plan gives up.
     let error = loop {
         let Steps { placements, sends, wake_at } = steps(&mut plan, now);
         if let Some(request) = placements.first() {
             plan.handle_placed(placement(0, request.epoch.0, &[1, 2, 3])).unwrap();
         } else if let Some(send) = sends.first() {
-            if let Err(error) = fail(&mut plan, send, TransferFailure::Stalled, now) {
+            if let Err(error) = fail(&mut plan, send, failure.clone(), now) {
                 break error;
             }
         } else {
@@ -273,7 +285,7 @@ async fn a_group_that_never_succeeds_fails_the_upload_in_bounded_time() {
     };
 
     assert!(matches!(error, ClientError::ChunkUnwritable { .. }));
-    assert!(now - start < PATIENCE.group + Duration::from_secs(2));
+    now - start
 }
 
 /// The plan stops placing new groups when one request could no longer report all unfinished ones.

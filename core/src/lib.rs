@@ -16,6 +16,7 @@ pub mod checksum;
 pub mod delegation;
 pub mod descent;
 pub mod disk_errors;
+pub mod disk_scan;
 pub mod encoding;
 pub mod erasure;
 pub mod format;

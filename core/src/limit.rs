@@ -183,6 +183,8 @@ pub const ORDERS_PER_HEARTBEAT_MAX: usize = 256;
 pub const FREED_BLOBS_PER_HEARTBEAT_MAX: usize = 4096;
 /// Maximum number of chunks that a storage node checks against the metadata at once.
 pub const INVENTORY_PAGE_MAX: usize = 1024;
+/// Maximum number of inventory pages that the leader compares at once, for all storage nodes.
+pub const INVENTORY_PAGES_AT_ONCE_MAX: usize = 4;
 /// Maximum number of recent writes that a storage node tracks until files use them.
 pub const RECENT_WRITES_MAX: usize = 256 * 1024;
 /// Maximum number of surplus replicas that a storage node asks to delete at once.
@@ -498,6 +500,12 @@ pub const PRIMARY_WRITES_MAX: usize = 32;
 pub const REPLICA_WRITES_MAX: usize = 96;
 /// Maximum size of one disk read or write of chunk data, in bytes.
 pub const DISK_PIECE_BYTES: usize = 512 * 1024;
+/// The payload of one long read from an HDD. Its seek then costs about a quarter of its time.
+pub const LONG_READ_BYTES: u32 = 4 * 1024 * 1024;
+/// Maximum number of long reads that an HDD gets at once. A short read waits for at most these.
+pub const LONG_READS_MAX: usize = 2;
+/// Maximum memory for the bytes of a disk's long reads that have not been sent yet.
+pub const READ_AHEAD_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Maximum number of chunk reads that a storage node serves at once.
 pub const STORE_READS_MAX: usize = 64;
 /// Maximum number of one client's concurrent reads on a storage node. Others wait.
@@ -624,6 +632,7 @@ const _: () = {
     assert!(ORDERS_PER_HEARTBEAT_MAX < COPIES_QUEUED_MAX);
     assert!(COPIES_AT_ONCE_MAX < REPLICA_WRITES_MAX, "copies leave room for writes of clients");
 
+    assert!(2 * INVENTORY_PAGES_AT_ONCE_MAX < METADATA_SCANS_MAX, "clients keep most scans");
     assert!(STORE_READS_PER_CLIENT_MAX < STORE_READS_MAX, "one client leaves reads to others");
     assert!(
         PRIMARY_WRITES_PER_CLIENT_MAX < PRIMARY_WRITES_MAX,

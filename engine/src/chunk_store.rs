@@ -24,7 +24,7 @@
 //! chunks and loses nothing. It also refuses them while the disk does not respond.
 //!
 //! **Bounds.** A writer has up to two pieces of
-//! [`DISK_PIECE_BYTES`](dfs_core::limit::DISK_PIECE_BYTES), and at most 64 jobs wait for the write
+//! [`DISK_PIECE_BYTES`], and at most 64 jobs wait for the write
 //! worker. Callers limit the number of writers and readers.
 //!
 //! **Space.** The region of a deleted record is freed at once, and a segment without records is
@@ -50,6 +50,7 @@ mod lost;
 mod maintenance;
 mod newest;
 mod piece;
+mod read_ahead;
 mod reader;
 pub mod record;
 mod records;
@@ -75,11 +76,13 @@ pub use space::WritePurpose;
 pub use writer::ChunkWriter;
 
 use crate::disk::Disk;
+use crate::disk::kind::DiskKind;
 use crate::key_value::KeyValue;
 use crate::report_outbox::ReportOutbox;
 use dfs_core::checksum::Digest;
+use dfs_core::disk_scan::CleanStop;
 use dfs_core::id::{BlobId, ChunkId, ClusterIdentity, Epoch, GroupIndex, StoreId};
-use dfs_core::limit::CHUNK_BYTES_MAX;
+use dfs_core::limit::{CHUNK_BYTES_MAX, DISK_PIECE_BYTES};
 use dfs_core::refusal::Refusal;
 use dfs_core::task::TaskName;
 use dfs_core::token::StoreKey;
@@ -93,6 +96,7 @@ use records::StoredRecords;
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -147,7 +151,7 @@ pub enum StoreError {
     /// The disk does not respond. A record that was being written may still become durable.
     #[error("the disk does not respond")]
     Hangs,
-    /// The chunk store was closed, or the node is stopping.
+    /// The chunk store was closed, or the node is stopping or has not registered since it stopped.
     #[error("the store is stopping")]
     Stopping,
     /// The chunk store belongs to another cluster.
@@ -240,11 +244,13 @@ pub struct StoreSettings {
     pub reserve_bytes: Option<u64>,
     /// Maximum size of a segment file in bytes. A chunk that exceeds it gets its own file.
     pub segment_bytes: u64,
+    /// Whether to read as suits an HDD. `None` asks the disk.
+    pub disk_kind: Option<DiskKind>,
 }
 
 impl Default for StoreSettings {
     fn default() -> StoreSettings {
-        StoreSettings { reserve_bytes: None, segment_bytes: SEGMENT_BYTES_DEFAULT }
+        StoreSettings { reserve_bytes: None, segment_bytes: SEGMENT_BYTES_DEFAULT, disk_kind: None }
     }
 }
 
@@ -382,6 +388,10 @@ impl ChunkStore {
         if self.stored.health.is_hanging() {
             return Err(StoreError::Hangs);
         }
+        // A copy of the stopped disk must not lack chunks unless the leader knows of a new process.
+        if self.stored.clean_stop.lock().is_some() {
+            return Err(StoreError::Stopping);
+        }
         if !(1..=CHUNK_BYTES_MAX).contains(&length) {
             return Err(StoreError::WrongLength);
         }
@@ -414,6 +424,38 @@ impl ChunkStore {
             Some(reader) => Ok(reader),
             None => self.read_cold(chunk, epoch).await,
         }
+    }
+
+    /// Opens a chunk of which the caller will read the bytes in `range`.
+    ///
+    /// On an HDD, this waits for a turn if the range is long, and saves the seek to the trailer.
+    ///
+    /// # Errors
+    /// [`StoreError::Missing`], [`StoreError::Damaged`], [`StoreError::Unreadable`].
+    pub async fn read_range(
+        &self,
+        key: RecordKey,
+        range: Range<u32>,
+    ) -> Result<ChunkReader, StoreError> {
+        let turn = match &self.stored.long_reads {
+            Some(long_reads) if range.len() > DISK_PIECE_BYTES => long_reads.turn().await,
+            _ => return self.read(key.chunk, key.epoch).await,
+        };
+        if self.stored.health.closed.load(Ordering::Acquire) {
+            return Err(StoreError::Stopping);
+        }
+
+        // The job owns the turn, which therefore lasts even if the caller stops waiting.
+        let stored = self.stored.clone();
+        let open = move || Ok((ChunkReader::open_ahead(stored, key, range, &turn)?, turn));
+        let (reader, _turn) = scope_blocking(&self.stored.scope, open).await?;
+        Ok(reader)
+    }
+
+    /// Returns the kind of disk for which the store arranges its reads.
+    #[must_use]
+    pub fn disk_kind(&self) -> DiskKind {
+        if self.stored.long_reads.is_some() { DiskKind::Hdd } else { DiskKind::Ssd }
     }
 
     /// Opens a chunk for reading on a blocking thread, without first trying the in-memory path.
@@ -576,6 +618,20 @@ impl ChunkStore {
     /// Writes that have not called [`ChunkWriter::seal`] are abandoned. Does nothing if the store
     /// is already closed.
     pub async fn close(&self) {
+        self.close_with(None).await;
+    }
+
+    /// Returns what the previous process left with [`ChunkStore::close_with`], unless files have
+    /// lost records since. Call this once the node has registered.
+    #[must_use]
+    pub fn take_clean_stop(&self) -> Option<CleanStop> {
+        self.stored.clean_stop.lock().take()
+    }
+
+    /// Closes the store like [`ChunkStore::close`], and then records `clean_stop` if it can.
+    ///
+    /// The next process then accepts no chunks until it calls [`ChunkStore::take_clean_stop`].
+    pub async fn close_with(&self, clean_stop: Option<CleanStop>) {
         if self.stored.health.closed.swap(true, Ordering::AcqRel) {
             return;
         }
@@ -592,7 +648,7 @@ impl ChunkStore {
         // Save the index and unlock the directory, after all jobs that are queued for the flush
         // worker.
         let stored = self.stored.clone();
-        let _ = self.workers.flushes.run(move || stored.finish()).await;
+        let _ = self.workers.flushes.run(move || stored.finish(clean_stop)).await;
     }
 }
 
@@ -615,8 +671,7 @@ async fn run_housekeeping(workers: Weak<WriteWorkers>) -> Infallible {
         let _ = stored.scope.blocking(refresh).await;
 
         let unsaved_bytes = stored.unsaved_bytes.load(Ordering::Acquire);
-        let has_changed =
-            unsaved_bytes > 0 || stored.may_have_empty_segments.load(Ordering::Acquire);
+        let has_changed = unsaved_bytes > 0 || !stored.shrunk_segments.lock().is_empty();
         let is_checkpoint_old =
             now.saturating_duration_since(last_checkpoint) >= CHECKPOINT_INTERVAL;
         if unsaved_bytes >= CHECKPOINT_BYTES || (has_changed && is_checkpoint_old) {

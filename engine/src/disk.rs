@@ -7,8 +7,10 @@
 
 pub mod buffer;
 pub mod directory;
+pub mod kind;
 pub mod metered;
 
+use kind::DiskKind;
 use rustix::io::Errno;
 use std::io;
 use std::sync::Arc;
@@ -52,6 +54,11 @@ pub trait Disk: Send + Sync + 'static {
     /// not block.
     fn file_system(&self) -> Option<u64> {
         None
+    }
+
+    /// Returns whether the directory is on an HDD.
+    fn kind(&self) -> DiskKind {
+        DiskKind::Ssd
     }
 
     /// Locks the data directory for this process until the returned value is dropped.

@@ -28,7 +28,6 @@ use dfs_core::location::Location;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::task::TaskName;
 use dfs_core::token::TokenSecret;
-use dfs_core::unit::ByteCount;
 use dfs_engine::chunk_store::{self, ChunkStore, OpenStore, StoreError, StoreSettings};
 use dfs_engine::directory_level::DirectoryLevel;
 use dfs_engine::disk::metered::MeteredDisk;
@@ -193,8 +192,11 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
         RoleSettings::Metadata { metadata, snapshot_entries } => {
             opener.open_metadata(stores.clone(), metadata, snapshot_entries).await?
         }
-        RoleSettings::Storage { metadata, reserve } => {
+        RoleSettings::Storage { metadata, reserve, disk_kind } => {
             opener.check_storage_level(&metadata).await?;
+            let reserve_bytes = reserve.map(|reserve| reserve.0);
+            let store_settings =
+                StoreSettings { reserve_bytes, disk_kind, ..StoreSettings::default() };
 
             // Release the lock, because the chunk store locks the directory itself.
             lock = None;
@@ -202,7 +204,7 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
                 .open_storage(
                     stores.clone(),
                     metadata,
-                    reserve,
+                    store_settings,
                     settings.may_be_empty,
                     settings.location,
                 )
@@ -349,13 +351,12 @@ impl RoleOpener<'_> {
 
     /// Opens the chunk store, and creates the state that a storage node's actors share.
     ///
-    /// `reserve` is the disk space to keep free. `may_replace` allows this data directory to
-    /// replace the node's previous one.
+    /// `may_replace` allows this data directory to replace the node's previous one.
     async fn open_storage(
         self,
         stores: Arc<dyn KeyValueStores>,
         seeds: Vec<HostAddress>,
-        reserve: Option<ByteCount>,
+        settings: StoreSettings,
         may_replace: bool,
         mut location: Location,
     ) -> Result<RoleParts, StartError> {
@@ -366,15 +367,12 @@ impl RoleOpener<'_> {
         let index_disk = disk.clone();
         let index = scope.blocking(move || open_chunk_index(&*stores, &*index_disk)).await??;
 
-        let settings = StoreSettings {
-            reserve_bytes: reserve.map(|reserve| reserve.0),
-            ..StoreSettings::default()
-        };
         let reports = ReportOutbox::default();
         let backup_disk = disk.clone();
         let arguments =
             OpenStore { scope, disk, index, entropy, reports: reports.clone(), settings };
         let store = ChunkStore::open(arguments).await?;
+        tracing::info!(disk_kind = ?store.disk_kind(), "opened the chunk store");
         if let Some(cluster) = store.cluster() {
             endpoint.set_cluster(cluster);
         }
@@ -554,7 +552,9 @@ impl Node {
 
         match role {
             RoleParts::Metadata(namespace) => namespace.raft.shutdown().await,
-            RoleParts::Storage(heartbeat, _) => heartbeat.node.store.close().await,
+            RoleParts::Storage(heartbeat, _) => {
+                heartbeat.node.store.close_with(heartbeat.clean_stop()).await
+            }
         }
     }
 

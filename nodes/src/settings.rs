@@ -25,6 +25,7 @@ pub use members::{InvalidMembers, Members};
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::location::Location;
 use dfs_core::unit::ByteCount;
+use dfs_engine::disk::kind::DiskKind;
 use dfs_transport::address::HostAddress;
 use layer::Layers;
 use std::net::SocketAddr;
@@ -94,6 +95,8 @@ pub const SETTINGS: &[Setting] = &[
     Setting { key: "reserve_bytes", roles: &[Role::Storage], default: "1GiB or 5 % of the file system, whichever is more",
         bounds: "size such as 512MiB or 20GiB; 0 keeps nothing free",
         about: "free space to keep for the index and for deletes; below it, new chunks are refused" },
+    Setting { key: "disk_kind", roles: &[Role::Storage], default: "auto", bounds: "auto, hdd or ssd",
+        about: "an HDD gets few, long reads at a time; auto takes virtual disks, ZFS and Btrfs for SSDs" },
     Setting { key: "zone", roles: &[Role::Storage], default: "none", bounds: DOMAIN,
         about: "zone of this node, such as a room or a site; copies are spread over zones first" },
     Setting { key: "rack", roles: &[Role::Storage], default: "none", bounds: DOMAIN,
@@ -204,6 +207,8 @@ pub enum RoleSettings {
         metadata: Vec<HostAddress>,
         /// The disk space to keep free. Defaults to the larger of 1 GiB and 5 % of the file system.
         reserve: Option<ByteCount>,
+        /// Whether the disk is an HDD. Detected by default.
+        disk_kind: Option<DiskKind>,
     },
 }
 
@@ -346,12 +351,24 @@ impl NodeSettings {
 
 /// Readers for individual settings. Each validates the value, and applies the default.
 impl Layers {
+    /// Reads the kind of a storage node's disk. `None` means that the node detects it.
+    fn disk_kind(&self) -> Result<Option<DiskKind>, SettingsError> {
+        let parse = |value: &Value| match value.text()?.trim() {
+            "auto" => Some(None),
+            "hdd" => Some(Some(DiskKind::Hdd)),
+            "ssd" => Some(Some(DiskKind::Ssd)),
+            _ => None,
+        };
+        Ok(self.optional("disk_kind", parse)?.flatten())
+    }
+
     /// Reads the settings that only metadata nodes or only storage nodes have.
     fn role_settings(&self, role: Role) -> Result<RoleSettings, SettingsError> {
         match role {
             Role::Storage => Ok(RoleSettings::Storage {
                 metadata: self.required("metadata", Value::addresses)?,
                 reserve: self.optional("reserve_bytes", Value::parse)?,
+                disk_kind: self.disk_kind()?,
             }),
             Role::Metadata => {
                 let parse_entries = |value: &Value| {

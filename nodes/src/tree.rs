@@ -7,6 +7,7 @@ use crate::parts::{NodeParts, RoleParts};
 use dfs_actors::metadata::lease_watcher::{LeaseArguments, LeaseWatcher};
 use dfs_actors::metadata::lifecycle_actor::{LifecycleActor, LifecycleArguments};
 use dfs_actors::metadata::namespace::{self, NamespaceActor, NamespaceMessage, NamespaceServer};
+use dfs_actors::metadata::node_watcher::inventory_turns::InventoryTurns;
 use dfs_actors::metadata::node_watcher::{self, NodeWatcher, WatcherArguments};
 use dfs_actors::metadata::raft_actor::{self, RaftActor, RaftArguments, RaftMessage};
 use dfs_actors::metadata::repair_scheduler::{RepairArguments, RepairScheduler};
@@ -106,6 +107,7 @@ fn metadata_actors(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<C
                 ..
             } = shared;
             let arguments = WatcherArguments {
+                inventory_turns: InventoryTurns::new(scope.cores()),
                 scope,
                 handle,
                 raft,

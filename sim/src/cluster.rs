@@ -160,7 +160,7 @@ impl Cluster {
                 RoleSettings::Metadata { metadata: seeds.clone(), snapshot_entries };
         }
 
-        let role = RoleSettings::Storage { metadata: seeds, reserve: None };
+        let role = RoleSettings::Storage { metadata: seeds, reserve: None, disk_kind: None };
         let storage = (1..=shape.storage)
             .map(|id| new_member(role.clone(), id))
             .collect::<Result<Vec<_>, _>>()?;

@@ -13,6 +13,7 @@
 
 mod backup_nodes;
 mod freed_space;
+pub mod inventory_turns;
 mod membership;
 mod position;
 mod revocation;
@@ -43,6 +44,7 @@ use dfs_supervision::slot::{ActorSlot, AskError};
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::world::{Entropy, OwnedTask, Scope};
 use futures_util::FutureExt;
+use inventory_turns::InventoryTurns;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -170,6 +172,8 @@ pub struct WatcherArguments {
     pub backups: BackupNodes,
     /// Frees the space of deleted files.
     pub freed: FreedSpace,
+    /// Limits how many inventory pages are compared at once.
+    pub inventory_turns: InventoryTurns,
     /// Records decisions for operators.
     pub events: EventLog,
     /// The source of random request ids.

@@ -24,9 +24,10 @@ mod probe;
 
 use crate::storage::backup_actor::BackupHandle;
 use crate::storage::revocation_keeper::RevocationKeeper;
-use crate::storage::scrub_actor::{ScrubHandle, UnknownChunks};
+use crate::storage::scrub_actor::ScrubHandle;
 use crate::storage::storage_node::StorageNode;
 use deletion::Deletion;
+use dfs_core::disk_scan::{CleanStop, UnknownChunks};
 use dfs_core::format::FormatLevel;
 use dfs_core::id::BootId;
 use dfs_core::limit::LEADER_ATTEMPT_MS;
@@ -170,6 +171,25 @@ pub struct HeartbeatState {
 }
 
 impl HeartbeatArguments {
+    /// Returns the record that spares the next process its disk check, if nothing is unreported.
+    ///
+    /// Call this after the node's actors have stopped.
+    #[must_use]
+    pub fn clean_stop(&self) -> Option<CleanStop> {
+        let cluster = self.endpoint.cluster()?;
+        let incarnation = self.endpoint.incarnation()?;
+
+        // After a recovery, the check also finds the replicas that the metadata lacks.
+        let reports = &self.node.reports;
+        let may_have_unrecorded = cluster.history.is_recovered()
+            && (self.scrub.unrecorded_replicas() > 0 || !reports.is_empty());
+        // The endpoint learns of a recovery before the node registers again and begins its check.
+        let is_checked = self.scrub.is_checked() && self.node.store.cluster() == Some(cluster);
+
+        let is_clean = is_checked && !reports.has_losses() && !may_have_unrecorded;
+        is_clean.then_some(CleanStop { cluster, incarnation, level: self.level.get() })
+    }
+
     /// Registers this node and sends heartbeats, until a permanent error occurs.
     ///
     /// `leave_requests` receives the reply ports of [`HeartbeatMessage::Leave`].
@@ -405,9 +425,12 @@ impl HeartbeatArguments {
 
         let is_first_registration = !self.ready.swap(true, Ordering::Relaxed);
         if is_first_registration {
-            // Any disk may be an older copy of itself, except that of a node that never ran before.
+            // Any disk may be an older copy of itself, unless the node is new or stopped cleanly.
             let is_new_node = previous_cluster.is_none() && registration.incarnation.0 == 1;
-            if is_new_node {
+            let is_unchanged = store.take_clean_stop().is_some_and(|stop| {
+                stop.directly_precedes(cluster, registration.incarnation, registration.level)
+            });
+            if is_new_node || is_unchanged {
                 self.scrub.set_checked();
             } else {
                 self.scrub.check_disk();

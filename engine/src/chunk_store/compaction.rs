@@ -211,8 +211,7 @@ fn least_used_segment(
         }
 
         // If the file is missing, its chunks are lost and cannot move.
-        let length =
-            stored.segments.get(number).and_then(|segment| segment.file.length()).unwrap_or(0);
+        let length = stored.segments.final_length(number).unwrap_or(0);
         if is_mostly_unused(usage.bytes, length) {
             candidates.push(Candidate { used_bytes: usage.bytes, number });
         }

@@ -165,7 +165,11 @@ pub async fn open(place: Place) -> ChunkStore {
 /// # Errors
 /// The errors of [`ChunkStore::open`].
 pub async fn try_open(place: Place) -> Result<ChunkStore, StoreError> {
-    open_with(place, StoreSettings { reserve_bytes: Some(0), segment_bytes: SEGMENT_BYTES }).await
+    open_with(
+        place,
+        StoreSettings { reserve_bytes: Some(0), segment_bytes: SEGMENT_BYTES, disk_kind: None },
+    )
+    .await
 }
 
 /// Opens a chunk store with the given settings.

@@ -20,6 +20,9 @@ use std::ops::AddAssign;
 
 /// Maximum number of records that are deleted at once. Writers wait meanwhile.
 pub const RECORDS_AT_ONCE: usize = 256;
+/// A batch takes no further blob once it touches this many segments. Each costs an open file and an
+/// fdatasync, and writers wait meanwhile.
+const SEGMENTS_AT_ONCE: usize = 16;
 /// Maximum number of blobs whose records are looked up at once.
 const BLOBS_AT_ONCE: usize = 1024;
 
@@ -65,6 +68,7 @@ impl BlobDeletion {
     pub fn next(&mut self, stored: &StoredRecords) -> Result<ClaimedRecords, StoreError> {
         let mut records = Vec::new();
         let mut blocked_blobs = Vec::new();
+        let mut segments = BTreeSet::new();
 
         for _ in 0..BLOBS_AT_ONCE {
             // Continue the blob in which the previous batch ended, or else take the next one.
@@ -77,9 +81,15 @@ impl BlobDeletion {
 
             let limit = RECORDS_AT_ONCE - records.len();
             let page = stored.index.records_of(blob, after, limit);
-            records.extend(page.map_err(|error| stored.health.fail(&error, "read the index"))?);
+            let page = page.map_err(|error| stored.health.fail(&error, "read the index"))?;
+            segments.extend(page.iter().map(|record| record.location.position.segment));
+            records.extend(page);
+
             if records.len() == RECORDS_AT_ONCE {
                 self.resume_after = records.last().map(|last| last.key);
+                break;
+            }
+            if segments.len() >= SEGMENTS_AT_ONCE {
                 break;
             }
         }

@@ -15,11 +15,14 @@ use super::record::{Layout, Position, RecordKey, array_at, u32_at, u64_at, u128_
 use crate::disk::Disk;
 use crate::key_value::{self, Batch, Durability, KeyValue, KeyValueError, KeyValueView, Pair};
 use dfs_core::checksum::Digest;
+use dfs_core::disk_scan::CleanStop;
 use dfs_core::encoding;
 use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex as Index, Epoch, StoreId};
+use dfs_core::scan::{ScanKind, ScanRecord};
 use dfs_core::token::SignedPosition;
 use dfs_transport::lock::Mutex;
 use segment_use::UseChanges;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Bound;
@@ -37,6 +40,8 @@ const FREED_KEY: [u8; 1] = [4];
 const SCRUBBED_KEY: [u8; 1] = [5];
 const SEGMENT_TABLE: u8 = 6;
 const LOG_POSITION_KEY: [u8; 1] = [16];
+const SCAN_TABLE: u8 = 17;
+const STOP_KEY: [u8; 1] = [18];
 
 // The sizes of encoded keys and values.
 const KEY_BYTES: usize = 25;
@@ -134,6 +139,14 @@ impl Totals {
     }
 }
 
+/// The last write of a process that stopped cleanly.
+#[derive(Serialize, Deserialize)]
+pub struct StopRecord {
+    pub stop: CleanStop,
+    /// Where the data of the newest segment ended. An older copy of that file can be as long.
+    pub blank_tail: Option<Position>,
+}
+
 /// A chunk store's index, which maps each chunk to its location in the segment files.
 pub struct ChunkIndex {
     store: StoreId,
@@ -221,8 +234,41 @@ impl ChunkIndex {
         last.map(|(key, _)| decode_key(&key)).transpose()
     }
 
-    /// Returns the key of the last scrubbed record, or `None` if scrubbing starts from the
-    /// beginning.
+    /// Returns the progress of a scan, or `None` if this version cannot read any.
+    pub fn scan_record(&self, kind: ScanKind) -> Result<Option<ScanRecord>, KeyValueError> {
+        let value = self.pairs.get(&encoding::encode_after(&[SCAN_TABLE], &kind))?;
+        Ok(value.and_then(|value| encoding::decode(&value).ok()))
+    }
+
+    /// Saves the progress of a scan. A power failure can restore an earlier record.
+    pub fn save_scan_record(
+        &self,
+        kind: ScanKind,
+        record: &ScanRecord,
+    ) -> Result<(), KeyValueError> {
+        let mut batch = Batch::new();
+        batch.put(encoding::encode_after(&[SCAN_TABLE], &kind), encoding::encode(record));
+        self.pairs.commit(batch, Durability::Buffered)
+    }
+
+    /// Durably records a clean stop.
+    pub fn save_stop(&self, record: &StopRecord) -> Result<(), KeyValueError> {
+        let mut batch = Batch::new();
+        batch.put(STOP_KEY, encoding::encode(record));
+        self.pairs.commit(batch, Durability::Synced)
+    }
+
+    /// Removes and returns the record of a clean stop.
+    pub fn take_stop(&self) -> Result<Option<StopRecord>, KeyValueError> {
+        let Some(value) = self.pairs.get(&STOP_KEY)? else { return Ok(None) };
+
+        let mut batch = Batch::new();
+        batch.delete(STOP_KEY);
+        self.pairs.commit(batch, Durability::Buffered)?;
+        Ok(encoding::decode(&value).ok())
+    }
+
+    /// Returns the key of the last record that release 0.2.0 scrubbed in an unfinished pass.
     pub fn scrubbed(&self) -> Result<Option<RecordKey>, KeyValueError> {
         self.pairs
             .get(&SCRUBBED_KEY)?
@@ -231,7 +277,8 @@ impl ChunkIndex {
             .transpose()
     }
 
-    /// Saves the key of the last scrubbed record. `None` restarts scrubbing from the beginning.
+    /// Saves the key of the last scrubbed record, as release 0.2.0 does.
+    #[cfg(test)]
     pub fn save_scrubbed(&self, last: Option<RecordKey>) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
         batch.put(SCRUBBED_KEY, last.map_or(Vec::new(), |last| encode_key(&last).to_vec()));

@@ -24,7 +24,7 @@ pub struct ShortSegments {
     ///
     /// Files grow ahead of their records. So in a copy of a running node's directory, the newest
     /// segment can be long enough, and still lack records that the index has.
-    blank_tail: Option<Position>,
+    pub blank_tail: Option<Position>,
 }
 
 impl ShortSegments {
@@ -34,16 +34,12 @@ impl ShortSegments {
     pub fn find(disk: &dyn Disk, index: &ChunkIndex) -> Result<ShortSegments, StoreError> {
         // Find the files that are shorter than the index expects. A missing file has length zero.
         let mut short_segments = ShortSegments::default();
-        let mut newest_end = None;
         for (number, usage) in index.segment_uses()? {
             let create_if_missing = false;
             let length = match disk.open(&segment::path(number), create_if_missing) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
                 file => file.and_then(|file| file.length()),
             };
-            if let Ok(length @ 1..) = length {
-                newest_end = Some(Position { segment: number, offset: length.min(usage.end) });
-            }
             match length {
                 Ok(length) if length < usage.end => {
                     short_segments.lengths.insert(number, length);
@@ -75,8 +71,7 @@ impl ShortSegments {
 
         short_segments.lengths.retain(|number, _| lost_counts.contains_key(number));
 
-        // Ignore a read error. The reads of the affected chunks report it.
-        short_segments.blank_tail = newest_end.and_then(|end| find_blank_tail(disk, end).ok());
+        short_segments.blank_tail = blank_tail(disk, index)?;
         Ok(short_segments)
     }
 
@@ -118,6 +113,21 @@ impl ShortSegments {
     pub fn is_empty(&self) -> bool {
         self.lengths.is_empty()
     }
+}
+
+/// Returns where the zeros at the end of the newest segment with records begin.
+pub fn blank_tail(disk: &dyn Disk, index: &ChunkIndex) -> Result<Option<Position>, StoreError> {
+    for (number, usage) in index.segment_uses()?.into_iter().rev() {
+        let create_if_missing = false;
+        let file = disk.open(&segment::path(number), create_if_missing);
+
+        if let Ok(length @ 1..) = file.and_then(|file| file.length()) {
+            // Ignore a read error. The reads of the affected chunks report it.
+            let end = Position { segment: number, offset: length.min(usage.end) };
+            return Ok(find_blank_tail(disk, end).ok());
+        }
+    }
+    Ok(None)
 }
 
 /// Returns where the pages of zeros before `end` begin. Searches as far as a file grows at once.

@@ -4,12 +4,13 @@ use super::allocator::Allocator;
 use super::compaction::move_record;
 use super::deletion::{BlobDeletion, ClaimedRecords, DeletionCounts, RECORDS_AT_ONCE};
 use super::index::{ChunkIndex, IndexedRecord, Location};
-use super::record::RecordKey;
+use super::record::{Position, RecordKey};
 use super::records::StoredRecords;
 use super::{ChunkReader, ChunkStore, StoreError, scope_blocking};
 use crate::key_value::KeyValueError;
 use dfs_core::checksum::Digest;
 use dfs_core::id::BlobId;
+use dfs_core::scan::{ScanKind, ScanRecord};
 use dfs_core::token::SignedPosition;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -27,6 +28,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 pub struct StoredChunk {
     /// The chunk, and the epoch in which it was written.
     pub key: RecordKey,
+    /// Where its record starts.
+    pub position: Position,
     /// The checksum of the whole chunk.
     pub checksum: Digest,
     /// The space that the chunk uses on disk, in bytes.
@@ -201,6 +204,7 @@ impl ChunkStore {
     ) -> Result<Vec<StoredChunk>, StoreError> {
         let describe = |stored: &StoredRecords, record: &IndexedRecord| StoredChunk {
             key: record.key,
+            position: record.location.position,
             checksum: record.location.checksum,
             bytes: record.location.layout.record_length,
             is_lost: stored.damaged.short_segments.has_lost(&record.location),
@@ -280,7 +284,7 @@ impl ChunkStore {
         .await
     }
 
-    /// Returns the last chunk that scrubbing has read, or `None` if it starts from the first one.
+    /// Returns the last chunk that release 0.2.0 scrubbed in an unfinished pass.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
@@ -288,12 +292,27 @@ impl ChunkStore {
         self.look_up(|stored| stored.index.scrubbed()).await
     }
 
-    /// Saves the last chunk that scrubbing has read. After a restart, it continues there.
+    /// Returns the saved progress of a scan. Rebuilding the index discards it.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
-    pub async fn save_scrubbed(&self, last: Option<RecordKey>) -> Result<(), StoreError> {
-        self.save(Allocator::make_space_for_index, move |index| index.save_scrubbed(last)).await
+    pub async fn scan_record(&self, kind: ScanKind) -> Result<Option<ScanRecord>, StoreError> {
+        self.look_up(move |stored| stored.index.scan_record(kind)).await
+    }
+
+    /// Saves the progress of a scan, so that it continues there after a restart.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Full`], [`StoreError::Failed`].
+    pub async fn save_scan_record(
+        &self,
+        kind: ScanKind,
+        record: ScanRecord,
+    ) -> Result<(), StoreError> {
+        self.save(Allocator::make_space_for_index, move |index| {
+            index.save_scan_record(kind, &record)
+        })
+        .await
     }
 
     /// Returns the newest position in the metadata's Raft log that this store has saved.

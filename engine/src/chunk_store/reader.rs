@@ -4,6 +4,7 @@
 
 use super::StoreError;
 use super::index::{IndexedRecord, Location};
+use super::read_ahead::{ReadAhead, ReadTurn};
 use super::record::{HEADER_BYTES, Header, Position, RecordKey, State, Trailer};
 use super::records::StoredRecords;
 use super::segment::Segment;
@@ -14,6 +15,7 @@ use dfs_core::limit::{BLOCK_BYTES, DISK_PIECE_BYTES};
 use dfs_transport::lock::Mutex;
 use quick_cache::unsync::Cache;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -50,6 +52,15 @@ impl RecentReads {
 pub struct ChunkReader {
     stored: Arc<StoredRecords>,
     record: Arc<Record>,
+    mode: Mutex<ReadMode>,
+}
+
+/// How a reader gets its next piece.
+enum ReadMode {
+    /// From the disk. The disk is no HDD, or a long read has failed.
+    Pieces,
+    /// From the last long read if that has it, and otherwise from a new one.
+    Long(Option<ReadAhead>),
 }
 
 /// An open record whose trailer was read and verified.
@@ -97,6 +108,26 @@ impl ChunkReader {
         Ok(ChunkReader::new(stored, record))
     }
 
+    /// Opens a record with a long read of `range`, which usually includes the trailer.
+    ///
+    /// Blocks the thread.
+    pub(super) fn open_ahead(
+        stored: Arc<StoredRecords>,
+        key: RecordKey,
+        range: Range<u32>,
+        turn: &ReadTurn,
+    ) -> Result<ChunkReader, StoreError> {
+        if let Some((record, ahead)) = Record::open_ahead(&stored, key, range, turn) {
+            let reader = ChunkReader::new(stored, record);
+            *reader.mode.lock() = ReadMode::Long(Some(ahead));
+            return Ok(reader);
+        }
+
+        let reader = ChunkReader::open(stored, key)?;
+        *reader.mode.lock() = ReadMode::Pieces;
+        Ok(reader)
+    }
+
     /// Opens the record with this key if that needs no wait for the disk, and finds no damage.
     pub(super) fn open_cached(stored: &Arc<StoredRecords>, key: RecordKey) -> Option<ChunkReader> {
         if stored.health.closed.load(Ordering::Acquire) {
@@ -118,7 +149,9 @@ impl ChunkReader {
 
     fn new(stored: Arc<StoredRecords>, record: Record) -> ChunkReader {
         stored.reads.open.fetch_add(1, Ordering::Relaxed);
-        ChunkReader { stored, record: Arc::new(record) }
+        let mode =
+            if stored.long_reads.is_some() { ReadMode::Long(None) } else { ReadMode::Pieces };
+        ChunkReader { stored, record: Arc::new(record), mode: Mutex::new(mode) }
     }
 
     /// Returns the record's entry in the index, as of the time when it was opened.
@@ -167,6 +200,10 @@ impl ChunkReader {
             return Ok(payload.clone());
         }
 
+        if let Some(piece) = self.read_ahead(from..end, read_length).await {
+            return Ok(piece);
+        }
+
         // Copying one block from the page cache costs less than waking another thread.
         if read_length <= BLOCK_BYTES as usize
             && let Some(block) = self.record.read_cached_block(from, read_length)
@@ -185,6 +222,35 @@ impl ChunkReader {
             })
         };
         self.stored.scope.blocking(read).await.map_err(|_| StoreError::Stopping)?
+    }
+
+    /// Returns the first `length` bytes of `range` from a long read, if they are intact.
+    async fn read_ahead(&self, range: Range<u32>, length: usize) -> Option<Bytes> {
+        let long_reads = self.stored.long_reads.as_ref()?;
+        let from = range.start;
+
+        // Each early return leaves the reader with pieces.
+        let mode = std::mem::replace(&mut *self.mode.lock(), ReadMode::Pieces);
+        let ReadMode::Long(ahead) = mode else { return None };
+
+        let ahead = match ahead.filter(|ahead| ahead.get(from, length).is_some()) {
+            Some(ahead) => ahead,
+            None if range.len() <= DISK_PIECE_BYTES => return None,
+            None => {
+                let turn = long_reads.turn().await;
+                let record = self.record.clone();
+                let is_repeated = self.stored.recent_reads.is_repeated(record.key, from);
+                let read = move || {
+                    (turn.read(&record.segment, &record.location, range, is_repeated), turn)
+                };
+                let (ahead, _turn) = self.stored.scope.blocking(read).await.ok()?;
+                ahead?
+            }
+        };
+
+        let piece = ahead.get(from, length).filter(|piece| self.record.has_crcs(from, piece))?;
+        *self.mode.lock() = ReadMode::Long(Some(ahead));
+        Some(piece)
     }
 
     /// Marks the stored chunk as damaged, so that it is reported and can be replaced.
@@ -253,6 +319,38 @@ impl Record {
             Ok(_) => Err(damage_error("its segment is too short")),
             Err(error) => Err(unreadable(stored, &key, location.position, &error)),
         }
+    }
+
+    /// Makes a long read of a large record, and opens it. Returns `None` after any failure.
+    fn open_ahead(
+        stored: &StoredRecords,
+        key: RecordKey,
+        range: Range<u32>,
+        turn: &ReadTurn,
+    ) -> Option<(Record, ReadAhead)> {
+        let location = stored.index.get(&key).ok()??;
+        let length = location.layout.payload_length;
+        let start = range.start / BLOCK_BYTES * BLOCK_BYTES;
+        let range = start..range.end.min(length).next_multiple_of(BLOCK_BYTES);
+        if range.len() <= DISK_PIECE_BYTES {
+            return None;
+        }
+
+        let segment = stored.segments.get(location.position.segment).ok()?;
+        let is_repeated = stored.recent_reads.is_repeated(key, start);
+        let ahead = turn.read(&segment, &location, range, is_repeated)?;
+
+        let record = match ahead.get(length, location.layout.trailer_bytes()) {
+            Some(trailer) => Record::decode(key, segment, location, trailer.to_vec()).ok()?,
+            None => Record::open(stored, key, location).ok()?,
+        };
+        Some((record, ahead))
+    }
+
+    /// Returns true if `blocks`, which begin at the offset `from` of the chunk, match their CRCs.
+    fn has_crcs(&self, from: u32, blocks: &[u8]) -> bool {
+        let crcs = &self.sums.crcs[(from / BLOCK_BYTES) as usize..];
+        blocks.chunks(BLOCK_BYTES as usize).zip(crcs).all(|(block, crc)| crc32c(block) == *crc)
     }
 
     /// Returns the segment offset and the buffer for the read that opens a record.
@@ -342,9 +440,7 @@ impl Record {
             }
         }
 
-        let crcs = &self.sums.crcs[(from / BLOCK_BYTES) as usize..];
-        let is_intact =
-            buffer.chunks(BLOCK_BYTES as usize).zip(crcs).all(|(block, crc)| crc32c(block) == *crc);
+        let is_intact = self.has_crcs(from, buffer);
         if is_intact { Ok(()) } else { Err(damage_error("its payload fails its checksum")) }
     }
 }

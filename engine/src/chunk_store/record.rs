@@ -85,7 +85,9 @@ impl fmt::Display for RecordKey {
 }
 
 /// A position in the segment files of a chunk store. Newer records have higher positions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub struct Position {
     /// The number of the segment file.
     pub segment: u32,

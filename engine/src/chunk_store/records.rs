@@ -7,15 +7,19 @@ use super::allocator::Allocator;
 use super::damaged::DamagedRecords;
 use super::health::StoreHealth;
 use super::holes::close_holes;
-use super::index::{ChunkIndex as RecordIndex, IndexedRecord, Location, Totals};
+use super::index::{ChunkIndex as RecordIndex, IndexedRecord, Location, StopRecord, Totals};
+use super::lost::blank_tail;
+use super::read_ahead::LongReads;
 use super::reader::RecentReads;
 use super::record::{Owner, Position, RecordKey};
 use super::recovery::Recovered;
 use super::segment::{Segment, Segments};
 use super::write_claims::WriteClaims;
 use super::{StoreError, StoreSettings};
+use crate::disk::kind::DiskKind;
 use crate::disk::{Disk, DiskLock, DiskSpace};
 use crate::key_value::KeyValueError;
+use dfs_core::disk_scan::CleanStop;
 use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch, GroupIndex};
 use dfs_core::limit::{CHUNK_BYTES_DEFAULT, CHUNKS_PER_GROUP};
 use dfs_core::wire::chunk::HeldChunk;
@@ -23,9 +27,10 @@ use dfs_core::wire::metadata::StorageLoad;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::Scope;
 use std::collections::BTreeSet;
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use tokio::time::Instant;
 
 /// The shared state of a chunk store: its segments, its index and the status of its records.
@@ -45,8 +50,12 @@ pub struct StoredRecords {
     pub totals: Mutex<Totals>,
     /// Deleted records whose space could not be freed yet.
     pub open_holes: Mutex<Vec<IndexedRecord>>,
-    /// True if a segment may have become empty since the last search for empty segments.
-    pub may_have_empty_segments: AtomicBool,
+    /// The segments that may have become empty since the last checkpoint.
+    pub shrunk_segments: Mutex<BTreeSet<u32>>,
+    /// Present if the disk is an HDD.
+    pub long_reads: Option<LongReads>,
+    /// How the previous process stopped, until this one has registered.
+    pub clean_stop: Mutex<Option<CleanStop>>,
     /// Bytes of records that were written since the last checkpoint of the index.
     pub unsaved_bytes: AtomicU64,
     /// The lock on the data directory. `None` once the store is closed.
@@ -75,8 +84,20 @@ impl StoredRecords {
         settings: &StoreSettings,
         now: Instant,
     ) -> StoredRecords {
-        let Recovered { lock, identity, index, damaged, totals, open_holes, next_segment, .. } =
-            recovered;
+        let Recovered {
+            lock,
+            identity,
+            index,
+            damaged,
+            totals,
+            open_holes,
+            next_segment,
+            empty_segments,
+            clean_stop,
+            ..
+        } = recovered;
+        let disk_kind = settings.disk_kind.unwrap_or_else(|| disk.kind());
+
         StoredRecords {
             owner: identity.owner,
             health: StoreHealth::new(disk.clone()),
@@ -89,7 +110,9 @@ impl StoredRecords {
             recent_reads: RecentReads::default(),
             totals: Mutex::new(totals),
             open_holes: Mutex::new(open_holes),
-            may_have_empty_segments: AtomicBool::new(true),
+            shrunk_segments: Mutex::new(empty_segments),
+            long_reads: (disk_kind == DiskKind::Hdd).then(LongReads::default),
+            clean_stop: Mutex::new(clean_stop),
             unsaved_bytes: AtomicU64::new(0),
             lock: Mutex::new(Some(lock)),
             disk,
@@ -157,17 +180,18 @@ impl StoredRecords {
     /// Records that cannot be freed now are kept in `open_holes`, and the next deletion retries
     /// them.
     pub fn close_holes(&self, holes: Vec<IndexedRecord>) -> Result<(), StoreError> {
+        self.shrunk_segments.lock().extend(holes.iter().map(|hole| hole.location.position.segment));
+
         let remaining_holes = close_holes(&self.segments, &self.index, self.owner, holes)
             .map_err(|error| self.health.fail(&error, "free the space of deleted chunks"))?;
         self.open_holes.lock().extend(remaining_holes);
-        self.may_have_empty_segments.store(true, Ordering::Release);
         Ok(())
     }
 
     /// Frees the region of a record that was never finished.
     pub fn free_region(&self, segment: &Segment, range: Range<u64>) {
         self.segments.free(segment, range);
-        self.may_have_empty_segments.store(true, Ordering::Release);
+        self.shrunk_segments.lock().insert(segment.number);
     }
 
     /// Returns the position before which all writes have finished.
@@ -217,36 +241,32 @@ impl StoredRecords {
     /// The checkpoint must be durable, so that recovery does not expect these files after a power
     /// failure. Must run on the flush worker.
     fn remove_empty_segments(&self, checkpoint_segment: u32) -> Result<(), KeyValueError> {
-        if !self.may_have_empty_segments.swap(false, Ordering::AcqRel) {
-            return Ok(());
-        }
+        let candidates = std::mem::take(&mut *self.shrunk_segments.lock());
+        let segments_with_holes: BTreeSet<u32> =
+            self.open_holes.lock().iter().map(|hole| hole.location.position.segment).collect();
 
-        let mut used_segments: BTreeSet<u32> = self.index.segment_uses()?.into_keys().collect();
-        used_segments
-            .extend(self.open_holes.lock().iter().map(|hole| hole.location.position.segment));
+        // A segment with open holes becomes a candidate again when they are closed.
+        for &number in candidates.difference(&segments_with_holes) {
+            if self.index.segment_use(number)?.bytes > 0 {
+                continue;
+            }
 
-        // Close the last segment if it is empty and no write is running, so that a later call can
-        // remove it.
-        let mut tail = self.allocator.tail.lock();
-        let is_tail_empty =
-            tail.segment().is_some_and(|last| !used_segments.contains(&last.number));
-        if is_tail_empty && self.claims.first_region().is_none() {
-            tail.end_segment();
-        }
-        drop(tail);
+            // Close the last segment if no write is running, so that a later call can remove it.
+            let mut tail = self.allocator.tail.lock();
+            let is_last = tail.segment().is_some_and(|last| last.number == number);
+            if is_last && self.claims.first_region().is_none() {
+                tail.end_segment();
+            }
+            drop(tail);
 
-        let numbers = Segments::numbers(&*self.disk).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot list the segments");
-            self.may_have_empty_segments.store(true, Ordering::Release);
-            Vec::new()
-        });
-        for number in numbers.into_iter().filter(|number| !used_segments.contains(number)) {
             if number >= checkpoint_segment {
                 // Recovery may still expect this segment. Remove it after a later checkpoint.
-                self.may_have_empty_segments.store(true, Ordering::Release);
-            } else if let Err(error) = self.segments.remove(number) {
+                self.shrunk_segments.lock().insert(number);
+            } else if let Err(error) = self.segments.remove(number)
+                && error.kind() != io::ErrorKind::NotFound
+            {
                 tracing::warn!(%error, segment = number, "cannot remove an empty segment");
-                self.may_have_empty_segments.store(true, Ordering::Release);
+                self.shrunk_segments.lock().insert(number);
             }
         }
 
@@ -255,12 +275,24 @@ impl StoredRecords {
 
     /// Saves the index and unlocks the data directory. Called once, when a closing store has
     /// finished all other work.
-    pub fn finish(&self) {
+    pub fn finish(&self, clean_stop: Option<CleanStop>) {
         if self.save_checkpoint().is_ok() {
             // Release the last segment's preallocated space.
             self.allocator.tail.lock().trim();
+
+            if let Some(stop) = clean_stop
+                && let Err(error) = self.save_clean_stop(stop)
+            {
+                tracing::warn!(%error, "cannot record the stop; the next start checks the disk");
+            }
         }
         self.lock.lock().take();
+    }
+
+    fn save_clean_stop(&self, stop: CleanStop) -> Result<(), StoreError> {
+        self.allocator.make_space_for_index()?;
+        let blank_tail = blank_tail(&*self.disk, &self.index)?;
+        Ok(self.index.save_stop(&StopRecord { stop, blank_tail })?)
     }
 
     /// Returns the load of the chunk store, which heartbeats report to the metadata leader.

@@ -34,6 +34,7 @@ use crate::disk::{Disk, DiskFile, DiskLock, is_unreadable, unreadable};
 use crate::key_value::{KeyValue, KeyValueError};
 use crate::report_outbox::ReportOutbox;
 use dfs_core::checksum::Digest;
+use dfs_core::disk_scan::CleanStop;
 use dfs_core::id::StoreId;
 use dfs_transport::world::Scope;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +58,10 @@ pub struct Recovered {
     pub next_segment: u32,
     /// True if chunks may have been lost since the store last ran.
     pub may_have_lost: bool,
+    /// The segment files without records.
+    pub empty_segments: BTreeSet<u32>,
+    /// The previous process's clean stop, if the segments still have all records of that time.
+    pub clean_stop: Option<CleanStop>,
 }
 
 impl From<io::Error> for StoreError {
@@ -149,6 +154,11 @@ pub fn recover(
     let was_rebuilt = !has_index && identity.membership.is_some();
     let may_have_lost = !damaged.short_segments.is_empty() || was_rebuilt;
 
+    let clean_stop = index
+        .take_stop()?
+        .filter(|record| !may_have_lost && record.blank_tail == damaged.short_segments.blank_tail)
+        .map(|record| record.stop);
+
     // Free the replaced and unusable records that the scan found.
     let open_holes = close_holes(&segments, &index, identity.owner, index.holes()?)?;
 
@@ -159,6 +169,10 @@ pub fn recover(
     index.save_checkpoint(Position { segment: next_segment, offset: 0 })?;
     identity.restore_files(&**disk);
 
+    let used_segments = index.segment_uses()?;
+    let empty_segments =
+        segment_numbers.into_iter().filter(|number| !used_segments.contains_key(number)).collect();
+
     Ok(Recovered {
         lock,
         identity,
@@ -168,6 +182,8 @@ pub fn recover(
         open_holes,
         next_segment,
         may_have_lost,
+        empty_segments,
+        clean_stop,
     })
 }
 

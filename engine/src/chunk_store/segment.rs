@@ -45,6 +45,8 @@ impl Segment {
 pub struct Segments {
     disk: Arc<dyn Disk>,
     open: Mutex<OpenSegments>,
+    /// The known lengths of segments that no longer grow.
+    final_lengths: Mutex<BTreeMap<u32, u64>>,
     /// True if the file system cannot punch holes, so deleted records keep their disk space.
     keeps_holes: AtomicBool,
 }
@@ -67,7 +69,12 @@ impl Segments {
     /// Creates a handle to the segment files on `disk`.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>) -> Segments {
-        Segments { disk, open: Mutex::default(), keeps_holes: AtomicBool::new(false) }
+        Segments {
+            disk,
+            open: Mutex::default(),
+            final_lengths: Mutex::default(),
+            keeps_holes: AtomicBool::new(false),
+        }
     }
 
     /// Returns the numbers of all segment files in ascending order.
@@ -94,6 +101,17 @@ impl Segments {
         self.open.lock().touch(number)
     }
 
+    /// Returns the length in bytes of a segment that no longer grows. Opens it only the first time.
+    pub fn final_length(&self, number: u32) -> io::Result<u64> {
+        if let Some(length) = self.final_lengths.lock().get(&number) {
+            return Ok(*length);
+        }
+
+        let length = self.get(number)?.file.length()?;
+        self.final_lengths.lock().insert(number, length);
+        Ok(length)
+    }
+
     /// Creates a segment file. Its directory entry is not durable until [`Segments::sync_names`] is
     /// called.
     pub fn create(&self, number: u32) -> io::Result<Arc<Segment>> {
@@ -104,6 +122,7 @@ impl Segments {
 
     /// Removes a segment file that is no longer needed. A power failure can bring it back.
     pub fn remove(&self, number: u32) -> io::Result<()> {
+        self.final_lengths.lock().remove(&number);
         self.disk.remove(&path(number))?;
 
         // Close the file outside the lock. Closing a removed file frees its space, which is slow.

@@ -1,9 +1,11 @@
 //! Tests the chunk store in a real directory, and on a simulated machine whose power can fail.
 
+mod clean_stop;
 mod damage;
 mod deletion;
 mod formats;
 mod fuzz;
+mod long_reads;
 pub(crate) mod machine;
 mod power;
 mod sectors;

@@ -9,6 +9,7 @@
 //! of bytes that are needed only once also use direct IO.
 
 use super::buffer::{DIRECT_ALIGNMENT, DIRECT_BYTES_MIN};
+use super::kind::DiskKind;
 use super::{Disk, DiskFile, DiskLock, DiskSpace, is_unreadable, read_full};
 use dfs_core::checksum::Digest;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, Mode, OFlags};
@@ -155,6 +156,10 @@ impl Disk for DirectoryDisk {
 
     fn file_system(&self) -> Option<u64> {
         self.file_system
+    }
+
+    fn kind(&self) -> DiskKind {
+        DiskKind::detect(&self.root)
     }
 
     fn lock(&self) -> io::Result<DiskLock> {

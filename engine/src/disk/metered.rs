@@ -1,5 +1,6 @@
 //! A data directory that counts and times its operations.
 
+use super::kind::DiskKind;
 use super::{Disk, DiskFile, DiskLock, DiskSpace};
 use crate::histogram::Histogram;
 use std::io;
@@ -69,6 +70,10 @@ impl Disk for MeteredDisk {
 
     fn file_system(&self) -> Option<u64> {
         self.disk.file_system()
+    }
+
+    fn kind(&self) -> DiskKind {
+        self.disk.kind()
     }
 
     fn lock(&self) -> io::Result<DiskLock> {

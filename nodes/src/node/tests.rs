@@ -174,8 +174,11 @@ impl TestCluster {
 
     async fn storage_node_at(&self, node: u64, listen: SocketAddr) -> Node {
         let metadata = format!("localhost:{}", self.metadata.port()).parse().unwrap();
-        let role =
-            RoleSettings::Storage { metadata: vec![metadata], reserve: Some(Default::default()) };
+        let role = RoleSettings::Storage {
+            metadata: vec![metadata],
+            reserve: Some(Default::default()),
+            disk_kind: None,
+        };
         self.start(NodeSettings { listen, ..self.settings(role, node) }).await
     }
 
@@ -280,6 +283,7 @@ async fn a_clone_of_a_storage_node_is_refused() {
     let role = RoleSettings::Storage {
         metadata: vec![cluster.metadata.into()],
         reserve: Some(Default::default()),
+        disk_kind: None,
     };
     let settings = cluster.settings(role, 1);
     let clone = NodeSettings { data: cluster.directory.path().join("another"), ..settings };

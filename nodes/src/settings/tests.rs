@@ -46,7 +46,7 @@ fn a_file_is_read_with_its_paths_relative_to_it() {
         (UDP_PAYLOAD_BYTES_DEFAULT, CACHE_DEFAULT)
     );
 
-    let RoleSettings::Storage { metadata, reserve } = settings.role else {
+    let RoleSettings::Storage { metadata, reserve, .. } = settings.role else {
         panic!("a storage node")
     };
     assert_eq!(metadata.len(), 2);

@@ -19,6 +19,7 @@ mod health;
 mod history;
 mod hosts;
 mod interrupted;
+mod large_disks;
 mod leases;
 mod locks;
 mod member_copies;
@@ -164,6 +165,7 @@ impl ScriptedScenario {
             settings::all(),
             disks::all(),
             stores::all(),
+            large_disks::all(),
             space::all(),
             operators::all(),
             retirements::all(),

@@ -22,6 +22,7 @@ mod operation;
 mod operator;
 mod packets;
 mod policy;
+mod read_rate;
 mod references;
 mod repair;
 mod retirement;

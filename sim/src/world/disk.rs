@@ -6,7 +6,7 @@
 //! crash loses nothing. After either kind of crash, all operations on older handles fail.
 //!
 //! Tests can also make operations fail or return too little data (`fault`), flip stored bits
-//! (`rot`), and make pages unreadable (`defect`).
+//! (`rot`), make pages unreadable (`defect`), and give the disk a seek time (`head`).
 
 mod copy;
 mod defect;
@@ -14,6 +14,7 @@ mod durable;
 mod fault;
 mod file;
 mod file_content;
+mod head;
 mod names;
 mod page;
 mod page_map;
@@ -22,9 +23,11 @@ mod rot;
 pub use durable::{DurableDisk, DurableFile, JournalPosition};
 
 use crate::world::random::{Random, Seed};
+use dfs_engine::disk::kind::DiskKind;
 use dfs_engine::disk::{Disk, DiskFile, DiskLock, DiskSpace};
 use fault::FaultInjector;
 use file::SimFile;
+use head::Head;
 use names::Names;
 use page::PAGE_BYTES;
 use parking_lot::{Mutex, MutexGuard};
@@ -60,6 +63,8 @@ struct DiskState {
     exempt_prefixes: &'static [&'static str],
     /// True if the file system cannot punch holes. It then keeps the space of deallocated ranges.
     keeps_holes: bool,
+    /// Present if the disk is an HDD.
+    head: Option<Head>,
     faults: FaultInjector,
     names: Names,
 }
@@ -79,6 +84,7 @@ impl SimDisk {
             foreign_bytes: 0,
             exempt_prefixes: &[],
             keeps_holes: false,
+            head: None,
             faults,
             names,
         };
@@ -231,6 +237,10 @@ impl Disk for Mount {
             capacity_bytes: state.capacity_bytes,
             available_bytes: state.available_bytes(),
         })
+    }
+
+    fn kind(&self) -> DiskKind {
+        if self.disk.state().head.is_some() { DiskKind::Hdd } else { DiskKind::Ssd }
     }
 
     fn lock(&self) -> io::Result<DiskLock> {

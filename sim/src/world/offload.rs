@@ -127,10 +127,13 @@ impl SimOffload {
         self.wait(|delays| delays.before_ms_min..=delays.before_ms_max).await;
         let deliver = job();
 
-        // Add the time of the job's slow or hanging fsyncs.
+        // Add the time of the job's reads from an HDD, and of its slow or hanging fsyncs.
         let disk = self.state().disk.clone();
         if let Some(disk) = disk {
             let sync_time = disk.take_sync_time();
+            if let Some(end) = disk.take_reads_end() {
+                tokio::time::sleep_until(end).await;
+            }
             disk.until_syncs_return().await;
             if !sync_time.is_zero() {
                 tokio::time::sleep(sync_time).await;

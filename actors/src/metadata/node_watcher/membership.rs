@@ -70,10 +70,18 @@ impl WatcherArguments {
                     Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
                 }
             }
-            CheckInventory::METHOD => match self.check_inventory(node, &inbound).await {
-                Ok(reply) => drop(inbound.exchange.reply(&reply).await),
-                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
-            },
+            CheckInventory::METHOD => {
+                let request = inbound.decode::<CheckInventory>();
+                let deadline = inbound.deadline;
+                let mut exchange = inbound.exchange;
+
+                let comparison = async { self.check_inventory(node, request?, deadline).await };
+                let outcome = exchange.keep_alive_while(Box::pin(comparison)).await;
+                match outcome {
+                    Ok(reply) => drop(exchange.reply(&reply).await),
+                    Err(refusal) => drop(exchange.refuse(refusal).await),
+                }
+            }
             CheckWrites::METHOD => match self.check_writes(node, &inbound).await {
                 Ok(reply) => drop(inbound.exchange.reply(&reply).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
@@ -102,18 +110,20 @@ impl WatcherArguments {
     async fn check_inventory(
         &self,
         node: NodeId,
-        inbound: &InboundRequest,
+        request: CheckInventory,
+        deadline: Instant,
     ) -> Result<CheckedInventory, Refusal> {
-        let request: CheckInventory = inbound.decode()?;
         if request.records.len() > INVENTORY_PAGE_MAX {
             return Err(Refusal::TooLarge);
         }
 
+        let _turn = self.inventory_turns.take(deadline).await?;
+
         // `alive` lists the other nodes whose replicas count when deciding if this node's are
         // surplus. With six hosts, each shard of a stripe must also have its own host.
-        let is_newest = self.is_proven_newest(node, inbound.deadline).await?;
+        let is_newest = self.is_proven_newest(node, deadline).await?;
         let OtherNodes { alive, has_six_hosts } =
-            self.repair.alive_without_copies_to(node, inbound.deadline).await?;
+            self.repair.alive_without_copies_to(node, deadline).await?;
 
         let read = self.raft.read(move |view| {
             let other_replicas =

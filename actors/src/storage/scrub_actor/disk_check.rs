@@ -1,14 +1,19 @@
 //! The disk check: finds the replicas that the metadata counts, but that are not on the disk.
 //!
-//! A node cannot tell whether its disk is an older copy of itself, so it checks after every start.
-//! It also checks after a recovery, whose metadata may count replicas that were deleted since. The
-//! leader does not rely on the node until the check has ended.
+//! A disk may be an older copy of itself, so the node checks it after a start, unless a
+//! [clean stop](dfs_core::disk_scan::CleanStop) rules that out. For the same reason, a check
+//! resumes after errors and elections, but not after a restart. The node also checks after a
+//! recovery, whose metadata may count replicas that were deleted since. The leader does not rely on
+//! the node until the check has ended.
 //!
 //! Unlike a whole inventory, the check neither reads nor deletes chunks.
 
 use super::ScrubArguments;
-use super::inventory::{InventoryError, RETRY_PAUSE_MIN};
-use dfs_engine::chunk_store::RecordKey;
+use super::inventory::InventoryError;
+use super::scan_log::ScanLog;
+use dfs_core::disk_scan::RETRY_PAUSE_MIN;
+use dfs_core::scan::{PacedScan, ScanKind, ScanPace};
+use dfs_transport::leader::MetadataLeader;
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -48,12 +53,24 @@ impl ScrubArguments {
 
     /// Reports all missing replicas, and waits until the leader has recorded them.
     async fn check_disk(&self) {
-        let mut position = None;
-        let mut pause = RETRY_PAUSE_MIN;
-        while let Err(error) = self.check_pages(&mut position).await {
-            tracing::debug!(%error, "the check of the disk was interrupted, and will resume");
-            sleep(self.node.entropy.jitter(pause)).await;
-            pause = RETRY_PAUSE_MAX.min(2 * pause);
+        let leader = self.leader();
+        let log = ScanLog::new(self);
+        let mut scan = log.scan_from(ScanKind::DiskCheck, None);
+        scan.restart(log.now());
+        log.publish(&scan);
+
+        let mut retry_pause = RETRY_PAUSE_MIN;
+        while let Some(due) = scan.due_at() {
+            log.sleep_until(due).await;
+
+            match self.check_page(&leader, &log, &mut scan).await {
+                Ok(()) => retry_pause = RETRY_PAUSE_MIN,
+                Err(error) => {
+                    tracing::debug!(%error, "the disk check was interrupted, and will resume");
+                    sleep(self.node.entropy.jitter(retry_pause)).await;
+                    retry_pause = RETRY_PAUSE_MAX.min(2 * retry_pause);
+                }
+            }
         }
 
         while self.node.reports.has_losses() {
@@ -61,31 +78,29 @@ impl ScrubArguments {
         }
     }
 
-    /// Checks the keys after `position`, and advances it with each page.
-    async fn check_pages(&self, position: &mut Option<RecordKey>) -> Result<(), InventoryError> {
-        let mut inventory = self.new_inventory()?;
+    /// Checks the page at the scan's cursor, and advances the scan.
+    async fn check_page(
+        &self,
+        leader: &MetadataLeader,
+        log: &ScanLog<'_>,
+        scan: &mut PacedScan,
+    ) -> Result<(), InventoryError> {
+        let start = Instant::now();
+        let page = self.new_inventory(leader)?.compare_page(scan.cursor()).await?;
+
+        // After a recovery, an unrecorded replica may be the only one, so report it soon.
         let is_recovered =
             self.endpoint.cluster().is_some_and(|cluster| cluster.history.is_recovered());
-
-        loop {
-            let start = Instant::now();
-            let page = inventory.compare_page(*position).await?;
-
-            // After a recovery, an unrecorded replica may be the only one, so report it soon.
-            let unrecorded_count = page.reply.unverified.len() as u64;
-            if is_recovered && unrecorded_count > 0 {
-                self.handle.unrecorded.fetch_max(unrecorded_count, Ordering::Relaxed);
-                self.handle.take_inventory();
-            }
-
-            if page.next.is_none() {
-                inventory.log_missing();
-                return Ok(());
-            }
-            *position = page.next;
-
-            // Pause for as long as the page took, so that nodes slow down if the leader is busy.
-            sleep(start.elapsed()).await;
+        let unrecorded_count = page.reply.unverified.len() as u64;
+        if is_recovered && unrecorded_count > 0 {
+            self.handle.unrecorded.fetch_max(unrecorded_count, Ordering::Relaxed);
+            self.handle.take_inventory();
         }
+
+        // Pause for as long as the page took, so that nodes slow down if the leader is busy.
+        scan.set_pace(ScanPace { page_pause: start.elapsed(), ..ScanPace::default() });
+        scan.handle_page(page.chunks.len() as u64, page.next.as_ref(), log.now());
+        log.publish(scan);
+        Ok(())
     }
 }

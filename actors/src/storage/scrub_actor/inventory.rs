@@ -7,13 +7,16 @@
 //! - Replicas that the metadata does not count are read back and reported.
 //! - Missing replicas are reported.
 
-use super::{ScrubArguments, UnknownChunks};
+use super::ScrubArguments;
+use super::scan_log::ScanLog;
 use crate::storage::transfer::read_back::read_from_disk;
+use dfs_core::disk_scan::{INVENTORY_PAUSE_MIN, InventoryPage, InventorySchedule, UnknownChunks};
 use dfs_core::id::Incarnation;
 use dfs_core::limit::{
     DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, LEADER_ATTEMPT_MS, REPORTS_PER_HEARTBEAT_MAX,
 };
 use dfs_core::refusal::Refusal;
+use dfs_core::scan::ScanKind;
 use dfs_core::wire::membership::{
     CheckInventory, CheckedInventory, CopyOrder, CopyReason, DropCopies, InventoryRecord,
     OrderMark, OrderOutcome, Receipt, Report,
@@ -21,33 +24,23 @@ use dfs_core::wire::membership::{
 use dfs_engine::chunk_store::{ClaimedRecords, RecordKey, StoreError, StoredChunk};
 use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
+use futures_util::FutureExt;
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
-/// The delay from the start of the node to its first inventory.
-///
-/// By then, most writes that the previous process left unfinished are over.
-const FIRST_INVENTORY: Duration = Duration::from_secs(10 * 60);
-/// Time between two inventories.
-const INVENTORY_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
-/// Where the back-off after a failed inventory or disk check starts.
-pub(super) const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
-/// Pause between two requests of an inventory.
-const INVENTORY_PAUSE: Duration = Duration::from_secs(1);
+/// How often an inventory looks whether the leader has taken its reports.
+const REPORTS_POLL: Duration = Duration::from_millis(200);
+/// How long an inventory waits for the leader to record the replicas that it has found.
+const RECORDED_WITHIN: Duration = Duration::from_secs(5);
 /// How long a request of an inventory may take, including the search for the leader.
 pub(super) const REQUEST_WITHIN: Duration = Duration::from_secs(30);
-/// How long to wait for a reply of one metadata node.
+/// How long to wait for a reply or a keep-alive of one metadata node.
 const LEADER_ATTEMPT: Duration = Duration::from_millis(LEADER_ATTEMPT_MS);
 /// The pause after a disk error, before the same chunk is read again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The maximum number of chunks that one inventory reads back. Later ones read the rest.
-const READ_BACK_MAX: usize = 16_384;
-/// The pause before the next inventory if more chunks must be read back.
-///
-/// It gives the metadata time to record the replicas that were just verified.
-const READ_BACK_PAUSE: Duration = Duration::from_secs(60);
 
 /// Why an inventory was not completed.
 #[derive(Debug, thiserror::Error)]
@@ -60,252 +53,205 @@ pub(super) enum InventoryError {
     NotRegistered,
 }
 
-/// The work that remains after an inventory. It decides when the next one runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RemainingWork {
-    /// The disk matches the metadata.
-    Nothing,
-    /// The inventory reached its limit of chunks to read back.
-    ReadBacks,
-    /// Some differences are not settled, so the next inventory may find surplus replicas.
-    Recheck,
-}
-
 /// A page of the chunks on the disk, with the leader's verdicts.
 pub(super) struct ComparedPage {
-    chunks: Vec<StoredChunk>,
+    pub chunks: Vec<StoredChunk>,
     pub reply: CheckedInventory,
-    /// The key after which the next page starts; absent on the last page.
-    pub next: Option<RecordKey>,
+    /// The chunk after which the next page starts; absent on the last page.
+    pub next: Option<InventoryRecord>,
 }
 
-/// An inventory in progress.
+/// The work on one page of an inventory, or on one list of surplus replicas.
 pub(super) struct Inventory<'a> {
     arguments: &'a ScrubArguments,
-    leader: MetadataLeader,
+    leader: &'a MetadataLeader,
     incarnation: Incarnation,
     /// How often this node was allowed to delete surplus replicas. Reports with an old count are
     /// ignored.
     drops: u32,
-    /// The chunks whose ids the current metadata never allocated.
-    unknown: UnknownChunks,
     /// Number of deleted chunks.
     deleted: u64,
-    /// True if the leader could not decide about some chunks yet.
-    is_partial: bool,
     /// Number of surplus replicas that the leader wants to keep for now.
     kept: usize,
     /// Number of replicas that the metadata counts, but that are not on the disk.
     missing: usize,
-    /// The replicas to read back after the comparison.
-    unverified: Vec<StoredChunk>,
 }
 
 impl ScrubArguments {
-    /// Takes an inventory shortly after the node starts, and then daily.
+    /// Takes inventories, and deletes the replicas that the leader lists as surplus.
     ///
-    /// If an inventory reported differences, the next one runs sooner, because the reports may make
-    /// some replicas surplus.
+    /// Deletions run between pages. During a page, the inventory could verify such a replica and
+    /// make the metadata count it again.
     pub(super) async fn take_inventories(&self) -> Infallible {
-        let mut pause = FIRST_INVENTORY;
-        let mut retry_pause = RETRY_PAUSE_MIN;
+        let leader = self.leader();
+        let log = ScanLog::new(self);
+        let first_pass_at = self.node.entropy.jitter(INVENTORY_PAUSE_MIN);
+        let scan = log.resume(ScanKind::Inventory).await;
+        let mut schedule = InventorySchedule::resume(scan, first_pass_at);
+        let mut surplus = self.handle.surplus.subscribe();
 
         loop {
-            self.delete_surplus_until(Instant::now() + self.node.entropy.jitter(pause)).await;
+            *self.handle.unknown.lock() = schedule.unknown_chunks();
+            log.checkpoint(schedule.scan_mut()).await;
 
-            pause = match self.take_inventory().await {
-                Ok(RemainingWork::Nothing) => INVENTORY_INTERVAL,
-                Ok(RemainingWork::ReadBacks) => READ_BACK_PAUSE,
-                // Some differences remain. Double the pause each time, within bounds.
-                Ok(RemainingWork::Recheck) => {
-                    (2 * pause).clamp(FIRST_INVENTORY, INVENTORY_INTERVAL)
-                }
-                Err(error) => {
-                    tracing::debug!(%error, "the inventory was not completed; trying again later");
-                    retry_pause = FIRST_INVENTORY.min(2 * retry_pause);
-                    pause = retry_pause;
-                    continue;
-                }
-            };
-            retry_pause = RETRY_PAUSE_MIN;
-        }
-    }
-
-    /// Deletes the replicas that the leader lists as surplus, until the next inventory is `due`.
-    ///
-    /// This must not run during an inventory, which could verify such a replica and make the
-    /// metadata count it again.
-    async fn delete_surplus_until(&self, mut due: Instant) {
-        let mut surplus_lists = self.handle.surplus.subscribe();
-        // An `Inventory` is used here only for its `drop_copies`. Creating one fails until the node
-        // has registered.
-        let mut cached_inventory = None;
-
-        loop {
+            let due = schedule.due_at();
             tokio::select! {
                 biased;
-                () = sleep_until(due) => return,
-                // Another task asked for an inventory right now.
-                () = self.handle.hurry.notified() => return,
-                _ = surplus_lists.changed() => {}
+                () = self.handle.hurry.notified() => schedule.handle_request(log.now()),
+                () = log.sleep_until(due) => {}
+                () = surplus.wait_for(|queue| !queue.is_empty()).map(drop) => {}
             }
 
-            let keys: Vec<RecordKey> =
-                surplus_lists.borrow_and_update().iter().map(to_store_key).collect();
-            if cached_inventory.is_none() {
-                cached_inventory = self.new_inventory().ok();
+            if let Err(error) = self.delete_listed_surplus(&leader).await {
+                tracing::debug!(%error, "surplus copies were not deleted");
+                schedule.handle_failed_deletion(log.now());
             }
-            let Some(inventory) = &mut cached_inventory else { continue };
 
-            for batch in keys.chunks(DROPPED_COPIES_MAX) {
-                if let Err(error) = inventory.drop_copies(batch.to_vec()).await {
-                    tracing::debug!(%error, "surplus copies were not deleted");
-                    // Run the next inventory sooner. If the metadata already dropped these
-                    // replicas, only an inventory will find them.
-                    due = due.min(Instant::now() + FIRST_INVENTORY);
-                    cached_inventory = None;
-                    break;
-                }
+            if schedule.due_at() <= log.now()
+                && let Err(error) = self.take_page(&leader, &log, &mut schedule).await
+            {
+                tracing::debug!(%error, "the inventory was interrupted, and will resume");
+                schedule.handle_failure(log.now());
             }
         }
     }
 
-    /// Creates a client for requests to the metadata leader.
-    pub(super) fn leader(&self) -> MetadataLeader {
-        MetadataLeader::new(
-            self.endpoint.clone(),
-            self.seeds.clone(),
-            Patience::only(LEADER_ATTEMPT),
-        )
+    /// Settles the inventory's next page, and advances the schedule.
+    async fn take_page(
+        &self,
+        leader: &MetadataLeader,
+        log: &ScanLog<'_>,
+        schedule: &mut InventorySchedule,
+    ) -> Result<(), InventoryError> {
+        let page = self.new_inventory(leader)?.settle_page(schedule.cursor()).await?;
+        schedule.handle_page(&page, self.node.store.load().chunk_count, log.now());
+
+        // Take a request that arrived during the page, which may come with unrecorded replicas.
+        if self.handle.hurry.notified().now_or_never().is_some() {
+            schedule.handle_request(log.now());
+        }
+
+        if page.next.is_none() && !schedule.is_requested() {
+            let unknown = schedule.unknown_chunks();
+            *self.handle.unknown.lock() = unknown;
+            self.handle.unrecorded.store(0, Ordering::Relaxed);
+
+            if let chunks @ 1.. = unknown.chunks {
+                tracing::warn!(chunks, "kept chunks of an earlier history of the metadata");
+            }
+        }
+        Ok(())
     }
 
-    /// Prepares an inventory. Fails if the node has not registered yet.
-    pub(super) fn new_inventory(&self) -> Result<Inventory<'_>, InventoryError> {
+    /// Deletes the replicas that the leader has listed as surplus since the last call.
+    async fn delete_listed_surplus(&self, leader: &MetadataLeader) -> Result<(), InventoryError> {
+        let records = self.handle.surplus.send_replace(BTreeSet::new());
+        let keys: Vec<RecordKey> = records.iter().map(to_store_key).collect();
+
+        for batch in keys.chunks(DROPPED_COPIES_MAX) {
+            self.new_inventory(leader)?.drop_copies(batch.to_vec()).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates a client for requests to the metadata leader, at which pages may have to queue.
+    pub(super) fn leader(&self) -> MetadataLeader {
+        let patience = Patience { silence: LEADER_ATTEMPT, total: REQUEST_WITHIN };
+        MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), patience)
+    }
+
+    /// Prepares the work on a page. Fails if the node has not registered yet.
+    pub(super) fn new_inventory<'a>(
+        &'a self,
+        leader: &'a MetadataLeader,
+    ) -> Result<Inventory<'a>, InventoryError> {
         Ok(Inventory {
             arguments: self,
-            leader: self.leader(),
+            leader,
             incarnation: self.endpoint.incarnation().ok_or(InventoryError::NotRegistered)?,
             drops: 0,
-            unknown: UnknownChunks::default(),
             deleted: 0,
-            is_partial: false,
             kept: 0,
             missing: 0,
-            unverified: Vec::new(),
         })
-    }
-
-    /// Runs one inventory: compares all chunks with the metadata, and reads back unverified ones.
-    async fn take_inventory(&self) -> Result<RemainingWork, InventoryError> {
-        let mut inventory = self.new_inventory()?;
-        inventory.compare().await?;
-        inventory.log_missing();
-
-        let Inventory { unknown, deleted, kept, missing, .. } = inventory;
-        if deleted > 0 {
-            tracing::info!(chunks = deleted, "deleted chunks that were left over");
-        }
-        if unknown.chunks > 0 {
-            tracing::warn!(
-                chunks = unknown.chunks,
-                "kept chunks of an earlier history of the metadata"
-            );
-        }
-        *self.handle.unknown.lock() = unknown;
-
-        // `kept` counts the surplus replicas that the leader did not let this node delete yet.
-        let is_done =
-            kept == 0 && missing == 0 && !inventory.is_partial && inventory.unverified.is_empty();
-        let remaining_work = if is_done {
-            RemainingWork::Nothing
-        } else if inventory.unverified.len() == READ_BACK_MAX {
-            RemainingWork::ReadBacks
-        } else {
-            RemainingWork::Recheck
-        };
-
-        inventory.read_back().await;
-        if remaining_work != RemainingWork::ReadBacks {
-            self.handle.unrecorded.store(0, Ordering::Relaxed);
-        }
-        Ok(remaining_work)
     }
 }
 
 impl Inventory<'_> {
-    /// Compares all chunks with the metadata, page by page.
-    async fn compare(&mut self) -> Result<(), InventoryError> {
-        let store = &self.arguments.node.store;
-        let mut after = None;
+    /// Compares the page that follows `after`, and deletes or reads back chunks as the leader says.
+    async fn settle_page(
+        mut self,
+        after: Option<InventoryRecord>,
+    ) -> Result<InventoryPage, InventoryError> {
+        let start = Instant::now();
+        let ComparedPage { chunks, reply, next } = self.compare_page(after).await?;
+        self.drops = reply.drops;
 
-        loop {
-            let ComparedPage { chunks, reply, next } = self.compare_page(after).await?;
-            self.drops = reply.drops;
-            self.is_partial |= reply.is_partial;
+        // The reply refers to chunks by their index in the request.
+        let chunks_at = |indexes: &[u32]| -> Vec<StoredChunk> {
+            indexes.iter().filter_map(|index| chunks.get(*index as usize).copied()).collect()
+        };
 
-            // The reply refers to chunks by their index in the request.
-            let chunks_at = |indexes: &[u32]| -> Vec<StoredChunk> {
-                indexes.iter().filter_map(|index| chunks.get(*index as usize).copied()).collect()
-            };
-
-            for chunk in chunks_at(&reply.unknown) {
-                self.unknown.chunks += 1;
-                self.unknown.bytes += chunk.bytes;
-            }
-
-            let free_slots = READ_BACK_MAX - self.unverified.len();
-            let unverified_chunks =
-                chunks_at(&reply.unverified).into_iter().filter(|chunk| !chunk.is_lost);
-            self.unverified.extend(unverified_chunks.take(free_slots));
-
-            let garbage: Vec<RecordKey> =
-                chunks_at(&reply.garbage).iter().map(|chunk| chunk.key).collect();
-            if !garbage.is_empty() {
-                self.deleted += store.delete_records(garbage).await?.chunks;
-            }
-            for surplus in chunks_at(&reply.surplus).chunks(DROPPED_COPIES_MAX) {
-                self.drop_copies(surplus.iter().map(|chunk| chunk.key).collect()).await?;
-            }
-
-            if next.is_none() {
-                return Ok(());
-            }
-            after = next;
-            sleep(INVENTORY_PAUSE).await;
+        let garbage = chunks_at(&reply.garbage).iter().map(|chunk| chunk.key).collect();
+        self.deleted += self.arguments.node.store.delete_records(garbage).await?.chunks;
+        for surplus in chunks_at(&reply.surplus).chunks(DROPPED_COPIES_MAX) {
+            self.drop_copies(surplus.iter().map(|chunk| chunk.key).collect()).await?;
         }
+        if self.deleted > 0 {
+            tracing::info!(chunks = self.deleted, "deleted chunks that were left over");
+        }
+
+        // Reading back has its own pauses, so it does not count towards the duration.
+        let duration = start.elapsed();
+        let mut unverified_chunks = chunks_at(&reply.unverified);
+        unverified_chunks.retain(|chunk| !chunk.is_lost);
+        if !unverified_chunks.is_empty() {
+            self.read_back(&unverified_chunks).await;
+        }
+
+        let has_reports = self.missing > 0 || !unverified_chunks.is_empty();
+        let unknown_chunks = chunks_at(&reply.unknown);
+        Ok(InventoryPage {
+            chunks: chunks.len() as u64,
+            next,
+            unknown: UnknownChunks {
+                chunks: unknown_chunks.len() as u64,
+                bytes: unknown_chunks.iter().map(|chunk| chunk.bytes).sum(),
+            },
+            has_differences: has_reports || self.deleted > 0,
+            is_unsettled: has_reports || self.kept > 0 || reply.is_partial,
+            duration,
+        })
     }
 
     /// Compares the page of chunks that follows `after`, and reports the replicas that it lacks.
     pub(super) async fn compare_page(
         &mut self,
-        after: Option<RecordKey>,
+        after: Option<InventoryRecord>,
     ) -> Result<ComparedPage, InventoryError> {
-        let chunks = self.arguments.node.store.list(after, INVENTORY_PAGE_MAX).await?;
+        let store = &self.arguments.node.store;
+        let chunks = store.list(after.as_ref().map(to_store_key), INVENTORY_PAGE_MAX).await?;
         // Report before the next `await`. Repair could replace a lost replica meanwhile, which
         // would make the report wrong.
         self.report_damaged(&chunks);
 
         let is_last = chunks.len() < INVENTORY_PAGE_MAX;
         let records = chunks.iter().map(|chunk| to_inventory_record(&chunk.key)).collect();
-        let request =
-            CheckInventory { after: after.as_ref().map(to_inventory_record), records, is_last };
+        let request = CheckInventory { after, records, is_last };
         let mut reply = self.leader.call(&request, |_| REQUEST_WITHIN).await?;
 
         self.report_all_missing(request, std::mem::take(&mut reply.missing)).await?;
         self.until_reports_fit().await;
 
-        let next = if is_last { None } else { chunks.last().map(|chunk| chunk.key) };
-        Ok(ComparedPage { chunks, reply, next })
-    }
-
-    /// Logs a warning if replicas were missing.
-    pub(super) fn log_missing(&self) {
         if self.missing > 0 {
             tracing::warn!(
                 chunks = self.missing,
                 "the metadata counts chunks that are not on the disk; repair replaces them"
             );
         }
+
+        let next = chunks.last().filter(|_| !is_last).map(|chunk| to_inventory_record(&chunk.key));
+        Ok(ComparedPage { chunks, reply, next })
     }
 
     /// Asks the leader to drop these surplus replicas, and deletes the ones that it drops.
@@ -338,7 +284,7 @@ impl Inventory<'_> {
     /// Without this wait, a disk that lost many chunks could overflow the report queue.
     async fn until_reports_fit(&self) {
         while self.arguments.node.reports.len() > REPORTS_PER_HEARTBEAT_MAX {
-            sleep(INVENTORY_PAUSE).await;
+            sleep(REPORTS_POLL).await;
         }
     }
 
@@ -402,7 +348,7 @@ impl Inventory<'_> {
     }
 
     /// Reads the unverified replicas from disk and reports them, so that they count as verified.
-    async fn read_back(self) {
+    async fn read_back(&self, replicas: &[StoredChunk]) {
         let node = &self.arguments.node;
         // Report each replica as if repair had just copied it to this node.
         let copy = CopyOrder {
@@ -413,7 +359,7 @@ impl Inventory<'_> {
             reason: CopyReason::Found,
         };
 
-        for replica in &self.unverified {
+        for replica in replicas {
             let start = Instant::now();
             if let Some(outcome) = self.examine(replica.key).await {
                 let RecordKey { chunk, epoch } = replica.key;
@@ -424,6 +370,12 @@ impl Inventory<'_> {
 
             // Pause for as long as the read took, to leave disk time for clients and repair.
             sleep(start.elapsed()).await;
+        }
+
+        // Let the reports arrive first: the next deletion of surplus replicas makes them invalid.
+        let deadline = Instant::now() + RECORDED_WITHIN;
+        while !node.reports.is_empty() && Instant::now() < deadline {
+            sleep(REPORTS_POLL).await;
         }
     }
 
@@ -441,7 +393,7 @@ impl Inventory<'_> {
     }
 }
 
-fn to_inventory_record(key: &RecordKey) -> InventoryRecord {
+pub(super) fn to_inventory_record(key: &RecordKey) -> InventoryRecord {
     InventoryRecord { chunk: key.chunk, epoch: key.epoch }
 }
 

@@ -12,6 +12,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::token::Permission;
 use dfs_core::wire::chunk::{FoundBytes, ReadAnswer, ReadChunk, ReadTrailer};
 use dfs_engine::chunk_store::RecordKey;
+use dfs_engine::disk::kind::DiskKind;
 use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::exchange::{CallError, Exchange};
 use dfs_transport::identity::PeerIdentity;
@@ -110,7 +111,18 @@ async fn read(
     request: &ReadChunk,
     exchange: &mut Exchange,
 ) -> Result<ReadTrailer, TransferError> {
-    let reader = on_disk(node, node.store.read(request.chunk, request.epoch)).await?;
+    let key = RecordKey { chunk: request.chunk, epoch: request.epoch };
+    let range = request.offset..request.offset.saturating_add(request.length);
+
+    // Reads queue at an HDD. Leave the queue if the peer has turned to another replica.
+    let may_queue = node.store.disk_kind() == DiskKind::Hdd;
+    let reader = tokio::select! {
+        biased;
+        reader = on_disk(node, node.store.read_range(key, range)) => reader?,
+        () = exchange.send_until_gone(&ReadAnswer::Waiting), if may_queue => {
+            return Err(CallError::Broken.into());
+        }
+    };
     let chunk_length = reader.sums().length;
     if request.length == 0 || request.offset >= chunk_length {
         return Err(Refusal::Malformed.into());

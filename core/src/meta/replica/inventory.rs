@@ -18,7 +18,7 @@
 use super::found_parity;
 use super::surplus::{OtherCopies, is_surplus, is_unrecorded_parity_surplus};
 use crate::erasure::parity_epoch;
-use crate::id::{BlobNumber, ChunkId, GroupIndex, NodeId};
+use crate::id::{BlobNumber, ChunkId, NodeId};
 use crate::limit::{INVENTORY_PAGE_MAX, REPAIR_PAGE_MAX};
 use crate::meta::blob::generation::StoreGenerations;
 use crate::meta::blob::group_index::groups_in_store;
@@ -29,7 +29,8 @@ use crate::meta::table::{StateError, StateReader};
 use crate::model::InventoryRecord;
 use crate::repair::GroupId;
 use crate::wire::membership::{CheckInventory, CheckWrites, CheckedInventory, CheckedWrites};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 /// What a storage node should do with a chunk on its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,10 +133,10 @@ struct InventoryChecker<'v> {
     cluster: Option<ClusterRecord>,
     counters: Counters,
     generations: StoreGenerations,
-    /// The last blob lookup, cached for consecutive chunks.
-    blob: Option<(BlobNumber, Option<BlobRecord>)>,
-    /// The last group lookup, cached for consecutive chunks.
-    group: Option<((BlobNumber, GroupIndex), Option<GroupRecord>)>,
+    /// The blobs that the page has read. Finding missing replicas and judging need the same ones.
+    blobs: BTreeMap<BlobNumber, Option<Rc<BlobRecord>>>,
+    /// The groups that the page has read.
+    groups: BTreeMap<GroupId, Option<Rc<GroupRecord>>>,
 }
 
 impl<'v> InventoryChecker<'v> {
@@ -156,9 +157,29 @@ impl<'v> InventoryChecker<'v> {
             cluster,
             counters,
             generations,
-            blob: None,
-            group: None,
+            blobs: BTreeMap::new(),
+            groups: BTreeMap::new(),
         })
+    }
+
+    fn blob(&mut self, number: BlobNumber) -> Result<Option<Rc<BlobRecord>>, StateError> {
+        if let Some(record) = self.blobs.get(&number) {
+            return Ok(record.clone());
+        }
+
+        let record = BLOBS.get(self.view, number)?.map(Rc::new);
+        self.blobs.insert(number, record.clone());
+        Ok(record)
+    }
+
+    fn group(&mut self, id: GroupId) -> Result<Option<Rc<GroupRecord>>, StateError> {
+        if let Some(record) = self.groups.get(&id) {
+            return Ok(record.clone());
+        }
+
+        let record = GROUPS.get(self.view, id)?.map(Rc::new);
+        self.groups.insert(id, record.clone());
+        Ok(record)
     }
 
     /// Decides what the storage node should do with a replica on its disk.
@@ -171,10 +192,7 @@ impl<'v> InventoryChecker<'v> {
             return Ok(Verdict::Unknown);
         }
 
-        if self.blob.as_ref().is_none_or(|(number, _)| *number != blob.number) {
-            self.blob = Some((blob.number, BLOBS.get(self.view, blob.number)?));
-        }
-        let Some((_, Some(record))) = &self.blob else {
+        let Some(record) = self.blob(blob.number)? else {
             return Ok(self.judge_without_blob(replica.chunk));
         };
 
@@ -196,19 +214,13 @@ impl<'v> InventoryChecker<'v> {
             _ => false,
         };
 
-        let group_id = (blob.number, index.group());
-        if self.group.as_ref().is_none_or(|(group, _)| *group != group_id) {
-            self.group = Some((group_id, GROUPS.get(self.view, group_id)?));
-        }
-
-        let placement =
-            self.group.as_ref().and_then(|(_, group)| group.as_ref()?.placement_of(index.slot()));
+        let group = self.group((blob.number, index.group()))?;
+        let placement = group.as_ref().and_then(|group| group.placement_of(index.slot()));
         if index.group().is_parity() && placement.is_none_or(|placement| placement.epoch != epoch) {
-            let record = record.clone();
             return self.judge_unrecorded_parity(replica, &record);
         }
 
-        let Some((_, Some(group))) = &self.group else {
+        let Some(group) = group.as_deref() else {
             return Ok(if is_open { Verdict::Pending } else { Verdict::Garbage });
         };
         let slot = index.slot();
@@ -359,8 +371,8 @@ impl<'v> InventoryChecker<'v> {
 
     /// Returns the replicas of a group that are recorded for the node's current data directory.
     fn recorded(&mut self, (number, index): GroupId) -> Result<Vec<InventoryRecord>, StateError> {
-        let Some(group) = GROUPS.get(self.view, (number, index))? else { return Ok(Vec::new()) };
-        let Some(record) = BLOBS.get(self.view, number)? else { return Ok(Vec::new()) };
+        let Some(group) = self.group((number, index))? else { return Ok(Vec::new()) };
+        let Some(record) = self.blob(number)? else { return Ok(Vec::new()) };
         let Some(holder) = group.holders().iter().find(|holder| holder.node == self.owner) else {
             return Ok(Vec::new());
         };

@@ -81,7 +81,8 @@ impl ChunkIndex {
         Ok(())
     }
 
-    fn segment_use(&self, segment: u32) -> Result<SegmentUse, KeyValueError> {
+    /// Returns the usage of one segment.
+    pub fn segment_use(&self, segment: u32) -> Result<SegmentUse, KeyValueError> {
         self.pairs
             .get(&encode_key(segment))?
             .map_or(Ok(SegmentUse::default()), |value| decode_use(&value))

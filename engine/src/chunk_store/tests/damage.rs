@@ -431,7 +431,8 @@ async fn a_slow_reader_of_what_was_damaged_says_nothing_of_the_record_in_its_pla
 #[tokio::test]
 async fn a_record_that_was_written_again_survives_a_power_cut_at_any_step() {
     let world = World::production("test");
-    let settings = StoreSettings { reserve_bytes: Some(0), segment_bytes: 256 * 1024 };
+    let settings =
+        StoreSettings { reserve_bytes: Some(0), segment_bytes: 256 * 1024, disk_kind: None };
     let mut refusals = 0;
 
     for cut in 1_u64.. {

@@ -7,6 +7,7 @@ use crate::chunk_store::record::PAGE_BYTES;
 use crate::chunk_store::segment::path;
 use crate::chunk_store::{BeginWrite, ChunkStore, DeletionCounts, StoreError, StoreSettings};
 use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch};
+use dfs_core::scan::{ScanKind, ScanRecord};
 use dfs_transport::world::World;
 
 /// Sizes of the chunks in bytes. The first four belong to one blob, and the others to the next one.
@@ -14,7 +15,8 @@ const SIZES: [u32; 6] = [100, 150_000, 5000, 300_000, 70_000, 1];
 
 /// Opens the store on `machine`, with small segments and no reserved space.
 async fn restart(machine: &Machine, world: &World) -> Result<ChunkStore, StoreError> {
-    let settings = StoreSettings { reserve_bytes: Some(0), segment_bytes: 512 * 1024 };
+    let settings =
+        StoreSettings { reserve_bytes: Some(0), segment_bytes: 512 * 1024, disk_kind: None };
     open_with(machine.place(world), settings).await
 }
 
@@ -314,9 +316,10 @@ async fn single_chunks_are_listed_and_deleted() {
     assert_eq!(get(&store, chunk(1), Epoch(2)).await.unwrap(), b"rewritten");
 
     // The store also saves how far scrubbing has come.
-    assert_eq!(store.scrubbed().await, Ok(None));
-    store.save_scrubbed(cursor).await.unwrap();
-    assert_eq!(store.scrubbed().await, Ok(cursor));
+    let record = ScanRecord { cursor: Some(vec![7]), ..ScanRecord::default() };
+    store.save_scan_record(ScanKind::Scrub, record.clone()).await.unwrap();
+    assert_eq!(store.scan_record(ScanKind::Scrub).await, Ok(Some(record)));
+    assert_eq!(store.scan_record(ScanKind::Inventory).await, Ok(None));
 }
 
 /// A running write blocks its blob's deletion. A reader of a deleted chunk reports no damage.

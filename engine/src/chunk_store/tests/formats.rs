@@ -4,7 +4,7 @@
 
 use super::machine::Machine;
 use crate::chunk_store::identity::{Identity, StoreMembership};
-use crate::chunk_store::index::{ChunkIndex, IndexedRecord, Location, Totals};
+use crate::chunk_store::index::{ChunkIndex, IndexedRecord, Location, StopRecord, Totals};
 use crate::chunk_store::record::{Header, Layout, Owner, Position, RecordKey, State, Trailer};
 use crate::directory_level::DirectoryLevel;
 use crate::key_value::KeyValueStores;
@@ -13,6 +13,7 @@ use crate::revocation_file;
 use dfs_core::checksum::{ChunkSums, Digest};
 use dfs_core::format::{FormatLevel, LevelRange};
 use dfs_core::id::StoreId;
+use dfs_core::scan::ScanKind;
 use dfs_formats::Catalog;
 use std::ops::Bound::Unbounded;
 
@@ -66,6 +67,10 @@ fn add_index(catalog: &mut Catalog, key: RecordKey) {
     index.save_freed(9).unwrap();
     index.save_scrubbed(Some(key)).unwrap();
     index.save_log_position(catalog.sample().value).unwrap();
+    index.save_scan_record(ScanKind::Scrub, &catalog.sample().value).unwrap();
+    index
+        .save_stop(&StopRecord { stop: catalog.sample().value, blank_tail: Some(POSITION) })
+        .unwrap();
     index.save_checkpoint(POSITION).unwrap();
 
     // Count the kinds of rows in the index's source, so that a new kind cannot be forgotten here.

@@ -16,7 +16,8 @@ fn bytes(number: usize) -> Vec<u8> {
 
 /// Opens a store whose segments hold two or three chunks each.
 async fn restart(machine: &Machine, world: &World) -> Result<ChunkStore, StoreError> {
-    let settings = StoreSettings { reserve_bytes: Some(0), segment_bytes: 512 * 1024 };
+    let settings =
+        StoreSettings { reserve_bytes: Some(0), segment_bytes: 512 * 1024, disk_kind: None };
     open_with(machine.place(world), settings).await
 }
 

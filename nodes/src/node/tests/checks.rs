@@ -99,6 +99,7 @@ async fn an_unreadable_copy_counts_as_damaged_if_the_disk_reads_others() {
     let role = RoleSettings::Storage {
         metadata: vec![cluster.metadata.into()],
         reserve: Some(Default::default()),
+        disk_kind: None,
     };
     let settings = cluster.settings(role, 1);
     let unreadable: Arc<AtomicU64> = Arc::default();

@@ -71,6 +71,7 @@ impl TestCluster {
         let role = RoleSettings::Storage {
             metadata: vec![self.metadata.into()],
             reserve: Some(Default::default()),
+            disk_kind: None,
         };
         let settings = self.settings(role, 1);
         let disk = FailingDisk::open(&settings.data, failures);

@@ -147,6 +147,17 @@ impl Stage<'_> {
         .await;
     }
 
+    /// Turns the disks of these nodes into HDDs, and restarts the nodes.
+    pub async fn use_hdds(&self, nodes: Nodes) {
+        let replace = async |cluster: &mut TestCluster, node| {
+            cluster.machine(node)?.disk().make_hdd();
+            Ok(())
+        };
+
+        self.change("give an HDD to", nodes, replace).await;
+        self.rolling_restart(nodes).await;
+    }
+
     /// Disables hole punching on the file systems of these nodes.
     pub async fn keep_holes(&self, nodes: Nodes) {
         let keep = async |cluster: &mut TestCluster, node| {

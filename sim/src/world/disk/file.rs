@@ -34,6 +34,9 @@ impl DiskFile for SimFile {
         let mut state = self.disk.alive(self.incarnation)?;
         let content = self.content.lock();
         content.check_readable(offset, buffer.len() as u64)?;
+        if let Some(head) = &mut state.head {
+            head.read(&self.content, offset, buffer.len() as u64);
+        }
 
         read_full(offset, buffer, |offset, buffer| {
             let available_bytes = content.length().saturating_sub(offset).min(buffer.len() as u64);
@@ -46,7 +49,7 @@ impl DiskFile for SimFile {
     /// path.
     fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
         let length = buffer.len() as u64;
-        let is_cached = offset.count_ones() % 2 == 1;
+        let is_cached = offset.count_ones() % 2 == 1 && self.disk.state().head.is_none();
         let is_alive = self.disk.alive(self.incarnation).is_ok();
         let content = self.content.lock();
 
@@ -60,6 +63,9 @@ impl DiskFile for SimFile {
     fn write_at(&self, offset: u64, pieces: &[io::IoSlice<'_>]) -> io::Result<()> {
         let length: u64 = pieces.iter().map(|piece| piece.len() as u64).sum();
         self.reserve(offset, length)?;
+        if let Some(head) = &mut self.disk.state().head {
+            head.move_away();
+        }
 
         let mut content = self.content.lock();
         let mut position = offset;

@@ -3,7 +3,8 @@
 mod json_manual;
 
 use crate::verb::command_line::CommandLine;
-use clap::Parser;
+use clap::{Command, CommandFactory, Parser};
+use dfs_core::job::Cost;
 
 #[test]
 fn every_command_that_the_dashboard_suggests_is_valid() {
@@ -14,4 +15,30 @@ fn every_command_that_the_dashboard_suggests_is_valid() {
             CommandLine::try_parse_from(command.split(' ')).err().filter(clap::Error::use_stderr);
         assert_eq!(error.map(|error| error.to_string()), None, "{command}");
     }
+}
+
+/// Removes the subcommands of `parent` from `entries`, and fails if one is missing.
+fn tick_off(parent: &Command, prefix: &str, entries: &mut Vec<&str>) {
+    for command in parent.get_subcommands().filter(|command| !command.is_hide_set()) {
+        let name = format!("{prefix}{}", command.get_name());
+        let position = entries.iter().position(|entry| *entry == name);
+        let own_entry = position.map(|position| entries.remove(position));
+
+        let inner_prefix = format!("{name} ");
+        if entries.iter().any(|entry| entry.starts_with(&inner_prefix)) {
+            tick_off(command, &inner_prefix, entries);
+        } else {
+            assert!(own_entry.is_some(), "add `{name}` to core/src/job.rs");
+        }
+    }
+}
+
+#[test]
+fn every_command_has_exactly_one_cost() {
+    let mut entries = Cost::ALL.map(Cost::commands).concat();
+    tick_off(&CommandLine::command(), "", &mut entries);
+
+    // An entry with an option describes a costlier form of a listed command.
+    entries.retain(|entry| !entry.contains(" --"));
+    assert!(entries.is_empty(), "these are listed twice, or do not exist: {entries:?}");
 }

@@ -16,8 +16,8 @@ pub mod s3;
 use crate::verb::lab::{cluster, sim};
 use access::{grant, groups, users, whoami};
 use admin::{
-    dashboard, df, erasure, events, fsck, give_up, locks, meta, mirror, nodes, rebalance, settings,
-    status, top, upgrade, why,
+    dashboard, df, erasure, events, fsck, give_up, locks, meta, mirror, nodes, rebalance, scans,
+    settings, status, top, upgrade, why,
 };
 use clap::Subcommand;
 use dfs_client::failure::Failure;
@@ -114,6 +114,8 @@ pub enum Verb {
     Events(events::EventsArgs),
     /// List the locks of all mounts, or end a session
     Locks(locks::LocksArgs),
+    /// Show the progress of scrubbing and other scans
+    Scans(scans::ScansArgs),
     /// Watch nodes, throughput and repair
     Top(top::TopArgs),
     /// Show the cluster in a web browser
@@ -212,6 +214,7 @@ impl Verb {
             Verb::Why(arguments) => arguments.run(),
             Verb::Events(arguments) => arguments.run(),
             Verb::Locks(arguments) => arguments.run(),
+            Verb::Scans(arguments) => arguments.run(),
             Verb::Top(arguments) => arguments.run(),
             Verb::Dashboard(arguments) => arguments.run(),
             Verb::Fsck(arguments) => arguments.run(),

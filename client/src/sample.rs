@@ -82,6 +82,7 @@ pub fn report(name: &str) -> NodeReport {
         issuer: None,
         cluster: None,
         requests: Vec::new(),
+        scans: Default::default(),
         certificate_expires: WallTime(0),
         role: name.role,
         node: name.id,

@@ -23,6 +23,7 @@ pub mod format;
 pub mod health;
 pub mod host;
 pub mod id;
+pub mod job;
 pub mod leader;
 pub mod lease;
 pub mod limit;

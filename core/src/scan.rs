@@ -269,9 +269,15 @@ impl PacedScan {
         self.page_due = self.pace.pass_pause.map(|pause| now + pause);
     }
 
+    /// Returns true if [`PacedScan::take_record_to_store`] would return the record.
+    #[must_use]
+    pub fn is_store_due(&self, now: Duration) -> bool {
+        now >= self.store_due && self.has_progress_to_store()
+    }
+
     /// Returns the record if the owner should store it now. Call this after each page, at least.
     pub fn take_record_to_store(&mut self, now: Duration) -> Option<ScanRecord> {
-        if now < self.store_due || !self.has_progress_to_store() {
+        if !self.is_store_due(now) {
             return None;
         }
 
@@ -308,3 +314,6 @@ impl PacedScan {
         WallTime(self.epoch.0.saturating_add(whole_milliseconds(now)))
     }
 }
+
+#[cfg(test)]
+mod tests;

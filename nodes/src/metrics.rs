@@ -6,6 +6,7 @@
 
 mod quota;
 mod read_lease;
+mod scan;
 mod set;
 pub mod targets;
 
@@ -44,6 +45,7 @@ impl NodeParts {
         self.add_queue_metrics(&mut metrics);
         self.add_network_metrics(&mut metrics);
         self.add_disk_metrics(&mut metrics).await;
+        scan::add(&mut metrics, &self.scans());
 
         match &self.role {
             RoleParts::Metadata(namespace) => {

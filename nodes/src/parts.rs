@@ -7,6 +7,7 @@ use dfs_actors::runtime::listener::Gate;
 use dfs_actors::runtime::meter::{Meter, MethodReport};
 use dfs_actors::storage::backup_actor::BackupArguments;
 use dfs_actors::storage::heartbeat::HeartbeatArguments;
+use dfs_core::scan::ScanStatus;
 use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::Service;
 use dfs_core::wire::metadata::{NodeDescription, NodeWork, RequestCount};
@@ -74,6 +75,7 @@ impl NodeParts {
 
         NodeDescription {
             requests,
+            scans: self.scans().into(),
             role: identity.role,
             cluster: self.endpoint.cluster(),
             certificate_expires: self.endpoint.certificate_expires(),
@@ -98,6 +100,17 @@ impl NodeParts {
                 .machine
                 .as_ref()
                 .and_then(|machine| machine.metrics.as_ref()?.local_addr().ok()),
+        }
+    }
+
+    /// Returns the progress of the scans that this node runs.
+    pub fn scans(&self) -> Vec<ScanStatus> {
+        match &self.role {
+            RoleParts::Metadata(namespace) if namespace.raft.is_leader() => {
+                namespace.repair.scans.all()
+            }
+            RoleParts::Metadata(_) => Vec::new(),
+            RoleParts::Storage(..) => Vec::new(),
         }
     }
 

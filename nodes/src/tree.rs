@@ -134,7 +134,8 @@ fn metadata_actors(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<C
         }),
         child("LifecycleActor", &ActorSlot::new(), namespace, |shared, scope| {
             let wall_clock = shared.endpoint.world().wall_clock.clone();
-            (LifecycleActor, LifecycleArguments { scope, raft: shared.raft, wall_clock })
+            let scans = scan_store(&shared);
+            (LifecycleActor, LifecycleArguments { scope, raft: shared.raft, wall_clock, scans })
         }),
         child("SnapshotScheduler", &ActorSlot::new(), namespace, |shared, scope| {
             let wall_clock = shared.endpoint.world().wall_clock.clone();

@@ -7,6 +7,7 @@
 pub(crate) mod clock;
 pub mod disk;
 pub mod key_value;
+pub(crate) mod meter;
 pub(crate) mod network;
 pub mod offload;
 pub(crate) mod process;

@@ -1,15 +1,16 @@
 //! `LifecycleActor`: applies the buckets' lifecycle rules.
 //!
 //! The rules expire objects, older versions and multipart uploads. On the leader, the actor's task
-//! scans all buckets page by page, and then pauses for [`LIFECYCLE_PAUSE_MS`]. A stale local read
+//! reads all buckets in a [`PacedScan`], which the next leader resumes. A stale local read
 //! is harmless, because the state machine checks the rules again when it applies an entry.
 //!
 //! The actor owns only the scan's position, and receives no messages. No other actor needs it, so
 //! it starts late in the metadata node's supervision tree.
 
-use dfs_core::limit::LIFECYCLE_PAUSE_MS;
-use dfs_core::meta::LifecyclePass;
+use crate::metadata::scan_store::ScanStore;
+use dfs_core::meta::{ExpireObjects, LifecyclePass};
 use dfs_core::refusal::Refusal;
+use dfs_core::scan::{PacedScan, ScanKind};
 use dfs_core::task::TaskName;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::world::{OwnedTask, Scope, WallClock};
@@ -18,12 +19,14 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
-/// The pause before the first pass, after a failed pass, and while this node is a follower.
-const RETRY_PAUSE: Duration = Duration::from_secs(30);
-/// The pause between two pages, so that the scan does not slow down clients.
-const PAGE_PAUSE: Duration = Duration::from_millis(10);
+/// The time from the actor's start to its first pass, unless it resumes a stored scan.
+const START_DELAY: Duration = Duration::from_secs(30);
+/// The pause after a failed read or write.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// How often a waiting task checks the leadership.
+const TICK: Duration = Duration::from_secs(1);
 /// Maximum number of pages that are kept for later, because a mount has their directories.
 const POSTPONED_PAGES_MAX: usize = 64;
 
@@ -42,6 +45,8 @@ pub struct LifecycleArguments {
     pub raft: RaftHandle,
     /// The clock for rules with a date, and for object lock retention.
     pub wall_clock: Arc<dyn WallClock>,
+    /// Stores the scan's position.
+    pub scans: ScanStore,
 }
 
 impl Actor for LifecycleActor {
@@ -61,70 +66,137 @@ impl Actor for LifecycleActor {
     }
 }
 
-/// Applies the buckets' lifecycle rules in repeated scans, with a pause after each one.
+/// Applies the buckets' lifecycle rules whenever this node is the leader.
 async fn expire_regularly(arguments: LifecycleArguments) -> Infallible {
-    let mut pass = LifecyclePass::default();
-    let mut pause = RETRY_PAUSE;
+    let started = Instant::now();
 
     loop {
-        sleep(pause).await;
-        pause = match finish_pass(&arguments, &mut pass).await {
-            Ok(()) => Duration::from_millis(LIFECYCLE_PAUSE_MS),
-            Err(Refusal::NotLeader { .. }) => RETRY_PAUSE,
-            Err(refusal) => {
-                tracing::debug!(%refusal, "the lifecycle pass was interrupted");
-                RETRY_PAUSE
-            }
-        };
+        sleep(TICK).await;
+        if arguments.raft.is_leader()
+            && let Err(refusal) = expire_during_term(&arguments, started).await
+        {
+            tracing::debug!(%refusal, "the lifecycle scan was not resumed");
+        }
     }
 }
 
-/// Scans the remaining pages of `pass`, and deletes whatever the lifecycle rules have expired.
-///
-/// If the write for a page fails, the next pass finds its objects again.
-async fn finish_pass(
+/// Resumes the stored scan, and runs it until this node's term as the leader ends.
+async fn expire_during_term(
     arguments: &LifecycleArguments,
-    pass: &mut LifecyclePass,
+    started: Instant,
 ) -> Result<(), Refusal> {
-    let LifecycleArguments { raft, wall_clock, .. } = arguments;
-    let non_waiting_raft = raft.clone().ignoring_delegations();
-    let mut postponed_pages = VecDeque::new();
+    let LifecycleArguments { raft, wall_clock, scans, .. } = arguments;
+    let term = raft.leadership().term;
+    let stored = scans.load(ScanKind::Lifecycle).await?;
+    if stored.is_none() {
+        sleep_until(started + START_DELAY).await;
+    }
 
-    loop {
+    let last_pass = stored.as_ref().and_then(|record| record.finished);
+    let pace = LifecyclePass::pace(last_pass.map_or(0, |pass| pass.items), Duration::ZERO);
+    let scan =
+        PacedScan::resume(ScanKind::Lifecycle, pace, stored, started.elapsed(), wall_clock.now());
+    let mut expiry = Expiry { arguments, started, scan, postponed_pages: VecDeque::new() };
+
+    while raft.is_leader() && raft.leadership().term == term {
+        if let Err(refusal) = expiry.advance().await {
+            tracing::debug!(%refusal, "the lifecycle pass was interrupted");
+            sleep(RETRY_PAUSE).await;
+        }
+
+        let pause = expiry.scan.due_at().map_or(TICK, |due| due.saturating_sub(started.elapsed()));
+        sleep(pause.min(TICK)).await;
+    }
+    Ok(())
+}
+
+/// The lifecycle scan during one term.
+struct Expiry<'a> {
+    arguments: &'a LifecycleArguments,
+    /// The origin of the scan's clock.
+    started: Instant,
+    scan: PacedScan,
+    /// The expired items behind the scan's position that are not deleted yet, oldest first.
+    postponed_pages: VecDeque<ExpireObjects>,
+}
+
+impl Expiry<'_> {
+    /// Does the work that is due. After an error, the next call repeats only what has failed.
+    async fn advance(&mut self) -> Result<(), Refusal> {
+        let LifecycleArguments { raft, scans, .. } = self.arguments;
         raft.check_leadership()?;
         raft.check_history()?;
 
-        // Read the next page. `take` resets `pass`, so the scan starts over after the last page or
-        // a failed read.
-        let mut cursor = std::mem::take(pass);
-        let now = raft.cluster_time();
+        if self.scan.is_due(self.started.elapsed()) {
+            self.write_postponed(POSTPONED_PAGES_MAX - 1).await?;
+            self.expire_page().await?;
+        }
+
+        // Store no position beyond a postponed page: the next leader would skip that page.
+        let is_pass_over = self.scan.record().running.is_none();
+        let now = self.started.elapsed();
+        if is_pass_over || self.scan.is_store_due(now) {
+            self.write_postponed(0).await?;
+        }
+        scans.checkpoint(&mut self.scan, None, now).await;
+        Ok(())
+    }
+
+    /// Reads the next page, and deletes or postpones its expired items.
+    async fn expire_page(&mut self) -> Result<(), Refusal> {
+        let LifecycleArguments { raft, wall_clock, .. } = self.arguments;
+        let mut pass: LifecyclePass = self.scan.cursor().unwrap_or_default();
+        let earlier_items = pass.items();
+
+        let cluster_time = raft.cluster_time();
         let wall_time = wall_clock.now();
-        let (expired, next_cursor) = raft
+        let read_start = Instant::now();
+        let (page, pass) = raft
             .read_local(move |view| {
-                cursor.advance(view, now, wall_time).map(|expired| (expired, cursor))
+                pass.advance(view, cluster_time, wall_time).map(|page| (page, pass))
             })
             .await?;
-        let Some(expired) = expired else { break };
-        *pass = next_cursor;
+        self.scan.set_pace(LifecyclePass::pace(earlier_items, read_start.elapsed()));
 
-        if !expired.is_empty() {
+        let Some(page) = page else {
+            self.scan.handle_page(0, None::<&LifecyclePass>, self.started.elapsed());
+            return Ok(());
+        };
+
+        if !page.is_empty() {
             // Continue the scan while a mount returns its delegation.
-            match non_waiting_raft.write(expired.clone()).await {
-                Ok(_) => {}
-                Err(Refusal::Delegated(_)) => postponed_pages.push_back(expired),
-                Err(refusal) => return Err(refusal),
+            let non_waiting_raft = raft.clone().ignoring_delegations();
+            match non_waiting_raft.write(page.clone()).await {
+                Err(Refusal::Delegated(_)) => self.postponed_pages.push_back(page),
+                outcome => outcome.or_else(skip_if_final)?,
             }
         }
-        if postponed_pages.len() > POSTPONED_PAGES_MAX
-            && let Some(page) = postponed_pages.pop_front()
-        {
-            raft.write(page).await?;
-        }
-        sleep(PAGE_PAUSE).await;
+        self.scan.handle_page(pass.items() - earlier_items, Some(&pass), self.started.elapsed());
+        Ok(())
     }
 
-    for page in postponed_pages {
-        raft.write(page).await?;
+    /// Deletes the items of the oldest postponed pages, until at most `pages_max` remain.
+    async fn write_postponed(&mut self, pages_max: usize) -> Result<(), Refusal> {
+        while self.postponed_pages.len() > pages_max {
+            let page = self.postponed_pages[0].clone();
+            self.arguments.raft.write(page).await.or_else(skip_if_final)?;
+            self.postponed_pages.pop_front();
+        }
+        Ok(())
     }
-    Ok(())
+}
+
+/// Passes on a refusal that would also hit the next pages. Any other one must not stop the scan.
+fn skip_if_final(refusal: Refusal) -> Result<(), Refusal> {
+    match refusal {
+        Refusal::NotLeader { .. }
+        | Refusal::Unavailable
+        | Refusal::Overloaded
+        | Refusal::MetadataFull
+        | Refusal::Stopping => Err(refusal),
+        _ => {
+            tracing::debug!(%refusal, "expired objects are left for the next lifecycle pass");
+            Ok(())
+        }
+    }
 }

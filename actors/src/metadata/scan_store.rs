@@ -5,7 +5,7 @@
 use dfs_core::format::FormatLevel;
 use dfs_core::meta::{self, RecordScan};
 use dfs_core::refusal::Refusal;
-use dfs_core::scan::{PacedScan, ScanKind, ScanPace, ScanStatus};
+use dfs_core::scan::{PacedScan, ScanKind, ScanPace, ScanRecord, ScanStatus};
 use dfs_engine::raft::{RaftHandle, StateView};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::WallClock;
@@ -48,11 +48,19 @@ impl ScanStore {
         now: Duration,
     ) -> Result<PacedScan, Refusal> {
         let wall_time = self.wall_clock.now();
-        let stored = self.raft.read(move |view: &StateView| meta::stored_scan(view, kind)).await?;
+        let stored = self.load(kind).await?;
 
         let scan = PacedScan::resume(kind, pace, stored, now, wall_time);
         self.publish(scan.status(None));
         Ok(scan)
+    }
+
+    /// Returns the stored record of a scan, if it has one.
+    ///
+    /// # Errors
+    /// Fails if this node does not lead, or cannot read the state.
+    pub async fn load(&self, kind: ScanKind) -> Result<Option<ScanRecord>, Refusal> {
+        self.raft.read(move |view: &StateView| meta::stored_scan(view, kind)).await
     }
 
     /// Publishes the progress of `scan`, and stores its record if that is due.

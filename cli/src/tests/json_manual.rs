@@ -19,7 +19,7 @@ use dfs_client::report::{
     UserRightsReport, VerifyReport, WhoamiReport, WhyReport,
 };
 use dfs_client::report::{
-    DifferenceReport, ErasureReport, MirrorReport, MirrorVerifyReport, RollbackReport,
+    DifferenceReport, ErasureReport, MirrorReport, MirrorVerifyReport, RollbackReport, ScansReport,
     SnapshotRootReport,
 };
 use dfs_client::sample::{directory_info, file_info};
@@ -158,6 +158,7 @@ fn sections() -> Vec<Section> {
         Section::new("locks")
             .prints::<SessionReport>("One line per session.")
             .prints::<DelegationReport>("With `--delegations`, one line per delegation."),
+        Section::new("scans").prints::<ScansReport>("One object."),
         Section::new("invite list").prints::<InvitationReport>("One line per invitation."),
         Section::new("disks list").prints::<DiskReport>("One line per node of the machine."),
         Section::new("doctor").prints::<Finding>("One line per check."),

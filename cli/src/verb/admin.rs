@@ -11,6 +11,7 @@ pub mod meta;
 pub mod mirror;
 pub mod nodes;
 pub mod rebalance;
+pub mod scans;
 pub mod settings;
 pub mod status;
 pub mod top;

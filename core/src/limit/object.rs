@@ -29,8 +29,10 @@ pub const INDEXED_REFERENCES_PER_ENTRY: usize = 512;
 pub const PASSED_KEYS_MAX: usize = 4096;
 /// Maximum number of versions and uploads that are checked against S3 lifecycle rules in one step.
 pub const LIFECYCLE_PAGE_MAX: u32 = 200;
-/// Pause between two passes that apply the S3 lifecycle rules of all buckets, in milliseconds.
+/// Shortest pause between two passes that apply the S3 lifecycle rules, in milliseconds.
 pub const LIFECYCLE_PAUSE_MS: u64 = 10 * 60 * 1000;
+/// Longest pause between two such passes, in milliseconds. It applies to very large buckets.
+pub const LIFECYCLE_PAUSE_MAX_MS: u64 = 12 * 60 * 60 * 1000;
 
 /// The length of the id of an access key, in bytes.
 pub const ACCESS_KEY_ID_BYTES: RangeInclusive<usize> = 3..=128;

@@ -1,5 +1,6 @@
 //! Fixtures for the tests of the repair planner.
 
+mod audit;
 mod backlog;
 mod balancer;
 mod lease;

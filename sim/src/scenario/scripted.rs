@@ -10,6 +10,7 @@ mod budgets;
 mod cached_locks;
 mod cached_reads;
 mod certificates;
+mod costs;
 mod crowds;
 mod delegations;
 mod disks;
@@ -152,6 +153,7 @@ impl ScriptedScenario {
             mounts::all(),
             mount_panics::all(),
             budgets::all(),
+            costs::all(),
             write_back::all(),
             random_writes::all(),
             cached_reads::all(),

@@ -6,6 +6,7 @@
 mod budget;
 mod certificates;
 mod copies;
+mod cost;
 mod delegation;
 mod fault;
 mod growth;
@@ -31,6 +32,7 @@ mod task_panic;
 mod tenants;
 mod upgrade;
 
+pub use cost::CostSheet;
 pub use delegation::{HOLDER_USER, Witness, return_time};
 pub use nodes::Nodes;
 

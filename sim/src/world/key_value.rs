@@ -8,6 +8,7 @@
 mod table;
 
 use crate::world::disk::Crash;
+use crate::world::meter;
 use crate::world::random::Random;
 use dfs_engine::key_value::{
     Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pairs,
@@ -204,6 +205,7 @@ impl Drop for OpenStore {
 
 impl KeyValueView for OpenStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError> {
+        meter::count_rows_read(1);
         Ok(self.table.lock().alive()?.get(None, key))
     }
 
@@ -213,7 +215,9 @@ impl KeyValueView for OpenStore {
         end: Bound<&[u8]>,
         limit: usize,
     ) -> Result<Pairs, KeyValueError> {
-        Ok(self.table.lock().alive()?.scan(None, start, end, limit))
+        let rows = self.table.lock().alive()?.scan(None, start, end, limit);
+        meter::count_rows_read(rows.len());
+        Ok(rows)
     }
 
     fn last(
@@ -260,6 +264,13 @@ impl Snapshot {
         Arc::new(Snapshot { table: table.clone(), version, ignores_failure })
     }
 
+    /// Counts the reads of nodes, but not those of the simulator's own checks.
+    fn count_rows_read(&self, rows: usize) {
+        if !self.ignores_failure {
+            meter::count_rows_read(rows);
+        }
+    }
+
     fn table(&self) -> Result<MutexGuard<'_, VersionedTable>, KeyValueError> {
         let mut table = self.table.lock();
         if !self.ignores_failure {
@@ -277,6 +288,7 @@ impl Drop for Snapshot {
 
 impl KeyValueView for Snapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError> {
+        self.count_rows_read(1);
         Ok(self.table()?.get(Some(self.version), key))
     }
 
@@ -286,7 +298,9 @@ impl KeyValueView for Snapshot {
         end: Bound<&[u8]>,
         limit: usize,
     ) -> Result<Pairs, KeyValueError> {
-        Ok(self.table()?.scan(Some(self.version), start, end, limit))
+        let rows = self.table()?.scan(Some(self.version), start, end, limit);
+        self.count_rows_read(rows.len());
+        Ok(rows)
     }
 
     fn last(

@@ -57,6 +57,12 @@ pub trait Offload: Send + Sync + 'static {
 
 tokio::task_local! {
     static CURRENT: Scope;
+    static CURRENT_TASK: Option<TaskName>;
+}
+
+/// Calls `work` with `task` as [`Scope::current_task`].
+pub(super) fn as_task<T>(task: Option<TaskName>, work: impl FnOnce() -> T) -> T {
+    CURRENT_TASK.sync_scope(task, work)
 }
 
 /// Owns all tasks of one node, and can pause or end them together.
@@ -214,6 +220,14 @@ impl Scope {
         CURRENT.try_with(Scope::clone).ok()
     }
 
+    /// Returns the background task that the caller is a part of, also in a blocking job.
+    ///
+    /// Returns `None` in a request. The simulator uses this to measure the cost of each task.
+    #[must_use]
+    pub fn current_task() -> Option<TaskName> {
+        CURRENT_TASK.try_with(|task| *task).ok().flatten()
+    }
+
     /// Runs `future` in the current task. Inside `future`, [`Scope::current`] returns this scope.
     pub async fn enter<F: Future>(&self, future: F) -> F::Output {
         CURRENT.scope(self.clone(), future).await
@@ -240,7 +254,7 @@ impl Scope {
         // takes the lock too.
         let registration = TaskRegistration { scope: self.clone(), id };
         let future = ScopedFuture { name, future: Some(future), registration };
-        let handle = tokio::spawn(CURRENT.scope(self.clone(), future));
+        let handle = tokio::spawn(CURRENT.scope(self.clone(), CURRENT_TASK.scope(name, future)));
 
         // Store the abort handle, unless the task has already ended. If the scope was killed before
         // the handle was stored, `kill` has missed this task, so abort it here.
@@ -303,12 +317,14 @@ impl Scope {
         work: Box<dyn FnOnce() -> T + Send>,
     ) -> Result<T, Killed> {
         let (sender, receiver) = oneshot::channel();
+        let task = Scope::current_task();
+
         // A job returns a callback that delivers its result. If the scope is killed, the callback
         // is dropped instead, which closes the channel.
         self.inner.offload.blocking(
             self,
             Box::new(move || {
-                let outcome = catch_unwind(AssertUnwindSafe(work));
+                let outcome = catch_unwind(AssertUnwindSafe(|| as_task(task, work)));
                 let delivery: Delivery = Box::new(move || {
                     let _ = sender.send(outcome);
                 });

@@ -14,7 +14,7 @@
 //! per future.
 
 use super::failure::{Intensity, RestartBudget, TaskFailure};
-use super::scope::{Killed, OwnedTask, Scope, Task};
+use super::scope::{Killed, OwnedTask, Scope, Task, as_task};
 use dfs_core::task::TaskName;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -97,7 +97,7 @@ impl Scope {
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             // Tests can inject a panic here.
             self.injector().step(task);
-            work()
+            as_task(Some(task), work)
         }));
 
         outcome.map_err(|payload| self.report_panic(Some(task), &*payload))

@@ -1,11 +1,14 @@
 //! Expires objects, older versions and unfinished multipart uploads.
 //!
-//! The leader scans all multipart uploads, and the objects of buckets that have lifecycle rules. It
-//! lists the expired items in a log entry, and applying the entry checks each item again. Ages are
+//! The leader scans all multipart uploads, and the objects under the prefixes of lifecycle rules.
+//! It lists the expired items in a log entry, and applying the entry checks each item again. Ages are
 //! measured in cluster time, excluding the time that recoveries skipped.
 
 use crate::id::{CommitNumber, InodeId};
-use crate::limit::{COMMAND_BYTES_MAX, LIFECYCLE_PAGE_MAX, MULTIPART_IDLE_DAYS};
+use crate::limit::{
+    COMMAND_BYTES_MAX, LIFECYCLE_PAGE_MAX, LIFECYCLE_PAUSE_MAX_MS, LIFECYCLE_PAUSE_MS,
+    MULTIPART_IDLE_DAYS,
+};
 use crate::meta::commit::multipart;
 use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::inode::{bucket, fence, mark, retention};
@@ -22,11 +25,23 @@ use crate::model::{
 };
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
+use crate::scan::ScanPace;
 use crate::time::{ClusterTime, DAY_MS, WallTime, whole_milliseconds};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// Limit on the total size of the keys in one command, so that it fits into a log entry.
 const KEY_BYTES_MAX: usize = COMMAND_BYTES_MAX / 2;
+/// The shortest pause between two pages.
+const PAGE_PAUSE_MIN: Duration = Duration::from_millis(10);
+/// The longest pause between two pages.
+const PAGE_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pause after a page is this many times as long as the page took to read.
+const PAGE_PAUSE_FACTOR: u32 = 4;
+/// The pause after a pass, in milliseconds for each item that it checked.
+const PAUSE_PER_ITEM_MS: u64 = 2;
+/// A new leader repeats a pass with fewer items than this.
+const STORED_ITEMS_MIN: u64 = 1000;
 
 /// Deletes expired versions and multipart uploads of one bucket.
 ///
@@ -52,7 +67,7 @@ impl ExpireObjects {
 }
 
 /// The position of one pass through all buckets.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct LifecyclePass {
     /// The last bucket that was checked completely.
     done: Option<InodeId>,
@@ -60,10 +75,12 @@ pub struct LifecyclePass {
     upload: Option<(InodeId, NameBytes, MultipartId)>,
     /// The last version that was checked.
     version: Option<VersionCursor>,
+    /// The number of buckets, uploads and versions that were checked.
+    items: u64,
 }
 
 /// The object version after which a pass resumes.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct VersionCursor {
     bucket: InodeId,
     key: NameBytes,
@@ -72,6 +89,26 @@ struct VersionCursor {
 }
 
 impl LifecyclePass {
+    /// Returns the pace of a pass of `items` items, whose last page took `read_time` to read.
+    ///
+    /// The pauses grow with the work, so that large buckets do not keep the leader busy.
+    #[must_use]
+    pub fn pace(items: u64, read_time: Duration) -> ScanPace {
+        let pause_ms =
+            (items * PAUSE_PER_ITEM_MS).clamp(LIFECYCLE_PAUSE_MS, LIFECYCLE_PAUSE_MAX_MS);
+        ScanPace {
+            page_pause: (read_time * PAGE_PAUSE_FACTOR).clamp(PAGE_PAUSE_MIN, PAGE_PAUSE_MAX),
+            pass_pause: Some(Duration::from_millis(pause_ms)),
+            stored_items_min: STORED_ITEMS_MIN,
+        }
+    }
+
+    /// Returns the number of buckets, uploads and versions that this pass has checked.
+    #[must_use]
+    pub fn items(&self) -> u64 {
+        self.items
+    }
+
     /// Checks the next page of uploads or versions, and returns the expired ones.
     ///
     /// Returns `None` at the end of a pass. The next call begins a new pass.
@@ -98,11 +135,12 @@ impl LifecyclePass {
 
         // Check all of the bucket's uploads first, and then its versions.
         let mut has_more = self.check_uploads(view, &rules, &mut command)?;
-        if !has_more && !rules.enabled.is_empty() {
+        if !has_more {
             has_more = self.check_versions(&tx, &rules, &mut command)?;
         }
         if !has_more {
             self.done = Some(bucket);
+            self.items += 1;
         }
 
         Ok(Some(command))
@@ -129,6 +167,7 @@ impl LifecyclePass {
             }
 
             self.upload = Some(row.clone());
+            self.items += 1;
             // Stop before the command outgrows a log entry.
             if key_bytes > KEY_BYTES_MAX {
                 break;
@@ -150,30 +189,35 @@ impl LifecyclePass {
             Some(cursor) if cursor.bucket == command.bucket => (cursor.key, cursor.commit),
             _ => (NameBytes::default(), CommitNumber(0)),
         };
-        let mut walk = VersionWalk::start(&tx.state, command.bucket, b"", &after, Some(number))?;
-
+        let is_unfinished = |prefix: &&[u8]| after.starts_with(prefix) || **prefix > after[..];
+        let page_end = self.items + u64::from(LIFECYCLE_PAGE_MAX);
         let mut key_bytes = 0;
-        for _ in 0..LIFECYCLE_PAGE_MAX {
-            let Some((name, object)) = walk.next()? else { return Ok(false) };
-            if let (Some(key), Some(object)) = (key_of(command.bucket, &name), &object)
-                && rules.expires_version(tx, &key, object)?
-            {
-                command.versions.push((key, object.version()));
-                key_bytes += name.len();
-            }
 
-            // Advance the cursor. The current version has no row, and sorts before all older ones.
-            let number = object
-                .and_then(|object| object.row)
-                .map_or(CommitNumber(u64::MAX), |(number, _)| number);
-            self.version =
-                Some(VersionCursor { bucket: command.bucket, key: name, commit: number });
-            if key_bytes > KEY_BYTES_MAX {
-                break;
+        for prefix in rules.prefixes().into_iter().filter(is_unfinished) {
+            let mut walk =
+                VersionWalk::start(&tx.state, command.bucket, prefix, &after, Some(number))?;
+
+            while let Some((name, object)) = walk.next()? {
+                if let (Some(key), Some(object)) = (key_of(command.bucket, &name), &object)
+                    && rules.expires_version(tx, &key, object)?
+                {
+                    command.versions.push((key, object.version()));
+                    key_bytes += name.len();
+                }
+
+                // The current version has no row, and sorts before all older ones.
+                let commit = object
+                    .and_then(|object| object.row)
+                    .map_or(CommitNumber(u64::MAX), |(commit, _)| commit);
+                self.version = Some(VersionCursor { bucket: command.bucket, key: name, commit });
+                self.items += 1;
+                if self.items == page_end || key_bytes > KEY_BYTES_MAX {
+                    return Ok(true);
+                }
             }
         }
 
-        Ok(true)
+        Ok(false)
     }
 }
 
@@ -250,6 +294,18 @@ impl Rules {
             clock: RemovalGrace::read(&tx.state, tx.counters.time)?,
             now: command.now,
         })
+    }
+
+    /// Returns the prefixes under which versions can expire, in order and without overlaps.
+    fn prefixes(&self) -> Vec<&[u8]> {
+        let rules = self.enabled.iter().filter(|rule| {
+            rule.expiry.is_some() || rule.older_version_days.is_some() || rule.removes_lone_markers
+        });
+
+        let mut prefixes: Vec<&[u8]> = rules.map(|rule| rule.filter.prefix.as_bytes()).collect();
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
+        prefixes
     }
 
     /// Returns true if at least `days` of cluster time have passed since `since`.

@@ -2,7 +2,9 @@
 
 use super::MemberFault;
 use crate::build::Build;
+use crate::format::Added;
 use crate::id::{ClusterIdentity, KeyId, NodeId, Role};
+use crate::scan::ScanStatus;
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -51,6 +53,8 @@ pub struct NodeDescription {
     pub metrics: Option<SocketAddr>,
     /// The requests that the node has finished, by kind.
     pub requests: Vec<RequestCount>,
+    /// The progress of the node's scans. Of the metadata nodes, only the leader has any.
+    pub scans: Added<3, Vec<ScanStatus>>,
 }
 
 /// The requests of one kind that a node has finished since its start.

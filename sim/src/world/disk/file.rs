@@ -3,6 +3,7 @@
 use super::file_content::FileContent;
 use super::page::PAGE_BYTES;
 use super::{SimDisk, stopped};
+use crate::world::meter;
 use dfs_engine::disk::{DiskFile, read_full};
 use parking_lot::Mutex;
 use std::io;
@@ -69,6 +70,7 @@ impl DiskFile for SimFile {
 
         let mut content = self.content.lock();
         let mut position = offset;
+        meter::count_bytes_written(length);
         for piece in pieces {
             content.write(position, piece);
             position += piece.len() as u64;

@@ -164,3 +164,30 @@ fn nothing_expires_in_a_read_only_root() {
         bucket.machine.stat("pics/a").is_err() && bucket.machine.stat("pics/demoted/b").is_ok()
     );
 }
+
+#[test]
+fn a_pass_reads_only_the_prefixes_of_its_rules_and_resumes_from_its_stored_position() {
+    let mut bucket = Bucket::new();
+    bucket.machine.is_checked = false;
+    let expiry_rules = ["c", "a", "a1"].map(|prefix| LifecycleRule {
+        filter: ObjectFilter { prefix: prefix.into(), ..ObjectFilter::default() },
+        expiry: Some(ObjectExpiry::Days(1)),
+        ..rule()
+    });
+    let mut rules = expiry_rules.to_vec();
+    rules.push(LifecycleRule { multipart_days: Some(1), ..rule() });
+    bucket.change(BucketChange::Lifecycle(rules)).unwrap();
+    for number in 0..150 {
+        for prefix in ["a", "b", "c"] {
+            bucket.put(&format!("{prefix}{number}"), 1);
+        }
+    }
+
+    let mut pass = LifecyclePass::default();
+    for expired_count in [200, 100] {
+        let command = pass.advance(&bucket.machine.state, ClusterTime(2 * DAY_MS), START);
+        assert_eq!(command.unwrap().unwrap().versions.len(), expired_count);
+        pass = crate::encoding::decode(&crate::encoding::encode(&pass)).unwrap();
+    }
+    assert_eq!(pass.items(), 301, "the bucket, and the objects under `a` and `c`");
+}

@@ -1,0 +1,46 @@
+//! Counts the rows that each task reads, and the bytes that it writes to files, on all machines.
+
+use dfs_core::task::TaskName;
+use dfs_transport::world::Scope;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+/// The work of one task.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Work {
+    pub rows_read: u64,
+    pub bytes_written: u64,
+}
+
+/// The work of each task. `None` stands for requests, and for the start of a node.
+pub type WorkByTask = BTreeMap<Option<TaskName>, Work>;
+
+thread_local! {
+    /// The running measurement, if any. A simulation has only one thread.
+    static MEASUREMENT: RefCell<Option<WorkByTask>> = const { RefCell::new(None) };
+}
+
+/// Returns the work that all machines do while `period` runs.
+pub async fn measure(period: impl Future<Output = ()>) -> WorkByTask {
+    MEASUREMENT.set(Some(WorkByTask::new()));
+    period.await;
+    MEASUREMENT.take().expect("measurements do not overlap")
+}
+
+/// Counts rows that the current task has read from a key-value store.
+pub fn count_rows_read(rows: usize) {
+    count(|work| work.rows_read += rows as u64);
+}
+
+/// Counts bytes that the current task has written to a file.
+pub fn count_bytes_written(bytes: u64) {
+    count(|work| work.bytes_written += bytes);
+}
+
+fn count(add: impl FnOnce(&mut Work)) {
+    MEASUREMENT.with_borrow_mut(|measurement| {
+        if let Some(tasks) = measurement {
+            add(tasks.entry(Scope::current_task()).or_default());
+        }
+    });
+}

@@ -20,7 +20,7 @@ pub type Pair = (Vec<u8>, Vec<u8>);
 /// Pairs of key and value, in ascending order of the keys.
 pub type Pairs = Vec<Pair>;
 /// An iterator over pages of key-value pairs. The caller must stop at the first error.
-pub type Pages = Box<dyn Iterator<Item = Result<Pairs, KeyValueError>>>;
+pub type Pages = Box<dyn Iterator<Item = Result<Pairs, KeyValueError>> + Send>;
 
 /// Read access to a key-value store or to a snapshot of one.
 pub trait KeyValueView: Send + Sync + 'static {
@@ -109,6 +109,11 @@ pub trait KeyValue: KeyValueView {
     /// Returns a snapshot of the store's current content in constant time. Later commits do not
     /// change the snapshot.
     fn snapshot(&self) -> Arc<dyn KeyValueView>;
+
+    /// Returns the approximate size of the pairs on disk in bytes, or 0 if it is unknown.
+    fn disk_bytes(&self) -> u64 {
+        0
+    }
 }
 
 /// The named key-value stores of a data directory.

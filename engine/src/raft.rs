@@ -28,6 +28,7 @@ mod member_view;
 mod members;
 mod network;
 mod own_member;
+mod pace;
 mod participation;
 mod pending_write;
 mod query;
@@ -35,6 +36,7 @@ mod read_lease;
 mod reader;
 mod rebuild;
 mod recovery;
+mod retention;
 mod runtime;
 mod serve;
 mod snapshot;
@@ -55,6 +57,7 @@ pub use handle::RaftHandle;
 pub use initialisation::InitialiseError;
 pub use read_lease::{LEASE_TICK, LeaseStatistics, TermLeases, WaitTotals};
 pub use recovery::{RecoverRaft, RecoveredState, RecoveryError, RecoverySource};
+pub use space::MetadataSpace;
 pub use state::{LogProgress, MemberProgress, RaftState};
 pub use view::StateView;
 pub use waiting::{RequestContext, WaitAdmission};
@@ -84,18 +87,11 @@ pub const DIRECTORY: &str = "raft";
 const HEARTBEAT_MS: u64 = 100;
 /// How long a member refuses to vote after a message from the leader, in milliseconds.
 const LEASE_MS: u64 = 450;
-/// Timeout for sending a snapshot to a member, in milliseconds.
-///
-/// It includes the time that the member needs to write the whole state to its disk.
-const SNAPSHOT_MS: u64 = 30 * 60 * 1000;
 /// After a snapshot, the last `snapshot_entries / KEPT_PART` entries stay in the log, for members
 /// that are slightly behind.
 const KEPT_PART: u64 = 5;
 /// A new member that is at most `snapshot_entries / LAG_PART` entries behind counts as up to date.
 const LAG_PART: u64 = 2;
-/// Minimum number of entries that are purged from the log at a time, unless the log keeps fewer
-/// entries.
-const PURGED_ENTRIES: u64 = 256;
 /// Maximum number of entries in one append request. The log also limits their size in bytes.
 const APPEND_ENTRIES: u64 = 1_024;
 /// The delays between attempts to contact an unreachable member.
@@ -120,8 +116,8 @@ pub struct OpenRaft<'w> {
     pub stores: Arc<dyn KeyValueStores>,
     /// Minimum number of log entries between two snapshots.
     ///
-    /// If the state is large, the next snapshot is delayed until the log has grown to the state's
-    /// size.
+    /// If the state is large, the next snapshot is delayed until the log has grown to over half
+    /// of the state's size.
     pub snapshot_entries: u64,
     /// The format levels of this build.
     pub levels: LevelRange,
@@ -262,6 +258,7 @@ impl RaftEngine {
             machine,
             addresses: Arc::default(),
             metrics: Arc::default(),
+            transfers: Arc::default(),
         };
         let config = Arc::new(
             config(snapshot_entries).map_err(|error| RaftOpenError::Start(Box::new(error)))?,
@@ -283,7 +280,6 @@ fn open_directory(disk: &dyn Disk) -> io::Result<()> {
 
 /// Builds and validates the configuration for openraft.
 fn config(snapshot_entries: u64) -> Result<Config, openraft::ConfigError> {
-    let kept_entries = snapshot_entries / KEPT_PART;
     let config = Config {
         cluster_name: "dfs-metadata".to_owned(),
         heartbeat_interval: HEARTBEAT_MS,
@@ -295,11 +291,10 @@ fn config(snapshot_entries: u64) -> Result<Config, openraft::ConfigError> {
         enable_elect: false,
         // A restarted leader must win a new election, because it may have lost the end of its log.
         enable_leader_restore: Some(false),
-        install_snapshot_timeout: SNAPSHOT_MS,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_entries),
-        max_in_snapshot_log_to_keep: kept_entries,
+        // Our module `retention` purges the log, instead of openraft.
+        max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: snapshot_entries / LAG_PART,
-        purge_batch_size: PURGED_ENTRIES.min(kept_entries),
         max_payload_entries: APPEND_ENTRIES,
         max_append_entries: Some(APPEND_ENTRIES),
         backoff: BACKOFF.to_owned(),

@@ -2,6 +2,7 @@
 //!
 //! They are the only difference between production and simulation.
 
+use crate::resources;
 use crate::settings::{MetricsListen, NodeSettings, SettingsError};
 use dfs_core::build::Build;
 use dfs_engine::disk::Disk;
@@ -124,13 +125,17 @@ impl Environment {
         let data_error = |source| EnvironmentError::Data { path: settings.data.clone(), source };
         let disk = DirectoryDisk::open(&settings.data).map_err(data_error)?;
 
+        let cache =
+            settings.cache.unwrap_or_else(|| resources::default_cache(settings.role.role()));
+        let stores = FjallStores::new(&settings.data.join("stores"))
+            .with_cache(cache)
+            .with_open_tables(resources::open_tables(resources::raise_open_file_limit()));
+
         Ok(Environment {
             world: World::production(&settings.name().to_string()),
             identity,
             disk: Arc::new(disk),
-            stores: Arc::new(
-                FjallStores::new(&settings.data.join("stores")).with_cache(settings.cache),
-            ),
+            stores: Arc::new(stores),
             build,
             machine: Some(Machine { metrics: listen_for_metrics(settings)? }),
         })

@@ -11,7 +11,6 @@ use dfs_supervision::supervisor::{
 };
 use dfs_transport::identity::{Identity, IdentityError};
 use dfs_transport::world::World;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use server_actor::{ServerActor, ServerArguments};
 use std::io;
 use std::net::SocketAddr;
@@ -179,10 +178,7 @@ fn load_identity(settings: &GatewaySettings) -> Result<Identity, IdentityError> 
 
 /// Raises the open-file limit to the hard limit, and warns if `connections` need more.
 fn raise_open_file_limit(connections: u32) {
-    let limit = getrlimit(Resource::Nofile);
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-
-    if let Some(files) = getrlimit(Resource::Nofile).current
+    if let Some(files) = crate::resources::raise_open_file_limit()
         // A slow upload needs a temporary file besides its socket.
         && files <= 2 * u64::from(connections)
     {

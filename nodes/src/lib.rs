@@ -15,6 +15,7 @@ pub mod node;
 mod parts;
 mod process;
 mod recovery;
+mod resources;
 pub mod settings;
 mod tree;
 

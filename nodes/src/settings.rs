@@ -15,7 +15,6 @@ mod log_filter;
 mod members;
 mod value;
 
-pub use dfs_engine::key_value::fjall::CACHE_DEFAULT;
 pub use error::{Origin, SettingsError};
 pub use gateway::GatewaySettings;
 pub use layer::{SettingsFile, Sources};
@@ -65,6 +64,8 @@ pub const UDP_PAYLOAD_BYTES_DEFAULT: u16 = 16_000;
 
 /// The minimum size of the cache of a key-value store.
 const CACHE_MIN: ByteCount = ByteCount(1024 * 1024);
+/// The default of the setting `cache_bytes`: the size follows the machine's memory.
+pub const CACHE_DEFAULT: Option<ByteCount> = None;
 
 /// The valid values of the setting `snapshot_entries`.
 const SNAPSHOT_ENTRIES: RangeInclusive<u64> = 100..=1_000_000;
@@ -104,8 +105,9 @@ pub const SETTINGS: &[Setting] = &[
     Setting { key: "host", roles: &[Role::Storage], default: "the advertised IP address", bounds: DOMAIN,
         about: "machine of this node in its rack" },
     Setting { key: "snapshot_entries", roles: &[Role::Metadata], default: "20000", bounds: "100 to 1000000",
-        about: "minimum number of log entries between Raft snapshots; the log must also be as large as the last one" },
-    Setting { key: "cache_bytes", roles: NODES, default: "64MiB", bounds: "size such as 256MiB, at least 1MiB",
+        about: "minimum number of log entries between Raft snapshots; the log must also be over half as large as the last one" },
+    Setting { key: "cache_bytes", roles: NODES, default: "1/8 of the memory for metadata nodes, 1/256 for storage nodes",
+        bounds: "size such as 256MiB, at least 1MiB",
         about: "memory for recently read parts of the node's database (file metadata, or the index of chunks)" },
     Setting { key: "max_udp_payload_bytes", roles: ALL, default: "16000", bounds: "1200 to 65000",
         about: "largest UDP payload to try; smaller limits of a path are detected" },
@@ -247,8 +249,8 @@ pub struct NodeSettings {
     pub certificate: PathBuf,
     /// The path of the node's private key (PEM).
     pub key: PathBuf,
-    /// The size of the cache of the node's key-value store.
-    pub cache: ByteCount,
+    /// The size of the cache of the node's key-value store, or `None` to follow the memory.
+    pub cache: Option<ByteCount>,
     /// The maximum UDP payload to try, in bytes. Smaller limits of a network path are detected.
     pub max_udp_payload: u16,
     /// True if a storage node sends and accepts chunks in large packets.
@@ -303,7 +305,7 @@ impl NodeSettings {
             ca: layers.required_path("ca")?,
             certificate: layers.required_path("certificate")?,
             key: layers.required_path("key")?,
-            cache: layers.optional("cache_bytes", parse_cache_size)?.unwrap_or(CACHE_DEFAULT),
+            cache: layers.optional("cache_bytes", parse_cache_size)?,
             max_udp_payload: layers.max_udp_payload()?,
             large_packets: role == Role::Storage && layers.large_packets()?,
             metrics_listen: layers.metrics_listen()?,

@@ -161,6 +161,10 @@ impl KeyValue for CachedStore {
         self.store.persist()
     }
 
+    fn disk_bytes(&self) -> u64 {
+        self.store.disk_bytes()
+    }
+
     fn snapshot(&self) -> Arc<dyn KeyValueView> {
         // Read the number of the last finished commit first, so that the snapshot is sure to
         // include that commit.

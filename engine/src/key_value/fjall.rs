@@ -35,7 +35,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Default size of the block cache of each store.
-pub const CACHE_DEFAULT: ByteCount = ByteCount(64 * 1024 * 1024);
+const CACHE_DEFAULT: ByteCount = ByteCount(64 * 1024 * 1024);
 /// Size of the write buffer of each store, in bytes. A few full buffers may wait until they are
 /// written to the disk.
 const MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;
@@ -45,8 +45,8 @@ const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 ///
 /// The first level has four tables, and is rewritten after every four full write buffers.
 const TABLE_BYTES: u64 = 16 * 1024 * 1024;
-/// Maximum number of open files of each store.
-const OPEN_FILES_MAX: usize = 256;
+/// Default for the maximum number of open tables of each store.
+const OPEN_TABLES_DEFAULT: usize = 256;
 /// The name of the only keyspace (table) in the fjall database of each store.
 const KEYSPACE: &str = "pairs";
 /// The suffix of a store's directory. For example, the store `chunks` is in `chunks.kv`.
@@ -67,6 +67,7 @@ const CREATED: &str = "version";
 pub struct FjallStores {
     root: PathBuf,
     cache: ByteCount,
+    open_tables: usize,
 }
 
 impl FjallStores {
@@ -74,13 +75,23 @@ impl FjallStores {
     /// first store.
     #[must_use]
     pub fn new(path: &Path) -> FjallStores {
-        FjallStores { root: path.to_owned(), cache: CACHE_DEFAULT }
+        FjallStores {
+            root: path.to_owned(),
+            cache: CACHE_DEFAULT,
+            open_tables: OPEN_TABLES_DEFAULT,
+        }
     }
 
     /// Sets the size of the block cache of each store. Memory is used only as data is read.
     #[must_use]
     pub fn with_cache(self, cache: ByteCount) -> FjallStores {
         FjallStores { cache, ..self }
+    }
+
+    /// Sets how many sorted tables each store keeps open at most.
+    #[must_use]
+    pub fn with_open_tables(self, open_tables: usize) -> FjallStores {
+        FjallStores { open_tables, ..self }
     }
 
     fn sync_root(&self) -> io::Result<()> {
@@ -117,7 +128,9 @@ impl FjallStores {
         let journals = FullJournal::find(&path)?;
 
         // fjall panics on some damaged files.
-        let result = catch_unwind(AssertUnwindSafe(|| FjallStore::open(&path, self.cache)));
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            FjallStore::open(&path, self.cache, self.open_tables)
+        }));
         let store =
             result.map_err(|_| KeyValueError::Damaged("the library fjall panicked".into()))??;
 
@@ -297,11 +310,16 @@ fn written_end(file: &fs::File) -> io::Result<u64> {
 }
 
 impl FjallStore {
-    fn open(path: &Path, cache: ByteCount) -> Result<FjallStore, KeyValueError> {
+    fn open(
+        path: &Path,
+        cache: ByteCount,
+        open_tables: usize,
+    ) -> Result<FjallStore, KeyValueError> {
         let database = Database::builder(path)
             .cache_size(cache.0)
             .max_journaling_size(JOURNAL_BYTES_MAX)
-            .max_cached_files(Some(OPEN_FILES_MAX))
+            .max_cached_files(Some(open_tables))
+            // With more workers, the first one spins while compactions wait for the others.
             .worker_threads(1)
             .open()?;
 
@@ -380,6 +398,10 @@ impl KeyValue for FjallStore {
 
     fn persist(&self) -> Result<(), KeyValueError> {
         Ok(self.database.persist(PersistMode::SyncData)?)
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.keyspace.disk_space()
     }
 
     fn snapshot(&self) -> Arc<dyn KeyValueView> {
@@ -510,7 +532,9 @@ mod tests {
     #[test]
     fn reading_a_whole_snapshot_does_not_keep_later_commits_in_memory() {
         let directory = tempfile::tempdir().unwrap();
-        let fjall = Arc::new(FjallStore::open(directory.path(), ByteCount(0)).unwrap());
+        let fjall = Arc::new(
+            FjallStore::open(directory.path(), ByteCount(0), OPEN_TABLES_DEFAULT).unwrap(),
+        );
         let store = CachedStore::new(fjall.clone());
         // Sets each of the `keys` to 100 bytes of `value`.
         let write = |keys: Range<u16>, value: u8| {

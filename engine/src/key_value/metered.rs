@@ -85,6 +85,10 @@ impl KeyValue for MeteredStore {
         self.syncs.time(|| self.store.persist())
     }
 
+    fn disk_bytes(&self) -> u64 {
+        self.store.disk_bytes()
+    }
+
     fn snapshot(&self) -> Arc<dyn KeyValueView> {
         self.store.snapshot()
     }

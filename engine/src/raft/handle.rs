@@ -24,7 +24,7 @@ use super::serve::RaftServer;
 use super::state::{LogProgress, MemberProgress, RaftState};
 use super::waiting::{AwaitedHolders, RequestContext, WaitPolicy};
 use super::writer::LogWriter;
-use super::{RaftFailure, StateView, backup};
+use super::{MetadataSpace, RaftFailure, StateView, backup};
 use dfs_core::format::Behaviour;
 use dfs_core::id::{ClusterId, NodeId, NodeName};
 use dfs_core::meta::{
@@ -455,6 +455,12 @@ impl RaftHandle {
     #[must_use]
     pub fn full_members(&self) -> Vec<NodeId> {
         self.introductions.full_members()
+    }
+
+    /// Returns how this node used its disk at the last check, a few seconds ago.
+    #[must_use]
+    pub fn own_space(&self) -> MetadataSpace {
+        *self.introductions.own_space.lock()
     }
 
     /// Creates a cluster of the metadata nodes `members`.

@@ -112,7 +112,7 @@ pub fn log(disk: &dyn Disk, first: u64) -> io::Result<StoredLog> {
         purged: raft_log.head.purged.map(LogPlace::from),
         committed: raft_log.head.committed.map(LogPlace::from),
         entries: raft_log
-            .entries(first)?
+            .entries(disk, first)?
             .into_iter()
             .map(stored_entry)
             .collect::<Result<_, _>>()?,
@@ -129,7 +129,7 @@ pub fn command_entries(disk: &dyn Disk, first: u64) -> io::Result<Vec<Entry>> {
     };
 
     let mut entries = Vec::new();
-    for bytes in raft_log.entries(first)? {
+    for bytes in raft_log.entries(disk, first)? {
         if let Payload::Normal(entry) = decode_entry(&bytes)?.payload {
             entries.push(entry);
         }

@@ -10,7 +10,7 @@ use super::local_member::LocalMember;
 use super::member_faults::MemberReports;
 use super::member_view::{CHECK_INTERVAL, MemberView};
 use super::participation::{Participation, yields_to};
-use super::space::FullDisks;
+use super::space::{FullDisks, MetadataSpace};
 use super::types::{Member, MemberId};
 use super::wire::{Introduce, Introduction};
 use super::writer::LogWriter;
@@ -18,6 +18,7 @@ use dfs_core::id::{NodeId, Role};
 use dfs_core::meta;
 use dfs_core::refusal::Refusal;
 use dfs_transport::address::HostAddress;
+use dfs_transport::lock::Mutex;
 use dfs_transport::peers::{ConnectionClass, Destination, Peers};
 use futures_util::future::{FutureExt, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -44,6 +45,10 @@ pub(super) struct Introductions {
     /// Further addresses at which other metadata nodes may be found.
     seeds: Vec<HostAddress>,
     full_disks: FullDisks,
+    /// The disks that will be nearly full if the state grows a little more.
+    pub(super) low_disks: FullDisks,
+    /// The last measurement of this node's disk.
+    pub(super) own_space: Mutex<MetadataSpace>,
     pub(super) reports: MemberReports,
     pub(super) digests: KnownDigests,
     /// True while this node is initialising a cluster.
@@ -61,6 +66,8 @@ impl Introductions {
             writer,
             seeds,
             full_disks: FullDisks::default(),
+            low_disks: FullDisks::default(),
+            own_space: Mutex::default(),
             reports: MemberReports::default(),
             digests: KnownDigests::default(),
             initialises: AtomicBool::new(false),
@@ -164,12 +171,22 @@ impl Introductions {
     pub(super) async fn refresh_own_space(&self) {
         let node = self.local.member().node;
         let machine = self.local.network.machine.clone();
-        let Ok(is_nearly_full) =
-            self.local.network.scope.blocking(move || machine.is_nearly_full()).await
+        let Ok(Ok(space)) =
+            self.local.network.scope.blocking(move || machine.measure_space()).await
         else {
             return;
         };
 
+        *self.own_space.lock() = space;
+        if space.is_low() && !space.is_nearly_full() && !self.low_disks.contains(node) {
+            tracing::warn!(
+                state_bytes = space.state_bytes,
+                "the metadata is outgrowing its disk; provide six times the size of the state"
+            );
+        }
+        self.low_disks.learn(node, space.is_low());
+
+        let is_nearly_full = space.is_nearly_full();
         if is_nearly_full != self.full_disks.contains(node) {
             self.full_disks.learn(node, is_nearly_full);
             if is_nearly_full {

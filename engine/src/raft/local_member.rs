@@ -17,7 +17,7 @@ use super::snapshot::SnapshotFile;
 use super::state::{RaftState, watch_raft};
 use super::state_machine::StateMachine;
 use super::types::{Member, MemberId, TypeConfig};
-use super::{LEASE_MS, RaftOpenError, StateView};
+use super::{KEPT_PART, LEASE_MS, RaftOpenError, StateView};
 use crate::disk::Disk;
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::meta::MetadataError;
@@ -31,7 +31,7 @@ use futures_util::FutureExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use openraft::storage::RaftStateMachine;
-use openraft::{Config, Instant as _};
+use openraft::{Config, Instant as _, SnapshotPolicy};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -152,6 +152,14 @@ impl LocalMember {
 
     pub(super) fn member(&self) -> MemberId {
         self.own.lock().id
+    }
+
+    /// Returns how many of a snapshot's entries stay in the log at least.
+    pub(super) fn spare_entries(&self) -> u64 {
+        match self.config.snapshot_policy {
+            SnapshotPolicy::LogsSinceLast(entries) => entries / KEPT_PART,
+            SnapshotPolicy::Never => 0,
+        }
     }
 
     /// Checks that this node leads according to `state`. A refusal names the leader, if known.

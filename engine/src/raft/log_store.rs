@@ -12,6 +12,7 @@
 //! describes how they are opened.
 
 mod group;
+mod index;
 mod queue;
 mod read;
 mod record;
@@ -33,10 +34,11 @@ use dfs_core::id::NodeId;
 use dfs_core::task::TaskName;
 use dfs_transport::lock::{Mutex, MutexGuard};
 use dfs_transport::world::{Killed, Scope, Worker};
+use index::Index;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use queue::{Change, Queue, QueuedWrite};
-use segments::{Index, SEGMENT_BYTES, Segments};
+use segments::{SEGMENT_BYTES, Segments};
 use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -75,6 +77,7 @@ struct Shared {
     /// Only the log's worker thread uses this.
     segments: Mutex<Segments>,
     index: Arc<Index>,
+    disk: Arc<dyn Disk>,
     state: Mutex<QueuedState>,
     /// The last entry that was applied when the log was opened.
     applied: Option<LogId>,
@@ -104,7 +107,7 @@ impl LogStore {
         applied: Option<LogId>,
     ) -> Result<LogStore, LogOpenError> {
         LogStore::start(scope, applied, move || {
-            match Segments::open(disk.clone(), SEGMENT_BYTES)? {
+            match Segments::open(disk.clone(), SEGMENT_BYTES, applied.map(LogIdForm::from))? {
                 Some(segments) if segments.head.node != node => {
                     Err(LogOpenError::OtherNode(segments.head.node))
                 }
@@ -156,6 +159,7 @@ impl LogStore {
         };
 
         let index = segments.index.clone();
+        let disk = segments.disk.clone();
         let segments = Mutex::new(segments);
         let state = Mutex::new(state);
         Ok(LogStore(Arc::new(Shared {
@@ -164,6 +168,7 @@ impl LogStore {
             worker,
             segments,
             index,
+            disk,
             state,
             applied,
         })))
@@ -177,6 +182,17 @@ impl LogStore {
     /// Returns the index of the last entry, or of the last purged entry if the log has no others.
     pub(super) fn last_index(&self) -> Option<u64> {
         self.0.state().last.map(|last| last.index)
+    }
+
+    /// Estimates the bytes on disk of the entries from index `first` on, with their padding.
+    pub(super) fn bytes_from(&self, first: u64) -> u64 {
+        self.0.index.bytes_from(first)
+    }
+
+    /// Returns the index from which on the entries take about `bytes` on disk, or 0 if all take
+    /// less.
+    pub(super) fn start_of_last(&self, bytes: u64) -> u64 {
+        self.0.index.start_of_last(bytes)
     }
 
     /// Returns a weak handle, which does not keep the log open.
@@ -227,6 +243,7 @@ fn set_aside(disk: &dyn Disk) -> io::Result<String> {
 }
 
 /// A handle that inspects the Raft log without keeping it open.
+#[derive(Default)]
 pub(super) struct WeakLog(Weak<Shared>);
 
 impl WeakLog {

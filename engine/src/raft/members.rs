@@ -126,7 +126,9 @@ impl MemberUpdater {
             biased;
             never = self.update_members() => never,
             never = self.watch_own_member() => never,
-            never = machine.watch_snapshot() => never,
+            never = Box::pin(machine.watch_snapshot()) => never,
+            never = Box::pin(machine.scrub_regularly()) => never,
+            never = Box::pin(self.local.purge_regularly()) => never,
             never = Box::pin(rebuilder.run()) => never,
         }
     }
@@ -410,7 +412,10 @@ impl MemberUpdater {
         {
             return Some(fault);
         }
-        if self.stalls.contains(member) {
+
+        // A new member stores no entries for as long as it receives and installs a snapshot.
+        let is_joining = !member.votes && self.local.network.sends_snapshot_to(member.id);
+        if self.stalls.contains(member) && !is_joining {
             return Some(MemberFault::Stalled);
         }
 

@@ -8,6 +8,8 @@
 mod stream;
 
 use super::addresses::MemberAddresses;
+use super::pace::{Pace, Pacer};
+use super::retention::LogUser;
 use super::snapshot::SnapshotFile;
 use super::state_machine::StateMachine;
 use super::types::{LogId, Member, MemberId, TypeConfig, Vote};
@@ -31,16 +33,28 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, WatchReceiverOf};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 /// Maximum time to wait for a vote. The other node writes its vote to its disk before it responds.
 const VOTE_WAIT: Duration = Duration::from_secs(10);
-/// Maximum time for each step of a snapshot transfer.
-const SNAPSHOT_STEP: Duration = Duration::from_secs(10);
+/// Maximum time to begin a snapshot transfer.
+const ANNOUNCE_WAIT: Duration = Duration::from_secs(10);
+/// A snapshot transfer fails after this long without progress. It then has to start over.
+pub(super) const SNAPSHOT_STEP: Duration = Duration::from_secs(60);
+/// The wait for a member to install a snapshot, which is practically unlimited.
+///
+/// If the member fails, the lost connection ends the wait. If it is slow, a retry would not help.
+const INSTALL_WAIT: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+/// Leaves more than half of a gigabit link to log entries and clients.
+const SNAPSHOT_PACE: Pace = Pace::Rate(48 * 1024 * 1024);
+/// How often a running snapshot transfer is recorded.
+const TRANSFER_TICK: Duration = Duration::from_secs(5);
 /// Bytes of a snapshot that are read and sent in one step.
 pub(super) const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 
@@ -53,6 +67,8 @@ pub(super) struct RaftNetwork {
     pub(super) machine: StateMachine,
     /// The metrics of the running openraft instance. `None` until it has started.
     pub(super) metrics: Arc<Mutex<Option<MetricsReceiver>>>,
+    /// When a snapshot transfer to each member was last seen running.
+    pub(super) transfers: Arc<Mutex<BTreeMap<MemberId, Instant>>>,
 }
 
 type MetricsReceiver = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
@@ -65,6 +81,22 @@ impl RaftNetwork {
         MemberClient { network: self.clone(), to, member: target, heartbeat }
     }
 
+    /// Returns true if a member has been receiving or installing one snapshot for some time.
+    pub(super) fn sends_snapshot_to(&self, member: MemberId) -> bool {
+        let mut transfers = self.transfers.lock();
+        transfers.retain(|_, seen_at| seen_at.elapsed() < 2 * TRANSFER_TICK);
+        transfers.contains_key(&member)
+    }
+
+    /// Records a running transfer, and keeps the log from `next_index` on for its receiver.
+    async fn track_transfer(self, member: MemberId, next_index: u64) -> Infallible {
+        loop {
+            self.machine.retain_log(LogUser::Member(member.node), next_index);
+            sleep(TRANSFER_TICK).await;
+            self.transfers.lock().insert(member, Instant::now());
+        }
+    }
+
     /// Sends a snapshot file's bytes, and closes the sending half of the exchange.
     pub(super) async fn send_file(
         &self,
@@ -73,6 +105,7 @@ impl RaftNetwork {
     ) -> Result<(), StreamingError<TypeConfig>> {
         let streaming_error = |error| StreamingError::from(rpc_error(&error));
 
+        let mut pacer = Pacer::new(SNAPSHOT_PACE);
         let mut offset = 0;
         while offset < snapshot.length {
             let source = snapshot.clone();
@@ -84,6 +117,7 @@ impl RaftNetwork {
                 StreamingError::Network(NetworkError::new(&error))
             })?;
             offset += chunk.len() as u64;
+            pacer.pause_after(chunk.len() as u64).await;
 
             exchange.set_deadline(Instant::now() + SNAPSHOT_STEP);
             exchange.send_payload(chunk.into()).await.map_err(streaming_error)?;
@@ -160,18 +194,17 @@ impl MemberClient {
         }
     }
 
-    /// Sends a snapshot, and waits up to `answer_wait` for the member to install it.
+    /// Sends a snapshot, and waits for the member to install it.
     async fn send_snapshot(
         &mut self,
         vote: Vote,
         snapshot: SnapshotFile,
-        answer_wait: Duration,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let announcement =
             InstallSnapshot { to: self.member, vote: vote.into(), length: snapshot.length };
         let streaming_error = |error| StreamingError::from(rpc_error(&error));
 
-        let deadline = Instant::now() + SNAPSHOT_STEP;
+        let deadline = Instant::now() + ANNOUNCE_WAIT;
         self.refresh_address();
         let mut exchange = self
             .network
@@ -180,8 +213,10 @@ impl MemberClient {
             .await
             .map_err(streaming_error)?;
         self.network.send_file(&snapshot, &mut exchange).await?;
+        // Close the file, so that its space is freed if a newer snapshot replaces it.
+        drop(snapshot);
 
-        exchange.set_deadline(Instant::now() + answer_wait);
+        exchange.set_deadline(Instant::now() + INSTALL_WAIT);
         let answer: super::wire::SnapshotAnswer =
             exchange.receive_message().await.map_err(streaming_error)?;
         Ok(SnapshotResponse::new(answer.vote.into()))
@@ -271,10 +306,15 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         vote: Vote,
         snapshot: SnapshotOf<TypeConfig, SnapshotFile>,
         cancel: impl Future<Output = ReplicationClosed> + openraft::OptionalSend + 'static,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let next_index = snapshot.meta.last_log_id.map_or(0, |last| last.index + 1);
+        let tracking = self.network.clone().track_transfer(self.member, next_index);
+
         tokio::select! {
-            sent = self.send_snapshot(vote, snapshot.snapshot, option.soft_ttl()) => sent,
+            biased;
+            never = tracking => match never {},
+            sent = self.send_snapshot(vote, snapshot.snapshot) => sent,
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
     }

@@ -28,6 +28,7 @@ impl OwnMember {
         // If the state has applied entries that the log lacks, a snapshot has to cover them.
         machine.snapshot_if_ahead_of_log(log.last_index()).await.map_err(RaftOpenError::Storage)?;
 
+        machine.attach_log(&log);
         let id = log.member();
         let weak_log = log.downgrade();
         let metrics = network.metrics.clone();

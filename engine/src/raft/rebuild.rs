@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Maximum time to wait for a response, or for this node to catch up with a received snapshot.
+/// Maximum time to wait for a response, or for this node to apply its next entry.
 const STEP_WAIT: Duration = Duration::from_secs(10);
 /// Maximum time for a metadata node to say which build it runs.
 const DESCRIBE_WITHIN: Duration = Duration::from_secs(1);
@@ -188,11 +188,12 @@ impl StateRebuilder {
         // Wait until this node has applied the snapshot's last entry. Installing the snapshot then
         // moves the state backwards, so the log has every entry that must be applied again.
         let mut summaries = machine.summary();
-        let until_caught_up =
-            async { summaries.wait_for(|summary| summary.applied >= last).await.is_ok() };
-        if timeout(STEP_WAIT, until_caught_up).await != Ok(true)
-            || self.local.participation() != Participation::Active
-        {
+        while machine.applied() < last {
+            if !matches!(timeout(STEP_WAIT, summaries.changed()).await, Ok(Ok(()))) {
+                return Err(RebuildWait::Snapshot);
+            }
+        }
+        if self.local.participation() != Participation::Active {
             return Err(RebuildWait::Snapshot);
         }
 

@@ -367,9 +367,11 @@ impl RecoverRaft<'_> {
 
         loop {
             let reader = log.clone();
+            let disk = self.disk.clone();
             let first = machine.applied().map_or(0, |applied| applied + 1);
-            let entries =
-                self.blocking(move || Ok(reader.page(first, RAFT_APPEND_BYTES_MAX)?)).await?;
+            let entries = self
+                .blocking(move || Ok(reader.page(&*disk, first, RAFT_APPEND_BYTES_MAX)?))
+                .await?;
             if entries.is_empty() {
                 return Ok(());
             }

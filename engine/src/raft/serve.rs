@@ -9,10 +9,10 @@
 use super::codec::{LogIdForm, VoteForm};
 use super::introductions::Introductions;
 use super::local_member::LocalMember;
-use super::network::SNAPSHOT_CHUNK_BYTES;
+use super::network::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_STEP};
 use super::own_member::OwnMember;
-use super::snapshot::SnapshotFile;
-use super::state_machine::StateMachine;
+use super::snapshot::{SnapshotFile, write_back};
+use super::state_machine::{StateMachine, TemporaryFile};
 use super::types::{MemberId, Payload, TypeConfig};
 use super::wire::{
     Append, AppendAnswer, AskPreVote, AskVote, FetchSnapshot, InstallSnapshot, Introduce, ShowTerm,
@@ -347,7 +347,7 @@ impl RaftServer {
         let turn = timeout(STEP_WAIT, self.incoming.turn.acquire()).await;
         let _turn = turn.ok().and_then(Result::ok).ok_or(Refusal::Overloaded)?;
 
-        // Dropping this value removes the received file, whether the installation succeeds or not.
+        // Dropping this value removes the received file, unless the installation has kept it.
         let incoming = IncomingFile::new(&self.local.network.machine);
         // Receive the file, but give up as soon as a newer transfer is announced.
         let file = tokio::select! {
@@ -492,15 +492,15 @@ impl IncomingSnapshots {
 
 /// The temporary file of an incoming snapshot.
 ///
-/// Dropping this value removes the file. After a crash, the next start removes it.
+/// Dropping this value removes the file, unless it was installed.
 pub(super) struct IncomingFile {
     machine: StateMachine,
-    path: String,
+    temporary: TemporaryFile,
 }
 
 impl IncomingFile {
     pub(super) fn new(machine: &StateMachine) -> IncomingFile {
-        IncomingFile { machine: machine.clone(), path: machine.new_temporary_path() }
+        IncomingFile { machine: machine.clone(), temporary: TemporaryFile::new(machine) }
     }
 
     /// Receives `length` bytes into the file, and opens it as a snapshot without verifying it.
@@ -511,13 +511,18 @@ impl IncomingFile {
     ) -> Result<SnapshotFile, Refusal> {
         exchange.expect_payload(length);
 
+        let machine = self.machine.clone();
+        let path = self.temporary.path().to_owned();
+        let create = true;
+        let file = self.on_disk(move || machine.disk().open(&path, create)).await?;
+
         let mut offset = 0;
         while offset < length {
             // Collect a whole chunk from the network, and write it with one call.
             let mut pieces = Vec::new();
             let mut bytes = 0;
             while bytes < SNAPSHOT_CHUNK_BYTES {
-                exchange.set_deadline(Instant::now() + STEP_WAIT);
+                exchange.set_deadline(Instant::now() + SNAPSHOT_STEP);
                 match exchange.receive_payload(SNAPSHOT_CHUNK_BYTES - bytes).await {
                     Ok(Some(piece)) => {
                         bytes += piece.len();
@@ -528,40 +533,38 @@ impl IncomingFile {
                 }
             }
 
-            let machine = self.machine.clone();
-            let path = self.path.clone();
-            let chunk_offset = offset;
-            let write_job = self.machine.scope().blocking(move || -> io::Result<()> {
+            let file = file.clone();
+            let range = offset..offset + bytes as u64;
+            offset = range.end;
+            let write_job = self.on_disk(move || {
                 let slices: Vec<IoSlice<'_>> =
                     pieces.iter().map(|piece| IoSlice::new(piece)).collect();
-                let create = true;
-                machine.disk().open(&path, create)?.write_at(chunk_offset, &slices)
+                file.write_at(range.start, &slices)?;
+                write_back(&*file, range)
             });
-            write_job.await.map_err(|_| Refusal::Stopping)?.map_err(|error| {
-                tracing::error!(%error, "cannot write a snapshot of the leader");
-                Refusal::StoreFailed
-            })?;
-            offset += bytes as u64;
+            write_job.await?;
         }
 
-        let machine = self.machine.clone();
-        let path = self.path.clone();
-        let open_job =
-            self.machine.scope().blocking(move || SnapshotFile::open(machine.disk(), &path));
-        open_job.await.map_err(|_| Refusal::Stopping)?.map_err(|_| Refusal::StoreFailed)
-    }
-}
-
-impl Drop for IncomingFile {
-    fn drop(&mut self) {
-        let scope = self.machine.scope().clone();
-        let machine = self.machine.clone();
-        let path = std::mem::take(&mut self.path);
-
-        self.machine.scope().spawn_request(async move {
-            // If this fails, the next start removes the file.
-            let _ = scope.blocking(move || machine.disk().remove(&path)).await;
+        // Make the file durable, because it may become this node's own snapshot.
+        let open_job = self.on_disk(move || {
+            file.sync_data()?;
+            SnapshotFile::of(file)
         });
+        let snapshot = open_job.await?;
+        self.temporary.offer(&snapshot);
+        Ok(snapshot)
+    }
+
+    /// Runs blocking work on the file, and logs its failure.
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Refusal> {
+        let result = self.machine.scope().blocking(work).await.map_err(|_| Refusal::Stopping)?;
+        result.map_err(|error| {
+            tracing::error!(%error, "cannot write a snapshot of the leader");
+            Refusal::StoreFailed
+        })
     }
 }
 

@@ -9,14 +9,14 @@
 use super::codec::{self, CodecError, LogIdForm, StoredMembershipForm};
 use super::types::{LogId, SnapshotMeta, StoredMembership};
 use crate::disk::{Disk, DiskFile};
-use crate::key_value::{KeyValueError, KeyValueView, Pair, Pairs};
+use crate::key_value::{KeyValueError, Pages, Pair, Pairs};
 use dfs_core::checksum::{crc32c, crc32c_append};
 use dfs_core::meta::{self, SECRET_KEY, StateError, StateReader};
 use dfs_core::position::LogPosition;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io::{self, IoSlice};
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 /// The first key of the Raft engine's own data. A snapshot contains only smaller keys.
@@ -29,6 +29,10 @@ const FRAME_HEADER_BYTES: usize = 9;
 const FRAME_BYTES_MAX: u32 = 16 * 1024 * 1024;
 /// Size in bytes at which a page of key-value pairs is complete. Each page is written as one frame.
 const PAGE_BYTES: usize = 256 * 1024;
+/// A snapshot file is synced after this many bytes. One large fsync would delay those of the log.
+const SYNC_BYTES: u64 = 8 * 1024 * 1024;
+/// Bytes of a snapshot that one step of a paced job writes or checks.
+pub(super) const STEP_BYTES: u64 = 1024 * 1024;
 
 // The kinds of frames.
 const SECRET: u8 = b'S';
@@ -99,6 +103,9 @@ pub(super) struct SnapshotWriter {
     header: u64,
     /// The number of key-value pairs written so far.
     pairs: u64,
+    /// The pairs of a state that do not fill a page yet.
+    pending: Pairs,
+    pending_bytes: usize,
 }
 
 impl SnapshotWriter {
@@ -116,7 +123,14 @@ impl SnapshotWriter {
         let file = disk.open(path, create)?;
         file.set_length(0)?;
 
-        let mut writer = SnapshotWriter { file, offset: 0, header: 0, pairs: 0 };
+        let mut writer = SnapshotWriter {
+            file,
+            offset: 0,
+            header: 0,
+            pairs: 0,
+            pending: Pairs::new(),
+            pending_bytes: 0,
+        };
         writer.frame(SECRET, &codec::encode(&secret))?;
         writer.header = writer.offset;
 
@@ -150,8 +164,92 @@ impl SnapshotWriter {
     fn frame(&mut self, kind: u8, payload: &[u8]) -> io::Result<()> {
         let header = frame_header(kind, payload)?;
         self.file.write_at(self.offset, &[IoSlice::new(&header), IoSlice::new(payload)])?;
+
+        let start = self.offset;
         self.offset += (FRAME_HEADER_BYTES + payload.len()) as u64;
-        Ok(())
+        write_back(&*self.file, start..self.offset)
+    }
+
+    /// Appends about [`STEP_BYTES`] of a state's pairs. Returns true after the last one.
+    ///
+    /// Omits the cluster's secret and the Raft engine's own keys, which are stored separately.
+    pub(super) fn write_step(&mut self, state: &mut Pages) -> io::Result<bool> {
+        let step_end = self.offset + STEP_BYTES;
+        let is_state = |(key, _): &Pair| key[..] < OWN_KEYS[..] && *key != SECRET_KEY;
+
+        for pairs in state {
+            for (key, value) in pairs.map_err(io::Error::other)?.into_iter().filter(is_state) {
+                self.pending_bytes += key.len() + value.len();
+                self.pending.push((key, value));
+                if self.pending_bytes >= PAGE_BYTES {
+                    self.write_pending()?;
+                }
+            }
+            if self.offset >= step_end {
+                return Ok(false);
+            }
+        }
+
+        self.write_pending()?;
+        Ok(true)
+    }
+
+    fn write_pending(&mut self) -> io::Result<()> {
+        let pairs = std::mem::take(&mut self.pending);
+        self.pending_bytes = 0;
+        if pairs.is_empty() { Ok(()) } else { self.page(&pairs) }
+    }
+}
+
+/// Syncs a growing file every [`SYNC_BYTES`], and evicts it from the page cache.
+///
+/// `appended` is the byte range that was written last.
+pub(super) fn write_back(file: &dyn DiskFile, appended: Range<u64>) -> io::Result<()> {
+    if appended.start / SYNC_BYTES < appended.end / SYNC_BYTES {
+        file.sync_data()?;
+        file.drop_cached(0, appended.end);
+    }
+    Ok(())
+}
+
+/// Reads a snapshot's pages in order, and checks that no pair is missing.
+pub(super) struct PageReader {
+    snapshot: SnapshotFile,
+    /// The offset of the next frame.
+    offset: u64,
+    /// The number of key-value pairs read so far.
+    pairs: u64,
+}
+
+impl PageReader {
+    /// Returns the next page, or `None` at the end of an intact file.
+    pub(super) fn next_page(&mut self) -> io::Result<Option<Pairs>> {
+        let Frame { kind, payload, end } = self.snapshot.frame_at(self.offset)?;
+        match kind {
+            PAGE => {
+                let pairs: Pairs = codec::decode(&payload)?;
+                self.pairs += pairs.len() as u64;
+                self.snapshot.evict_behind(self.offset..end);
+                self.offset = end;
+                Ok(Some(pairs))
+            }
+            // The last frame states the total number of pairs, and must end the file.
+            END if codec::decode::<u64>(&payload)? == self.pairs && end == self.snapshot.length => {
+                Ok(None)
+            }
+            _ => Err(CodecError::Damaged.into()),
+        }
+    }
+
+    /// Checks about [`STEP_BYTES`] of the file. Returns true at its end.
+    pub(super) fn verify_step(&mut self) -> io::Result<bool> {
+        let step_end = self.offset + STEP_BYTES;
+        while self.offset < step_end {
+            if self.next_page()?.is_none() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 
@@ -207,31 +305,31 @@ impl SnapshotFile {
     ///
     /// The pages do not contain the secret.
     pub(super) fn pages(&self, mut visit: impl FnMut(Pairs) -> io::Result<()>) -> io::Result<()> {
-        let mut offset = self.frame_at(self.header)?.end;
-        let mut count = 0;
+        let mut reader = self.reader()?;
+        while let Some(pairs) = reader.next_page()? {
+            visit(pairs)?;
+        }
+        Ok(())
+    }
 
-        loop {
-            let Frame { kind, payload, end } = self.frame_at(offset)?;
-            offset = end;
-            match kind {
-                PAGE => {
-                    let pairs: Pairs = codec::decode(&payload)?;
-                    count += pairs.len() as u64;
-                    visit(pairs)?;
-                }
-                // The last frame states the total number of pairs, and must end the file.
-                END if codec::decode::<u64>(&payload)? == count && offset == self.length => {
-                    return Ok(());
-                }
-                _ => return Err(CodecError::Damaged.into()),
-            }
+    /// Checks the frames before the first page, and returns a reader of the pages.
+    pub(super) fn reader(&self) -> io::Result<PageReader> {
+        self.secret()?;
+        let offset = self.frame_at(self.header)?.end;
+        Ok(PageReader { snapshot: self.clone(), offset, pairs: 0 })
+    }
+
+    /// Evicts the file from the page cache behind a sequential reader, which has just read `range`.
+    fn evict_behind(&self, range: Range<u64>) {
+        let part = range.start / SYNC_BYTES;
+        if part < range.end / SYNC_BYTES {
+            self.file.drop_cached(part * SYNC_BYTES, SYNC_BYTES);
         }
     }
 
     /// Reads and checks the whole file, and returns the log id and the members in its header.
     pub(super) fn verify(&self) -> io::Result<SnapshotMeta> {
         let position = self.position()?;
-        self.secret()?;
         self.pages(|_| Ok(()))?;
         Ok(position.meta())
     }
@@ -259,6 +357,7 @@ impl SnapshotFile {
             let Frame { kind, payload, end } = self.frame_at(offset)?;
             bytes.extend(frame_header(kind, &payload)?);
             bytes.extend(payload);
+            self.evict_behind(offset..end);
             offset = end;
         }
 
@@ -295,7 +394,7 @@ impl SnapshotFile {
     }
 }
 
-/// Reads records directly from a snapshot. This is slow: each call reads the whole file.
+/// Reads records directly from a snapshot. This is slow: each call reads all smaller keys.
 impl StateReader for SnapshotFile {
     /// Looks up `key` by scanning for at most one pair, because a snapshot file has no index.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
@@ -312,12 +411,19 @@ impl StateReader for SnapshotFile {
         let is_in_range =
             |(key, _): &Pair| RangeBounds::<[u8]>::contains(&(start, end), key.as_slice());
 
-        let result = self.pages(|pairs| {
+        let is_beyond = |(key, _): &Pair| {
+            !RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), key.as_slice())
+        };
+
+        let mut reader = self.reader().map_err(KeyValueError::Io)?;
+        while let Some(pairs) = reader.next_page().map_err(KeyValueError::Io)? {
+            let is_last_page = pairs.last().is_some_and(is_beyond);
             let remaining_count = limit - matches.len();
             matches.extend(pairs.into_iter().filter(is_in_range).take(remaining_count));
-            Ok(())
-        });
-        result.map_err(KeyValueError::Io)?;
+            if is_last_page || matches.len() == limit {
+                break;
+            }
+        }
 
         Ok(matches)
     }
@@ -342,30 +448,4 @@ fn frame_header(kind: u8, payload: &[u8]) -> io::Result<[u8; FRAME_HEADER_BYTES]
 
 fn checksum(kind: u8, payload: &[u8]) -> u32 {
     crc32c_append(crc32c(&[kind]), payload)
-}
-
-/// Calls `visit` with each page of key-value pairs that belongs in a snapshot.
-///
-/// Omits the cluster's secret and the Raft engine's own keys, which a snapshot stores separately.
-pub(super) fn state_pages(
-    view: Arc<dyn KeyValueView>,
-    mut visit: impl FnMut(&Pairs) -> io::Result<()>,
-) -> io::Result<()> {
-    let mut page = Pairs::new();
-    let mut bytes = 0;
-    let is_state = |(key, _): &Pair| key[..] < OWN_KEYS[..] && *key != SECRET_KEY;
-
-    for pairs in view.into_pages() {
-        for (key, value) in pairs.map_err(io::Error::other)?.into_iter().filter(is_state) {
-            bytes += key.len() + value.len();
-            page.push((key, value));
-            if bytes >= PAGE_BYTES {
-                visit(&page)?;
-                page.clear();
-                bytes = 0;
-            }
-        }
-    }
-
-    if page.is_empty() { Ok(()) } else { visit(&page) }
 }

@@ -2,26 +2,29 @@
 //!
 //! A metadata node exits when its disk is full. The leader therefore refuses new uploads early,
 //! while a majority of the nodes still has free space for other changes, such as deletes.
+//!
+//! The limits follow the state's size. They count the space that the log and an unfinished snapshot
+//! already take, so a disk does not become full and free again with each snapshot.
 
+use super::DIRECTORY;
 use super::state_machine::StateMachine;
 use dfs_core::id::NodeId;
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeSet;
+use std::io;
 
 /// Free space below which a disk counts as nearly full, in addition to the space for snapshots.
 const RESERVE_BYTES: u64 = 64 * 1024 * 1024;
-/// The disk needs free space for this many copies of the metadata state, to write snapshots.
-const STATE_COPIES: u64 = 3;
 
-/// The metadata nodes whose disks are nearly full, as far as this node knows.
+/// The metadata nodes whose disks are short of space, as far as this node knows.
 #[derive(Debug, Default)]
 pub(super) struct FullDisks(Mutex<BTreeSet<NodeId>>);
 
 impl FullDisks {
-    /// Records whether a node's disk is nearly full.
-    pub(super) fn learn(&self, node: NodeId, is_nearly_full: bool) {
+    /// Records whether a node's disk is short of space.
+    pub(super) fn learn(&self, node: NodeId, is_short: bool) {
         let mut nodes = self.0.lock();
-        if is_nearly_full {
+        if is_short {
             nodes.insert(node);
         } else {
             nodes.remove(&node);
@@ -33,10 +36,90 @@ impl FullDisks {
     }
 }
 
-impl StateMachine {
-    /// Returns true if the disk is nearly full. Blocks the thread.
+/// How a metadata node uses its disk. All sizes are in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MetadataSpace {
+    /// The size of the metadata state.
+    pub state_bytes: u64,
+    /// The size of the Raft log.
+    pub log_bytes: u64,
+    /// The size of the snapshots that are being written or received.
+    pub temporary_bytes: u64,
+    /// The free space of the file system.
+    pub available_bytes: u64,
+}
+
+impl MetadataSpace {
+    /// Returns the free space below which the disk counts as nearly full.
+    ///
+    /// The log and a new snapshot can each reach the state's size. Installing the snapshot needs a
+    /// second store.
+    #[must_use]
+    pub fn required_bytes(&self) -> u64 {
+        let log_growth = self.state_bytes.saturating_sub(self.log_bytes);
+        let snapshot_growth = self.state_bytes.saturating_sub(self.temporary_bytes);
+        RESERVE_BYTES + log_growth + snapshot_growth + self.state_bytes
+    }
+
     pub(super) fn is_nearly_full(&self) -> bool {
-        let required_bytes = RESERVE_BYTES + STATE_COPIES * self.snapshot_bytes();
-        self.disk().space().is_ok_and(|space| space.available_bytes < required_bytes)
+        self.available_bytes < self.required_bytes()
+    }
+
+    /// Returns true if the disk would be nearly full after the state has grown by a fifth.
+    ///
+    /// The disk needs five times the state, so such growth takes the state's size once more.
+    pub(super) fn is_low(&self) -> bool {
+        self.available_bytes < self.required_bytes() + self.state_bytes
+    }
+}
+
+impl StateMachine {
+    /// Measures the use of the disk. Blocks the thread.
+    pub(super) fn measure_space(&self) -> io::Result<MetadataSpace> {
+        let disk = self.disk();
+        let available_bytes = disk.space()?.available_bytes;
+
+        // A file can be renamed or removed meanwhile.
+        let create = false;
+        let names = disk.list(DIRECTORY)?;
+        let temporary_bytes = names
+            .iter()
+            .filter(|name| name.ends_with(".tmp"))
+            .filter_map(|name| {
+                disk.open(&format!("{DIRECTORY}/{name}"), create).ok()?.length().ok()
+            })
+            .sum();
+
+        let log_bytes = self.log().map_or(0, |log| log.bytes_from(0));
+        Ok(MetadataSpace {
+            state_bytes: self.state_bytes(),
+            log_bytes,
+            temporary_bytes,
+            available_bytes,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STATE: u64 = 60 << 30;
+
+    #[test]
+    fn a_disk_is_low_below_six_times_the_state_and_nearly_full_below_five_in_every_phase() {
+        for (log_bytes, temporary_bytes) in [(0, 0), (STATE, 0), (STATE, STATE)] {
+            let disk_of = |capacity: u64| MetadataSpace {
+                state_bytes: STATE,
+                log_bytes,
+                temporary_bytes,
+                available_bytes: RESERVE_BYTES + capacity - 2 * STATE - log_bytes - temporary_bytes,
+            };
+
+            assert!(!disk_of(6 * STATE).is_low());
+            assert!(disk_of(6 * STATE - 1).is_low());
+            assert!(!disk_of(5 * STATE).is_nearly_full());
+            assert!(disk_of(5 * STATE - 1).is_nearly_full());
+        }
     }
 }

@@ -12,41 +12,45 @@
 //! are not synced. After a power failure the state may be older, and is updated from the durable
 //! log. Taking a snapshot makes the state durable before the log is purged.
 //!
-//! A snapshot contains the whole state, so a new one is written only after the log has grown by the
-//! state's size. This keeps the cost of snapshots proportional to the log's growth, and the log's
-//! size proportional to the state's.
+//! A snapshot contains the whole state, so a new one is written only after the log has grown by
+//! over half of the state's size. This keeps the cost of snapshots proportional to the log's
+//! growth, and the log's size proportional to the state's.
 //!
 //! Entries are applied on one worker thread. Applying is deterministic: if an entry panics, it does
 //! so on every metadata node and after every restart. Such a failure is therefore reported
 //! differently from a disk failure.
 
+mod builder;
 mod divergence;
 mod install;
 mod recovery;
 mod snapshot_check;
 mod store;
+mod temporary_file;
 #[cfg(test)]
 mod tests;
 
 pub(super) use install::{POINTER, SNAPSHOT, is_state_store, read_pointer, store_name};
+pub(super) use temporary_file::TemporaryFile;
 
 use super::RaftFailure;
 use super::agreement::{self, Checkpoints};
 use super::codec::{self, EntryForm, LogIdForm, StoredMembershipForm};
+use super::log_store::{LogStore, WeakLog};
 use super::read_lease::{ChangedDelegations, LeaseSlot, ReplyBarrier};
-use super::snapshot::{SnapshotFile, SnapshotWriter, StatePosition, state_pages};
+use super::retention::{LogRetention, snapshot_threshold};
+use super::snapshot::{SnapshotFile, StatePosition};
 use super::types::{Applied, LogEntry, LogId, Payload, SnapshotMeta, StoredMembership, TypeConfig};
 use super::view::{StateView, StoreView};
 use super::wire::AppliedPosition;
 use crate::directory_level::{DirectoryLevel, unsupported_level};
 use crate::disk::Disk;
-use crate::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView};
+use crate::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores};
+use builder::SnapshotBuilder;
 use dfs_core::format::FormatLevel;
 use dfs_core::id::ClusterIdentity;
 use dfs_core::limit::CHANGED_GROUPS_MAX;
-use dfs_core::meta::{
-    self, HistoryProgress, Outcome, SECRET_KEY, StateError, StateOverlay, StorageNodes,
-};
+use dfs_core::meta::{self, HistoryProgress, Outcome, StateError, StateOverlay, StorageNodes};
 use dfs_core::read_lease::AppliedChange;
 use dfs_core::refusal::Refusal;
 use dfs_core::repair::GroupId;
@@ -62,6 +66,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use temporary_file::TemporaryFiles;
 use tokio::sync::watch;
 
 /// The key that stores the id of the last applied log entry.
@@ -130,6 +135,14 @@ struct Shared {
     /// Held while the snapshot file is replaced. That blocks, so async tasks must not take this
     /// lock.
     replacing: Mutex<()>,
+    /// Replaced snapshot files that are still being read. Closing one frees its space, and blocks.
+    retired_snapshots: Mutex<Vec<SnapshotFile>>,
+    /// Held while a snapshot is written in the background. The disk has space for one at a time.
+    building: Arc<tokio::sync::Mutex<()>>,
+    temporary_files: Arc<TemporaryFiles>,
+    /// The log whose entries are applied.
+    log: Mutex<WeakLog>,
+    retention: LogRetention,
     requests: SnapshotRequests,
     /// The latest digests to compare with those of other metadata nodes.
     checkpoints: Mutex<Checkpoints>,
@@ -159,11 +172,6 @@ impl CurrentSnapshot {
     fn into_openraft(self) -> openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile> {
         openraft::Snapshot { meta: self.position.meta(), snapshot: self.file }
     }
-}
-
-/// Returns true if the log since the last snapshot is at least as large as that snapshot.
-fn snapshot_is_due(log_bytes: u64, snapshot_bytes: u64) -> bool {
-    log_bytes >= snapshot_bytes
 }
 
 impl StateMachine {
@@ -267,6 +275,46 @@ impl StateMachine {
     /// Returns the current store. Fails after the engine was shut down.
     fn current(&self) -> io::Result<Arc<StateStore>> {
         self.0.state.lock().clone().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))
+    }
+
+    /// Returns true unless `state` was replaced or closed.
+    fn is_current(&self, state: &Arc<StateStore>) -> bool {
+        self.0.state.lock().as_ref().is_some_and(|current| Arc::ptr_eq(current, state))
+    }
+
+    /// Sets the log whose size decides when a snapshot is due.
+    pub(super) fn attach_log(&self, log: &LogStore) {
+        *self.0.log.lock() = log.downgrade();
+    }
+
+    /// Returns the log, unless it is closed. Drop it soon, because it keeps the log open.
+    pub(super) fn log(&self) -> Option<LogStore> {
+        self.0.log.lock().reader()
+    }
+
+    pub(super) fn retention(&self) -> &LogRetention {
+        &self.0.retention
+    }
+
+    /// Returns true if the log has grown enough since the last snapshot.
+    fn is_snapshot_due(&self) -> bool {
+        let Some(CurrentSnapshot { position, file }) = self.0.snapshot.lock().clone() else {
+            return true;
+        };
+
+        // The entries' own size is known even without the log, but omits their padding.
+        let entry_bytes = self.0.summary.borrow().log_bytes.saturating_sub(position.log_bytes);
+        let first = position.last.map_or(0, |last| last.index + 1);
+        let is_large = |log: LogStore| {
+            log.bytes_from(first) >= snapshot_threshold(log.member().node, file.length)
+        };
+        entry_bytes >= file.length || self.log().is_some_and(is_large)
+    }
+
+    /// Estimates the state's size in bytes. It can have grown since the last snapshot.
+    pub(super) fn state_bytes(&self) -> u64 {
+        let store_bytes = self.current().map_or(0, |state| state.store.disk_bytes());
+        store_bytes.max(self.snapshot_bytes())
     }
 
     /// Records why the state machine failed. Only the first failure is kept.
@@ -550,28 +598,28 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     /// Returns a builder if a snapshot is forced or due.
     ///
     /// openraft asks after every `snapshot_entries` entries, but a snapshot is due only once the
-    /// log has grown by the size of the previous one.
+    /// log has grown in proportion to the previous one.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        let (log_bytes_at_snapshot, snapshot_bytes) = match &*self.0.snapshot.lock() {
-            Some(snapshot) => (snapshot.position.log_bytes, snapshot.file.length),
-            None => (0, 0),
-        };
-        let new_log_bytes = self.0.summary.borrow().log_bytes.saturating_sub(log_bytes_at_snapshot);
-
-        // Skip the snapshot of a diverged state unless it is forced. The leader's snapshot can
-        // replace this state only if it is at least as new as this node's own.
-        if force || (snapshot_is_due(new_log_bytes, snapshot_bytes) && !self.has_diverged()) {
-            Some(self.get_snapshot_builder().await)
-        } else {
-            None
+        if force {
+            return Some(self.get_snapshot_builder().await);
         }
+        if self.take_unreported_snapshot() {
+            return Some(SnapshotBuilder::of_current(self));
+        }
+
+        // Skip the snapshot of a diverged state. The leader's snapshot can replace this state only
+        // if it is at least as new as this node's own.
+        if !self.is_snapshot_due() || self.has_diverged() {
+            return None;
+        }
+
+        let turn = self.0.building.clone().try_lock_owned().ok()?;
+        Some(SnapshotBuilder::new(self, Some(turn)))
     }
 
-    /// Freezes a view of the current state, from which the builder can write a snapshot later.
+    /// Freezes a view of the current state, from which the builder writes a snapshot at full speed.
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let state = self.0.state.lock().clone();
-        let view = state.as_ref().map(|state| state.store.snapshot());
-        SnapshotBuilder { machine: self.clone(), state: state.zip(view) }
+        SnapshotBuilder::new(self, None)
     }
 
     async fn install_snapshot(
@@ -589,62 +637,4 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         Ok(self.0.snapshot.lock().clone().map(CurrentSnapshot::into_openraft))
     }
-}
-
-/// Writes a snapshot of the state as it was when the builder was created.
-///
-/// Entries continue to be applied meanwhile.
-pub(super) struct SnapshotBuilder {
-    machine: StateMachine,
-    /// The store and a frozen view of it. `None` once used, or if the engine was shut down.
-    state: Option<(Arc<StateStore>, Arc<dyn KeyValueView>)>,
-}
-
-impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    type SnapshotData = SnapshotFile;
-
-    async fn build_snapshot(
-        &mut self,
-    ) -> Result<openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>, io::Error> {
-        let (state, view) =
-            self.state.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
-        let machine = self.machine.clone();
-        let scope = self.machine.scope();
-
-        let job = scope.blocking(move || -> io::Result<_> {
-            // Make the state durable first, because openraft may purge the log up to the snapshot.
-            state.store.persist().map_err(io::Error::other)?;
-            let (path, snapshot) = write_snapshot(&machine, view)?;
-            machine.make_snapshot_current(&path, snapshot)
-        });
-        let snapshot = job.await??;
-
-        let entry = snapshot.position.last.map(|last| last.index);
-        let bytes = snapshot.file.length;
-        tracing::info!(entry, bytes, "took a metadata snapshot");
-        Ok(snapshot.into_openraft())
-    }
-}
-
-/// Writes a state to a temporary snapshot file, and verifies the file by reading it back.
-///
-/// Returns the file's path and the snapshot. Blocks the thread.
-fn write_snapshot(
-    machine: &StateMachine,
-    view: Arc<dyn KeyValueView>,
-) -> io::Result<(String, CurrentSnapshot)> {
-    let position = store::position(&*view).map_err(io::Error::other)?.unwrap_or_default();
-    let path = machine.new_temporary_path();
-    let secret = view.get(&SECRET_KEY).map_err(io::Error::other)?;
-
-    let write = || -> io::Result<SnapshotFile> {
-        let mut writer = SnapshotWriter::create(&*machine.0.disk, &path, &position, secret)?;
-        state_pages(view, |page| writer.page(page))?;
-        let file = writer.finish()?;
-        file.verify().map(|_| file)
-    };
-
-    // Remove the file after an error. If that fails too, the next start removes it.
-    let file = write().inspect_err(|_| drop(machine.0.disk.remove(&path)))?;
-    Ok((path, CurrentSnapshot { position, file }))
 }

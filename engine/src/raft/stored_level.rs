@@ -97,7 +97,7 @@ impl StoredCluster {
         let mut next_index = 0;
 
         loop {
-            let entries = log.page(next_index, RAFT_APPEND_BYTES_MAX)?;
+            let entries = log.page(disk, next_index, RAFT_APPEND_BYTES_MAX)?;
             let Some(last) = entries.last() else { return Ok(()) };
             next_index = last.log_id.index + 1;
 

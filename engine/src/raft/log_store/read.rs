@@ -1,14 +1,15 @@
 //! Reads entries of the Raft log: from memory if possible, otherwise from the disk.
 
 use super::super::codec::{self, CodecError, EntryForm};
-use super::super::types::{LogEntry, TypeConfig, Vote};
+use super::super::types::{LogEntry, LogId, TypeConfig, Vote};
 use super::LogStore;
+use super::recovery::mark_read_failure;
 use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
 use futures_util::stream::{self, BoxStream, Stream, TryStreamExt};
 use openraft::storage::RaftLogReader;
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
 
 pub(in crate::raft) fn encode_entry(entry: &LogEntry) -> Vec<u8> {
     codec::encode(&EntryForm::from(entry))
@@ -45,9 +46,7 @@ impl LogStore {
             return Ok(tail_entries);
         }
 
-        let index = self.0.index.clone();
-        let encoded_entries =
-            self.0.scope.blocking(move || index.read(disk_range, bytes_max)).await??;
+        let encoded_entries = self.read_from_disk(disk_range, bytes_max).await?;
         let mut entries = encoded_entries
             .iter()
             .map(|bytes| decode_entry(bytes))
@@ -68,6 +67,37 @@ impl LogStore {
         }
 
         Ok(entries)
+    }
+
+    /// Reads some entries from index `first` on from the disk, at most a segment, to find damage.
+    ///
+    /// Returns the index to continue with, or `None` at the end of the log.
+    pub(in crate::raft) async fn verify_from(&self, first: u64) -> io::Result<Option<u64>> {
+        let first = first.max(self.0.state().purged.map_or(0, |purged| purged.index + 1));
+        let Some(run) = self.0.index.run_from(first) else { return Ok(None) };
+
+        let end = run.last + 1;
+        self.read_from_disk(first..end, usize::MAX).await?;
+        Ok(Some(end))
+    }
+
+    /// Reads encoded entries. After a failure, the next start checks the whole log.
+    async fn read_from_disk(
+        &self,
+        range: Range<u64>,
+        bytes_max: usize,
+    ) -> io::Result<Vec<Vec<u8>>> {
+        let index = self.0.index.clone();
+        let disk = self.0.disk.clone();
+
+        let job = self.0.scope.blocking(move || {
+            index.read(&*disk, range, bytes_max).inspect_err(|_| {
+                if let Err(error) = mark_read_failure(&*disk) {
+                    tracing::error!(%error, "cannot record that the Raft log is unreadable");
+                }
+            })
+        });
+        job.await?
     }
 }
 
@@ -98,6 +128,19 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
         Ok(self.0.state().vote)
+    }
+
+    /// Returns the last entry of each term in the range, which openraft needs when it starts.
+    ///
+    /// The default implementation would search the segments that the start has skipped.
+    async fn get_key_log_ids(
+        &mut self,
+        range: RangeInclusive<LogId>,
+    ) -> Result<Vec<LogId>, io::Error> {
+        let earlier_entries = range.start().index..range.end().index;
+        let mut term_ends = self.0.index.term_ends();
+        term_ends.retain(|end| earlier_entries.contains(&end.index));
+        Ok(term_ends.into_iter().map(LogId::from).chain([*range.end()]).collect())
     }
 
     /// Returns as many entries as fit into one message.

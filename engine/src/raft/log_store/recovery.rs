@@ -12,17 +12,32 @@
 //! Any other damage *may hide an acknowledged entry or vote*: a flipped bit, a missing file.
 //! Opening such a log returns [`LogOpenError::Damaged`], and its metadata node must not vote with
 //! this log.
+//!
+//! A start reads only the first sector of a segment whose entries are all applied and of one term.
+//! The state has these entries, so damage there loses nothing. If a later read fails, it leaves a
+//! marker file, and the next start reads every segment.
 
 use super::super::types::LogEntry;
-use super::group::{self, ReadOutcome, SECTOR_BYTES, is_zero};
+use super::group::{self, GroupHeader, ReadOutcome, SECTOR_BYTES, is_zero};
+use super::index::{Index, Run};
 use super::record::{LogHead, Record, records};
-use super::segments::{DIRECTORY, Index, Segment, Segments, apply, fill_with_zeros, path};
+use super::segments::{DIRECTORY, HEAD_BYTES, Segment, Segments, apply, fill_with_zeros, path};
 use super::{LogOpenError, decode_entry};
 use crate::disk::{Disk, DiskFile};
-use std::collections::VecDeque;
+use crate::raft::codec::LogIdForm;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::Arc;
+
+/// An empty file in the log's directory. It exists if a read failed since the last start.
+const READ_FAILED: &str = "read-failed.marker";
+
+/// Makes the next start read the whole log.
+pub(super) fn mark_read_failure(disk: &dyn Disk) -> io::Result<()> {
+    let create = true;
+    disk.open(&format!("{DIRECTORY}/{READ_FAILED}"), create)?;
+    disk.sync_directory(DIRECTORY)
+}
 
 /// A Raft log that was read without changing its files.
 pub(in crate::raft) struct ReadLog {
@@ -32,11 +47,10 @@ pub(in crate::raft) struct ReadLog {
     pub log: u64,
     /// The checksum of the last group, which the next group's header stores as `previous`.
     previous: u32,
-    segments: VecDeque<Segment>,
-    /// The range of the last group in the last segment, in bytes.
-    last_group: Range<usize>,
-    /// The content of the last segment.
-    last_bytes: Vec<u8>,
+    /// The number of the oldest segment.
+    oldest: u64,
+    /// The last segment that was read completely. A writer needs it to erase a torn write.
+    last_segment: Option<LoadedSegment>,
 }
 
 /// The readable part of a Raft log that may be damaged.
@@ -64,17 +78,89 @@ struct Replay {
     index: Index,
 }
 
+/// What the first sector of a segment says.
+#[derive(Clone, Copy)]
+struct SegmentStart {
+    header: GroupHeader,
+    head: LogHead,
+    /// The file's length in bytes.
+    length: u64,
+}
+
+impl SegmentStart {
+    /// Returns `None` after any failure. Reading the whole segment then finds the cause.
+    fn read(disk: &dyn Disk, number: u64) -> Option<SegmentStart> {
+        let create = false;
+        let file = disk.open(&path(number), create).ok()?;
+        let mut bytes = [0; HEAD_BYTES as usize];
+        file.read_at(0, &mut bytes).ok()?;
+
+        let ReadOutcome::Group { header, payload, .. } = group::read(&bytes, 0) else {
+            return None;
+        };
+        let Record::Head(head) = records(&payload).next()?.ok()? else { return None };
+        let length = file.length().ok()?;
+        (header.segment == number).then_some(SegmentStart { header, head, length })
+    }
+
+    /// Returns this segment's entries, if all are applied and the `next` segment's start tells them.
+    ///
+    /// If the log ends in the same term before and after the segment, the segment has only extended
+    /// it, with entries of that term (Raft's Log Matching Property).
+    fn applied_run(&self, next: &SegmentStart, applied: LogIdForm) -> Option<Run> {
+        let before = self.head.last?;
+        let last = next.head.last?;
+
+        let is_extension = before.term == last.term && before.index < last.index;
+        let is_applied = last <= applied && last.index <= applied.index;
+        // The purge after an installed snapshot moves the log's end without adding entries.
+        let has_no_gap = next.head.purged <= Some(before);
+        let is_same_log = self.header.log == next.header.log;
+
+        (is_extension && is_applied && has_no_gap && is_same_log).then_some(Run {
+            first: before.index + 1,
+            last: last.index,
+            term: last.term,
+            segment: self.header.segment,
+            groups: 0..self.length,
+        })
+    }
+}
+
+impl Replay {
+    /// Moves past a segment without reading its entries. Returns `None` if it must be read.
+    fn skip(&mut self, disk: &dyn Disk, number: u64, applied: LogIdForm) -> Option<()> {
+        let start = SegmentStart::read(disk, number).filter(|start| {
+            start.header.log == self.log
+                && start.header.previous == self.previous
+                && start.head == self.head
+        })?;
+        let next = SegmentStart::read(disk, number.checked_add(1)?)?;
+
+        self.index.push(start.applied_run(&next, applied)?);
+        if let Some(purged) = next.head.purged {
+            self.index.purge(purged.index);
+        }
+        self.head = next.head;
+        self.previous = next.header.previous;
+        Some(())
+    }
+}
+
+impl SalvagedLog {
+    /// Returns the log if it is intact.
+    fn into_intact(self) -> Result<Option<ReadLog>, LogOpenError> {
+        self.problem.map_or(Ok(self.log), Err)
+    }
+}
+
 impl ReadLog {
     /// Reads the Raft log in a data directory. Returns `None` if there is no log.
     ///
     /// # Errors
     /// [`LogOpenError::Damaged`] if the log may have lost acknowledged data.
     pub(in crate::raft) fn read(disk: &dyn Disk) -> Result<Option<ReadLog>, LogOpenError> {
-        let SalvagedLog { log, problem } = ReadLog::salvage(disk)?;
-        match problem {
-            Some(problem) => Err(problem),
-            None => Ok(log),
-        }
+        ReadLog::salvage(disk)?.into_intact()
     }
 
     /// Reads as much of the Raft log as possible, stopping at the first damaged segment file.
@@ -84,12 +170,18 @@ impl ReadLog {
     /// # Errors
     /// The directory of the log cannot be read.
     pub(in crate::raft) fn salvage(disk: &dyn Disk) -> Result<SalvagedLog, LogOpenError> {
+        ReadLog::replay(disk, None)
+    }
+
+    /// Like [`ReadLog::salvage`], but skips segments with entries up to `applied` where possible.
+    fn replay(disk: &dyn Disk, applied: Option<LogIdForm>) -> Result<SalvagedLog, LogOpenError> {
         let names = match disk.list(DIRECTORY) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Ok(SalvagedLog { log: None, problem: None });
             }
             names => names?,
         };
+        let applied = applied.filter(|_| !names.iter().any(|name| name == READ_FAILED));
 
         // Each segment file is named after its number, in hexadecimal.
         let segment_numbers: Vec<u64> =
@@ -97,23 +189,19 @@ impl ReadLog {
 
         // Replay the segments in order. `replay` accumulates the log's state, and is `None` until
         // the first record is read.
-        let mut segments = VecDeque::new();
-        let mut replay = None;
-
-        // Keep the last segment's content, and the range of its last complete group of records. A
-        // writer needs them to erase a torn write at the end of the log.
-        let mut last_group = 0..0;
-        let mut last_bytes = Vec::new();
-
+        let mut replay: Option<Replay> = None;
+        let mut last_segment = None;
         let mut problem = None;
         for number in &segment_numbers {
+            if let (Some(replay), Some(applied)) = (&mut replay, applied)
+                && replay.skip(disk, *number, applied).is_some()
+            {
+                continue;
+            }
+
             let is_last = Some(number) == segment_numbers.last();
             match read_segment(disk, *number, is_last, &mut replay) {
-                Ok(loaded_segment) => {
-                    segments.push_back(loaded_segment.segment);
-                    last_bytes = loaded_segment.bytes;
-                    last_group = loaded_segment.last_group;
-                }
+                Ok(segment) => last_segment = Some(segment),
                 Err(error) => {
                     problem = Some(error);
                     break;
@@ -141,55 +229,80 @@ impl ReadLog {
             problem = Some(LogOpenError::Damaged);
         }
 
-        let log = ReadLog { head, index, log, previous, segments, last_group, last_bytes };
+        let oldest = segment_numbers[0];
+        let log = ReadLog { head, index, log, previous, oldest, last_segment };
         Ok(SalvagedLog { log: Some(log), problem })
     }
 
     /// Returns the entries from index `first` on, up to about `bytes_max` bytes.
     ///
     /// The first entry is returned even if it is larger. Purged entries are skipped.
-    pub(in crate::raft) fn page(&self, first: u64, bytes_max: usize) -> io::Result<Vec<LogEntry>> {
+    pub(in crate::raft) fn page(
+        &self,
+        disk: &dyn Disk,
+        first: u64,
+        bytes_max: usize,
+    ) -> io::Result<Vec<LogEntry>> {
         let first = first.max(self.head.purged.map_or(0, |purged| purged.index + 1));
-        let encoded_entries = self.index.read(first..u64::MAX, bytes_max)?;
+        let encoded_entries = self.index.read(disk, first..u64::MAX, bytes_max)?;
         Ok(encoded_entries.iter().map(|bytes| decode_entry(bytes)).collect::<Result<_, _>>()?)
     }
 
     /// Returns the encoded log entries from index `first` on.
-    pub(in crate::raft) fn entries(&self, first: u64) -> io::Result<Vec<Vec<u8>>> {
+    pub(in crate::raft) fn entries(&self, disk: &dyn Disk, first: u64) -> io::Result<Vec<Vec<u8>>> {
         let first = first.max(self.head.purged.map_or(0, |purged| purged.index + 1));
-        self.index.read(first..u64::MAX, usize::MAX)
+        self.index.read(disk, first..u64::MAX, usize::MAX)
     }
 }
 
 impl Segments {
     /// Opens the Raft log in a data directory for writing. Returns `None` if there is no log.
     ///
+    /// `applied` is the last entry that the metadata state has applied.
+    ///
     /// # Errors
     /// [`LogOpenError::Damaged`] if the log may have lost acknowledged data.
     pub(super) fn open(
         disk: Arc<dyn Disk>,
         segment_bytes: u64,
+        applied: Option<LogIdForm>,
     ) -> Result<Option<Segments>, LogOpenError> {
-        let Some(read_log) = ReadLog::read(&*disk)? else { return Ok(None) };
+        let Some(read_log) = ReadLog::replay(&*disk, applied)?.into_intact()? else {
+            return Ok(None);
+        };
 
-        // Remove segments whose creation a crash interrupted.
-        for name in disk.list(DIRECTORY)?.iter().filter(|name| name.ends_with(".tmp")) {
+        // Check the first entry even if its segment was skipped: openraft cannot start without it.
+        let first = read_log.head.purged.map_or(0, |purged| purged.index + 1);
+        read_log.index.read(&*disk, first..first + 1, 0).map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => LogOpenError::Damaged,
+            _ => LogOpenError::Io(error),
+        })?;
+
+        // Remove segments whose creation a crash interrupted, and the marker of a failed read.
+        for name in disk
+            .list(DIRECTORY)?
+            .iter()
+            .filter(|name| name.ends_with(".tmp") || *name == READ_FAILED)
+        {
             disk.remove(&format!("{DIRECTORY}/{name}"))?;
         }
         // Sync the directory, in case an earlier process renamed a segment and crashed. A power
         // failure could otherwise undo the rename, and lose the entries that this process appends.
         disk.sync_directory(DIRECTORY)?;
 
-        let ReadLog { head, index, log, previous, segments, last_group, last_bytes } = read_log;
+        let ReadLog { head, index, log, previous, oldest, last_segment } = read_log;
+        let LoadedSegment { segment: active, bytes, last_group } =
+            last_segment.ok_or(LogOpenError::Damaged)?;
         let end = last_group.end as u64;
         // Erase any torn write after the last complete group of records, where appending resumes.
-        repair_end(segments.back().ok_or(LogOpenError::Damaged)?, &last_bytes, last_group)?;
+        repair_end(&active, &bytes, last_group)?;
 
         Ok(Some(Segments {
             disk,
             log,
             segment_bytes,
-            segments,
+            oldest,
+            active,
             end,
             previous,
             head,
@@ -268,7 +381,7 @@ fn replay_segment(
                     };
 
                     apply(&mut replay.head, &record)?;
-                    replay.index.apply(&record, segment, offset as u64);
+                    replay.index.apply(&record, segment.number, offset as u64..end as u64);
                     replay.previous = checksum;
                 }
                 last_group = offset..end;

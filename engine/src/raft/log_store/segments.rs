@@ -11,15 +11,14 @@
 //! All functions block the thread. Only the log's worker thread appends; other threads may read at
 //! the same time.
 
-use super::group::{self, GroupHeader, ReadOutcome};
-use super::record::{LogHead, Record, records};
+use super::group::{self, GroupHeader};
+use super::index::Index;
+use super::record::{LogHead, Record};
 use crate::disk::buffer::DIRECT_BYTES_MIN;
 use crate::disk::{Disk, DiskFile};
 use crate::raft::codec::{CodecError, LogIdForm};
 use crate::raft::{self, open_directory};
 use dfs_core::id::NodeId;
-use dfs_transport::lock::Mutex;
-use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,14 +27,18 @@ use std::sync::Arc;
 pub(super) const DIRECTORY: &str = "raft/log";
 /// Size of a log segment in bytes.
 pub(super) const SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
-/// Maximum size in bytes of the groups that one [`Run`] of the index covers.
-///
-/// Reading an entry scans its run from the start.
-const RUN_BYTES: u64 = 64 * 1024;
+/// Size of a segment's first group, which contains only a [`LogHead`].
+pub(super) const HEAD_BYTES: u64 = group::SECTOR_BYTES as u64;
+/// Maximum number of purged segments that one append removes. Later appends remove the rest.
+const REMOVALS_MAX: u64 = 16;
 
 /// Returns the path of the log segment with this number, relative to the data directory.
 pub(super) fn path(number: u64) -> String {
     format!("{DIRECTORY}/{number:016x}")
+}
+
+fn temporary_path(number: u64) -> String {
+    format!("{}.tmp", path(number))
 }
 
 /// A segment file of the Raft log.
@@ -45,6 +48,17 @@ pub(super) struct Segment {
     pub length: u64,
 }
 
+impl Segment {
+    /// Creates a file of zeros under a temporary name.
+    fn create(disk: &dyn Disk, number: u64, length: u64) -> io::Result<Segment> {
+        let create = true;
+        let file = disk.open(&temporary_path(number), create)?;
+        file.set_length(0)?;
+        fill_with_zeros(&*file, 0..length)?;
+        Ok(Segment { number, file, length })
+    }
+}
+
 /// The segment files of the Raft log.
 pub(super) struct Segments {
     pub disk: Arc<dyn Disk>,
@@ -52,8 +66,10 @@ pub(super) struct Segments {
     pub log: u64,
     /// Size of a new segment in bytes. A single larger group gets a larger segment.
     pub segment_bytes: u64,
-    /// The segments in ascending order of their numbers. New groups are written to the last one.
-    pub segments: VecDeque<Segment>,
+    /// The number of the oldest segment.
+    pub oldest: u64,
+    /// The last segment, to which new groups are written. No other segment stays open.
+    pub active: Segment,
     /// Offset in the last segment at which the next group starts.
     pub end: u64,
     /// The checksum of the last group, which the next group's header stores as `previous`.
@@ -75,15 +91,14 @@ impl Segments {
         disk.create_directory(DIRECTORY)?;
         disk.sync_directory(raft::DIRECTORY)?;
 
-        let segments = VecDeque::new();
+        let oldest = 0;
+        let active = Segment::create(&*disk, oldest, segment_bytes)?;
         let head = LogHead::new(node);
         let index = Arc::default();
         let mut new_log =
-            Segments { disk, log, segment_bytes, segments, end: 0, previous: 0, head, index };
+            Segments { disk, log, segment_bytes, oldest, active, end: 0, previous: 0, head, index };
 
-        let segment_number = 0;
-        let pending_group_bytes = 0;
-        new_log.begin_segment(segment_number, pending_group_bytes)?;
+        new_log.begin_segment()?;
         Ok(new_log)
     }
 
@@ -120,18 +135,21 @@ impl Segments {
 
         // Start a new segment if the group does not fit into the current one.
         let bytes = group::group_bytes(payload.len()) as u64;
-        let segment = self.segments.back().expect("a log has a segment");
-        if self.end + bytes > segment.length {
-            self.begin_segment(segment.number + 1, bytes)?;
+        if self.end + bytes > self.active.length {
+            // A full segment is seldom read, so leave the page cache to the state.
+            self.active.file.drop_cached(0, self.active.length);
+
+            let length = self.segment_bytes.max(HEAD_BYTES + bytes);
+            self.active = Segment::create(&*self.disk, self.active.number + 1, length)?;
+            self.begin_segment()?;
         }
 
         let offset = self.end;
         self.write_group(&payload)?;
 
         self.head = head;
-        let segment = self.segments.back().expect("a log has a segment");
         for record in &group {
-            self.index.apply(record, segment, offset);
+            self.index.apply(record, self.active.number, offset..self.end);
         }
 
         self.remove_purged()
@@ -142,7 +160,7 @@ impl Segments {
     /// Each header includes the `previous` group's checksum, so that recovery detects a missing
     /// group.
     fn write_group(&mut self, payload: &[u8]) -> io::Result<()> {
-        let segment = self.segments.back().expect("a log has a segment");
+        let segment = &self.active;
         let header = GroupHeader {
             log: self.log,
             segment: segment.number,
@@ -158,42 +176,31 @@ impl Segments {
         Ok(())
     }
 
-    /// Creates the next segment, large enough for a group of `bytes`.
-    ///
-    /// The file gets its final name only when its content is durable.
-    fn begin_segment(&mut self, number: u64, bytes: u64) -> io::Result<()> {
+    /// Writes a new segment's first group, and gives the file its final name once that is durable.
+    fn begin_segment(&mut self) -> io::Result<()> {
         // Each segment starts with a copy of the log's state, so that older ones can be removed.
         let mut payload = Vec::new();
         Record::Head(self.head).write(&mut payload);
-        let length = self.segment_bytes.max(group::group_bytes(payload.len()) as u64 + bytes);
-
-        let temporary_path = format!("{DIRECTORY}/{number:016x}.tmp");
-        let create = true;
-        let file = self.disk.open(&temporary_path, create)?;
-        file.set_length(0)?;
-        fill_with_zeros(&*file, 0..length)?;
-
-        self.segments.push_back(Segment { number, file, length });
         self.end = 0;
         self.write_group(&payload)?;
 
-        self.disk.rename(&temporary_path, &path(number))?;
+        self.disk.rename(&temporary_path(self.active.number), &path(self.active.number))?;
         self.disk.sync_directory(DIRECTORY)
     }
 
-    /// Removes the segments whose entries are all purged, except the last segment.
+    /// Removes some of the segments whose entries are all purged, except the last segment.
     fn remove_purged(&mut self) -> io::Result<()> {
         if self.head.purged.is_none() {
             return Ok(());
         }
 
-        // This is the first segment with an unpurged entry, or `None` if all entries are purged.
-        let first_needed = self.index.first_segment();
-        while self.segments.len() > 1
-            && first_needed.is_none_or(|first_needed| self.segments[0].number < first_needed)
-        {
-            let segment = self.segments.pop_front().expect("there are several");
-            self.disk.remove(&path(segment.number))?;
+        let first_needed = self.index.first_segment().unwrap_or(self.active.number);
+        for number in self.oldest..first_needed.min(self.oldest + REMOVALS_MAX) {
+            match self.disk.remove(&path(number)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                result => result?,
+            }
+            self.oldest = number + 1;
         }
         Ok(())
     }
@@ -238,150 +245,4 @@ pub(super) fn apply(head: &mut LogHead, record: &Record<'_>) -> Result<(), Codec
     }
 
     Ok(())
-}
-
-/// Locates log entries on disk. Stores one position per [`Run`] of entries, not per entry.
-#[derive(Default)]
-pub(super) struct Index(Mutex<VecDeque<Run>>);
-
-/// The entries `first..=last`, which are stored in consecutive groups of one segment.
-#[derive(Clone)]
-struct Run {
-    first: u64,
-    last: u64,
-    segment: u64,
-    file: Arc<dyn DiskFile>,
-    /// The offset of the run's first group in the segment.
-    offset: u64,
-    /// True if the next entry may be added to this run.
-    open: bool,
-}
-
-impl Index {
-    /// Updates the index with a record whose group is at `offset` in `segment`.
-    ///
-    /// The index stores one position for each run of consecutive entries.
-    pub(super) fn apply(&self, record: &Record<'_>, segment: &Segment, offset: u64) {
-        let mut runs = self.0.lock();
-        match record {
-            Record::Entry(id, _) => {
-                let can_extend = |run: &Run| {
-                    run.open && run.segment == segment.number && offset - run.offset < RUN_BYTES
-                };
-                match runs.back_mut() {
-                    Some(run) if can_extend(run) => run.last = id.index,
-                    _ => runs.push_back(Run {
-                        first: id.index,
-                        last: id.index,
-                        segment: segment.number,
-                        file: segment.file.clone(),
-                        offset,
-                        open: true,
-                    }),
-                }
-            }
-            Record::Truncate(after) => {
-                let first_removed = after.map_or(0, |after| after.index + 1);
-                while runs.back().is_some_and(|run| run.first >= first_removed) {
-                    runs.pop_back();
-                }
-
-                // Do not extend the last run of entries again, because the removed entries still
-                // follow it on disk.
-                if let Some(run) = runs.back_mut() {
-                    run.last = run.last.min(first_removed - 1);
-                    run.open = false;
-                }
-            }
-            Record::Purge(upto) => {
-                while runs.front().is_some_and(|run| run.last <= upto.index) {
-                    runs.pop_front();
-                }
-            }
-            Record::Head(_) | Record::Vote(_) | Record::Committed(_) => {}
-        }
-    }
-
-    /// Returns the index of the first entry on disk.
-    pub(super) fn first(&self) -> Option<u64> {
-        self.0.lock().front().map(|run| run.first)
-    }
-
-    /// Returns the number of the first segment that still contains an entry.
-    fn first_segment(&self) -> Option<u64> {
-        self.0.lock().front().map(|run| run.segment)
-    }
-
-    /// Returns the encoded entries of a range, in order.
-    ///
-    /// Stops before the result exceeds `bytes_max`, but returns at least one entry if there is one.
-    pub(super) fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Vec<u8>>> {
-        let mut entries = Vec::new();
-        let mut bytes = 0;
-        let mut next = range.start;
-
-        // The index locates runs of consecutive entries. Read each run that overlaps the range.
-        while next < range.end {
-            let Some(run) = self.run_from(next).filter(|run| run.first < range.end) else { break };
-            let overlap = next.max(run.first)..range.end.min(run.last + 1);
-            next = overlap.end;
-
-            // Scan the run from its start, because the positions of single entries are unknown.
-            let mut offset = run.offset;
-            let mut index = run.first;
-            while index < overlap.end {
-                let (payload, end) = read_group(&*run.file, offset)?;
-                offset = end;
-                for record in records(&payload) {
-                    let Record::Entry(id, entry) = record? else { continue };
-                    // Skip entries of other runs, which can share a group with this one, and
-                    // entries after the range.
-                    if id.index != index || index >= overlap.end {
-                        continue;
-                    }
-                    index += 1;
-                    if id.index < overlap.start {
-                        continue;
-                    }
-
-                    bytes += entry.len();
-                    if bytes > bytes_max && !entries.is_empty() {
-                        return Ok(entries);
-                    }
-                    entries.push(entry.to_vec());
-                }
-            }
-        }
-
-        Ok(entries)
-    }
-
-    /// Returns the first run that contains the entry at `index` or a later one.
-    fn run_from(&self, index: u64) -> Option<Run> {
-        let runs = self.0.lock();
-        let position = runs.partition_point(|run| run.last < index);
-        runs.get(position).cloned()
-    }
-}
-
-/// Reads the group at `offset` of a segment file. Returns its payload and its end offset.
-fn read_group(file: &dyn DiskFile, offset: u64) -> io::Result<(Vec<u8>, u64)> {
-    // Read the first sector to learn the group's size, and then the rest.
-    let mut bytes = vec![0; group::SECTOR_BYTES];
-    file.read_at(offset, &mut bytes)?;
-    let stored_header = group::decode_header(&bytes).ok_or(CodecError::Damaged)?;
-
-    let bytes_read = bytes.len();
-    bytes.resize(stored_header.group_bytes(), 0);
-    let rest = &mut bytes[bytes_read..];
-    if stored_header.header.offset != offset
-        || file.read_at(offset + bytes_read as u64, rest)? != rest.len()
-    {
-        return Err(CodecError::Damaged.into());
-    }
-
-    match group::read(&bytes, 0) {
-        ReadOutcome::Group { payload, end, .. } => Ok((payload, offset + end as u64)),
-        ReadOutcome::Unwritten | ReadOutcome::Damaged => Err(CodecError::Damaged.into()),
-    }
 }

@@ -1,7 +1,8 @@
 //! Records that this node's state has diverged from the other members', and saves it before it is
 //! replaced.
 
-use super::{StateMachine, StateStore, write_snapshot};
+use super::builder::write_snapshot;
+use super::{StateMachine, StateStore};
 use crate::disk::Disk;
 use crate::raft::DIRECTORY;
 use crate::raft::snapshot::SnapshotFile;
@@ -90,7 +91,8 @@ impl StateMachine {
 
     /// Saves a diverged state in a file that is never removed automatically. Blocks the thread.
     pub(super) fn save_diverged_state(&self, state: &StateStore) -> io::Result<()> {
-        let (temporary_path, snapshot) = write_snapshot(self, state.store.snapshot())?;
+        let temporary_path = self.new_temporary_path();
+        let snapshot = write_snapshot(self, state.store.snapshot(), &temporary_path)?;
         let path = format!(
             "{DIRECTORY}/{KEPT_PREFIX}{}",
             snapshot.position.last.map_or(0, |last| last.index)

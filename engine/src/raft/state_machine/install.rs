@@ -60,8 +60,8 @@ impl StateMachine {
             remove_temporary_files(&*disk)?;
             let number = select_store(&*disk, &*stores)?;
 
-            let snapshot = current_snapshot(&*disk)?;
-            let (state, summary) = store::open(&disk, &*stores, number, snapshot.as_ref())?;
+            let mut snapshot = current_snapshot(&*disk)?;
+            let (state, summary) = store::open(&disk, &*stores, number, &mut snapshot)?;
             level.raise(summary.level)?;
 
             let state = Some(Arc::new(state));
@@ -77,6 +77,11 @@ impl StateMachine {
                 retired: Mutex::default(),
                 snapshot: Mutex::new(snapshot),
                 replacing: Mutex::default(),
+                retired_snapshots: Mutex::default(),
+                building: Arc::default(),
+                temporary_files: Arc::default(),
+                log: Mutex::default(),
+                retention: Default::default(),
                 requests: Default::default(),
                 checkpoints: Mutex::default(),
                 has_diverged,
@@ -115,14 +120,20 @@ impl StateMachine {
         let name = store_name(number);
         self.0.stores.remove(&name).map_err(io::Error::other)?;
 
-        // Copy the snapshot to a file that becomes this node's own snapshot.
+        // The snapshot becomes this node's own. Copy it, unless it was received onto this disk.
         let position = snapshot.position()?;
-        let path = self.new_temporary_path();
-        let mut copy = SnapshotWriter::create(&*self.0.disk, &path, &position, snapshot.secret()?)?;
-        snapshot.pages(|pairs| copy.page(&pairs))?;
-        let file = copy.finish()?;
+        let (path, file) = match self.0.temporary_files.claim(snapshot) {
+            Some(path) => (path, snapshot.clone()),
+            None => {
+                let path = self.new_temporary_path();
+                let mut copy =
+                    SnapshotWriter::create(&*self.0.disk, &path, &position, snapshot.secret()?)?;
+                snapshot.pages(|pairs| copy.page(&pairs))?;
+                (path, copy.finish()?)
+            }
+        };
 
-        // Fill the new store from the copy, which also verifies the copy.
+        // Filling the new store also verifies the file.
         let (store, summary) = store::fill(&*self.0.stores, &name, Some(&file))?;
         self.0.level.raise(summary.level)?;
 
@@ -131,6 +142,7 @@ impl StateMachine {
         self.0.leases.close();
 
         // Switch to the new store, first on disk and then in memory.
+        let replacing = self.0.replacing.lock();
         write_pointer(&*self.0.disk, number)?;
         let applied = summary.applied;
         *self.0.state.lock() = Some(Arc::new(StateStore::new(number, store, self.0.disk.clone())));
@@ -139,6 +151,7 @@ impl StateMachine {
         // replaced state.
         self.0.checkpoints.lock().clear();
         self.make_snapshot_current(&path, CurrentSnapshot { position, file })?;
+        drop(replacing);
         self.unmark_diverged()?;
 
         // Retire the old store, which is removed once it has no readers.
@@ -151,38 +164,47 @@ impl StateMachine {
 
     /// Makes a verified snapshot file the current one, unless the current one is newer.
     ///
-    /// Returns the snapshot that is current afterwards.
+    /// The caller must hold the lock `replacing`.
     pub(super) fn make_snapshot_current(
         &self,
         path: &str,
         snapshot: CurrentSnapshot,
-    ) -> io::Result<CurrentSnapshot> {
-        let _replacing = self.0.replacing.lock();
-        let current = self.0.snapshot.lock().clone();
+    ) -> io::Result<()> {
+        let old = self.0.snapshot.lock().clone();
+        if old.as_ref().is_some_and(|old| old.position.last > snapshot.position.last) {
+            return self.0.disk.remove(path);
+        }
 
-        match current {
-            Some(newer) if newer.position.last > snapshot.position.last => {
-                self.0.disk.remove(path)?;
-                Ok(newer)
-            }
-            _ => {
-                self.0.disk.rename(path, SNAPSHOT)?;
-                self.0.disk.sync_directory(DIRECTORY)?;
-                *self.0.snapshot.lock() = Some(snapshot.clone());
-                Ok(snapshot)
-            }
+        self.0.disk.rename(path, SNAPSHOT)?;
+        self.0.disk.sync_directory(DIRECTORY)?;
+        *self.0.snapshot.lock() = Some(snapshot);
+
+        let busy_file = old.map(|old| old.file).filter(|old| Arc::strong_count(&old.file) > 1);
+        self.0.retired_snapshots.lock().extend(busy_file);
+        Ok(())
+    }
+
+    /// Frees the space of replaced stores and snapshot files whose last readers have finished.
+    pub(in crate::raft) async fn free_retired(&self) {
+        if self.0.retired.lock().is_empty() && self.0.retired_snapshots.lock().is_empty() {
+            return;
+        }
+
+        let machine = self.clone();
+        if let Ok(Err(error)) = self.0.scope.blocking(move || machine.remove_retired()).await {
+            tracing::warn!(%error, "cannot remove a replaced metadata state until the next start");
         }
     }
 
-    /// Removes the `retired` stores, which snapshots have replaced, if they have no readers left.
-    ///
-    /// The others are removed when the next snapshot is installed, or at the next start.
+    /// Removes the replaced stores and snapshot files that have no readers. Blocks the thread.
     fn remove_retired(&self) -> Result<(), KeyValueError> {
-        let mut retired = self.0.retired.lock();
-        let (idle_stores, busy_stores): (Vec<_>, Vec<_>) =
-            retired.drain(..).partition(|state| Arc::strong_count(state) == 1);
-        *retired = busy_stores;
+        // Close the files outside of the locks, which async tasks take too.
+        let is_idle = |snapshot: &mut SnapshotFile| Arc::strong_count(&snapshot.file) == 1;
+        let idle_files: Vec<_> = self.0.retired_snapshots.lock().extract_if(.., is_idle).collect();
+        drop(idle_files);
 
+        let is_idle = |state: &mut Arc<StateStore>| Arc::strong_count(state) == 1;
+        let idle_stores: Vec<_> = self.0.retired.lock().extract_if(.., is_idle).collect();
         for state in idle_stores {
             let name = store_name(state.number);
             drop(state);
@@ -227,13 +249,13 @@ fn select_store(disk: &dyn Disk, stores: &dyn KeyValueStores) -> io::Result<u64>
     Ok(number)
 }
 
-/// Opens and verifies the current snapshot file.
+/// Opens the current snapshot file, and verifies its beginning. The rest is checked later.
 ///
 /// Returns `None` if the file is missing or damaged. The next snapshot replaces a damaged file.
 fn current_snapshot(disk: &dyn Disk) -> io::Result<Option<CurrentSnapshot>> {
     let read = || -> io::Result<CurrentSnapshot> {
         let file = SnapshotFile::open(disk, SNAPSHOT)?;
-        file.verify()?;
+        file.reader()?.verify_step()?;
         Ok(CurrentSnapshot { position: file.position()?, file })
     };
 

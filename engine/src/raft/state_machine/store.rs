@@ -76,7 +76,8 @@ impl StoreFailure {
 /// Opens the state in the key-value store `number`.
 ///
 /// If the store is missing, incomplete, damaged or older than `snapshot`, a new store replaces it.
-/// The new store is filled from `snapshot`, or stays empty if there is none.
+/// The new store is filled from `snapshot`, or stays empty if there is none. A snapshot that
+/// proves to be damaged is set to `None`.
 ///
 /// # Errors
 /// The disk failed. The store may still be intact, and is left as it is.
@@ -84,15 +85,15 @@ pub(super) fn open(
     disk: &Arc<dyn Disk>,
     stores: &dyn KeyValueStores,
     number: u64,
-    snapshot: Option<&CurrentSnapshot>,
+    snapshot: &mut Option<CurrentSnapshot>,
 ) -> io::Result<(StateStore, StateSummary)> {
     let name = store_name(number);
     let failure = StoreFailure::read_marker(&**disk)?;
     let snapshot_index =
-        snapshot.and_then(|snapshot| snapshot.position.last).map(|last| last.index);
+        snapshot.as_ref().and_then(|snapshot| snapshot.position.last).map(|last| last.index);
 
-    let usable_state = match open_existing(stores, &name, failure) {
-        Ok(state) => state.filter(|(_, summary)| summary.applied >= snapshot_index),
+    let mut state = match open_existing(stores, &name, failure) {
+        Ok(state) => state,
         Err(KeyValueError::Damaged(error)) => {
             tracing::error!(
                 %error,
@@ -105,11 +106,24 @@ pub(super) fn open(
         Err(error) => return Err(io::Error::other(error)),
     };
 
-    let (store, summary) = match usable_state {
+    // Check the whole snapshot before it replaces anything.
+    let needs_snapshot = state.as_ref().is_none_or(|(_, summary)| summary.applied < snapshot_index);
+    if needs_snapshot && let Some(current) = snapshot {
+        match current.file.verify() {
+            Ok(_) => state = None,
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                tracing::warn!("the metadata snapshot is damaged and will be replaced");
+                *snapshot = None;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+
+    let (store, summary) = match state {
         Some(state) => state,
         None => {
             stores.remove(&name).map_err(io::Error::other)?;
-            fill(stores, &name, snapshot.map(|snapshot| &snapshot.file))?
+            fill(stores, &name, snapshot.as_ref().map(|snapshot| &snapshot.file))?
         }
     };
 
@@ -163,28 +177,28 @@ pub(super) fn fill(
     name: &str,
     snapshot: Option<&SnapshotFile>,
 ) -> io::Result<OpenState> {
-    let store = stores.open(name).map_err(io::Error::other)?;
-
+    let mut batch = Batch::new();
     let mut position = StatePosition::default();
-    if let Some(snapshot) = snapshot {
-        position = snapshot.position()?;
-        if let Some(secret) = snapshot.secret()? {
-            let mut batch = Batch::new();
-            batch.put(SECRET_KEY, secret);
-            store.commit(batch, Durability::Buffered).map_err(io::Error::other)?;
-        }
-
-        snapshot.pages(|pairs| {
-            let mut batch = Batch::new();
-            for (key, value) in pairs {
-                batch.put(key, value);
+    let store = match snapshot {
+        Some(snapshot) => {
+            position = snapshot.position()?;
+            if let Some(secret) = snapshot.secret()? {
+                batch.put(SECRET_KEY, secret);
             }
-            store.commit(batch, Durability::Buffered).map_err(io::Error::other)
-        })?;
-    }
+
+            let mut reader = snapshot.reader()?;
+            let next_page = || reader.next_page().map_err(KeyValueError::Io).transpose();
+            stores.load(name, &mut std::iter::from_fn(next_page))
+        }
+        None => stores.open(name),
+    };
+    // Keep the error's kind, which tells a damaged snapshot from a failed disk.
+    let store = store.map_err(|error| match error {
+        KeyValueError::Io(error) => error,
+        error => io::Error::other(error),
+    })?;
 
     // Write the position last, because it marks the store as complete.
-    let mut batch = Batch::new();
     if position.membership.log_id().is_some() {
         batch.put(MEMBERSHIP_KEY, codec::encode(&StoredMembershipForm::from(&position.membership)));
     }
@@ -348,6 +362,10 @@ impl KeyValue for MonitoredStore<dyn KeyValue> {
 
     fn persist(&self) -> Result<(), KeyValueError> {
         self.failures.record_if_failed(self.inner.persist())
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.inner.disk_bytes()
     }
 
     fn snapshot(&self) -> Arc<dyn KeyValueView> {

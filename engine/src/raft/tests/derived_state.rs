@@ -87,5 +87,8 @@ async fn the_log_stays_in_proportion_to_the_state() {
     let entries = || inspect::log(&*disk, 0).unwrap().entries.len() as u64;
     let last = raft.state().applied;
     assert!(last > 1500);
-    wait_until("the log is purged", || entries() <= 3 * SNAPSHOT_ENTRIES).await;
+    tokio::select! {
+        never = raft.local.purge_regularly() => match never {},
+        _ = wait_until("the log is purged", || entries() <= 3 * SNAPSHOT_ENTRIES) => {}
+    }
 }

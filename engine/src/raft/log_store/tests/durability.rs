@@ -3,6 +3,7 @@
 use super::super::LogOpenError;
 use super::super::group::SECTOR_BYTES;
 use super::super::record::Record;
+use super::super::recovery::mark_read_failure;
 use super::super::segments::{DIRECTORY, Segments, path};
 use crate::chunk_store::tests::machine::Machine;
 use crate::disk::Disk;
@@ -98,7 +99,7 @@ impl Expected {
     fn of(log: &Segments) -> Expected {
         let first = log.head.purged.map_or(0, |purged| purged.index + 1);
         let last = log.head.last.map_or(0, |last| last.index);
-        let entries = log.index.read(first..last + 1, usize::MAX).unwrap();
+        let entries = log.index.read(&*log.disk, first..last + 1, usize::MAX).unwrap();
 
         Expected {
             vote: log.head.vote.map(|vote| vote.term),
@@ -136,7 +137,7 @@ fn steps() -> Vec<Step> {
 }
 
 fn open(disk: Arc<dyn Disk>) -> Result<Segments, LogOpenError> {
-    Ok(Segments::open(disk, SEGMENT)?.expect("there is a log"))
+    Ok(Segments::open(disk, SEGMENT, None)?.expect("there is a log"))
 }
 
 #[test]
@@ -220,7 +221,7 @@ impl OnDisk {
             expected.apply(step);
         }
 
-        let segment = log.segments.back().unwrap().number;
+        let segment = log.active.number;
         OnDisk {
             directory,
             expected,
@@ -338,4 +339,62 @@ fn purged_segments_are_removed_and_the_vote_outlives_them() {
         (log_content.vote, log_content.purged, log_content.entries.len()),
         (Some(5), Some(38), 1)
     );
+}
+
+/// Writes the entries `0..300`, seven to a segment. Term 2 replaces those from 140 on.
+fn long_log(machine: &Machine) -> Segments {
+    let log_id = 7;
+    let mut log = Segments::create(machine.disk(), log_id, NODE, SEGMENT).unwrap();
+    let append = |term, first| Step::Append { term, first, count: 1, bytes: 9_000 };
+
+    let first_term = (0..160).map(|index| append(1, index));
+    let second_term = (140..300).map(|index| append(2, index));
+    for step in first_term.chain([Step::Truncate(139)]).chain(second_term) {
+        apply(&mut log, &step).unwrap();
+    }
+    log
+}
+
+#[test]
+fn a_start_skips_applied_segments_and_still_finds_their_entries() {
+    let machine = Machine::new();
+    let expected = Expected::of(&long_log(&machine));
+
+    machine.take_bytes_read();
+    let log = Segments::open(machine.disk(), SEGMENT, Some(id(2, 299))).unwrap().unwrap();
+    assert!(machine.take_bytes_read() < 7 * SEGMENT);
+
+    assert!(Expected::of(&log) == expected);
+    assert_eq!(log.index.term_ends(), [id(1, 139), id(2, 299)]);
+    assert_eq!(log.index.bytes_from(0) / 9_000 / 100, 3);
+}
+
+#[test]
+fn a_start_finds_damage_in_unapplied_entries_and_after_a_failed_read() {
+    let machine = Machine::new();
+    drop(long_log(&machine));
+    machine.with_file(&path(5), |bytes| bytes[2_000] ^= 1);
+    let open = |applied| Segments::open(machine.disk(), SEGMENT, Some(applied));
+    assert!(matches!(open(id(1, 20)), Err(LogOpenError::Damaged)));
+
+    let log = open(id(2, 299)).unwrap().unwrap();
+    assert!(log.index.read(&*log.disk, 0..300, usize::MAX).is_err());
+
+    mark_read_failure(&*log.disk).unwrap();
+    assert!(matches!(open(id(2, 299)), Err(LogOpenError::Damaged)));
+}
+
+#[test]
+fn a_large_purge_is_spread_over_several_writes() {
+    let machine = Machine::new();
+    let mut log = long_log(&machine);
+
+    apply(&mut log, &Step::Purge { term: 2, upto: 299 }).unwrap();
+    assert!(log.oldest < log.active.number / 2);
+
+    let mut log = open(machine.disk()).unwrap();
+    for term in 3..6 {
+        apply(&mut log, &Step::Vote(term)).unwrap();
+    }
+    assert_eq!(log.oldest, log.active.number);
 }

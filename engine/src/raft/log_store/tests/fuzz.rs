@@ -115,16 +115,16 @@ fn logs_survive_fuzzing() {
         let disk = machine(input).disk();
         let SalvagedLog { log, problem } = ReadLog::salvage(&*disk).unwrap();
         let Some(log) = log else { return false };
-        let entries = log.page(0, usize::MAX).ok();
+        let entries = log.page(&*disk, 0, usize::MAX).ok();
         if problem.is_some() {
             return false;
         }
 
         // Opening rewrites the end of the log, and must not change what it contains.
-        Segments::open(disk.clone(), 4096).unwrap();
+        Segments::open(disk.clone(), 4096, None).unwrap();
         let reopened_log = ReadLog::read(&*disk).unwrap().unwrap();
         assert_eq!(
-            (reopened_log.head, &reopened_log.page(0, usize::MAX).ok()),
+            (reopened_log.head, &reopened_log.page(&*disk, 0, usize::MAX).ok()),
             (log.head, &entries)
         );
         entries.is_some()

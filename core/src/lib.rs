@@ -50,6 +50,7 @@ pub mod scan;
 pub mod settings;
 pub mod slowness;
 pub mod survival;
+pub mod synthetic;
 pub mod task;
 pub mod time;
 pub mod token;

@@ -11,7 +11,7 @@
 //!
 //! Each folder imports only from those before it: `table`, `record`, `state`, `cluster`, `blob`,
 //! `inode`, `session`, `tree`, `snapshot`, `commit`, `object`, `replica`, `reference`, `access`,
-//! `delegation`, `upkeep`, `log`, `lease`.
+//! `delegation`, `upkeep`, `log`, `lease`, `synthetic`.
 //!
 //! Commands and records consist of their own types and those of the [`model`](crate::model). They
 //! contain no message of the protocol.
@@ -52,6 +52,7 @@ mod replica;
 mod session;
 mod snapshot;
 mod state;
+mod synthetic;
 mod table;
 mod tree;
 mod upkeep;
@@ -128,6 +129,7 @@ pub use session::cached::{CachedClaim, cached_claim};
 pub use session::expired::abandoned_sessions;
 pub use session::lifetime::all_sessions;
 pub use snapshot::schedule::{RunSchedule, due_schedules, late_schedules};
+pub use synthetic::SyntheticState;
 pub use table::{
     Changes, DamagedRecord, MetadataError, Pairs, ReadScope, StateError, StateOverlay, StateReader,
 };

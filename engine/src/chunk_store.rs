@@ -58,6 +58,7 @@ mod recovery;
 mod scan;
 mod segment;
 mod space;
+pub mod synthetic;
 mod tail;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -38,6 +38,7 @@ mod rebuild;
 mod recovery;
 mod retention;
 mod runtime;
+pub mod seed;
 mod serve;
 mod snapshot;
 mod space;

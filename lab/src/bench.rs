@@ -10,6 +10,7 @@ pub mod json;
 pub mod mount;
 mod report;
 pub mod s3;
+pub mod scale;
 mod usage;
 mod work;
 

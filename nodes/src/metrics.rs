@@ -255,6 +255,11 @@ impl NodeParts {
             "operation",
             bytes,
         );
+        metrics.counter(
+            "dfs_database_rows_read_total",
+            "Rows read from the node's database: the metadata, or the index of chunks.",
+            self.stores.rows_read.load(Ordering::Relaxed),
+        );
 
         let times = [
             ("read", &meter.reads),

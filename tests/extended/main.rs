@@ -6,6 +6,7 @@
 //! `docs/GUARANTEES.md` lists the guarantees. Doc comments cite them by number, such as A15.
 
 mod bench_mount;
+mod bench_scale;
 mod chaos;
 mod dashboard;
 mod disks;

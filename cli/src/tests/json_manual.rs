@@ -29,6 +29,7 @@ use dfs_lab::bench::compare::ComparisonReport;
 use dfs_lab::bench::json::BenchReport;
 use dfs_lab::bench::mount::report::MountBenchReport;
 use dfs_lab::bench::s3::report::S3BenchReport;
+use dfs_lab::bench::scale::report::ScaleBenchReport;
 use dfs_lab::chaos::verdict::ChaosReport;
 use dfs_lab::client_file::IssuedClientFile;
 use dfs_lab::launcher::report::LocalClusterReport;
@@ -182,6 +183,7 @@ fn sections() -> Vec<Section> {
         Section::new("bench --compare").prints::<ComparisonReport>("One object."),
         Section::new("bench mount").prints::<MountBenchReport>("One object."),
         Section::new("bench s3").prints::<S3BenchReport>("One object."),
+        Section::new("bench scale").prints::<ScaleBenchReport>("One object."),
         Section::new("cluster env").prints::<LocalS3Report>("One object."),
         Section::new("cluster status").prints::<LocalClusterReport>("One object."),
         Section::new("cluster list").prints::<ClusterListReport>("One object."),

@@ -63,6 +63,7 @@ mod snapshot;
 mod start;
 mod stored_types;
 mod surplus;
+mod synthetic;
 mod times;
 mod trash;
 mod trash_bound;

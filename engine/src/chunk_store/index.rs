@@ -531,7 +531,7 @@ fn decode_hole(value: &[u8]) -> Result<IndexedRecord, KeyValueError> {
 }
 
 /// Encodes a record's key in big-endian order, so that records sort by blob, chunk and epoch.
-fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
+pub(super) fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
     // The first byte keeps the table's prefix. All others are overwritten.
     let mut bytes = [RECORD_TABLE; KEY_BYTES];
     bytes[1..9].copy_from_slice(&key.chunk.blob.number.0.to_be_bytes());
@@ -554,7 +554,7 @@ fn decode_key(bytes: &[u8]) -> Result<RecordKey, KeyValueError> {
     })
 }
 
-fn encode_location(location: &Location) -> Vec<u8> {
+pub(super) fn encode_location(location: &Location) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(LOCATION_BYTES);
     bytes.extend_from_slice(&location.position.segment.to_le_bytes());
     bytes.extend_from_slice(&location.position.offset.to_le_bytes());

@@ -1,6 +1,7 @@
 //! `bench`: measures the speed and the resource usage of a running cluster.
 
 mod mount;
+mod scale;
 
 use super::cluster::DirectoryArgs;
 use crate::command::connect::ClusterArgs;
@@ -28,6 +29,7 @@ Examples:
   dfs-cli bench --floor                     # also compare with the parts of an operation alone
   dfs-cli bench s3                          # through the gateway of a local cluster
   dfs-cli bench mount /mnt/dfs              # tar, git, grep and more, in any directory
+  dfs-cli bench scale --files 300000        # routine work in a made-up large cluster
   dfs-cli bench --json > before.json
   dfs-cli bench --compare before.json after.json
 
@@ -83,6 +85,8 @@ enum BenchVerb {
     S3(S3BenchArgs),
     /// Time everyday programs in a directory of any file system
     Mount(mount::MountBenchArgs),
+    /// Measure routine work in a made-up cluster with many files
+    Scale(scale::ScaleBenchArgs),
 }
 
 const S3_EXAMPLES: &str = "\
@@ -154,6 +158,7 @@ impl BenchArgs {
         match verb {
             Some(BenchVerb::S3(arguments)) => return arguments.run(),
             Some(BenchVerb::Mount(arguments)) => return arguments.run(),
+            Some(BenchVerb::Scale(arguments)) => return arguments.run(),
             None => {}
         }
 

@@ -1,0 +1,254 @@
+//! Builds the metadata of a [`SyntheticCluster`] in memory, with one log entry for each file.
+//!
+//! The entries have no request keys, so the state is that of a cluster whose stored results have
+//! all expired.
+
+use crate::build::Build;
+use crate::format::FormatLevel;
+use crate::id::{BootId, ClusterId, Incarnation, InodeId, NodeId, OperationId, RequestId};
+use crate::limit::RESERVED_IDS;
+use crate::meta::cluster::membership::{Initialise, RegisterNode};
+use crate::meta::commit::checked::{CheckedCommit, CheckedUpload};
+use crate::meta::commit::small_file::{ReserveIds, SmallBlob};
+use crate::meta::log::command::LogCommand;
+use crate::meta::log::entry::{Entry, apply};
+use crate::meta::record::{Caller, NodeRecord, PlacedNode};
+use crate::meta::state::{NODES, Transaction};
+use crate::meta::table::{Changes, MetadataError, Pairs, StateError, StateReader};
+use crate::model::{
+    ChunkReport, CommitTarget, Expect, FileAttributes, FilePath, MakeDirectory, RequestKey,
+};
+use crate::name::FileName;
+use crate::position::LeadershipId;
+use crate::refusal::Refusal;
+use crate::settings::ClusterSettings;
+use crate::synthetic::{self, DIRECTORY_ENTRIES, FILE_BYTES, SyntheticCluster};
+use crate::time::{ClusterTime, WallTime};
+use crate::token::TokenSecret;
+use crate::unit::ChunkSize;
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::{Bound, RangeBounds};
+
+/// The cluster time of all entries.
+const NOW: ClusterTime = ClusterTime(0);
+/// The modification time of all files.
+const MODIFIED: WallTime = WallTime(1_700_000_000_000);
+/// The size of the prefix that holds the length of a row's key.
+const PREFIX_BYTES: usize = size_of::<u16>();
+
+/// A metadata state in memory. It takes about 600 bytes for each file.
+pub struct SyntheticState {
+    /// The rows, by the first byte of their keys. Most lookups then search a small table.
+    tables: Vec<BTreeSet<PackedRow>>,
+}
+
+impl SyntheticCluster {
+    /// Builds the cluster's metadata at the newest format level.
+    ///
+    /// # Errors
+    /// The settings are not valid.
+    pub fn generate(
+        self,
+        cluster: ClusterId,
+        secret: TokenSecret,
+        settings: ClusterSettings,
+    ) -> Result<SyntheticState, MetadataError> {
+        let mut state = SyntheticState { tables: (0..=u8::MAX).map(|_| BTreeSet::new()).collect() };
+        let settings = ClusterSettings { replication: self.replication(), ..settings };
+        state.apply(Initialise { cluster, settings, secret, level: FormatLevel::NEWEST })?;
+        for node in self.nodes() {
+            self.register(&mut state, node)?;
+        }
+
+        // The types of these commands need a key, which `apply` then omits.
+        let key = RequestKey {
+            id: RequestId(0),
+            first_tried: NOW,
+            time: MODIFIED.into(),
+            operation: OperationId::default(),
+            session: None,
+        };
+
+        let mut directory = InodeId::ROOT;
+        for file in 0..self.files {
+            if file.is_multiple_of(RESERVED_IDS) {
+                state.apply(ReserveIds { random: file })?;
+            }
+            if file.is_multiple_of(DIRECTORY_ENTRIES) {
+                let path = valid_name(synthetic::directory_name(file)).into();
+                let request =
+                    MakeDirectory { path, attributes: MODIFIED.into(), is_exclusive: true };
+                directory = state.apply(key.of(request))?.inode;
+            }
+            state.apply(key.of(self.commit(file, directory)))?;
+        }
+        Ok(state)
+    }
+
+    /// Adds a storage node whose first process has yet to start.
+    fn register(self, state: &mut SyntheticState, node: NodeId) -> Result<(), MetadataError> {
+        state.apply(RegisterNode {
+            node,
+            boot: BootId(0),
+            store: self.store(node),
+            address: SocketAddr::from((Ipv4Addr::LOCALHOST, 1)),
+            location: self.location(node),
+            build: Build::default(),
+        })?;
+
+        // Leave the first incarnation to that process, which can then skip its disk check.
+        let mut tx = Transaction::open(&*state)?;
+        let record = tx.node(node)?.ok_or(Refusal::UnknownNode)?;
+        tx.put(NODES, node, &NodeRecord { incarnation: Incarnation(0), ..record });
+        let changes = tx.into_changes();
+        state.write(changes);
+        Ok(())
+    }
+
+    /// Returns the command that stores a file with all its replicas.
+    fn commit(self, file: u64, directory: InodeId) -> CheckedCommit {
+        let chunk = synthetic::chunk_id(file);
+        let holders: Vec<NodeId> = self.holders(file).collect();
+        let blob = SmallBlob {
+            blob: chunk.blob,
+            until: NOW,
+            chunk_size: ChunkSize::default(),
+            replication: self.replication(),
+            nodes: holders.iter().map(|&node| PlacedNode { node, generation: 0 }).collect(),
+            chunk: ChunkReport {
+                index: chunk.index,
+                length: FILE_BYTES,
+                checksum: synthetic::checksum(file),
+                holders,
+                proofs: Vec::new(),
+            },
+        };
+
+        let path = FilePath::in_directory(directory, valid_name(synthetic::base_name(file)));
+        let target = CommitTarget::Path(path, FileAttributes::from(MODIFIED).into());
+        CheckedCommit::whole(target, Expect::Absent, FILE_BYTES.into())
+            .with_upload(Some(CheckedUpload::Small(Box::new(blob))))
+    }
+}
+
+fn valid_name(name: String) -> FileName {
+    FileName::new(name).expect("generated names are valid")
+}
+
+impl SyntheticState {
+    /// Applies a command as an administrator, without storing its result.
+    ///
+    /// # Errors
+    /// The command was refused.
+    pub fn apply<C: LogCommand>(&mut self, command: C) -> Result<C::Outcome, MetadataError> {
+        let mut entry = Entry::new(NOW, LeadershipId(1), Caller::Admin("bench".into()), command);
+        entry.request = None;
+
+        let result = apply(&*self, &entry)?;
+        self.write(result.changes);
+        Ok(C::outcome(result.outcome?).expect("a command has its own type of outcome"))
+    }
+
+    /// Returns all keys and values in key order, and frees their memory on the way.
+    pub fn into_pairs(self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+        self.tables.into_iter().flatten().map(|row| row.to_pair())
+    }
+
+    fn write(&mut self, changes: Changes) {
+        for (key, value) in changes {
+            let table = &mut self.tables[table_index(&key)];
+            if let Some(value) = value {
+                table.replace(PackedRow::new(&key, &value));
+            } else {
+                table.remove(key.as_slice());
+            }
+        }
+    }
+}
+
+fn table_index(key: &[u8]) -> usize {
+    key.first().copied().map_or(0, usize::from)
+}
+
+impl StateReader for SyntheticState {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        // Most keys of a new file are beyond the end of their table, and need no search.
+        let table = &self.tables[table_index(key)];
+        if table.last().is_none_or(|last| last.key() < key) {
+            return Ok(None);
+        }
+        Ok(table.get(key).map(|row| row.value().to_vec()))
+    }
+
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, StateError> {
+        let table_at = |bound: Bound<&[u8]>, unbounded: u8| match bound {
+            Bound::Included(key) | Bound::Excluded(key) => table_index(key),
+            Bound::Unbounded => usize::from(unbounded),
+        };
+
+        let rows = (table_at(start, 0)..=table_at(end, u8::MAX))
+            .flat_map(|index| self.tables[index].range::<[u8], _>((start, Bound::Unbounded)))
+            .take_while(|row| RangeBounds::<[u8]>::contains(&(start, end), row.key()));
+        Ok(rows.take(limit).map(PackedRow::to_pair).collect())
+    }
+}
+
+/// A key's length, the key and its value in one allocation. Rows compare by their keys.
+struct PackedRow(Box<[u8]>);
+
+impl PackedRow {
+    fn new(key: &[u8], value: &[u8]) -> PackedRow {
+        let key_length = u16::try_from(key.len()).expect("keys are shorter than 64 KiB");
+        PackedRow([&key_length.to_le_bytes()[..], key, value].concat().into())
+    }
+
+    fn key_end(&self) -> usize {
+        PREFIX_BYTES + usize::from(u16::from_le_bytes([self.0[0], self.0[1]]))
+    }
+
+    fn key(&self) -> &[u8] {
+        &self.0[PREFIX_BYTES..self.key_end()]
+    }
+
+    fn value(&self) -> &[u8] {
+        &self.0[self.key_end()..]
+    }
+
+    fn to_pair(&self) -> (Vec<u8>, Vec<u8>) {
+        (self.key().to_vec(), self.value().to_vec())
+    }
+}
+
+impl Borrow<[u8]> for PackedRow {
+    fn borrow(&self) -> &[u8] {
+        self.key()
+    }
+}
+
+impl Ord for PackedRow {
+    fn cmp(&self, other: &PackedRow) -> Ordering {
+        self.key().cmp(other.key())
+    }
+}
+
+impl PartialOrd for PackedRow {
+    fn partial_cmp(&self, other: &PackedRow) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for PackedRow {
+    fn eq(&self, other: &PackedRow) -> bool {
+        self.key() == other.key()
+    }
+}
+
+impl Eq for PackedRow {}

@@ -160,6 +160,13 @@ groups:
         annotations:
           problems: metadata_disks_full
           summary: "{{ $labels.instance }} has less than 1 GB left; a metadata node stops when its disk is full"
+      - alert: DfsMetadataSpaceLow
+        expr: dfs_disk_free_bytes < on (instance) (dfs_raft_required_free_bytes + dfs_raft_state_bytes)
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          problems: metadata_disks_low
+          summary: "the metadata is outgrowing the disk of {{ $labels.instance }}"
       - alert: DfsSpaceLow
         expr: dfs_cluster_usable_free_bytes / dfs_cluster_usable_bytes < 0.15
         for: 10m

@@ -179,6 +179,8 @@ pub enum Problem {
     StorageNodesUnchecked(Vec<NodeId>),
     /// The gateway with this name keeps refusing requests at this limit.
     GatewayOverloaded(String, GatewayLimit),
+    /// The disks of these metadata nodes will be nearly full if the metadata grows by a fifth.
+    MetadataDisksLow(Vec<NodeId>),
 }
 
 impl Problem {
@@ -238,6 +240,7 @@ impl Problem {
             Problem::MajorityOnOneHost(_) => ProblemKind::MajorityOnOneHost,
             Problem::NoRecentBackup => ProblemKind::NoRecentBackup,
             Problem::MetadataDisksFull(_) => ProblemKind::MetadataDisksFull,
+            Problem::MetadataDisksLow(_) => ProblemKind::MetadataDisksLow,
             Problem::StorageDisksFull(_) => ProblemKind::StorageDisksFull,
             Problem::MetadataNodesBehind(_) => ProblemKind::MetadataNodesBehind,
             Problem::DrainStuck(_) => ProblemKind::DrainStuck,
@@ -295,6 +298,7 @@ impl Problem {
             Problem::StorageNodesUnchecked(_) => Some(Problem::CopiesUnchecked),
             Problem::NoSpaceForRepair(..) => None,
             Problem::GatewayOverloaded(..) => None,
+            Problem::MetadataDisksLow(_) => None,
             Problem::UploadsRefused(Refusal::DisksFullOfTrash { full, nodes }) => {
                 Some(Problem::UploadsRefused(Refusal::DisksFull { full, nodes }))
             }

@@ -325,6 +325,15 @@ fn add_raft_metrics(metrics: &mut MetricSet, raft: &RaftHandle) {
         progress.purged.unwrap_or(0),
     );
 
+    let space = raft.own_space();
+    metrics.gauge("dfs_raft_state_bytes", "The size of the metadata state.", space.state_bytes);
+    metrics.gauge("dfs_raft_log_bytes", "The size of the Raft log on disk.", space.log_bytes);
+    metrics.gauge(
+        "dfs_raft_required_free_bytes",
+        "The free space below which this node's disk counts as nearly full.",
+        space.required_bytes(),
+    );
+
     let differing_count = raft.differing_members().len();
     metrics.gauge(
         "dfs_raft_members_differing",

@@ -86,6 +86,7 @@ problem_kinds! {
     SingleCopies           "single_copies"             Notice      Leader;
     SpaceLow               "space_low"                 Notice      Leader;
     NoSpaceForRepair       "no_space_for_repair"       Notice      Leader;
+    MetadataDisksLow       "metadata_disks_low"        Notice      Leader;
     QuotasNearlyFull       "quotas_nearly_full"        Notice      Leader;
     WastefulFiles          "wasteful_files"            Notice      Leader;
     UnknownChunks          "unknown_chunks"            Notice      Leader;

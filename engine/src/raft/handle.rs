@@ -457,10 +457,18 @@ impl RaftHandle {
         self.introductions.full_members()
     }
 
+    /// Returns the metadata nodes whose disks will be nearly full if the state grows by a fifth.
+    ///
+    /// Below format level 3, this node knows only its own disk.
+    #[must_use]
+    pub fn low_members(&self) -> Vec<NodeId> {
+        self.introductions.low_members()
+    }
+
     /// Returns how this node used its disk at the last check, a few seconds ago.
     #[must_use]
     pub fn own_space(&self) -> MetadataSpace {
-        *self.introductions.own_space.lock()
+        self.introductions.own_space()
     }
 
     /// Creates a cluster of the metadata nodes `members`.

@@ -12,8 +12,9 @@ use super::member_view::{CHECK_INTERVAL, MemberView};
 use super::participation::{Participation, yields_to};
 use super::space::{FullDisks, MetadataSpace};
 use super::types::{Member, MemberId};
-use super::wire::{Introduce, Introduction};
+use super::wire::{AskLowSpace, Introduce, Introduction};
 use super::writer::LogWriter;
+use dfs_core::format::FormatLevel;
 use dfs_core::id::{NodeId, Role};
 use dfs_core::meta;
 use dfs_core::refusal::Refusal;
@@ -46,9 +47,9 @@ pub(super) struct Introductions {
     seeds: Vec<HostAddress>,
     full_disks: FullDisks,
     /// The disks that will be nearly full if the state grows a little more.
-    pub(super) low_disks: FullDisks,
+    low_disks: FullDisks,
     /// The last measurement of this node's disk.
-    pub(super) own_space: Mutex<MetadataSpace>,
+    own_space: Mutex<MetadataSpace>,
     pub(super) reports: MemberReports,
     pub(super) digests: KnownDigests,
     /// True while this node is initialising a cluster.
@@ -154,6 +155,43 @@ impl Introductions {
     pub(super) fn full_members(&self) -> Vec<NodeId> {
         let members = self.local.members().into_iter().map(|member| member.id.node);
         members.filter(|node| self.full_disks.contains(*node)).collect()
+    }
+
+    /// Returns the members whose disks were low on space at the last check, but not nearly full.
+    pub(super) fn low_members(&self) -> Vec<NodeId> {
+        let members = self.local.state().members.into_iter().map(|member| member.node);
+        members
+            .filter(|node| self.low_disks.contains(*node) && !self.full_disks.contains(*node))
+            .collect()
+    }
+
+    /// Asks the other members whether they are low on space, if all of them know the request.
+    pub(super) async fn refresh_low_disks(&self) {
+        if self.local.state().level < FormatLevel::THIRD {
+            return;
+        }
+
+        for member in self.local.members() {
+            if !member.responds || member.id == self.local.member() {
+                continue;
+            }
+
+            let node = member.id.node;
+            let to =
+                Destination { address: member.address, role: Role::Metadata, node: Some(node) };
+            let deadline = Instant::now() + INTRODUCTION_WAIT;
+            let peers = &self.local.network.peers;
+            if let Ok(is_low) =
+                peers.call(&to, ConnectionClass::Control, &AskLowSpace {}, deadline).await
+            {
+                self.low_disks.learn(node, is_low);
+            }
+        }
+    }
+
+    /// Returns the last measurement of this node's disk.
+    pub(super) fn own_space(&self) -> MetadataSpace {
+        *self.own_space.lock()
     }
 
     /// Returns true if no voter is nearly full, or if a majority responds and has free space.

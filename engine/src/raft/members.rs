@@ -241,6 +241,7 @@ impl MemberUpdater {
                 self.introductions.refresh_own_space().await;
                 if self.local.is_leader() {
                     self.introductions.introduce_to_all().await;
+                    self.introductions.refresh_low_disks().await;
                 }
             }
 

@@ -15,8 +15,8 @@ use super::snapshot::{SnapshotFile, write_back};
 use super::state_machine::{StateMachine, TemporaryFile};
 use super::types::{MemberId, Payload, TypeConfig};
 use super::wire::{
-    Append, AppendAnswer, AskPreVote, AskVote, FetchSnapshot, InstallSnapshot, Introduce, ShowTerm,
-    SnapshotAnswer, StreamAppends, TransferLeadership, VoteAnswer,
+    Append, AppendAnswer, AskLowSpace, AskPreVote, AskVote, FetchSnapshot, InstallSnapshot,
+    Introduce, ShowTerm, SnapshotAnswer, StreamAppends, TransferLeadership, VoteAnswer,
 };
 use dfs_core::id::{NodeId, Role};
 use dfs_core::refusal::Refusal;
@@ -113,6 +113,9 @@ impl RaftServer {
             InstallSnapshot::METHOD => self.serve_install_snapshot(inbound, peer).await,
             FetchSnapshot::METHOD => self.serve_fetch_snapshot(inbound, peer).await,
             Introduce::METHOD => self.serve_introduction(inbound, peer).await,
+            AskLowSpace::METHOD => {
+                reply(inbound.exchange, &self.introductions.own_space().is_low()).await;
+            }
             _ => refuse(inbound.exchange, Refusal::UnknownMethod).await,
         }
     }

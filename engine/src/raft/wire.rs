@@ -117,6 +117,10 @@ pub(super) struct FetchSnapshot {
     pub index: u64,
 }
 
+/// Asks whether the metadata is outgrowing the receiver's disk. Sent from format level 3 on.
+#[derive(Serialize, Deserialize)]
+pub(super) struct AskLowSpace {}
+
 /// Sends the sender's introduction to a metadata node, which responds with its own.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Introduce(pub Introduction);
@@ -207,6 +211,7 @@ dfs_core::requests! {
         7  introduce            Introduce           => Introduction    [Metadata] Role;
         8  show_term            ShowTerm            => u64             [Metadata] Role;
         9  fetch_snapshot       FetchSnapshot       => u64             [Metadata] Role;
+        10 ask_low_space        AskLowSpace         => bool            [Metadata] Role;
     }
 }
 

@@ -142,6 +142,11 @@ impl NamespaceServer {
         let mut problems =
             health::member_problems(nodes.metadata, &members_with_full_disks, applied, &hosts);
 
+        let low_members = self.raft.low_members();
+        if !low_members.is_empty() {
+            problems.push(Problem::MetadataDisksLow(low_members));
+        }
+
         let locations: Vec<_> =
             nodes.registered.iter().map(|node| (node.address.ip(), &node.location)).collect();
         problems.extend(health::indispensable_domain(nodes.metadata, &locations));

@@ -299,6 +299,10 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                  ends when its disk is full",
             ),
         ),
+        Reported::MetadataDisksLow(nodes) => (
+            format!("the metadata is outgrowing the disk of {}", metadata_names(nodes)),
+            advise("free space there, or enlarge the disk, before the metadata grows by a fifth"),
+        ),
         Reported::StorageDisksFull(nodes) => {
             (format!("the disk of {} is full", storage_names(nodes, summary)), free_space(summary))
         }

@@ -32,6 +32,8 @@ pub(super) struct Run {
     pub segment: u64,
     /// The byte range of the groups in the segment.
     pub groups: Range<u64>,
+    /// True if truncated entries follow on disk, so that the run cannot be extended.
+    pub is_truncated: bool,
 }
 
 impl Run {
@@ -42,11 +44,14 @@ impl Run {
 
     /// Adds the entries of `next`, if they continue this run. Returns true if they do.
     fn absorb(&mut self, next: &Run) -> bool {
-        let continues =
-            self.segment == next.segment && self.term == next.term && self.last + 1 == next.first;
+        let continues = !self.is_truncated
+            && self.segment == next.segment
+            && self.term == next.term
+            && self.last + 1 == next.first;
         if continues {
             self.last = next.last;
             self.groups.end = next.groups.end;
+            self.is_truncated = next.is_truncated;
         }
         continues
     }
@@ -57,7 +62,14 @@ impl Index {
     pub(super) fn apply(&self, record: &Record<'_>, segment: u64, group: Range<u64>) {
         match *record {
             Record::Entry(LogIdForm { term, index }, _) => {
-                self.push(Run { first: index, last: index, term, segment, groups: group });
+                self.push(Run {
+                    first: index,
+                    last: index,
+                    term,
+                    segment,
+                    groups: group,
+                    is_truncated: false,
+                });
             }
             Record::Truncate(after) => {
                 let first_removed = after.map_or(0, |after| after.index + 1);
@@ -67,6 +79,7 @@ impl Index {
                 }
                 if let Some(run) = runs.back_mut() {
                     run.last = run.last.min(first_removed - 1);
+                    run.is_truncated = true;
                 }
             }
             Record::Purge(upto) => self.purge(upto.index),

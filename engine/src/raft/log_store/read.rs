@@ -132,7 +132,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     /// Returns the last entry of each term in the range, which openraft needs when it starts.
     ///
-    /// The default implementation would search the segments that the start has skipped.
+    /// The default implementation would search the segments that the start has skipped. It also
+    /// returns the last entries, although its documentation says the first.
     async fn get_key_log_ids(
         &mut self,
         range: RangeInclusive<LogId>,

@@ -103,7 +103,7 @@ impl SegmentStart {
         (header.segment == number).then_some(SegmentStart { header, head, length })
     }
 
-    /// Returns this segment's entries, if all are applied and the `next` segment's start tells them.
+    /// Returns this segment's entries, if they are applied and can be derived from `next`.
     ///
     /// If the log ends in the same term before and after the segment, the segment has only extended
     /// it, with entries of that term (Raft's Log Matching Property).
@@ -123,6 +123,7 @@ impl SegmentStart {
             term: last.term,
             segment: self.header.segment,
             groups: 0..self.length,
+            is_truncated: false,
         })
     }
 }

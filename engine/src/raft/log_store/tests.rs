@@ -2,6 +2,7 @@ mod durability;
 mod formats;
 mod fuzz;
 
+use super::super::retention::{LogRetention, LogUser, SnapshotExtent};
 use super::super::state_machine::StateMachine;
 use super::super::types::{Payload, log_id};
 use super::*;
@@ -293,4 +294,31 @@ async fn a_log_that_cannot_write_fails_all_writes_from_then_on() {
     assert!(begin_append(&mut log, 2..=2).await.await.is_err());
     assert!(begin_append(&mut log, 3..=3).await.await.is_err());
     assert!(log.save_vote(&Vote::new(1, MemberId::default())).await.is_err());
+}
+
+/// Each small entry takes a whole sector if it is written alone.
+#[tokio::test]
+async fn the_log_is_kept_by_its_size_on_disk_also_after_a_restart() {
+    const SECTOR: u64 = group::SECTOR_BYTES as u64;
+    let site = Site::new();
+    let mut log = site.open().await.unwrap();
+    for index in 0..50 {
+        append(&mut log, index..=index).await;
+    }
+
+    drop(log);
+    let log = site.open().await.unwrap();
+    assert_eq!(log.bytes_from(10), 40 * SECTOR);
+
+    let retention = LogRetention::default();
+    let snapshot = SnapshotExtent { end: 45, bytes: 20 * SECTOR };
+    let first_to_keep = || retention.first_to_keep(&log, snapshot, 2);
+    assert_eq!(first_to_keep(), 40, "a quarter of the snapshot's size stays");
+
+    retention.retain(LogUser::Member(NodeId(2)), 25);
+    retention.retain(LogUser::Member(NodeId(3)), 10);
+    assert_eq!(first_to_keep(), 25, "member 3 is too far behind");
+
+    retention.discard_up_to(49);
+    assert_eq!(first_to_keep(), 45, "entries after the snapshot always stay");
 }

@@ -202,3 +202,48 @@ async fn a_snapshot_is_read_back_before_it_replaces_the_log_or_the_state() {
     target.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
     assert!(member.take_bytes_read() >= length);
 }
+
+#[tokio::test]
+async fn a_start_reads_little_of_a_large_snapshot_and_a_scrub_replaces_it_if_it_is_damaged() {
+    let world = World::production("test");
+    let host = Machine::new();
+    let stores = Arc::new(MemoryStores::default());
+    let open = || StateMachine::open(&world.scope, host.disk(), stores.clone(), Default::default());
+
+    let mut machine = open().await.unwrap();
+    apply_all(&mut machine, vec![entry(1, Tick)]).await;
+    let mut filler = Batch::new();
+    for number in 0..30 {
+        filler.put([0xEF, number], vec![number; 100_000]);
+    }
+    machine.current().unwrap().store.commit(filler, Durability::Buffered).unwrap();
+    machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
+    drop(machine);
+    host.with_file(SNAPSHOT, |bytes| bytes[2_900_000] ^= 1);
+
+    host.take_bytes_read();
+    let machine = open().await.unwrap();
+    assert!(host.take_bytes_read() < machine.snapshot_bytes() / 2);
+
+    machine.scrub().await;
+    machine.check_snapshot().await;
+    machine.current_snapshot().unwrap().1.verify().unwrap();
+    assert!(machine.has_unreported_snapshot());
+}
+
+#[tokio::test]
+async fn the_snapshot_of_a_state_that_was_replaced_meanwhile_is_discarded() {
+    let world = World::production("test");
+    let stores = Arc::new(MemoryStores::default());
+    let host = Machine::new();
+    let mut machine =
+        StateMachine::open(&world.scope, host.disk(), stores, Default::default()).await.unwrap();
+
+    apply_all(&mut machine, vec![entry(1, Tick)]).await;
+    let older = machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
+    apply_all(&mut machine, vec![entry(2, Tick)]).await;
+
+    let mut builder = machine.get_snapshot_builder().await;
+    machine.restore(older.snapshot).await.unwrap();
+    assert_eq!(builder.build_snapshot().await.unwrap().meta, older.meta);
+}

@@ -205,6 +205,7 @@ fn raft_messages_survive_fuzzing() {
         request_or_reply::<Introduce>,
         request_or_reply::<ShowTerm>,
         request_or_reply::<FetchSnapshot>,
+        request_or_reply::<AskLowSpace>,
     ];
     dfs_fuzz::run!(|input| TARGETS[input.below(TARGETS.len())](input));
 }

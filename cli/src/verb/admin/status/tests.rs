@@ -181,6 +181,7 @@ fn every_command_to_copy_is_valid() {
         Problem::SessionsNearlyFull(1),
         Problem::AccessSecretLost,
         Problem::SingleCopies,
+        Problem::MetadataDisksLow(vec![NodeId(1)]),
         Problem::QuotasNearlyFull(1),
         Problem::SnapshotsLate(1),
         Problem::CodingHeldBack(dfs_core::erasure::CodingObstacle::Space),

@@ -62,6 +62,7 @@ fn add_messages(catalog: &mut Catalog) {
         call!(Introduce),
         call!(ShowTerm),
         call!(FetchSnapshot),
+        call!(AskLowSpace),
     ];
     for row in RAFT.rows {
         assert!(methods.contains(&row.method), "add {} to `add_messages`", row.name);

@@ -38,3 +38,14 @@ fn all_phases_run_and_the_cluster_is_deleted() {
     }
     assert!(!directory.path().join("run").exists());
 }
+
+/// The benchmark fails if a scan of several pages does not end, or a clean stop saves no check.
+#[test]
+fn a_disk_is_checked_after_a_crash_but_not_after_a_clean_stop() {
+    let directory = TempDir::new().unwrap();
+    let mut command = executable();
+    command.args("bench disk --files 2100 --duration 1s --timeout 2min --dir".split(' '));
+
+    let output = command.arg(directory.path()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}

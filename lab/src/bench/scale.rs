@@ -7,6 +7,7 @@
 //! The cluster has its own certificate authority and only loopback addresses, so it cannot meet
 //! another cluster.
 
+pub mod disk;
 mod load;
 mod phase;
 mod probe;
@@ -52,7 +53,7 @@ impl ScaleBenchmark {
     /// # Errors
     /// The directory is in use, has other files, or lacks space. Later failures are in the report.
     pub async fn run(&self, world: &World, program: Program) -> Result<ScaleBenchReport, Failure> {
-        Workspace::open(&self.directory)?.check_space(&self.sizes)?;
+        Workspace::open(&self.directory)?.check_space(&self.sizes, 0)?;
 
         let mut sizes = Vec::new();
         for &size in &self.sizes {

@@ -1,5 +1,6 @@
 //! `bench`: measures the speed and the resource usage of a running cluster.
 
+mod disk;
 mod mount;
 mod scale;
 
@@ -87,6 +88,8 @@ enum BenchVerb {
     Mount(mount::MountBenchArgs),
     /// Measure routine work in a made-up cluster with many files
     Scale(scale::ScaleBenchArgs),
+    /// Measure one storage node with many small chunks
+    Disk(disk::DiskBenchArgs),
 }
 
 const S3_EXAMPLES: &str = "\
@@ -158,6 +161,7 @@ impl BenchArgs {
         match verb {
             Some(BenchVerb::S3(arguments)) => return arguments.run(),
             Some(BenchVerb::Mount(arguments)) => return arguments.run(),
+            Some(BenchVerb::Disk(arguments)) => return arguments.run(),
             Some(BenchVerb::Scale(arguments)) => return arguments.run(),
             None => {}
         }

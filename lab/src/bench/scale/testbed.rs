@@ -17,6 +17,7 @@ use dfs_machine::node::environment::open_without_metrics;
 use dfs_nodes::settings::{NodeSettings, SettingsFile, Sources};
 use dfs_nodes::{DirectoryDisk, Environment, seed};
 use dfs_transport::world::World;
+use rustix::process::{Pid, Signal, kill_process};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs;
@@ -256,6 +257,24 @@ impl Testbed {
             let _ = child.kill();
             let _ = child.wait();
         }
+    }
+
+    /// Stops a process with SIGTERM, and waits until it has exited. The caller must limit the time.
+    pub async fn stop(&self, process: ClusterProcess) -> Result<(), Failure> {
+        if let Some(child) = self.processes.borrow().get(&process) {
+            kill_process(Pid::from_child(child), Signal::TERM).map_err(failed)?;
+        }
+
+        let is_running = || {
+            let mut processes = self.processes.borrow_mut();
+            processes.get_mut(&process).is_some_and(|child| matches!(child.try_wait(), Ok(None)))
+        };
+        while is_running() {
+            sleep(POLL).await;
+        }
+
+        self.kill(process);
+        Ok(())
     }
 
     /// Polls until `condition` is true. The caller must limit the time.

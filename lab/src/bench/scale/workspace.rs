@@ -72,12 +72,14 @@ impl Workspace {
     }
 
     /// Checks that the disk can hold the states that are not generated yet, and the largest run.
-    pub fn check_space(&self, sizes: &[SyntheticCluster]) -> Result<(), Failure> {
+    ///
+    /// `chunk_bytes` is the size of the generated chunks that are really stored.
+    pub fn check_space(&self, sizes: &[SyntheticCluster], chunk_bytes: u64) -> Result<(), Failure> {
         let state_bytes = |size: &SyntheticCluster| size.files * STATE_BYTES_PER_FILE;
         let new_sizes = sizes.iter().filter(|size| !self.state(**size).exists());
         let run_bytes =
             FIXED_BYTES + STATE_COPIES * sizes.iter().map(state_bytes).max().unwrap_or(0);
-        let need = ByteCount(run_bytes + new_sizes.map(state_bytes).sum::<u64>());
+        let need = ByteCount(run_bytes + chunk_bytes + new_sizes.map(state_bytes).sum::<u64>());
 
         let space = rustix::fs::statvfs(&self.root).map_err(failed)?;
         let free_space = ByteCount(space.f_bavail * space.f_frsize);

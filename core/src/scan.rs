@@ -40,6 +40,8 @@ pub enum ScanKind {
     Inventory,
     /// A storage node compares its index with the files on its disk.
     DiskCheck,
+    /// A metadata node verifies its Raft snapshot and log. An item is a MiB.
+    RaftScrub,
 }
 
 impl ScanKind {
@@ -55,6 +57,7 @@ impl ScanKind {
             ScanKind::Scrub => "scrub",
             ScanKind::Inventory => "inventory",
             ScanKind::DiskCheck => "disk-check",
+            ScanKind::RaftScrub => "raft-scrub",
         }
     }
 }

@@ -107,9 +107,11 @@ impl NodeParts {
     pub fn scans(&self) -> Vec<ScanStatus> {
         match &self.role {
             RoleParts::Metadata(namespace) if namespace.raft.is_leader() => {
-                namespace.repair.scans.all()
+                let mut scans = namespace.repair.scans.all();
+                scans.extend(namespace.raft.scrub_status());
+                scans
             }
-            RoleParts::Metadata(_) => Vec::new(),
+            RoleParts::Metadata(namespace) => namespace.raft.scrub_status().into_iter().collect(),
             RoleParts::Storage(..) => Vec::new(),
         }
     }

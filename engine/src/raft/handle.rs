@@ -33,6 +33,7 @@ use dfs_core::meta::{
 use dfs_core::position::{LeadershipId, LogPosition};
 use dfs_core::refusal::Refusal;
 use dfs_core::repair::GroupId;
+use dfs_core::scan::ScanStatus;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::ClusterTime;
 use dfs_core::token::TokenSecret;
@@ -463,6 +464,12 @@ impl RaftHandle {
     #[must_use]
     pub fn low_members(&self) -> Vec<NodeId> {
         self.introductions.low_members()
+    }
+
+    /// Returns the progress of the scrub of this node's snapshot and log, once it has started.
+    #[must_use]
+    pub fn scrub_status(&self) -> Option<ScanStatus> {
+        self.local.network.machine.scrub_status()
     }
 
     /// Returns how this node used its disk at the last check, a few seconds ago.

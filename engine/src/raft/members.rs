@@ -127,7 +127,7 @@ impl MemberUpdater {
             never = self.update_members() => never,
             never = self.watch_own_member() => never,
             never = Box::pin(machine.watch_snapshot()) => never,
-            never = Box::pin(machine.scrub_regularly()) => never,
+            never = Box::pin(machine.scrub_regularly(self.writer.wall_clock.now())) => never,
             never = Box::pin(self.local.purge_regularly()) => never,
             never = Box::pin(rebuilder.run()) => never,
         }

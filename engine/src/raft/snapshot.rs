@@ -215,6 +215,12 @@ pub(super) fn write_back(file: &dyn DiskFile, appended: Range<u64>) -> io::Resul
 /// Reads a snapshot's pages in order, and checks that no pair is missing.
 pub(super) struct PageReader {
     snapshot: SnapshotFile,
+    pub position: PagePosition,
+}
+
+/// How far a [`PageReader`] has read.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct PagePosition {
     /// The offset of the next frame.
     offset: u64,
     /// The number of key-value pairs read so far.
@@ -224,17 +230,19 @@ pub(super) struct PageReader {
 impl PageReader {
     /// Returns the next page, or `None` at the end of an intact file.
     pub(super) fn next_page(&mut self) -> io::Result<Option<Pairs>> {
-        let Frame { kind, payload, end } = self.snapshot.frame_at(self.offset)?;
+        let Frame { kind, payload, end } = self.snapshot.frame_at(self.position.offset)?;
         match kind {
             PAGE => {
                 let pairs: Pairs = codec::decode(&payload)?;
-                self.pairs += pairs.len() as u64;
-                self.snapshot.evict_behind(self.offset..end);
-                self.offset = end;
+                self.position.pairs += pairs.len() as u64;
+                self.snapshot.evict_behind(self.position.offset..end);
+                self.position.offset = end;
                 Ok(Some(pairs))
             }
             // The last frame states the total number of pairs, and must end the file.
-            END if codec::decode::<u64>(&payload)? == self.pairs && end == self.snapshot.length => {
+            END if codec::decode::<u64>(&payload)? == self.position.pairs
+                && end == self.snapshot.length =>
+            {
                 Ok(None)
             }
             _ => Err(CodecError::Damaged.into()),
@@ -243,8 +251,8 @@ impl PageReader {
 
     /// Checks about [`STEP_BYTES`] of the file. Returns true at its end.
     pub(super) fn verify_step(&mut self) -> io::Result<bool> {
-        let step_end = self.offset + STEP_BYTES;
-        while self.offset < step_end {
+        let step_end = self.position.offset + STEP_BYTES;
+        while self.position.offset < step_end {
             if self.next_page()?.is_none() {
                 return Ok(true);
             }
@@ -316,7 +324,7 @@ impl SnapshotFile {
     pub(super) fn reader(&self) -> io::Result<PageReader> {
         self.secret()?;
         let offset = self.frame_at(self.header)?.end;
-        Ok(PageReader { snapshot: self.clone(), offset, pairs: 0 })
+        Ok(PageReader { snapshot: self.clone(), position: PagePosition { offset, pairs: 0 } })
     }
 
     /// Evicts the file from the page cache behind a sequential reader, which has just read `range`.

@@ -24,6 +24,7 @@ mod builder;
 mod divergence;
 mod install;
 mod recovery;
+mod scrub;
 mod snapshot_check;
 mod store;
 mod temporary_file;
@@ -54,6 +55,7 @@ use dfs_core::meta::{self, HistoryProgress, Outcome, StateError, StateOverlay, S
 use dfs_core::read_lease::AppliedChange;
 use dfs_core::refusal::Refusal;
 use dfs_core::repair::GroupId;
+use dfs_core::scan::ScanStatus;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::ClusterTime;
 use dfs_transport::lock::Mutex;
@@ -143,6 +145,7 @@ struct Shared {
     /// The log whose entries are applied.
     log: Mutex<WeakLog>,
     retention: LogRetention,
+    scrub_status: Mutex<Option<ScanStatus>>,
     requests: SnapshotRequests,
     /// The latest digests to compare with those of other metadata nodes.
     checkpoints: Mutex<Checkpoints>,

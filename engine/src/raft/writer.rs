@@ -35,7 +35,7 @@ const STALL_MAX: Duration = Duration::from_secs(10);
 /// Appends commands to the log while this metadata node is the leader.
 pub(super) struct LogWriter {
     local: Arc<LocalMember>,
-    wall_clock: Arc<dyn WallClock>,
+    pub(super) wall_clock: Arc<dyn WallClock>,
     writes: PendingWrites,
     proposals: Batcher<QueuedWrite>,
 }

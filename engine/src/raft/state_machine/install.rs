@@ -81,6 +81,7 @@ impl StateMachine {
                 building: Arc::default(),
                 temporary_files: Arc::default(),
                 log: Mutex::default(),
+                scrub_status: Mutex::default(),
                 retention: Default::default(),
                 requests: Default::default(),
                 checkpoints: Mutex::default(),

@@ -225,7 +225,10 @@ async fn a_start_reads_little_of_a_large_snapshot_and_a_scrub_replaces_it_if_it_
     let machine = open().await.unwrap();
     assert!(host.take_bytes_read() < machine.snapshot_bytes() / 2);
 
-    machine.scrub().await;
+    let mut cursor = None;
+    while let Some(next) = machine.scrub_page(cursor).await.next {
+        cursor = Some(next);
+    }
     machine.check_snapshot().await;
     machine.current_snapshot().unwrap().1.verify().unwrap();
     assert!(machine.has_unreported_snapshot());

@@ -29,10 +29,10 @@ fn encodings_are_those_of_the_releases() {
     catalog.check("raft");
 
     // Exempt some types: the snapshot file already covers `SnapshotHeader`, and the others
-    // implement serde only because openraft requires it.
+    // implement serde only because openraft requires it, or for a disposable scrub position.
     catalog.require_types(
         &Path::new(env!("CARGO_MANIFEST_DIR")).join("src"),
-        &["SnapshotHeader", "Member", "Applied"],
+        &["SnapshotHeader", "Member", "Applied", "ScrubCursor", "PagePosition"],
     );
 }
 

@@ -124,6 +124,7 @@ pub use replica::copies::{KnownChunk, KnownPage, known_chunks};
 pub use replica::group_facts::{chunk_facts, group_facts};
 pub use replica::inventory::{check_inventory, check_writes};
 pub use replica::receipt::{RecordReceipts, find_receipts, receipts};
+pub use replica::search::{convertible_groups, movable_groups};
 pub use replica::surplus::{OtherCopies, UncountCopies, UncountSpreadCopies};
 pub use session::cached::{CachedClaim, cached_claim};
 pub use session::expired::abandoned_sessions;

@@ -34,13 +34,17 @@ mod audit;
 mod backlog;
 mod balancer;
 mod converter;
+mod deletion_history;
 mod explanation;
 mod fill;
 mod lease;
+mod move_search;
 mod outbox;
+mod pace;
 mod plan;
 mod salvage;
 mod scan_schedule;
+mod search;
 mod spread;
 mod stripe;
 mod stripe_plan;
@@ -55,12 +59,15 @@ use crate::format::Added;
 pub use audit::{AUDIT_PACE, assess_audited};
 pub use backlog::{DegradedBlobs, GroupNeeds, RepairBacklog, assess};
 pub use balancer::{BalanceLeft, BalanceState, BalanceSummary, Balancer};
-pub use converter::{CodingProgress, Converter};
+pub use converter::{CodingProgress, Converter, conversion_time};
+pub use deletion_history::{DeletionHistory, DeletionPermit};
 pub use explanation::{ChunkExplanation, ExplainedStripe, NodeVerdict, explain};
 pub use lease::OrderLeases;
 pub use outbox::OrderOutbox;
+pub use pace::{HeartbeatPace, RepairPace, RoundCost};
 pub use plan::{ClusterView, RepairPlan, WaitReason, WaitingChunk, plan};
 pub use scan_schedule::{GroupScan, RecordedNeed, ScanCursor, ScanRange, ScanSchedule};
+pub use search::SearchPage;
 pub use stripe::{ChunkRedundancy, CodingFacts, ParityFacts, StripeFacts, needs_six_hosts};
 
 use crate::capacity::NodeSpace;
@@ -167,6 +174,12 @@ pub struct GroupFacts {
 }
 
 impl GroupFacts {
+    /// Returns the id of the group.
+    #[must_use]
+    pub fn id(&self) -> GroupId {
+        (self.blob, self.group)
+    }
+
     /// Returns true if the group's file is complete: readable (`Visible`) or restorable
     /// (`Removed`).
     fn is_stored(&self) -> bool {

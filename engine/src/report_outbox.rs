@@ -39,9 +39,12 @@ impl ReportOutbox {
             return false;
         }
 
-        // Two kinds of reports are urgent. The leader may wait for the receipt of a finished repair
+        // Two kinds of reports are urgent. The leader may wait for the result of a finished order
         // before it orders more, and a damage report would be lost if this node crashed.
-        let is_urgent = matches!(report, Report::Receipt { .. } | Report::Damaged { .. });
+        let is_urgent = matches!(
+            report,
+            Report::Receipt { .. } | Report::Encoded { .. } | Report::Damaged { .. }
+        );
         reports.push_back(Some(report));
         drop(reports);
 
@@ -63,7 +66,7 @@ impl ReportOutbox {
         }
     }
 
-    /// Waits for an urgent report: the receipt for a repair order, or a damaged chunk.
+    /// Waits for an urgent report: the result of an order, or a damaged chunk.
     ///
     /// These reports should be sent before the next regular heartbeat.
     pub async fn urgent(&self) {

@@ -4,12 +4,12 @@
 //! ([`ScanSchedule`]), the groups that need repair ([`RepairBacklog`]), the orders in progress
 //! ([`OrderLeases`]), and the orders that wait for the next heartbeat of their storage node
 //! ([`OrderOutbox`]). All this is in memory only. After a failover, the next leader starts over.
-//! That may repeat orders, which is harmless.
+//! That may repeat orders, which is harmless. Only the long scans keep their positions.
 //!
 //! Every second, the `NodeWatcher` sends the health of all storage nodes. When a node has finished
 //! an order, its heartbeat contains a receipt, which is stored in the Raft log and then passed to
-//! this actor. Groups are read in rounds, one task at a time. A round reads at most three times
-//! [`REPAIR_PAGE_MAX`] groups. The reply to a heartbeat contains at most
+//! this actor. Groups are read in rounds, one task at a time. A round reads at most four times
+//! [`REPAIR_PAGE_MAX`](dfs_core::limit::REPAIR_PAGE_MAX) groups. A heartbeat's reply has at most
 //! [`ORDERS_PER_HEARTBEAT_MAX`](dfs_core::limit::ORDERS_PER_HEARTBEAT_MAX) orders. In the
 //! supervision tree of a metadata node, the actor starts before the `NodeWatcher`.
 //!
@@ -20,6 +20,7 @@
 mod announcer;
 mod audit;
 mod census;
+mod planning;
 mod round;
 
 use crate::metadata::event_log::EventLog;
@@ -30,13 +31,14 @@ use census::CensusTask;
 use dfs_core::checksum::Digest;
 use dfs_core::health::Problem;
 use dfs_core::id::{ChunkId, NodeId};
-use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::meta::StorageNodes;
 use dfs_core::repair::{
-    Balancer, ChunkExplanation, ClusterView, Converter, DegradedBlobs, GroupFacts, GroupId,
-    KnownNodes, NodeFacts, OrderLeases, OrderOutbox, RepairBacklog, RepairSummary, ScanSchedule,
-    assess, assess_audited, explain, needs_six_hosts, plan,
+    Balancer, ChunkExplanation, ClusterView, Converter, DegradedBlobs, DeletionHistory,
+    DeletionPermit, GroupFacts, GroupId, HeartbeatPace, KnownNodes, NodeFacts, OrderLeases,
+    OrderOutbox, RepairBacklog, RepairPace, RepairSummary, ScanSchedule, assess_audited, explain,
+    needs_six_hosts,
 };
+use dfs_core::scan::ScanKind;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::survival::CensusReport;
 use dfs_core::task::TaskName;
@@ -48,20 +50,14 @@ use dfs_engine::raft::RaftHandle;
 use dfs_supervision::slot::{ActorSlot, AskError};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{OwnedTask, Scope};
+use planning::RoundDemand;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
-use round::{BackgroundScans, FoundGroups, RepairRound, ScannedPage};
+use round::{BackgroundScans, RepairRound};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
-
-/// How soon a group is checked again if its repair is running, or is briefly delayed.
-const RECHECK_AFTER: Duration = Duration::from_secs(5);
-/// How soon a group is checked again if no storage node can repair it now.
-///
-/// A change in any storage node, such as coming back online, triggers the check earlier.
-const RECHECK_STUCK_AFTER: Duration = Duration::from_secs(30);
 
 /// The leader's view of the storage nodes at one moment.
 #[derive(Clone, Debug)]
@@ -111,17 +107,28 @@ pub enum RepairMessage {
     Observed(Observation),
     /// Groups of chunks were read from the metadata. The scheduler now plans their repair.
     Read(Box<RepairRound>),
+    /// The pause after a round is over.
+    PauseEnded,
+    /// The task that stores the position of a search has ended.
+    PositionWritten {
+        /// The search.
+        kind: ScanKind,
+        /// False if the position may not be in the log.
+        is_stored: bool,
+    },
     /// A storage node reported the replicas that it is sending. Reply with its orders.
     Heartbeat(NodeId, Vec<(ChunkId, NodeId)>, RpcReplyPort<NodeOrders>),
     /// Correct these repair results before they are logged, so that none replaces a healthy
     /// replica.
     Judge(Vec<Receipt>, RpcReplyPort<Vec<Receipt>>),
     /// A storage node wants to delete surplus replicas. Reply with the nodes whose replicas count.
-    Alive(NodeId, RpcReplyPort<OtherNodes>),
+    Alive(NodeId, Option<Vec<InventoryRecord>>, RpcReplyPort<OtherNodes>),
+    /// The log has permitted a storage node to delete surplus replicas.
+    Permitted(DeletionPermit),
     /// A storage node has computed a group's parity checksums.
     Encoded(NodeId, GroupId, Vec<Digest>),
-    /// The task that writes erasure coding progress to the log has finished or failed.
-    Advanced,
+    /// The task that writes these groups' conversion steps to the log has finished or failed.
+    Advanced(Vec<GroupId>),
     /// A storage node's receipts are now in the Raft log. Check their chunks again.
     Recorded(NodeId, Vec<Receipt>),
     /// Reply with the progress of repair.
@@ -153,6 +160,10 @@ pub struct RepairHandle {
     lacks_chunks: Arc<AtomicBool>,
     /// True while erasure coding is waiting for a metadata backup.
     awaits_backup: Arc<AtomicBool>,
+    /// The number of client requests since the last observation.
+    client_requests: Arc<AtomicU64>,
+    /// The timing of heartbeats while many orders are in progress.
+    heartbeat_pace: Arc<Mutex<Option<HeartbeatPace>>>,
 }
 
 impl RepairHandle {
@@ -174,6 +185,17 @@ impl RepairHandle {
     #[must_use]
     pub fn awaits_backup(&self) -> bool {
         self.awaits_backup.load(Ordering::Relaxed)
+    }
+
+    /// Counts a client's request. Repair slows down while there are many.
+    pub fn count_client_request(&self) {
+        self.client_requests.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the timing of heartbeats, if many orders are in progress.
+    #[must_use]
+    pub fn heartbeat_pace(&self) -> Option<HeartbeatPace> {
+        *self.heartbeat_pace.lock()
     }
 
     /// Returns the orders for a storage node's heartbeat reply, and marks them as sent.
@@ -219,7 +241,20 @@ impl RepairHandle {
         node: NodeId,
         deadline: Instant,
     ) -> Result<OtherNodes, AskError> {
-        self.slot.ask(|port| RepairMessage::Alive(node, port), deadline).await
+        self.slot.ask(|port| RepairMessage::Alive(node, None, port), deadline).await
+    }
+
+    /// Like [`RepairHandle::alive_without_copies_to`], but only copies of `records` matter.
+    ///
+    /// # Errors
+    /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
+    pub async fn alive_for_deletion(
+        &self,
+        node: NodeId,
+        records: Vec<InventoryRecord>,
+        deadline: Instant,
+    ) -> Result<OtherNodes, AskError> {
+        self.slot.ask(|port| RepairMessage::Alive(node, Some(records), port), deadline).await
     }
 
     /// Returns the state of repair. Empty on a follower.
@@ -301,8 +336,16 @@ struct RepairProgress {
     audit: Option<OwnedTask<()>>,
     /// The task that takes the census. `None` if this node is not the leader.
     census: Option<CensusTask>,
-    /// The task that reads groups of chunks from the metadata. `None` if no groups are being read.
-    reading: Option<OwnedTask<()>>,
+    /// The task that reads the current round's groups, or waits for the end of its pause.
+    round: Option<OwnedTask<()>>,
+    round_started_at: Duration,
+    demand: RoundDemand,
+    pace: RepairPace,
+    deletions: DeletionHistory,
+    /// True once the balancer and the converter have their stored positions.
+    has_resumed: bool,
+    /// The task that stores one of these positions.
+    storing: Option<OwnedTask<()>>,
     copies_made: u64,
     bytes_made: u64,
     orders_failed: u64,
@@ -341,13 +384,15 @@ impl RepairProgress {
     /// Returns the next pages for rebalancing and erasure coding, unless repair has priority.
     fn background_scans(&self) -> BackgroundScans {
         let has_found_all_losses = self.has_listened() && !self.schedule.is_urgent();
+        let needs_positions = !self.has_resumed;
         if !has_found_all_losses || self.backlog.is_busy() {
-            return BackgroundScans::default();
+            return BackgroundScans { needs_positions, ..BackgroundScans::default() };
         }
 
         BackgroundScans {
             rebalancing: self.balancer.next_page(),
             coding: self.converter.next_page(),
+            needs_positions,
         }
     }
 
@@ -370,7 +415,7 @@ impl RepairProgress {
         // A full backlog holds only part of the work. In that case, estimate the total from the
         // data on dead and draining nodes, all of which must be copied.
         let mut remaining_bytes = backlog_bytes;
-        if self.backlog.is_full() {
+        if self.backlog.is_nearly_full() {
             let is_leaving = |node: &&NodeFacts| match node.mode {
                 NodeMode::Active => node.health == Health::Dead && !node.is_awaited,
                 mode => !mode.stays(),
@@ -429,8 +474,19 @@ impl RepairState {
         {
             progress.backlog.hurry_all(now);
         }
+        if progress.observation.as_ref().is_none_or(|old| old.settings != observation.settings) {
+            progress.demand = RoundDemand::Counters;
+        }
+
+        let handle = &self.arguments.handle;
+        progress.pace.observe(handle.client_requests.swap(0, Ordering::Relaxed));
+        progress.pace.note_orders(progress.unfinished_orders(), now);
+        *handle.heartbeat_pace.lock() =
+            progress.pace.heartbeats(observation.nodes.len(), &observation.settings, now);
+        progress.deletions.expire(now);
         progress.observation = Some(observation);
 
+        self.update_searches(me);
         self.announce();
         self.read(me);
     }
@@ -441,130 +497,6 @@ impl RepairState {
         let now = self.now();
         self.arguments.handle.lacks_chunks.store(summary.chunks_unavailable > 0, Ordering::Relaxed);
         self.progress.announcer.observe(summary, now, &self.arguments.events);
-    }
-
-    /// Starts a task that reads the chunk groups for the next round of repair planning.
-    ///
-    /// Does nothing on a follower, while such a task is running, or if no group is due.
-    fn read(&mut self, me: &ActorRef<RepairMessage>) {
-        let now = self.now();
-        let progress = &mut self.progress;
-        if progress.reading.is_some() || progress.observation.is_none() {
-            return;
-        }
-
-        let may_plan = progress.leases.begin_round();
-        // Publish that repair is idle: the deletion of freed blobs waits for that.
-        if !progress.leases.copies_may_run(now) {
-            *self.arguments.handle.no_copies_at.lock() = Some(Instant::now());
-        }
-
-        // A round reads the backlog's due groups, one page of the scan for missing replicas, and
-        // the pages for rebalancing and erasure coding.
-        let due = if may_plan { progress.backlog.due(now, REPAIR_PAGE_MAX) } else { Vec::new() };
-        let page = progress.schedule.next(now);
-        let scans = progress.background_scans();
-        if due.is_empty() && page.is_none() && scans.is_empty() {
-            return;
-        }
-
-        let arguments = self.arguments.clone();
-        let me = me.clone();
-        let reading = async move {
-            let round = RepairRound::read(&arguments, due, page, scans).await;
-            let _ = me.send_message(RepairMessage::Read(Box::new(round)));
-        };
-        progress.reading =
-            Some(self.arguments.scope.spawn_transient(TaskName::RepairScan, reading).owned());
-    }
-
-    /// Plans the repair of a round's groups, and queues orders for the storage nodes.
-    fn plan(&mut self, round: RepairRound, me: &ActorRef<RepairMessage>) {
-        let now = self.now();
-        let progress = &mut self.progress;
-        progress.reading = None;
-        progress.update_drops(&self.arguments.raft.storage_nodes());
-
-        // Stop if this node no longer leads, or if the read failed.
-        let (Some(observation), Some(contents)) = (&progress.observation, round.found) else {
-            return;
-        };
-        let FoundGroups { groups, next, movable, convertible, coding } = contents;
-        progress.converter.note(coding);
-
-        // Groups that no longer exist need no repair.
-        for id in round
-            .due
-            .iter()
-            .filter(|id| !groups.iter().any(|group| (group.blob, group.group) == **id))
-        {
-            progress.backlog.forget(*id);
-        }
-
-        // Find the groups that need repair, and update the backlog.
-        let mut groups_to_repair = Vec::new();
-        for group in groups {
-            let needs = assess(&group, &observation.nodes);
-            if observation.listened {
-                progress.converter.review(&group, &observation.nodes);
-            }
-            if let Some(since) = progress.backlog.note(&group, needs, now) {
-                groups_to_repair.push((group, since));
-            }
-        }
-
-        if let Some(page) = &round.page {
-            progress.schedule.read(page, next, now);
-        }
-
-        // Plan the repairs, and schedule each group's next check.
-        let time = self.arguments.raft.cluster_time();
-        let view =
-            ClusterView { nodes: &observation.nodes, listened: observation.listened, now, time };
-        let mut plan = plan(&groups_to_repair, &view, &mut progress.leases);
-        let waits = plan.waits();
-        for (group, _) in &groups_to_repair {
-            let id = (group.blob, group.group);
-            let waits = waits.get(&id).copied();
-            progress.balancer.choose_surplus(group, &view);
-            let is_stuck = waits.is_some_and(|(reason, _)| reason.is_stuck());
-            let delay = if is_stuck { RECHECK_STUCK_AFTER } else { RECHECK_AFTER };
-            progress.backlog.planned(id, waits, now + delay);
-        }
-
-        // Plan rebalancing and erasure coding after repair, which has priority.
-        if let Some(ScannedPage { groups, next }) = movable {
-            plan.orders.extend(progress.balancer.plan(&groups, next, &view, &mut progress.leases));
-        }
-        if let Some(ScannedPage { groups, next }) = convertible {
-            let RepairProgress { converter, leases, balancer, .. } = progress;
-            plan.orders.extend(converter.plan(&groups, next, &view, leases, balancer));
-        }
-
-        for (node, task) in plan.orders {
-            progress.outbox.put(node, Order { mark: round.mark, task, token: None }, now);
-        }
-
-        // Track since when repair has been busy, for the estimate of its remaining time.
-        if progress.leases.copies() == 0 {
-            progress.busy_period = None;
-        } else {
-            progress
-                .busy_period
-                .get_or_insert(BusyPeriod { started_at: now, bytes_before: progress.bytes_made });
-        }
-
-        // Announce a new repair now, because a short one could finish before the next observation.
-        if progress.leases.copies() > 0 && !progress.announcer.has_announced_repair() {
-            self.announce();
-        }
-
-        // Start the next round at once if a scan is urgent or has more pages due. Otherwise the
-        // next observation starts it.
-        if self.progress.schedule.is_urgent() || !self.progress.background_scans().is_empty() {
-            self.read(me);
-        }
-        self.advance_coding(me);
     }
 
     /// Writes pending erasure coding progress to the log, unless such a write is running.
@@ -579,6 +511,7 @@ impl RepairState {
         }
         let Some(command) = converter.next_command(&observation.nodes) else { return };
 
+        let groups = command.steps.iter().map(|(group, _)| *group).collect();
         let raft = self.arguments.raft.clone();
         let me = me.clone();
         let write = async move {
@@ -588,10 +521,35 @@ impl RepairState {
                     "steps of erasure coding were not recorded, and are planned again"
                 );
             }
-            let _ = me.send_message(RepairMessage::Advanced);
+            let _ = me.send_message(RepairMessage::Advanced(groups));
         };
         *advancing =
             Some(self.arguments.scope.spawn_transient(TaskName::CodingProgress, write).owned());
+    }
+
+    /// Plans the next stage of the groups whose conversion steps were just written.
+    fn advanced(&mut self, groups: Vec<GroupId>, me: &ActorRef<RepairMessage>) {
+        let now = self.now();
+        for group in groups {
+            self.progress.backlog.follow_up(group, now);
+        }
+
+        self.progress.advancing = None;
+        self.progress.demand = RoundDemand::Counters;
+        self.advance_coding(me);
+        self.read(me);
+    }
+
+    /// Ends the storing of a search's position. A position that was not stored is offered again.
+    fn position_written(&mut self, kind: ScanKind, is_stored: bool) {
+        let RepairProgress { balancer, converter, storing, .. } = &mut self.progress;
+        *storing = None;
+
+        for scan in [balancer.checkpoint(), converter.checkpoint()] {
+            if scan.kind() == kind && !is_stored {
+                scan.handle_store_failure();
+            }
+        }
     }
 
     /// Replies with a storage node's repair orders, unless the caller has stopped waiting.
@@ -620,6 +578,7 @@ impl RepairState {
     /// Corrects the results of repair orders, so that a new replica never replaces a healthy one.
     ///
     /// Clears `replaces` unless the old replica's node is dead, is leaving, or has lost its data.
+    /// Also keeps a result valid if its target has only deleted other chunks since the order.
     fn judge(&self, mut receipts: Vec<Receipt>) -> Vec<Receipt> {
         let nodes = self.progress.observation.as_ref().map(|observation| &observation.nodes);
         let is_leaving = |node: &NodeFacts| node.health == Health::Dead || !node.mode.stays();
@@ -631,16 +590,29 @@ impl RepairState {
                 copy.replaces = copy.replaces.filter(|old_holder| is_replaceable(*old_holder));
             }
         }
+        for receipt in &mut receipts {
+            self.progress.deletions.renew(receipt);
+        }
         receipts
     }
 
     /// Returns the live, active nodes whose replicas count when `node` deletes surplus ones.
     ///
-    /// Returns no nodes, which prevents all deletions, while repair is copying to `node` or this
-    /// leader is too new to detect dead nodes.
-    fn alive_without_copies_to(&self, node: NodeId) -> OtherNodes {
+    /// Returns no nodes, which prevents the deletions, while repair is copying one of the `records`
+    /// to `node`, or this leader is too new to detect dead nodes. `None` stands for all chunks.
+    fn alive_without_copies_to(
+        &self,
+        node: NodeId,
+        records: Option<&[InventoryRecord]>,
+    ) -> OtherNodes {
+        let leases = &self.progress.leases;
+        let is_arriving = |record: &InventoryRecord| {
+            leases.of_chunk(record.chunk, record.epoch).any(|(target, _)| target == node)
+        };
         // `takes` counts the copies that the node is receiving.
-        let is_target = self.progress.leases.busy(node).takes > 0;
+        let is_target = leases.busy(node).takes > 0
+            && records.is_none_or(|records| records.iter().any(is_arriving));
+
         let Some(observation) = &self.progress.observation else { return OtherNodes::default() };
         if is_target || !observation.listened {
             return OtherNodes::default();
@@ -684,7 +656,12 @@ impl RepairState {
             if receipt.reports_loss() {
                 progress.backlog.add_suspect(group, now);
             }
-            progress.backlog.hurry(group, now);
+            if copied_bytes.is_some() {
+                progress.balancer.handle_copied();
+                progress.backlog.follow_up(group, now);
+            } else {
+                progress.backlog.hurry(group, now);
+            }
         }
 
         self.read(me);
@@ -703,6 +680,8 @@ impl RepairState {
             }
             if let Some(needs) = assess_audited(group, &observation.nodes) {
                 progress.backlog.note(group, needs, now);
+            } else {
+                progress.balancer.review(group, &observation.nodes);
             }
         }
         self.read(me);
@@ -765,7 +744,7 @@ impl RepairState {
         let mut summary = RepairSummary {
             listened: true,
             swept,
-            more: backlog.is_full(),
+            more: backlog.is_nearly_full(),
             copies_under_way: leases.copies() as u64,
             verifies_under_way: leases.verifies() as u64,
             copies_made: progress.copies_made,
@@ -835,8 +814,15 @@ impl Actor for RepairScheduler {
             RepairMessage::Read(round) => state.plan(*round, &me),
             RepairMessage::Heartbeat(node, copying, port) => state.hand_out(node, &copying, port),
             RepairMessage::Judge(receipts, port) => drop(port.send(state.judge(receipts))),
-            RepairMessage::Alive(node, port) => {
-                drop(port.send(state.alive_without_copies_to(node)))
+            RepairMessage::Alive(node, records, port) => {
+                drop(port.send(state.alive_without_copies_to(node, records.as_deref())))
+            }
+            RepairMessage::Permitted(permit) => {
+                state.progress.deletions.record(&permit, state.started.elapsed());
+            }
+            RepairMessage::PauseEnded => state.end_round(&me),
+            RepairMessage::PositionWritten { kind, is_stored } => {
+                state.position_written(kind, is_stored);
             }
             RepairMessage::Recorded(node, receipts) => state.recorded(node, &receipts, &me),
             RepairMessage::Encoded(node, group, checksums) => {
@@ -846,10 +832,7 @@ impl Actor for RepairScheduler {
                     state.advance_coding(&me);
                 }
             }
-            RepairMessage::Advanced => {
-                state.progress.advancing = None;
-                state.advance_coding(&me);
-            }
+            RepairMessage::Advanced(groups) => state.advanced(groups, &me),
             RepairMessage::Census(port) => match &state.progress.census {
                 Some(census) => census.ask(port),
                 None => drop(port.send(CensusReport::default())),

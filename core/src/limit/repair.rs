@@ -18,7 +18,7 @@ pub const REPAIR_BACKLOG_MAX: usize = 16_384;
 /// Maximum number of groups in the repair backlog that only need verification.
 ///
 /// The rest of the backlog is reserved for groups with missing replicas.
-pub const REPAIR_BACKLOG_VERIFIES_MAX: usize = REPAIR_BACKLOG_MAX / 4;
+pub const REPAIR_BACKLOG_VERIFIES_MAX: usize = REPAIR_BACKLOG_MAX / 2;
 /// Number of groups with unreadable chunks that the repair backlog never evicts.
 pub const REPAIR_BACKLOG_UNREADABLE_MIN: usize = DEGRADED_BLOBS_MAX;
 
@@ -48,7 +48,7 @@ pub const CENSUS_GROUPS_PER_UPDATE: usize = 512;
 pub const CHANGED_GROUPS_MAX: usize = 262_144;
 
 /// Maximum number of replicas that repair creates at once in the whole cluster.
-pub const REPAIR_COPIES_MAX: usize = 1024;
+pub const REPAIR_COPIES_MAX: usize = 4096;
 /// Maximum number of unfinished repair orders per node.
 ///
 /// The limit applies separately to sending, receiving and verifying replicas.
@@ -121,11 +121,15 @@ pub const CONVERSION_BYTES_PER_DISK_MAX: u64 = 32 << 30;
 /// Time after which a conversion whose shards do not fit is abandoned, in seconds.
 pub const CONVERSION_STALL_S: u32 = 10 * 60;
 /// Maximum number of groups whose parity one storage node is ordered to compute at once.
-pub const ENCODINGS_PER_NODE_MAX: usize = 2;
+pub const ENCODINGS_PER_NODE_MAX: usize = 64;
+/// A storage node gets further orders to compute parity while it has less data than this to encode.
+pub const ENCODING_BYTES_PER_NODE_MAX: u64 = 128 << 20;
 /// Time after which an order to compute parity no longer counts as in progress, in milliseconds.
 pub const ENCODING_LEASE_MS: u64 = 3 * 60 * 1000;
 /// Maximum age of backups of the metadata while erasure coding waits for one, in milliseconds.
-pub const CODING_BACKUP_AGE_MS: u64 = 5 * 60 * 1000;
+pub const CODING_BACKUP_AGE_MS: u64 = 30 * 1000;
+/// Replaces [`CODING_BACKUP_AGE_MS`] for a node of 0.2.0, whose backups each copy all metadata.
+pub const CODING_FULL_BACKUP_AGE_MS: u64 = 5 * 60 * 1000;
 /// Erasure coding is held back this long after a client too old to read it is seen, in
 /// milliseconds.
 pub const OLD_CLIENT_KEPT_MS: u64 = 7 * 24 * 60 * 60 * 1000;

@@ -8,4 +8,5 @@ pub mod found_parity;
 pub mod group_facts;
 pub mod inventory;
 pub mod receipt;
+pub mod search;
 pub mod surplus;

@@ -261,6 +261,8 @@ pub struct RepairBacklog {
     ranks: BTreeSet<(Urgency, GroupId)>,
     /// Number of groups that have replicas to check but none to make ([`Urgency::Unverified`]).
     unverified: usize,
+    /// Number of groups whose missing replicas can be made ([`Urgency::Repairable`]).
+    repairable: usize,
     /// Number of groups that have a chunk without a live replica.
     unreadable: usize,
     /// Number of chunks that are confined to one host.
@@ -296,8 +298,36 @@ impl BacklogEntry {
     /// A group that only waits for busy nodes is always due. Otherwise less urgent groups would
     /// take those nodes as soon as they become free.
     fn is_due(&self, now: Duration) -> bool {
-        self.due <= now || self.waits.is_some_and(|(reason, _)| reason.is_busy())
+        self.due <= now || self.awaits_busy_nodes()
     }
+
+    fn awaits_busy_nodes(&self) -> bool {
+        self.waits.is_some_and(|(reason, _)| reason.is_busy())
+    }
+}
+
+/// A group whose repair can be planned now.
+struct DueGroup {
+    id: GroupId,
+    rank: Urgency,
+    due: Duration,
+}
+
+/// Removes the `count` groups with the lowest keys, and returns them in order.
+///
+/// It does not sort the others, because this runs on the whole backlog in every round.
+fn take_lowest<K: Ord>(
+    groups: &mut Vec<DueGroup>,
+    count: usize,
+    key: impl Fn(&DueGroup) -> K,
+) -> Vec<GroupId> {
+    if count < groups.len() {
+        groups.select_nth_unstable_by_key(count, &key);
+    }
+
+    let count = count.min(groups.len());
+    groups[..count].sort_unstable_by_key(key);
+    groups.drain(..count).map(|group| group.id).collect()
 }
 
 impl RepairBacklog {
@@ -305,6 +335,14 @@ impl RepairBacklog {
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.groups.len() >= REPAIR_BACKLOG_MAX
+    }
+
+    /// Returns true if the backlog may hold only a part of the groups that need repair.
+    ///
+    /// During a large repair it is rarely quite full, because repaired groups keep leaving.
+    #[must_use]
+    pub fn is_nearly_full(&self) -> bool {
+        self.groups.len() >= REPAIR_BACKLOG_MAX / 4 * 3
     }
 
     /// Returns the number of chunks in the backlog that are confined to one host.
@@ -346,8 +384,23 @@ impl RepairBacklog {
     ///
     /// Does nothing while many groups wait for a check.
     pub fn add_suspect(&mut self, id: GroupId, now: Duration) {
-        let has_space = !self.is_full() && self.unverified < REPAIR_BACKLOG_VERIFIES_MAX / 4;
-        if has_space && !self.groups.contains_key(&id) {
+        if self.unverified < REPAIR_BACKLOG_VERIFIES_MAX / 4 {
+            self.add_unassessed(id, now);
+        }
+    }
+
+    /// Makes a group due now, because one step of its repair, move or conversion has ended.
+    ///
+    /// If the backlog has no space for the group, a scan finds it later.
+    pub fn follow_up(&mut self, id: GroupId, now: Duration) {
+        self.hurry(id, now);
+        if self.unverified < REPAIR_BACKLOG_VERIFIES_MAX {
+            self.add_unassessed(id, now);
+        }
+    }
+
+    fn add_unassessed(&mut self, id: GroupId, now: Duration) {
+        if !self.is_full() && !self.groups.contains_key(&id) {
             let needs = GroupNeeds { unverified: true, ..GroupNeeds::default() };
             self.put(id, BacklogEntry { needs, since: now, due: now, waits: None, stuck: false });
         }
@@ -358,9 +411,11 @@ impl RepairBacklog {
         // Some slots are reserved for unreadable groups, so that `status` can report them.
         let has_reserved_slot =
             newcomer.is_unreadable() && self.unreadable < REPAIR_BACKLOG_UNREADABLE_MIN;
-        // Groups that only need verification have a lower limit of their own.
+        // Groups that only need verification have a lower limit of their own. During a large
+        // repair they wait in the index, because their checks would take most of its orders.
+        let is_large_repair = self.repairable >= REPAIR_BACKLOG_MAX / 2;
         let exceeds_verify_limit = newcomer.rank() == Urgency::Unverified
-            && self.unverified >= REPAIR_BACKLOG_VERIFIES_MAX;
+            && (is_large_repair || self.unverified >= REPAIR_BACKLOG_VERIFIES_MAX);
         if exceeds_verify_limit && !has_reserved_slot {
             return false;
         }
@@ -389,6 +444,7 @@ impl RepairBacklog {
     fn put(&mut self, id: GroupId, entry: BacklogEntry) {
         let rank = entry.rank();
         self.unverified += usize::from(rank == Urgency::Unverified);
+        self.repairable += usize::from(matches!(rank, Urgency::Repairable { .. }));
         self.unreadable += usize::from(entry.is_unreadable());
         self.confined += u64::from(entry.needs.chunks_confined);
 
@@ -401,6 +457,7 @@ impl RepairBacklog {
         let entry = self.groups.remove(&id)?;
 
         self.unverified -= usize::from(entry.rank() == Urgency::Unverified);
+        self.repairable -= usize::from(matches!(entry.rank(), Urgency::Repairable { .. }));
         self.unreadable -= usize::from(entry.is_unreadable());
         self.confined -= u64::from(entry.needs.chunks_confined);
         self.ranks.remove(&(entry.rank(), id));
@@ -418,15 +475,13 @@ impl RepairBacklog {
     /// Three quarters are chosen by urgency, and the rest by how long they have been due.
     #[must_use]
     pub fn due(&self, now: Duration, limit: usize) -> Vec<GroupId> {
-        let due_entry = |id: &GroupId| self.groups.get(id).filter(|entry| entry.is_due(now));
-        let mut by_urgency =
-            self.ranks.iter().map(|(_, id)| *id).filter(|id| due_entry(id).is_some());
-        let mut ids: Vec<GroupId> = by_urgency.by_ref().take(limit - limit / 4).collect();
+        let due_entries = self.groups.iter().filter(|(_, entry)| entry.is_due(now));
+        let mut groups: Vec<DueGroup> = due_entries
+            .map(|(id, entry)| DueGroup { id: *id, rank: entry.rank(), due: entry.due })
+            .collect();
 
-        let mut others: Vec<GroupId> = by_urgency.collect();
-        others.sort_by_key(|id| due_entry(id).map(|entry| entry.due));
-        ids.extend(others.into_iter().take(limit / 4));
-
+        let mut ids = take_lowest(&mut groups, limit - limit / 4, |group| (group.rank, group.id));
+        ids.extend(take_lowest(&mut groups, limit / 4, |group| (group.due, group.rank, group.id)));
         ids
     }
 
@@ -520,7 +575,7 @@ impl RepairBacklog {
     #[must_use]
     pub fn is_busy(&self) -> bool {
         self.unverified >= REPAIR_BACKLOG_VERIFIES_MAX / 2
-            || self.waits().into_keys().any(WaitReason::is_busy)
+            || self.groups.values().any(BacklogEntry::awaits_busy_nodes)
     }
 
     /// Returns when a group was first found to need repair, if it is in the backlog.

@@ -8,37 +8,35 @@
 //! A *wave* is the set of moves that are planned from one measurement of the nodes' disk usage.
 
 use super::fill::{Fill, size_on_disk};
+use super::move_search::{MoveSearch, is_well_placed};
 use super::plan::{Destination, choose_source, has_capacity, order_copy};
 use super::stripe::{StripeFacts, in_service, least_limit, strictest_limit};
 use super::stripe_plan::is_newly_coded;
 use super::{
-    ChunkFacts, ClusterView, FileStatus, GroupFacts, GroupScan, KnownNodes, OrderLeases,
-    ScanCursor, ScanRange, WaitReason,
+    ChunkFacts, ClusterView, FileStatus, GroupFacts, GroupId, KnownNodes, OrderLeases, SearchPage,
+    WaitReason,
 };
 use crate::erasure::{CodingStage, Holder};
-use crate::id::{ChunkId, NodeId};
+use crate::id::{BlobNumber, ChunkId, NodeId};
 use crate::limit::{INVENTORY_PAGE_MAX, REPAIR_COPIES_MAX};
 use crate::location::{self, Domains};
 use crate::quorum::keeps_spread;
+use crate::scan::{PacedScan, ScanRecord};
 use crate::settings::ClusterSettings;
+use crate::time::WallTime;
 use crate::wire::membership::{CopyReason, InventoryRecord, OrderTask};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 /// Maximum number of replica moves planned from one measurement of disk usage (a wave).
-const WAVE_MOVES_MAX: usize = 16_384;
+const WAVE_MOVES_MAX: usize = 131_072;
 /// How long it takes until heartbeats reflect a finished move. This includes the pause between two
 /// scans.
 const SETTLE: Duration = Duration::from_secs(20);
 /// A batch of moves (a wave) ends at most this long after its last order, even if unfinished.
 const SETTLE_MAX: Duration = Duration::from_secs(30 * 60);
-/// Minimum pause between two searches of all groups.
-const SEARCH_PAUSE: Duration = Duration::from_secs(60);
-/// The pause after a search that found nothing is this many times as long as the search.
-const PAUSE_SHARE: u32 = 9;
-/// Maximum number of pages of chunk groups to scan between two calls of [`Balancer::observe`].
-const PAGES_MAX: u32 = 16;
 /// For how many milliseconds a node can accumulate unused rebalancing bandwidth.
 ///
 /// Orders arrive in bursts, because they travel with heartbeat replies.
@@ -91,16 +89,6 @@ pub struct BalanceLeft {
     pub time: Duration,
 }
 
-/// A search of all groups for replicas that should move.
-#[derive(Clone, Debug, Default)]
-struct Search {
-    began: Duration,
-    /// Where the next page starts. `None` for the first page.
-    after: Option<ScanCursor>,
-    /// True if replicas moved or nodes changed during the search, so that it has to be repeated.
-    is_stale: bool,
-}
-
 /// A replica that should be on another node.
 struct Move<'c> {
     chunk: &'c ChunkFacts,
@@ -145,10 +133,7 @@ pub struct Balancer {
     wave: BTreeMap<ChunkId, NodeId>,
     /// When the disk usage in heartbeats is expected to reflect the current batch of moves.
     settled_at: Duration,
-    search: Option<Search>,
-    next_search: Duration,
-    /// How many more pages may be searched before the next call of [`Balancer::observe`].
-    pages_left: u32,
+    search: MoveSearch,
     /// The bytes that each node may still send or receive. A move can overdraw the budget.
     budgets: BTreeMap<NodeId, i128>,
     moving_since: Option<RebalanceStart>,
@@ -156,8 +141,8 @@ pub struct Balancer {
     /// The replicas that each node should delete. They are sent with the reply to its next
     /// heartbeat.
     surplus: BTreeMap<NodeId, BTreeSet<InventoryRecord>>,
-    /// The nodes that are deleting replicas, and when they should be done.
-    deleting: BTreeMap<NodeId, Duration>,
+    /// When the nodes should be done deleting replicas.
+    deleting_until: Duration,
     last_move: Duration,
     /// The number and size of the moves ordered so far. Its `state` is not used.
     ordered: BalanceSummary,
@@ -166,8 +151,7 @@ pub struct Balancer {
 impl Balancer {
     /// Updates the balancer from the nodes' current state. Call this about once per second.
     ///
-    /// Refills the bandwidth budgets, ends the current batch of moves (the wave) when it is done,
-    /// and starts or stops the search for replicas to move.
+    /// Refills the bandwidth budgets, and ends the current batch of moves (the wave) if it is done.
     pub fn observe(
         &mut self,
         nodes: &KnownNodes,
@@ -187,11 +171,8 @@ impl Balancer {
         if serving != self.serving || *settings != self.settings {
             self.serving = serving;
             self.settings = settings.clone();
-            self.next_search = now;
             self.surplus.clear();
-            if let Some(search) = &mut self.search {
-                search.is_stale = true;
-            }
+            self.search.handle_change();
         }
 
         // Refill the budgets, like token buckets.
@@ -202,7 +183,6 @@ impl Balancer {
             |node: &NodeId| self.budgets.get(node).unwrap_or(&0) + bytes_per_s * elapsed_ms / 1000;
         self.budgets = nodes.keys().map(|node| (*node, refill(node).min(budget_max))).collect();
         self.observed_at = now;
-        self.pages_left = PAGES_MAX;
 
         // `wave` is the current batch of moves, and `settled_at` is when heartbeats should reflect
         // it. Postpone that time while copies run. Once it has passed, measure the disk usage
@@ -210,7 +190,6 @@ impl Balancer {
         if leases.copied_chunks().any(|chunk| self.wave.contains_key(&chunk)) {
             self.settled_at = now + SETTLE;
         }
-        self.deleting.retain(|_, until| now < *until);
         if now >= self.settled_at.min(self.last_move + SETTLE_MAX) {
             self.wave.clear();
             self.fills.clear();
@@ -218,28 +197,57 @@ impl Balancer {
         for (node, facts) in nodes_in_service() {
             self.fills.entry(*node).or_insert(Fill::of(facts));
         }
+    }
 
-        // Stop searching if rebalancing is off or pointless. Otherwise start a search when one is
-        // due.
-        if bytes_per_s == 0 || !self.may_need_moves() {
-            self.search = None;
-            self.next_search = now;
-            if self.wave.is_empty() {
-                self.moving_since = None;
-            }
-        } else if self.search.is_none() && self.wave.is_empty() && now >= self.next_search {
-            self.search = Some(Search { began: now, ..Search::default() });
+    /// Starts or stops the search for replicas to move.
+    ///
+    /// Call this after [`Balancer::observe`], once the leader knows the health of all nodes.
+    pub fn update_search(&mut self, view: &ClusterView<'_>) {
+        let is_uneven = self.is_uneven();
+        let is_moving = !self.wave.is_empty();
+        self.search.update(view.nodes, &self.settings, is_uneven, is_moving, view.now);
+
+        if !is_moving && !self.search.is_running() {
+            self.moving_since = None;
         }
     }
 
-    /// Returns true if moving replicas might improve their spread or even out disk usage.
-    fn may_need_moves(&self) -> bool {
-        // Replicas can be misplaced only if there are several zones (or racks, or hosts), and some
-        // nodes share one.
-        let domains: Vec<Domains> = self.serving.iter().map(|node| node.domains).collect();
-        let can_be_misplaced =
-            Domains::count(&domains).iter().any(|count| (2..domains.len()).contains(count));
+    /// Continues the previous leader's search.
+    pub fn resume(&mut self, record: Option<ScanRecord>, now: Duration, wall_time: WallTime) {
+        self.search.resume(record, now, wall_time);
+    }
 
+    /// Returns the scan that shows and stores the search's current position.
+    pub fn checkpoint(&mut self) -> &mut PacedScan {
+        self.search.checkpoint()
+    }
+
+    /// Records the number of the next blob, which was just read from the metadata.
+    pub fn note(&mut self, next_blob: BlobNumber, now: Duration) {
+        self.search.note(next_blob, now);
+    }
+
+    /// Returns true if the search waits for [`Balancer::note`].
+    #[must_use]
+    pub fn awaits_blobs(&self) -> bool {
+        self.search.awaits_blobs()
+    }
+
+    /// Lets the search return to a group that needs no repair, if its spread could be better.
+    pub fn review(&mut self, group: &GroupFacts, nodes: &KnownNodes) {
+        let is_converting = group.coding().is_some() && !group.is_coded();
+        if !is_converting && !is_well_placed(group, nodes) {
+            self.search.groups.revisit(group.id());
+        }
+    }
+
+    /// Notes that a copy has ended, so that a waiting move may fit now.
+    pub fn handle_copied(&mut self) {
+        self.search.groups.unblock();
+    }
+
+    /// Returns true if moving replicas might even out disk usage.
+    fn is_uneven(&self) -> bool {
         // Disk usage is uneven if some node can give `min_bytes`, the smallest worthwhile amount,
         // to the node that would be emptiest after receiving them.
         let fills = || self.fills.values().copied();
@@ -248,21 +256,14 @@ impl Balancer {
             Fill { used: fill.used.saturating_add(min_bytes), ..*fill }.fraction()
         });
 
-        can_be_misplaced
-            || emptiest
-                .is_some_and(|emptiest| fills().any(|fill| fill.can_give(emptiest, min_bytes)))
+        emptiest.is_some_and(|emptiest| fills().any(|fill| fill.can_give(emptiest, min_bytes)))
     }
 
     /// Returns the next page of chunk groups to search for moves, or `None` if the search must
     /// wait.
     #[must_use]
-    pub fn next_page(&self) -> Option<GroupScan> {
-        let search = self.search.as_ref()?;
-        if self.pages_left == 0 || !self.may_move() {
-            return None;
-        }
-
-        Some(GroupScan { range: ScanRange::All, after: search.after.clone(), number: 0 })
+    pub fn next_page(&self) -> Option<Range<GroupId>> {
+        self.search.groups.next_page().filter(|_| self.search.is_running() && self.may_move())
     }
 
     /// Returns true if some node has bandwidth left, and `wave`, the batch of moves, is not full.
@@ -271,96 +272,85 @@ impl Balancer {
     }
 
     /// Returns true if the node has rebalancing bandwidth left.
-    fn has_budget(&self, node: NodeId) -> bool {
+    pub(super) fn has_budget(&self, node: NodeId) -> bool {
         self.budgets.get(&node).is_some_and(|budget| *budget > 0)
     }
 
     /// Plans moves for one page of groups, and returns each order with the node that executes it.
     ///
-    /// The search then continues at `next`. If some moves have to wait, it reads the same page
-    /// again.
+    /// If some moves have to wait, the next page begins with the first of them.
     pub fn plan(
         &mut self,
-        groups: &[GroupFacts],
-        next: Option<ScanCursor>,
+        page: &SearchPage,
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
     ) -> Vec<(NodeId, OrderTask)> {
-        let Some(mut search) = self.search.take() else { return Vec::new() };
+        if !self.search.groups.expects(page) {
+            return Vec::new();
+        }
 
         let mut orders = Vec::new();
-        let mut must_wait = false;
-        for group in groups
-            .iter()
-            .filter(|group| group.purpose != FileStatus::Gone && !group.group.is_parity())
-        {
-            // Move an erasure-coded group shard by shard, but not while its parity is being built.
-            if let Some(facts) =
-                group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving)
-            {
-                if !group.is_coded() {
-                    continue;
-                }
-                for stripe in &facts.stripes {
-                    match self.plan_shard_move(stripe, view, leases) {
-                        Ok(order) => orders.push(order),
-                        Err(reason) => must_wait |= reason.is_busy(),
-                    }
-                }
-                continue;
+        let mut first_waiting = None;
+        for group in page.groups.iter().filter(|group| group.purpose != FileStatus::Gone) {
+            // Return to a group whose best move may be impossible only for now.
+            if !is_well_placed(group, view.nodes) || leases.has_recent_failure(group) {
+                self.search.groups.postpone(group.blob);
             }
 
-            // Most chunks of a group are on the same nodes. If one cannot move, skip the following
-            // ones with the same replicas.
-            let mut unmovable_replicas = None;
-            // Also move misplaced chunks of open uploads, whose commit may be waiting for a replica
-            // in another failure domain.
-            for chunk in group
-                .chunks
-                .iter()
-                .filter(|chunk| group.is_stored() || chunk.is_misplaced(view.nodes))
-            {
-                if unmovable_replicas == Some(&chunk.copies) || self.wave.contains_key(&chunk.chunk)
-                {
-                    continue;
-                }
-                match self.plan_move(chunk, group.replication, view, leases) {
+            for outcome in self.plan_group(group, view, leases) {
+                match outcome {
                     Ok(order) => orders.push(order),
-                    Err(reason) => {
-                        unmovable_replicas = Some(&chunk.copies);
-                        must_wait |= reason.is_busy();
+                    Err(reason) if reason.is_busy() => {
+                        first_waiting = first_waiting.or(Some(group.id()));
                     }
+                    Err(_) => {}
                 }
             }
         }
 
-        // A search that moved replicas must be repeated, because further moves may now be useful.
-        search.is_stale |= !orders.is_empty();
-        if must_wait {
-            self.pages_left = 0;
-            self.search = Some(search);
-        } else {
-            self.pages_left = self.pages_left.saturating_sub(1);
-            self.advance_search(search, next, view.now);
+        if !orders.is_empty() {
+            self.search.handle_move();
         }
+        self.search.groups.advance(page, first_waiting, view.now);
         orders
     }
 
-    /// Continues the search at `next`, or schedules another search if this one is complete.
-    fn advance_search(&mut self, search: Search, next: Option<ScanCursor>, now: Duration) {
-        if next.is_some() {
-            self.search = Some(Search { after: next, ..search });
-        } else if !search.is_stale {
-            // The search found nothing to move. Pause in proportion to how long it took.
-            self.next_search =
-                now + SEARCH_PAUSE.max(now.saturating_sub(search.began) * PAUSE_SHARE);
-            self.moving_since = None;
-        } else if self.wave.is_empty() {
-            // The search is stale, because replicas or nodes changed meanwhile. No moves are in
-            // progress (`wave`), so repeat it now. Otherwise `observe` repeats it once they are
-            // done.
-            self.search = Some(Search { began: now, ..Search::default() });
+    /// Tries to move each chunk or stripe of a group. Returns the orders and the reasons to wait.
+    fn plan_group(
+        &mut self,
+        group: &GroupFacts,
+        view: &ClusterView<'_>,
+        leases: &mut OrderLeases,
+    ) -> Vec<Result<(NodeId, OrderTask), WaitReason>> {
+        // Move an erasure-coded group shard by shard, but not while its parity is being built.
+        if let Some(facts) =
+            group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving)
+        {
+            let stripes = facts.stripes.iter().filter(|_| group.is_coded());
+            return stripes.map(|stripe| self.plan_shard_move(stripe, view, leases)).collect();
         }
+
+        // Also move misplaced chunks of open uploads, whose commit may be waiting for a replica in
+        // another failure domain.
+        let chunks =
+            group.chunks.iter().filter(|chunk| group.is_stored() || chunk.is_misplaced(view.nodes));
+
+        // Most chunks of a group are on the same nodes. If one cannot move, skip the following ones
+        // with the same replicas.
+        let mut unmovable_replicas = None;
+        let mut outcomes = Vec::new();
+        for chunk in chunks {
+            if unmovable_replicas == Some(&chunk.copies) || self.wave.contains_key(&chunk.chunk) {
+                continue;
+            }
+
+            let outcome = self.plan_move(chunk, group.replication, view, leases);
+            if outcome.is_err() {
+                unmovable_replicas = Some(&chunk.copies);
+            }
+            outcomes.push(outcome);
+        }
+        outcomes
     }
 
     /// Plans a move of one replica of a chunk.
@@ -440,13 +430,11 @@ impl Balancer {
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
     ) -> Result<(NodeId, OrderTask), WaitReason> {
-        // Count the target's workload twice, to reserve half of its limit for repair. Also wait
-        // while the target is deleting, because the leader does not permit deletions on a node that
-        // receives replicas.
+        // Count the target's workload twice, to reserve half of its limit for repair.
         let workload = leases.busy(to);
         let is_below_limit =
             has_capacity(2 * workload.takes, 2 * workload.incoming_bytes, chunk.length);
-        if !is_below_limit || self.deleting.contains_key(&to) || !self.has_budget(to) {
+        if !is_below_limit || !self.has_budget(to) {
             return Err(WaitReason::TargetsBusy);
         }
 
@@ -684,8 +672,7 @@ impl Balancer {
 
     /// Queues the replica of `chunk` on `node` for deletion, unless the node's queue is full.
     fn queue_surplus_deletion(&mut self, chunk: &ChunkFacts, node: NodeId, view: &ClusterView<'_>) {
-        // Move no replicas to the node for three heartbeats, which gives it time to delete.
-        self.deleting.insert(node, view.now + 3 * self.settings.heartbeat_interval());
+        self.deleting_until = view.now + 3 * self.settings.heartbeat_interval();
 
         let queue = self.surplus.entry(node).or_default();
         if queue.len() < INVENTORY_PAGE_MAX {
@@ -696,16 +683,19 @@ impl Balancer {
     /// Charges a node's bandwidth budget for a conversion to or from erasure coding.
     ///
     /// Returns false if the budget is used up, so that the conversion has to wait.
-    ///
-    /// Conversions also wait while any node is deleting, because the leader does not permit
-    /// deletions on a node that receives replicas.
     pub(super) fn spend(&mut self, node: NodeId, bytes: u64) -> bool {
-        if !self.has_budget(node) || !self.deleting.is_empty() {
+        if !self.has_budget(node) {
             return false;
         }
 
         self.budgets.entry(node).and_modify(|budget| *budget -= i128::from(bytes));
         true
+    }
+
+    /// Returns the number of deletions that wait for a heartbeat.
+    #[must_use]
+    pub fn queued_deletions(&self) -> usize {
+        self.surplus.values().map(BTreeSet::len).sum()
     }
 
     /// Takes the list of replicas that a node should delete.
@@ -753,7 +743,7 @@ impl Balancer {
             BalanceState::Off
         } else if !self.wave.is_empty() {
             BalanceState::Moving
-        } else if self.search.is_some() || !self.deleting.is_empty() {
+        } else if self.search.is_running() || self.observed_at < self.deleting_until {
             BalanceState::Searching
         } else {
             BalanceState::Balanced

@@ -3,17 +3,20 @@
 //! The converter decides when a group gets parity, when its extra replicas may be deleted, and when
 //! it returns to full replication.
 //!
-//! It searches all groups for candidates, and starts each conversion within the rebalancing budget.
-//! From then on, the group is in the repair index, and [`plan`](super::plan()) distributes its
-//! shards. So a new leader finishes the conversions of the previous one.
+//! It visits each blob once it is old enough (`search`), and starts each conversion within
+//! the rebalancing budget. From then on, the group is in the repair index, and
+//! [`plan`](super::plan()) distributes its shards. So a new leader finishes the conversions of the
+//! previous one.
 
+use super::lease::NodeProcess;
+use super::search::{GroupSearch, SearchPage};
 use super::stripe::{StripeFacts, strictest_limit};
 use super::stripe_plan::sources;
 use super::timeline::ParityTimeline;
 use super::working_space::{ConversionBudget, can_begin, can_finish, has_nodes_for_stripe};
 use super::{
-    Balancer, ClusterView, CodingFacts, FileStatus, GroupFacts, GroupId, GroupScan, KnownNodes,
-    OrderLeases, ParityFacts, ScanCursor, ScanRange,
+    Balancer, ClusterView, CodingFacts, FileStatus, GroupFacts, GroupId, KnownNodes, OrderLeases,
+    ParityFacts,
 };
 use crate::checksum::Digest;
 use crate::erasure::{
@@ -22,21 +25,28 @@ use crate::erasure::{
 use crate::health::Problem;
 use crate::id::{BlobNumber, ChunkId, Epoch, NodeId};
 use crate::limit::{
-    CODING_STEPS_MAX, CONVERSION_STALL_S, ENCODINGS_PER_NODE_MAX, TROUBLED_NODES_MAX,
+    CODING_BACKUP_AGE_MS, CODING_STEPS_MAX, CONVERSION_STALL_S, ENCODING_BYTES_PER_NODE_MAX,
+    ENCODINGS_PER_NODE_MAX, TROUBLED_NODES_MAX,
 };
 use crate::meta::{AdvanceCoding, CodingStep};
+use crate::scan::{PacedScan, ScanKind, ScanRecord};
 use crate::settings::ClusterSettings;
-use crate::time::ClusterTime;
+use crate::time::{ClusterTime, WallTime};
 use crate::wire::membership::OrderTask;
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
-/// Minimum pause between two searches.
-const SEARCH_PAUSE: Duration = Duration::from_secs(10);
-/// The pause after a search that found nothing is this many times as long as the search.
-const PAUSE_SHARE: u32 = 9;
-/// Maximum number of pages of chunk groups to scan between two calls of [`Converter::observe`].
-const PAGES_MAX: u32 = 16;
+/// Minimum pause before postponed groups are tried again.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+/// Minimum pause before a step is proposed again. The log may have lost or skipped it.
+const REPEAT_PAUSE: Duration = Duration::from_secs(5);
+/// About how many groups per second the leader can take through all stages of a conversion.
+const LEADER_GROUPS_PER_S: u64 = 500;
+/// About how many groups per second each disk adds, whatever the bandwidth budget allows.
+const DISK_GROUPS_PER_S: u64 = 30;
 /// Maximum number of samples of earlier metadata states that the converter keeps.
 const MARKS_MAX: usize = 256;
 /// How many samples of the metadata's state are taken in a period of `erasure_after_ms`.
@@ -69,25 +79,52 @@ pub struct CodingProgress {
     pub may_code: bool,
 }
 
-/// A search of all groups for candidates to convert.
-#[derive(Clone, Debug, Default)]
-struct Search {
-    began: Duration,
-    /// Where the next page starts. `None` for the first page.
-    after: Option<ScanCursor>,
-    /// True if the search has found a group to convert.
-    has_found: bool,
-    /// True if the search has skipped a group whose shards do not fit.
-    has_skipped: bool,
+/// All blobs below `next_blob` existed at `time`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct AgeSample {
+    time: ClusterTime,
+    next_blob: BlobNumber,
+}
+
+/// What the search looks for. It is stored with the search's position.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct ConversionBasis {
+    /// True for groups to encode, and false for groups to return to replication.
+    is_coding: bool,
+    /// The newest sample that has reached the age for coding.
+    old_sample: Option<AgeSample>,
+    /// The next sample that will reach it. Elections therefore cannot keep data young for ever.
+    young_sample: Option<AgeSample>,
+}
+
+/// What the search has found since it last ran out of groups.
+#[derive(Clone, Copy, Debug, Default)]
+struct Findings {
+    /// True if the search includes all postponed groups.
+    is_retry: bool,
+    has_fitting_group: bool,
+    has_oversized_group: bool,
+}
+
+/// The result of an attempt to start a group's conversion.
+enum StartOutcome {
+    /// This node must compute the parity.
+    Ordered(NodeId, Box<OrderTask>),
+    /// The group needs nothing more from the search.
+    Done,
+    /// The search waits at this group, for bandwidth or for other conversions.
+    Blocked,
+    /// The search continues, and returns to this group later.
+    Postponed,
 }
 
 /// Takes groups from one stage of erasure coding to the next. Only the metadata leader has one.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Converter {
     settings: ClusterSettings,
     latest: CodingProgress,
     /// Samples of earlier states, oldest first. They show how old a blob is.
-    samples: VecDeque<CodingProgress>,
+    samples: VecDeque<AgeSample>,
     timeline: ParityTimeline,
     /// All parity with an epoch below this one is recorded in metadata backups on W hosts.
     backed_up_before: Option<Epoch>,
@@ -100,10 +137,15 @@ pub struct Converter {
     /// True if the last search found groups to convert, and none of them fit.
     lacks_space: bool,
     budget: ConversionBudget,
-    search: Option<Search>,
-    next_search: Duration,
-    /// How many more pages may be searched before the next call of [`Converter::observe`].
-    pages_left: u32,
+    search: GroupSearch,
+    basis: ConversionBasis,
+    findings: Findings,
+    /// The number of nodes that can take moved replicas.
+    target_count: usize,
+    /// The steps that `review` has queued lately, each with the time when it may be repeated.
+    proposals: BTreeMap<GroupId, (CodingStep, Duration)>,
+    /// When the last command was proposed.
+    proposed_at: Duration,
     /// Each group's next conversion step, waiting to be proposed to the Raft log.
     steps: BTreeMap<GroupId, CodingStep>,
     /// The nodes that disagreed about the bytes of a shard, each with the time of its latest
@@ -115,8 +157,46 @@ pub struct Converter {
     now: Duration,
 }
 
+impl Default for Converter {
+    fn default() -> Converter {
+        Converter {
+            settings: ClusterSettings::default(),
+            latest: CodingProgress::default(),
+            samples: VecDeque::new(),
+            timeline: ParityTimeline::default(),
+            backed_up_before: None,
+            newest_parity: None,
+            has_disks: false,
+            has_nodes: false,
+            lacks_space: false,
+            budget: ConversionBudget::default(),
+            search: GroupSearch::new(ScanKind::Conversion),
+            basis: ConversionBasis::default(),
+            findings: Findings::default(),
+            target_count: 0,
+            proposals: BTreeMap::new(),
+            proposed_at: Duration::ZERO,
+            steps: BTreeMap::new(),
+            disputants: BTreeMap::new(),
+            disputed: BTreeSet::new(),
+            now: Duration::ZERO,
+        }
+    }
+}
+
 impl Converter {
-    /// Updates the converter, and starts or stops its search for groups. Call this every second.
+    /// Continues the previous leader's search. Call this before [`Converter::note`].
+    pub fn resume(&mut self, record: Option<ScanRecord>, now: Duration, wall_time: WallTime) {
+        self.basis = self.search.resume(record, now, wall_time);
+        self.samples = self.basis.old_sample.into_iter().chain(self.basis.young_sample).collect();
+    }
+
+    /// Returns the scan that shows and stores the search's current position.
+    pub fn checkpoint(&mut self) -> &mut PacedScan {
+        self.search.checkpoint(&self.basis, self.budget.admitted_groups().map(|(blob, _)| blob))
+    }
+
+    /// Updates the converter from the nodes and the settings. Call this every second.
     ///
     /// `backed_up` is the index of the last log entry that metadata backups on W hosts contain.
     pub fn observe(
@@ -126,11 +206,13 @@ impl Converter {
         backed_up: Option<u64>,
         now: Duration,
     ) {
-        if *settings != self.settings {
+        // Postponed groups may have been waiting for a node, or for other settings.
+        let target_count = nodes.values().filter(|node| node.takes_moves()).count();
+        if *settings != self.settings || target_count > self.target_count {
             self.settings = settings.clone();
-            self.search = None;
-            self.next_search = now;
+            self.search.hurry();
         }
+        self.target_count = target_count;
 
         self.backed_up_before = backed_up.and_then(|index| self.timeline.advance_to(index));
 
@@ -143,21 +225,64 @@ impl Converter {
             self.budget.observe(nodes);
         }
 
-        self.pages_left = PAGES_MAX;
         self.now = now;
+        self.proposals.retain(|_, (_, until)| now < *until);
         // Stop reporting nodes whose last checksum mismatch is old.
         self.disputants.retain(|_, time| now < *time + DISPUTE_KEPT);
+    }
 
+    /// Adds the blobs that have become due to the search. Call this after [`Converter::observe`].
+    pub fn update_search(&mut self, view: &ClusterView<'_>, leases: &OrderLeases) {
         // With erasure coding off, the remaining work is to convert coded groups back.
-        let has_work = if settings.is_coding() {
-            self.may_begin()
+        let is_coding = self.settings.is_coding();
+        let has_work = is_coding || self.latest.totals.coded_bytes > 0;
+        if is_coding != self.basis.is_coding || !has_work {
+            self.basis = ConversionBasis { is_coding, ..ConversionBasis::default() };
+            self.lacks_space = false;
+            self.search.clear(view.now);
+        }
+
+        let is_pending = |group| leases.is_encoding(group) || self.steps.contains_key(&group);
+        for group in self.budget.expire(is_pending, view.now) {
+            self.search.revisit(group);
+        }
+        if !has_work {
+            return;
+        }
+
+        if is_coding {
+            self.update_ages(view.time);
+        }
+        self.search.tick();
+        self.findings.is_retry |= self.search.retry(RETRY_PAUSE, view.now);
+        self.search.extend(self.first_undue_blob(), view.now);
+    }
+
+    /// Finds the samples on both sides of the age `erasure_after_ms`.
+    fn update_ages(&mut self, time: ClusterTime) {
+        let latest = AgeSample { time: self.latest.time, next_blob: self.latest.next_blob };
+        let samples = self.basis.old_sample.iter().chain(&self.samples).chain([&latest]).copied();
+        let age_min_ms = self.settings.erasure_after_ms;
+
+        // Among samples with the same blobs, keep the first, so that an idle basis stays the same.
+        let old_sample = samples
+            .clone()
+            .filter(|sample| time.0.saturating_sub(sample.time.0) >= age_min_ms)
+            .min_by_key(|sample| Reverse(sample.next_blob));
+        let first_young_blob = old_sample.map(|sample| sample.next_blob);
+        let young_sample = samples
+            .filter(|sample| Some(sample.next_blob) > first_young_blob)
+            .min_by_key(|sample| sample.next_blob);
+
+        self.basis = ConversionBasis { old_sample, young_sample, ..self.basis };
+    }
+
+    /// Returns the number from which blobs are too young for a conversion.
+    fn first_undue_blob(&self) -> BlobNumber {
+        if self.settings.is_coding() {
+            self.basis.old_sample.map_or(BlobNumber(0), |sample| sample.next_blob)
         } else {
-            self.latest.totals.coded_bytes > 0
-        };
-        if !has_work || settings.rebalance_mib_per_s == 0 {
-            self.search = None;
-        } else if self.search.is_none() && now >= self.next_search {
-            self.search = Some(Search { began: now, ..Search::default() });
+            self.latest.next_blob
         }
     }
 
@@ -169,7 +294,7 @@ impl Converter {
         let interval_ms = (self.settings.erasure_after_ms / MARKS_PER_AGE)
             .clamp(MARK_INTERVAL_MS_MIN, MARK_INTERVAL_MS_MAX);
         if self.samples.back().is_none_or(|last| state.time.0 >= last.time.0 + interval_ms) {
-            self.samples.push_back(state);
+            self.samples.push_back(AgeSample { time: state.time, next_blob: state.next_blob });
             self.samples.drain(..self.samples.len().saturating_sub(MARKS_MAX));
         }
 
@@ -238,108 +363,122 @@ impl Converter {
         }
     }
 
-    /// Returns the next page of chunk groups to search for conversions, or `None` if none is due.
+    /// Returns the range of groups to search next, or `None` if the search must wait.
     #[must_use]
-    pub fn next_page(&self) -> Option<GroupScan> {
-        let search = self.search.as_ref()?;
-        if self.pages_left == 0 || self.steps.len() >= STEPS_MAX {
-            return None;
-        }
+    pub fn next_page(&self) -> Option<Range<GroupId>> {
+        let may_convert = self.settings.rebalance_mib_per_s > 0
+            && (self.may_begin() || !self.settings.is_coding())
+            && self.steps.len().max(self.budget.admitted_groups().len()) < STEPS_MAX;
 
-        Some(GroupScan { range: ScanRange::All, after: search.after.clone(), number: 0 })
+        let range = self.search.next_page()?;
+        let (first_blob, _) = range.start;
+        (may_convert && first_blob < self.first_undue_blob()).then_some(range)
     }
 
     /// Starts converting one page of groups, and returns each order with the node that executes it.
     ///
-    /// The search then continues at `next`. If some groups have to wait, it reads the same page
-    /// again.
+    /// If some groups have to wait, the next page begins with the first of them.
     pub fn plan(
         &mut self,
-        groups: &[GroupFacts],
-        next: Option<ScanCursor>,
+        page: &SearchPage,
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
         balancer: &mut Balancer,
     ) -> Vec<(NodeId, OrderTask)> {
-        let Some(mut search) = self.search.take() else { return Vec::new() };
-
-        // Only blobs older than `erasure_after_ms` are encoded. Blob numbers grow over time, so a
-        // sample of that age gives the boundary.
-        let is_old = |sample: &&CodingProgress| {
-            view.time.0.saturating_sub(sample.time.0) >= self.settings.erasure_after_ms
-        };
-        let first_young_blob =
-            self.samples.iter().chain([&self.latest]).rfind(is_old).map(|sample| sample.next_blob);
-
-        let encodings: BTreeSet<GroupId> = leases.encodings().map(|(group, _)| group).collect();
-        self.budget.expire(
-            |group| encodings.contains(&group) || self.steps.contains_key(&group),
-            view.now,
-        );
-
-        let mut orders = Vec::new();
-        let mut must_wait = false;
-        for group in groups.iter().filter(|group| group.is_stored() && !group.group.is_parity()) {
-            let id = (group.blob, group.group);
-            if self.steps.contains_key(&id) || encodings.contains(&id) {
-                continue;
-            }
-
-            // Encode old, healthy groups. If coding is off, return coded groups to replication.
-            match &group.parity {
-                ParityFacts::Possible(shape)
-                    if self.may_begin()
-                        && Some(group.blob) < first_young_blob
-                        && is_healthy(group, view) =>
-                {
-                    // Skip a group that does not fit. Converting others may free the space for it.
-                    if !can_begin(group, *shape, view.nodes) {
-                        search.has_skipped = true;
-                        continue;
-                    }
-
-                    self.lacks_space = false;
-                    if self.budget.allows(shape.bytes(), self.latest.totals.building_bytes)
-                        && let Some(order) = order_encoding(group, *shape, view, leases, balancer)
-                    {
-                        self.budget.admit(id, shape.bytes(), view.now);
-                        orders.push(order);
-                    } else {
-                        must_wait = true;
-                    }
-                }
-                ParityFacts::Present(facts) if group.is_coded() && !self.settings.is_coding() => {
-                    if charge_replication(group, facts.coding.shape, view, balancer) {
-                        self.steps.insert(id, CodingStep::Leave);
-                    } else {
-                        must_wait = true;
-                    }
-                }
-                _ => continue,
-            }
-            search.has_found = true;
+        if !self.search.expects(page) {
+            return Vec::new();
         }
 
-        self.pages_left = if must_wait { 0 } else { self.pages_left.saturating_sub(1) };
-        if must_wait {
-            self.search = Some(search);
-        } else if next.is_some() {
-            self.search = Some(Search { after: next, ..search });
-        } else {
-            // The search is complete. If it found nothing, pause in proportion to how long it took.
-            let elapsed = if search.has_found {
-                Duration::ZERO
-            } else {
-                view.now.saturating_sub(search.began)
-            };
-            self.next_search = view.now + SEARCH_PAUSE.max(elapsed * PAUSE_SHARE);
-            self.lacks_space = search.has_skipped && !search.has_found;
+        let mut orders = Vec::new();
+        let mut first_waiting = None;
+        for group in &page.groups {
+            match self.start(group, view, leases, balancer) {
+                StartOutcome::Ordered(node, task) => orders.push((node, *task)),
+                StartOutcome::Done => {}
+                StartOutcome::Blocked => first_waiting = first_waiting.or(Some(group.id())),
+                StartOutcome::Postponed => self.search.postpone(group.blob),
+            }
+        }
+        for blob in &page.open_blobs {
+            self.search.postpone(*blob);
+        }
+
+        self.search.advance(page, first_waiting, view.now);
+        if !self.search.is_running() {
+            let findings = std::mem::take(&mut self.findings);
+            if findings.has_oversized_group && findings.has_fitting_group {
+                // The conversions that began may free the space for the others.
+                self.search.hurry();
+            } else if findings.has_oversized_group || findings.is_retry {
+                self.lacks_space = findings.has_oversized_group;
+            }
         }
         orders
     }
 
+    /// Returns true if the group neither has the form that the settings ask for, nor is getting it.
+    fn needs_conversion(&self, group: &GroupFacts) -> bool {
+        match &group.parity {
+            _ if !self.settings.is_coding() => group.is_coded(),
+            ParityFacts::Unsuitable => false,
+            ParityFacts::Possible(_) => true,
+            ParityFacts::Present(facts) => facts.coding.stage == CodingStage::Leaving,
+        }
+    }
+
+    /// Encodes an old, healthy group. If coding is off, returns a coded group to replication.
+    fn start(
+        &mut self,
+        group: &GroupFacts,
+        view: &ClusterView<'_>,
+        leases: &mut OrderLeases,
+        balancer: &mut Balancer,
+    ) -> StartOutcome {
+        let id = group.id();
+        if !self.needs_conversion(group) || self.budget.is_admitted(id) {
+            return StartOutcome::Done;
+        }
+
+        match &group.parity {
+            ParityFacts::Possible(shape) if is_healthy(group, view) => {
+                if !self.may_begin() || group.blob >= self.first_undue_blob() {
+                    return StartOutcome::Blocked;
+                }
+                if !can_begin(group, *shape, view.nodes) {
+                    self.findings.has_oversized_group = true;
+                    return StartOutcome::Postponed;
+                }
+
+                self.findings.has_fitting_group = true;
+                self.lacks_space = false;
+                if self.budget.allows(shape.bytes(), self.latest.totals.building_bytes)
+                    && let Some((node, task)) =
+                        order_encoding(group, *shape, view, leases, balancer)
+                {
+                    self.budget.admit(id, shape.bytes(), view.now);
+                    StartOutcome::Ordered(node, Box::new(task))
+                } else {
+                    StartOutcome::Blocked
+                }
+            }
+            ParityFacts::Present(facts) if group.is_coded() && group.is_stored() => {
+                if !charge_replication(group, facts.coding.shape, view, balancer) {
+                    return StartOutcome::Blocked;
+                }
+
+                self.budget.admit(id, 0, view.now);
+                self.steps.insert(id, CodingStep::Leave);
+                StartOutcome::Done
+            }
+            // The group may be repaired, be restored from the trash, or finish its return to
+            // replication.
+            _ => StartOutcome::Postponed,
+        }
+    }
+
     /// Records the parity checksums that `encoder` computed. An empty list means that it failed.
     pub fn handle_encoded(&mut self, group: GroupId, encoder: NodeId, checksums: Vec<Digest>) {
+        self.search.unblock();
         if !checksums.is_empty() {
             self.steps.insert(group, CodingStep::Begin { encoder, checksums });
         }
@@ -350,6 +489,8 @@ impl Converter {
     /// `Complete` switches the group to parity, `Leave` starts its return to replication, and
     /// `Finish` ends that return.
     pub fn review(&mut self, group: &GroupFacts, nodes: &KnownNodes) {
+        self.track(group);
+
         let Some(CodingFacts { coding, stripes, .. }) = group.coding() else { return };
         if !group.is_stored() {
             return;
@@ -395,18 +536,43 @@ impl Converter {
             CodingStage::Building | CodingStage::Coded | CodingStage::Leaving => return,
         };
 
-        if self.steps.len() < STEPS_MAX {
+        let is_repeat = self.proposals.get(&group.id()).is_some_and(|(last, _)| *last == step);
+        if self.steps.len() < STEPS_MAX && !is_repeat {
+            self.proposals.insert(group.id(), (step.clone(), self.now + REPEAT_PAUSE));
             self.steps.insert((group.blob, group.group), step);
         }
+    }
+
+    /// Notes that a group's conversion has begun, or that the search must return to the group.
+    ///
+    /// The latter follows a change of its replication, or an abandoned conversion.
+    fn track(&mut self, group: &GroupFacts) {
+        if !self.needs_conversion(group) {
+            self.budget.release(group.id());
+        } else if !self.budget.is_admitted(group.id()) {
+            self.search.revisit(group.id());
+        }
+    }
+
+    /// Returns the number of steps that wait for the log.
+    #[must_use]
+    pub fn queued_steps(&self) -> usize {
+        self.steps.len()
     }
 
     /// Takes a batch of queued steps as a command for the log.
     ///
     /// If the command is lost, a later scan finds its steps again.
     pub fn next_command(&mut self, nodes: &KnownNodes) -> Option<AdvanceCoding> {
-        if self.steps.is_empty() {
+        // A backup covers parity only if it has an entry from a later second. An idle cluster
+        // writes none, so propose an empty command.
+        let needs_later_entry = self.awaits_backup()
+            && self.newest_parity >= Some(parity_epoch(self.latest.time))
+            && self.now > self.proposed_at;
+        if self.steps.is_empty() && !needs_later_entry {
             return None;
         }
+        self.proposed_at = self.now;
 
         let steps = std::iter::from_fn(|| self.steps.pop_first()).take(CODING_STEPS_MAX).collect();
         let alive = nodes
@@ -416,6 +582,26 @@ impl Converter {
             .collect();
         Some(AdvanceCoding { steps, alive })
     }
+}
+
+/// Estimates how long `disks` disks take to code `groups` groups with `bytes` of data in all.
+///
+/// Returns `None` if the bandwidth budget is zero.
+#[must_use]
+pub fn conversion_time(
+    bytes: u64,
+    groups: u64,
+    disks: u64,
+    settings: &ClusterSettings,
+) -> Option<Duration> {
+    // The traffic is 3/4 of the data: 1/2 for the parity, and 1/4 for data chunks that move.
+    let bytes_per_ms = (settings.rebalance_mib_per_s << 20) * disks / 1000;
+    let transfer_ms = (bytes / 4 * 3).checked_div(bytes_per_ms)?;
+    let planning_ms = groups * 1000 / LEADER_GROUPS_PER_S.min(disks * DISK_GROUPS_PER_S);
+
+    // The last groups still wait for a backup, and for the deletion of their replicas.
+    let backup_ms = if bytes > 0 { CODING_BACKUP_AGE_MS } else { 0 };
+    Some(Duration::from_millis(transfer_ms.max(planning_ms) + backup_ms))
 }
 
 /// Returns true if users can read the group's file, and each chunk has exactly its replicas.
@@ -459,11 +645,15 @@ fn order_encoding(
         *chunk_counts.entry(copy.node).or_default() += 1;
     }
     let count_max = chunk_counts.values().copied().max()?;
-    let encodings_on =
-        |node: NodeId| leases.encodings().filter(|(_, encoder)| *encoder == node).count();
+    let can_encode = |node: NodeId| {
+        let workload = leases.busy(node);
+        workload.encodings < ENCODINGS_PER_NODE_MAX
+            && workload.encoded_bytes < ENCODING_BYTES_PER_NODE_MAX
+            && balancer.has_budget(node)
+    };
     let mut candidates: Vec<NodeId> = chunk_counts
         .into_iter()
-        .filter(|(node, count)| *count == count_max && encodings_on(*node) < ENCODINGS_PER_NODE_MAX)
+        .filter(|(node, count)| *count == count_max && can_encode(*node))
         .map(|(node, _)| node)
         .collect();
 
@@ -472,7 +662,7 @@ fn order_encoding(
     let seed = (group.blob.0 + u64::from(group.group.0)).wrapping_add(view.time.0);
     let rotation = seed.checked_rem(candidates.len() as u64)?;
     candidates.rotate_left(rotation as usize);
-    candidates.sort_by_key(|node| encodings_on(*node));
+    candidates.sort_by_key(|node| leases.busy(*node).encoded_bytes);
 
     // For each stripe, list where the encoder can read the data chunks.
     let sources_of = |stripe: Stripe| {
@@ -488,9 +678,10 @@ fn order_encoding(
     let bytes = shape.parity_bytes() + shape.bytes() / 4;
     let node = candidates.into_iter().find(|node| balancer.spend(*node, bytes))?;
 
-    // The order and its lease are identified by the group's first parity chunk.
+    // The order is identified by the group's first parity chunk.
     let chunk =
         ChunkId { blob: group.chunks.first()?.chunk.blob, index: group.group.parity().chunk(0) };
-    leases.grant_encoding(chunk, node, view.nodes.get(&node)?.incarnation, view.now);
+    let encoder = NodeProcess { node, incarnation: view.nodes.get(&node)?.incarnation };
+    leases.grant_encoding(group.id(), encoder, shape.bytes(), view.now);
     Some((node, OrderTask::Encode { chunk, stripes }))
 }

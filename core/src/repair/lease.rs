@@ -16,7 +16,7 @@ use super::salvage::SalvageAttempts;
 use crate::erasure::DATA_SHARDS;
 use crate::id::{ChunkId, Epoch, Incarnation, NodeId};
 use crate::limit::{ENCODING_LEASE_MS, ORDER_AVOID_MS, ORDER_LEASE_MS, REPAIR_COPIES_MAX};
-use crate::repair::{GroupId, KnownNodes, NodeFacts};
+use crate::repair::{GroupFacts, GroupId, KnownNodes, NodeFacts};
 use crate::wire::membership::{CopyOrder, OrderMark, OrderOutcome, OrderTask, Receipt};
 use crate::wire::metadata::Health;
 use std::collections::BTreeMap;
@@ -32,8 +32,8 @@ pub struct OrderLeases {
     copies: BTreeMap<(ChunkId, NodeId), CopyLease>,
     /// The leases of verify orders, by chunk and by the node that verifies its replica.
     verifies: BTreeMap<(ChunkId, NodeId), VerifyLease>,
-    /// The leases of orders to compute parity, by the group's first parity chunk.
-    encodings: BTreeMap<ChunkId, EncodingLease>,
+    /// The leases of orders to compute parity, by group.
+    encodings: BTreeMap<GroupId, EncodingLease>,
     /// The repair work in progress on each node.
     busy: BTreeMap<NodeId, NodeWorkload>,
     /// Nodes that failed with a chunk. A node is not used for this chunk until the given time.
@@ -93,6 +93,7 @@ struct VerifyLease {
 #[derive(Clone, Debug)]
 struct EncodingLease {
     encoder: NodeProcess,
+    bytes: u64,
     until: Duration,
 }
 
@@ -111,6 +112,10 @@ pub struct NodeWorkload {
     pub verifies: usize,
     /// Total size of the replicas that the node is verifying, in bytes.
     pub verified_bytes: u64,
+    /// Number of groups whose parity the node is computing.
+    pub encodings: usize,
+    /// Total size of the data in these groups, in bytes.
+    pub encoded_bytes: u64,
 }
 
 impl OrderLeases {
@@ -141,6 +146,12 @@ impl OrderLeases {
     #[must_use]
     pub fn verifies(&self) -> usize {
         self.verifies.len()
+    }
+
+    /// Returns the number of orders of all kinds in progress.
+    #[must_use]
+    pub fn orders(&self) -> usize {
+        self.copies.len() + self.verifies.len() + self.encodings.len()
     }
 
     /// Returns the repair work in progress on a node.
@@ -200,6 +211,15 @@ impl OrderLeases {
     #[must_use]
     pub fn is_avoided(&self, chunk: ChunkId, node: NodeId, now: Duration) -> bool {
         self.avoided.get(&(chunk, node)).is_some_and(|until| now < *until)
+    }
+
+    /// Returns true if some node is avoided for a chunk of the group or of its parity.
+    pub(super) fn has_recent_failure(&self, group: &GroupFacts) -> bool {
+        let stripes = group.coding().into_iter().flat_map(|facts| &facts.stripes);
+        group.chunks.iter().chain(stripes.flat_map(|stripe| &stripe.shards)).any(|facts| {
+            let keys = (facts.chunk, NodeId(0))..=(facts.chunk, NodeId(u64::MAX));
+            self.avoided.range(keys).next().is_some()
+        })
     }
 
     /// Lets a node take part in a chunk's repair again, although it recently failed with it.
@@ -269,32 +289,37 @@ impl OrderLeases {
         self.busy.entry(source.node).or_default().sent_bytes += extra_bytes;
     }
 
-    /// Grants a lease for an order to compute a group's parity. `chunk` is the first parity chunk.
+    /// Grants a lease for an order to compute the parity of a group with `bytes` of data.
     pub fn grant_encoding(
         &mut self,
-        chunk: ChunkId,
-        node: NodeId,
-        incarnation: Incarnation,
+        group: GroupId,
+        encoder: NodeProcess,
+        bytes: u64,
         now: Duration,
     ) {
+        self.end_encoding(group);
+
+        let workload = self.busy.entry(encoder.node).or_default();
+        workload.encodings += 1;
+        workload.encoded_bytes += bytes;
+
         let until = now + Duration::from_millis(ENCODING_LEASE_MS);
-        self.encodings
-            .insert(chunk, EncodingLease { encoder: NodeProcess { node, incarnation }, until });
+        self.encodings.insert(group, EncodingLease { encoder, bytes, until });
     }
 
-    /// Returns the groups whose parity is being computed, each with its node.
-    pub fn encodings(&self) -> impl Iterator<Item = (GroupId, NodeId)> {
-        self.encodings.iter().map(|(chunk, lease)| (data_group(*chunk), lease.encoder.node))
+    /// Returns true if the group's parity is being computed.
+    #[must_use]
+    pub fn is_encoding(&self, group: GroupId) -> bool {
+        self.encodings.contains_key(&group)
     }
 
     /// Ends the lease of `node` for computing a group's parity. Returns false if there is none.
     pub fn settle_encoding(&mut self, group: GroupId, node: NodeId) -> bool {
-        self.encodings
-            .extract_if(.., |chunk, lease| {
-                data_group(*chunk) == group && lease.encoder.node == node
-            })
-            .count()
-            > 0
+        let has_lease = self.encodings.get(&group).is_some_and(|lease| lease.encoder.node == node);
+        if has_lease {
+            self.end_encoding(group);
+        }
+        has_lease
     }
 
     /// Grants a lease of [`ORDER_LEASE_MS`] for an order to verify a replica of `bytes` bytes.
@@ -360,9 +385,10 @@ impl OrderLeases {
     #[must_use]
     pub fn wants(&self, node: NodeId, task: &OrderTask) -> bool {
         match task {
-            OrderTask::Encode { chunk, .. } => {
-                self.encodings.get(chunk).is_some_and(|lease| lease.encoder.node == node)
-            }
+            OrderTask::Encode { chunk, .. } => self
+                .encodings
+                .get(&data_group(*chunk))
+                .is_some_and(|lease| lease.encoder.node == node),
             OrderTask::Copy { chunk, epoch, copy, .. }
             | OrderTask::Rebuild { chunk, epoch, copy, .. } => {
                 self.copies.get(&(*chunk, copy.target)).is_some_and(|lease| {
@@ -457,9 +483,14 @@ impl OrderLeases {
             now >= lease.until || !is_running(node, lease.incarnation)
         };
 
-        self.encodings.retain(|_, lease| {
-            now < lease.until && is_running(lease.encoder.node, lease.encoder.incarnation)
+        let failed_encodings = self.encodings.iter().filter(|(_, lease)| {
+            now >= lease.until || !is_running(lease.encoder.node, lease.encoder.incarnation)
         });
+        let failed_groups: Vec<GroupId> = failed_encodings.map(|(group, _)| *group).collect();
+        for group in failed_groups {
+            self.end_encoding(group);
+        }
+
         // A `settled` lease has its result, so it has not failed. `begin_round` ends it.
         self.end(
             |target, lease| !lease.settled && copy_has_failed(target, lease),
@@ -509,6 +540,15 @@ impl OrderLeases {
         self.reduce_workload(node, |workload| {
             workload.verifies -= 1;
             workload.verified_bytes -= lease.bytes;
+        });
+    }
+
+    /// Removes the lease of an encoding, and subtracts it from the node's workload.
+    fn end_encoding(&mut self, group: GroupId) {
+        let Some(lease) = self.encodings.remove(&group) else { return };
+        self.reduce_workload(lease.encoder.node, |workload| {
+            workload.encodings -= 1;
+            workload.encoded_bytes -= lease.bytes;
         });
     }
 

@@ -150,6 +150,15 @@ impl fmt::Display for WaitReason {
 }
 
 impl RepairPlan {
+    /// Returns true if an order is for a chunk that one more disk failure would destroy.
+    #[must_use]
+    pub fn is_urgent(&self) -> bool {
+        self.orders.iter().any(|(_, task)| match task {
+            OrderTask::Copy { is_urgent, .. } | OrderTask::Rebuild { is_urgent, .. } => *is_urgent,
+            OrderTask::Verify { .. } | OrderTask::Encode { .. } => false,
+        })
+    }
+
     /// Returns for each group why it waits, and the number of its waiting chunks.
     ///
     /// If the chunks have different reasons, the one that is likely to end first wins: a

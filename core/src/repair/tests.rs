@@ -5,6 +5,7 @@ mod backlog;
 mod balancer;
 mod lease;
 mod outbox;
+mod pace;
 mod plan;
 mod property;
 mod salvage;

@@ -20,8 +20,8 @@ const FREE_SPACE_PART: u64 = 4;
 const SHARE_BYTES_MIN: u64 = 1 << 30;
 /// The assumed bytes of data per byte of a shard. A full stripe has four, and a short one fewer.
 const DATA_PER_SHARD: u64 = 2;
-/// How long it takes until the metadata's totals include a proposed conversion.
-const RECORDING_TIME: Duration = Duration::from_secs(2);
+/// A conversion counts as failed if it is not seen in the metadata this long after its proposal.
+const RECORDING_TIME: Duration = Duration::from_secs(5);
 
 /// Bounds the data that has both its replicas and parity.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +30,8 @@ pub(super) struct ConversionBudget {
     bytes_max: u64,
     /// The groups that were admitted, and may be missing from the metadata's totals.
     admissions: BTreeMap<GroupId, Admission>,
+    /// The total of their bytes.
+    admitted_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,24 +62,48 @@ impl ConversionBudget {
     ///
     /// `building_bytes` is the data of the unfinished conversions that the metadata records.
     pub fn allows(&self, bytes: u64, building_bytes: u64) -> bool {
-        let admitted_bytes: u64 = self.admissions.values().map(|admission| admission.bytes).sum();
-        let unfinished_bytes = building_bytes + admitted_bytes;
+        let unfinished_bytes = building_bytes + self.admitted_bytes;
         unfinished_bytes == 0 || unfinished_bytes + bytes <= self.bytes_max
     }
 
-    /// Counts a group with `bytes` of data, whose encoding was just ordered.
+    /// Counts a group whose conversion was just ordered, with the `bytes` that will get parity.
     pub fn admit(&mut self, group: GroupId, bytes: u64, now: Duration) {
+        self.release(group);
+        self.admitted_bytes += bytes;
         self.admissions.insert(group, Admission { bytes, until: now + RECORDING_TIME });
     }
 
-    /// Stops counting the groups whose encoding has failed, or is in the metadata by now.
-    pub fn expire(&mut self, is_pending: impl Fn(GroupId) -> bool, now: Duration) {
-        self.admissions.retain(|group, admission| {
+    /// Returns true if the group is counted.
+    pub fn is_admitted(&self, group: GroupId) -> bool {
+        self.admissions.contains_key(&group)
+    }
+
+    /// Returns the groups that are counted.
+    pub fn admitted_groups(&self) -> impl ExactSizeIterator<Item = GroupId> {
+        self.admissions.keys().copied()
+    }
+
+    /// Stops counting a group.
+    pub fn release(&mut self, group: GroupId) {
+        self.admitted_bytes -=
+            self.admissions.remove(&group).map_or(0, |admission| admission.bytes);
+    }
+
+    /// Releases and returns the groups whose conversion seems not to have begun.
+    pub fn expire(&mut self, is_pending: impl Fn(GroupId) -> bool, now: Duration) -> Vec<GroupId> {
+        let mut expired_groups = Vec::new();
+        for (group, admission) in &mut self.admissions {
             if is_pending(*group) {
                 admission.until = now + RECORDING_TIME;
+            } else if now >= admission.until {
+                expired_groups.push(*group);
             }
-            now < admission.until
-        });
+        }
+
+        for group in &expired_groups {
+            self.release(*group);
+        }
+        expired_groups
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod budget;
 mod certificates;
+mod conversion;
 mod copies;
 mod cost;
 mod delegation;

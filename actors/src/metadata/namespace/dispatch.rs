@@ -49,6 +49,7 @@ impl NamespaceServer {
         inbound: &mut InboundRequest,
         client: &'a Caller,
     ) -> Result<PendingReply<'a>, Refusal> {
+        self.repair.count_client_request();
         let reply = self.start_handler(inbound, client)?;
         let Some(envelope) = inbound.envelope.take() else { return Ok(reply) };
 

@@ -10,8 +10,8 @@ use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::format::{Behaviour, FormatLevel};
 use dfs_core::id::{Incarnation, KeyId, NodeId};
 use dfs_core::limit::{
-    CODING_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX,
-    REPORTS_PER_HEARTBEAT_MAX,
+    CODING_BACKUP_AGE_MS, CODING_FULL_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX,
+    INVENTORY_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX,
 };
 use dfs_core::liveness::NodeStatus;
 use dfs_core::meta::{
@@ -19,6 +19,8 @@ use dfs_core::meta::{
     UncountSpreadCopies,
 };
 use dfs_core::refusal::Refusal;
+use dfs_core::repair::DeletionPermit;
+use dfs_core::time::whole_milliseconds;
 use dfs_core::token::{CopyProof, Permission};
 use dfs_core::wire::Request;
 use dfs_core::wire::membership::{
@@ -33,7 +35,7 @@ use dfs_transport::identity::PeerIdentity;
 use ractor::ActorRef;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// The number of time slots per heartbeat interval in which the leader answers heartbeats.
 const SLOTS: u64 = 30;
@@ -41,6 +43,10 @@ const SLOTS: u64 = 30;
 const SLOT_MS_MAX: u64 = 100;
 /// Clusters with up to this many storage nodes answer heartbeats at once, without time slots.
 const FEW_NODES_MAX: usize = 150;
+/// How often receipts are logged again because a deletion on their target may have overtaken them.
+const RENEWALS_MAX: usize = 4;
+/// The time that a logged deletion gets to reach the repair scheduler.
+const RENEWAL_DELAY: Duration = Duration::from_millis(5);
 
 impl WatcherArguments {
     /// Checks the sender of a storage node's request, and serves the request.
@@ -194,7 +200,7 @@ impl WatcherArguments {
         }
 
         let OtherNodes { alive, has_six_hosts } =
-            self.repair.alive_without_copies_to(node, inbound.deadline).await?;
+            self.repair.alive_for_deletion(node, records.clone(), inbound.deadline).await?;
         // If no other node's replicas count right now, drop nothing, and return the node's
         // unchanged counter of drops.
         if alive.is_empty() {
@@ -206,13 +212,19 @@ impl WatcherArguments {
             return Ok(DroppedCopies { dropped: Vec::new(), drops });
         }
 
-        let command = UncountCopies { node, incarnation, records, alive };
+        let command = UncountCopies { node, incarnation, records: records.clone(), alive };
         // With enough hosts, also require the six shards of a stripe to stay on different hosts.
-        if has_six_hosts {
-            self.raft.write(UncountSpreadCopies(command)).await
+        let reply = if has_six_hosts {
+            self.raft.write(UncountSpreadCopies(command)).await?
         } else {
-            self.raft.write(command).await
-        }
+            self.raft.write(command).await?
+        };
+
+        // If this message is lost, the copies that the node is receiving are ordered again.
+        let chunks = reply.dropped.iter().map(|index| records[*index as usize].chunk).collect();
+        let permit = DeletionPermit { node, drops: reply.drops, chunks };
+        let _ = self.repair.slot.cast(RepairMessage::Permitted(permit));
+        Ok(reply)
     }
 
     /// Registers a storage process, and returns its incarnation and the cluster's configuration.
@@ -380,6 +392,7 @@ impl WatcherArguments {
             ExtendedHeartbeat::METHOD => inbound.decode()?,
             _ => ExtendedHeartbeat { heartbeat: inbound.decode()?, working_bytes: 0 },
         };
+        let received_at = Instant::now();
         if heartbeat.reports.is_empty() {
             self.wait_for_slot().await;
         }
@@ -421,6 +434,11 @@ impl WatcherArguments {
         let position = self.position().await?;
         let reports_taken = self.record(node, incarnation, reports, inbound.deadline).await?;
 
+        let pace = self.repair.heartbeat_pace();
+        if let Some(pace) = pace.filter(|_| reports_taken > 0 && !leaving) {
+            sleep_until(received_at + pace.reply_delay).await;
+        }
+
         // Collect the node's work: repair orders, and blobs to delete.
         copying.truncate(COPIES_AT_ONCE_MAX);
         let NodeOrders { orders, surplus } =
@@ -438,13 +456,18 @@ impl WatcherArguments {
         };
 
         let state = self.raft.state();
-        let settings = state.settings.ok_or(Refusal::Unavailable)?;
+        let mut settings = state.settings.ok_or(Refusal::Unavailable)?;
         let cluster_time = state.cluster_time;
         let members = state.members;
 
         // Ask for a backup sooner while erasure coding is waiting for one.
-        let coding_limit_ms =
-            if self.repair.awaits_backup() { CODING_BACKUP_AGE_MS } else { u64::MAX };
+        let coding_limit_ms = if !self.repair.awaits_backup() {
+            u64::MAX
+        } else if inbound.build.levels.newest < FormatLevel::THIRD {
+            CODING_FULL_BACKUP_AGE_MS
+        } else {
+            CODING_BACKUP_AGE_MS
+        };
         let backup_age_max_ms = keeps_backups
             .then(|| self.freed.backup_age_max_ms(&settings, backup).min(coding_limit_ms));
 
@@ -454,6 +477,11 @@ impl WatcherArguments {
 
         // A node of 0.2.0 checks its disk ten minutes after its start, unless chunks are lacking.
         let delays_check = load.is_unchecked && inbound.build.levels.newest < FormatLevel::THIRD;
+
+        // Orders travel only in replies, so ask for the next heartbeat sooner while there are many.
+        if let Some(pace) = pace {
+            settings.heartbeat_interval_ms = whole_milliseconds(pace.interval);
+        }
 
         Ok(HeartbeatReply {
             cluster_time,
@@ -584,13 +612,48 @@ impl WatcherArguments {
         }
         if !receipts.is_empty() {
             let receipts = self.repair.judge(receipts, deadline).await?;
-            self.raft
-                .write(RecordReceipts { reporter, incarnation, receipts: receipts.clone() })
-                .await?;
+            let command = RecordReceipts { reporter, incarnation, receipts: receipts.clone() };
+            self.write_receipts(command, deadline).await?;
             self.repair.recorded(reporter, receipts);
         }
 
         Ok(report_count)
+    }
+
+    /// Writes receipts to the log, and repeats those that a concurrent deletion may have voided.
+    ///
+    /// A voided receipt would leave an unrecorded replica until its node's next inventory.
+    async fn write_receipts(
+        &self,
+        mut command: RecordReceipts,
+        deadline: Instant,
+    ) -> Result<(), Refusal> {
+        self.raft.write(command.clone()).await?;
+
+        for _ in 0..RENEWALS_MAX {
+            let nodes = self.raft.storage_nodes();
+            let is_overtaken =
+                command.receipts.iter().filter_map(|receipt| receipt.copy).any(|copy| {
+                    nodes.get(copy.target).is_some_and(|target| target.drops > copy.drops)
+                });
+            if !is_overtaken {
+                break;
+            }
+
+            sleep(RENEWAL_DELAY).await;
+            let mut receipts = self.repair.judge(command.receipts.clone(), deadline).await?;
+            let changes = receipts.iter().zip(&command.receipts).filter(|(new, old)| new != old);
+            let renewed_chunks: BTreeSet<_> = changes.map(|(new, _)| new.chunk).collect();
+            if renewed_chunks.is_empty() {
+                break;
+            }
+
+            // Repeat all receipts of these chunks, so that a later report of damage stays the last.
+            receipts.retain(|receipt| renewed_chunks.contains(&receipt.chunk));
+            command.receipts = receipts;
+            self.raft.write(command.clone()).await?;
+        }
+        Ok(())
     }
 }
 

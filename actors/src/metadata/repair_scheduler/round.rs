@@ -5,9 +5,11 @@
 use super::RepairArguments;
 use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::meta::{self, StateError};
-use dfs_core::repair::{CodingProgress, GroupFacts, GroupId, GroupScan, ScanCursor};
+use dfs_core::repair::{CodingProgress, GroupFacts, GroupId, GroupScan, ScanCursor, SearchPage};
+use dfs_core::scan::{ScanKind, ScanRecord};
 use dfs_core::wire::membership::OrderMark;
 use dfs_engine::raft::StateView;
+use std::ops::Range;
 
 /// Groups of chunks that were read from the metadata together, to plan their repair.
 pub struct RepairRound {
@@ -30,9 +32,11 @@ pub struct FoundGroups {
     /// Where the scan continues. `None` if it is finished, or if no page was due.
     pub next: Option<ScanCursor>,
     /// The page that was read for rebalancing.
-    pub movable: Option<ScannedPage>,
+    pub movable: Option<SearchPage>,
     /// The page that was read for erasure coding.
-    pub convertible: Option<ScannedPage>,
+    pub convertible: Option<SearchPage>,
+    /// The stored positions of the searches, if they were requested.
+    pub positions: Option<StoredPositions>,
     /// The state of erasure coding.
     pub coding: CodingProgress,
 }
@@ -41,9 +45,11 @@ pub struct FoundGroups {
 #[derive(Default)]
 pub struct BackgroundScans {
     /// The page to search for replicas to move.
-    pub rebalancing: Option<GroupScan>,
+    pub rebalancing: Option<Range<GroupId>>,
     /// The page to search for groups to convert between replicas and stripes.
-    pub coding: Option<GroupScan>,
+    pub coding: Option<Range<GroupId>>,
+    /// True if the stored positions of these searches have yet to be read.
+    pub needs_positions: bool,
 }
 
 impl BackgroundScans {
@@ -53,12 +59,12 @@ impl BackgroundScans {
     }
 }
 
-/// One page of a background scan.
-pub struct ScannedPage {
-    /// The groups in the page.
-    pub groups: Vec<GroupFacts>,
-    /// Where the scan continues. `None` if it is finished.
-    pub next: Option<ScanCursor>,
+/// The positions that the previous leader stored for its searches.
+pub struct StoredPositions {
+    /// The position of the balancer.
+    pub balance: Option<ScanRecord>,
+    /// The position of the converter.
+    pub conversion: Option<ScanRecord>,
 }
 
 impl RepairRound {
@@ -98,8 +104,11 @@ fn read(
         group_ids.extend(groups);
     }
 
-    let movable = background.rebalancing.map(|scan| read_page(view, &scan)).transpose()?;
-    let convertible = background.coding.map(|scan| read_page(view, &scan)).transpose()?;
+    let movable =
+        background.rebalancing.map(|range| meta::movable_groups(view, range)).transpose()?;
+    let convertible =
+        background.coding.map(|range| meta::convertible_groups(view, range)).transpose()?;
+    let positions = background.needs_positions.then(|| read_positions(view)).transpose()?;
     let coding = read_coding_progress(view)?;
 
     // Replace each parity group with its data group, because the two are repaired together.
@@ -114,14 +123,16 @@ fn read(
         next,
         movable,
         convertible,
+        positions,
         coding,
     })
 }
 
-/// Reads the next page of chunk groups in a scan.
-fn read_page(view: &StateView, scan: &GroupScan) -> Result<ScannedPage, StateError> {
-    let (group_ids, next) = meta::scan_groups(view, scan, REPAIR_PAGE_MAX)?;
-    Ok(ScannedPage { groups: meta::group_facts(view, &group_ids)?, next })
+fn read_positions(view: &StateView) -> Result<StoredPositions, StateError> {
+    Ok(StoredPositions {
+        balance: meta::stored_scan(view, ScanKind::Balance)?,
+        conversion: meta::stored_scan(view, ScanKind::Conversion)?,
+    })
 }
 
 /// Reads the counters and settings that are needed to plan erasure coding.

@@ -5,6 +5,7 @@ use super::moment::span;
 use dfs_core::erasure::{CodingTotals, SHARDS, SpreadLimit, SpreadShortage};
 use dfs_core::health::Problem;
 use dfs_core::location::Domains;
+use dfs_core::repair::conversion_time;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::whole_milliseconds;
 use dfs_core::unit::ByteCount;
@@ -136,11 +137,8 @@ impl ErasureReport {
             .push(UncodedData { reason: "is deleted".to_owned(), bytes: survey.deleted_bytes });
         uncoded_data.retain(|data| data.bytes > 0);
 
-        // Estimate the network traffic as 3/4 of the data's size: 1/2 for the parity, and 1/4 for
-        // data chunks that move. The bandwidth limit applies to each disk separately.
-        let bytes_to_send = survey.waiting_bytes / 4 * 3;
-        let bytes_per_ms =
-            (settings.rebalance_mib_per_s << 20) * usable_domains(nodes).len() as u64 / 1000;
+        let disks = usable_domains(nodes).len() as u64;
+        let eta = conversion_time(survey.waiting_bytes, *survey.waiting_groups, disks, settings);
 
         ErasureReport {
             on: settings.is_coding(),
@@ -154,7 +152,7 @@ impl ErasureReport {
             not_worth_it: uncoded_data,
             saved_bytes: survey.saved_bytes,
             saving_bytes: survey.saving_bytes,
-            eta_ms: bytes_to_send.checked_div(bytes_per_ms),
+            eta_ms: eta.map(whole_milliseconds),
             old_clients: survey.old_clients.iter().map(|(name, _)| name.clone()).collect(),
             disagreements: survey.totals.disagreements,
         }
@@ -168,7 +166,7 @@ impl ErasureReport {
         // There is no estimate if the rebalancing bandwidth is zero, in which case coding never
         // finishes.
         let mut text = match self.eta_ms {
-            Some(eta_ms) => format!("at least {}", whole_seconds(eta_ms)),
+            Some(eta_ms) => format!("about {}", whole_seconds(eta_ms)),
             None => "for ever".to_owned(),
         };
         if !age_min.is_zero() {

@@ -3,6 +3,7 @@
 //! The storage nodes are simulated, and complete each order at once.
 
 mod found_parity;
+mod search;
 mod space;
 
 use super::domains::{at_level_on_hosts, join_at, on_hosts};
@@ -39,6 +40,8 @@ struct Leader {
     machine: Machine,
     blob: BlobNumber,
     converter: Converter,
+    /// The number of blobs that the converter has read.
+    searched_rows: u64,
     /// The ids of the dead storage nodes.
     dead: Vec<u64>,
     makes_backups: bool,
@@ -73,6 +76,7 @@ impl Leader {
             machine,
             blob,
             converter: Converter::default(),
+            searched_rows: 0,
             dead: Vec::new(),
             makes_backups: true,
             rebalances: false,
@@ -204,15 +208,23 @@ impl Leader {
             may_code,
         });
         self.converter.observe(&nodes, &settings, self.makes_backups.then_some(applied), now);
+        self.converter.update_search(&view, &leases);
         balancer.observe(&nodes, &settings, &leases, now);
+        balancer.update_search(&view);
+        balancer.note(counters.next_blob, now);
 
         // Plan repairs, coding and rebalancing.
         let repair_candidates: Vec<_> =
             groups.iter().map(|group| (group.clone(), Duration::ZERO)).collect();
         let mut orders = plan(&repair_candidates, &view, &mut leases).orders;
-        orders.extend(self.converter.plan(&groups, None, &view, &mut leases, &mut balancer));
-        if self.rebalances {
-            orders.extend(balancer.plan(&groups, None, &view, &mut leases));
+        if let Some(range) = self.converter.next_page() {
+            let page = convertible_groups(state, range).unwrap();
+            self.searched_rows += page.rows;
+            orders.extend(self.converter.plan(&page, &view, &mut leases, &mut balancer));
+        }
+        if let Some(range) = balancer.next_page().filter(|_| self.rebalances) {
+            let page = movable_groups(state, range).unwrap();
+            orders.extend(balancer.plan(&page, &view, &mut leases));
         }
         for group in &groups {
             self.converter.review(group, &nodes);

@@ -354,3 +354,16 @@ fn a_full_backlog_still_knows_of_unreadable_chunks() {
         "urgent groups replace others"
     );
 }
+
+#[test]
+fn verification_waits_for_the_end_of_a_large_repair() {
+    let mut backlog = full_backlog(&[on(1), on(2)]);
+    let (repaired_group, _) = assessed_group(1000, &[on(1), on(2)]);
+    let needs = GroupNeeds { unverified: true, ..GroupNeeds::default() };
+    assert_eq!(backlog.note(&repaired_group, needs, HOUR), None);
+
+    for blob in (1000..).take(REPAIR_BACKLOG_MAX - 100) {
+        backlog.forget(first_group(blob));
+    }
+    assert_eq!(backlog.note(&repaired_group, needs, HOUR), Some(HOUR));
+}

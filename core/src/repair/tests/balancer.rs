@@ -3,6 +3,7 @@
 use super::*;
 use crate::disk_errors::DiskErrors;
 use crate::settings::ClusterSettings;
+use crate::time::WallTime;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
@@ -12,6 +13,51 @@ fn in_zones(zones: &[u64]) -> KnownNodes {
         (NodeId(host), NodeFacts { domains: Domains([*zone, *zone, host]), ..alive() })
     };
     (1..).zip(zones).map(node).collect()
+}
+
+/// Lets the balancer read one page of the blobs 1, 2, and so on. Returns `None` if it wants none.
+fn search(
+    balancer: &mut Balancer,
+    groups: &[GroupFacts],
+    view: &ClusterView<'_>,
+    leases: &mut OrderLeases,
+) -> Option<Vec<(NodeId, OrderTask)>> {
+    balancer.update_search(view);
+    balancer.note(BlobNumber(groups.len() as u64 + 1), view.now);
+
+    let range = balancer.next_page()?;
+    let groups = groups.iter().filter(|group| range.contains(&group.id())).cloned().collect();
+    let page = SearchPage { range, groups, open_blobs: Vec::new(), rows: 1 };
+    Some(balancer.plan(&page, view, leases))
+}
+
+#[test]
+fn a_cluster_that_cannot_be_balanced_is_searched_again_only_after_a_change() {
+    // The first zone has one node, which is much fuller than the others.
+    let mut nodes = in_zones(&[1, 2, 3, 3]);
+    nodes.entry(NodeId(1)).and_modify(|node| node.chunk_bytes = 1 << 39);
+    let groups = [group(1, vec![chunk(1, 0, &[on(1), on(2), on(3)])]).0];
+
+    let count_pages = |balancer: &mut Balancer, nodes: &KnownNodes, day: u32| {
+        let hours = (24 * day..24 * (day + 1)).map(|hour| hour * HOUR);
+        let pages = hours.filter_map(|now| {
+            let view = ClusterView { nodes, listened: true, now, time: ClusterTime(0) };
+            let mut leases = OrderLeases::default();
+            balancer.observe(nodes, &ClusterSettings::default(), &leases, now);
+            search(balancer, &groups, &view, &mut leases)
+        });
+        pages.count()
+    };
+
+    let mut balancer = Balancer::default();
+    assert_eq!(count_pages(&mut balancer, &nodes, 1), 1);
+
+    let mut successor = Balancer::default();
+    successor.resume(Some(balancer.checkpoint().record().clone()), HOUR, WallTime(0));
+    assert_eq!(count_pages(&mut successor, &nodes, 2), 0);
+
+    nodes.entry(NodeId(1)).and_modify(|node| node.chunk_bytes *= 2);
+    assert_eq!(count_pages(&mut successor, &nodes, 3), 1);
 }
 
 /// Runs the balancer once per simulated second, and carries out its orders immediately.
@@ -33,7 +79,7 @@ fn balance(groups: &mut [GroupFacts], nodes: &mut KnownNodes) -> bool {
         let view = ClusterView { nodes, listened: true, now, time: ClusterTime(0) };
         let mut leases = OrderLeases::default();
         balancer.observe(nodes, &settings, &leases, now);
-        let orders = balancer.plan(groups, None, &view, &mut leases);
+        let orders = search(&mut balancer, groups, &view, &mut leases).unwrap_or_default();
 
         // Create and verify the new replicas, and then delete the surplus ones.
         for group in groups.iter_mut() {
@@ -104,7 +150,7 @@ fn first_second(new_disks: u64) -> (u64, Option<BalanceLeft>) {
     let mut leases = OrderLeases::default();
     balancer.observe(&nodes, &settings, &leases, now);
     let view = ClusterView { nodes: &nodes, listened: true, now, time: ClusterTime(0) };
-    balancer.plan(&groups, None, &view, &mut leases);
+    search(&mut balancer, &groups, &view, &mut leases);
 
     (balancer.summary().bytes >> 20, balancer.left(now))
 }

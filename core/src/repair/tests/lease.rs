@@ -164,13 +164,13 @@ fn a_source_whose_copy_did_not_arrive_is_the_last_choice() {
 
 #[test]
 fn finished_copies_make_space_for_the_next_round() {
-    let nodes = nodes(&[alive(); 64]);
+    let nodes = nodes(&[alive(); 96]);
     let mut leases = OrderLeases::default();
     let mut orders = Vec::new();
 
     // Plan copies until the cluster-wide limit is reached.
     for blob in 1.. {
-        let holder = on(blob % 64 + 1);
+        let holder = on(blob % 96 + 1);
         let chunks = (0..16)
             .map(|index| ChunkFacts { length: 1, ..chunk(blob, index, &[holder]) })
             .collect();

@@ -1,6 +1,7 @@
 //! The request that shows the state of erasure coding.
 
 use crate::erasure::{CodingTotals, Unsuitable};
+use crate::format::Added;
 use crate::id::BlobNumber;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -34,6 +35,8 @@ pub struct CodingSurvey {
     pub saving_bytes: u64,
     /// Where the next page begins, if there is one.
     pub next: Option<BlobNumber>,
+    /// The number of groups in `waiting_bytes`.
+    pub waiting_groups: Added<3, u64>,
 }
 
 impl CodingSurvey {
@@ -44,6 +47,7 @@ impl CodingSurvey {
     #[must_use]
     pub fn with(self, mut page: CodingSurvey) -> CodingSurvey {
         page.waiting_bytes += self.waiting_bytes;
+        *page.waiting_groups += *self.waiting_groups;
         page.deleted_bytes += self.deleted_bytes;
         page.saved_bytes += self.saved_bytes;
         page.saving_bytes += self.saving_bytes;

@@ -7,7 +7,8 @@ use crate::scenario::stage::Nodes::{Host, Storage};
 use dfs_core::health::Severity;
 use dfs_core::repair::WaitReason;
 use dfs_core::settings::SettingKey::{
-    BackupIntervalMs, Erasure, ErasureAfterMs, HostRepairDelayMs, WriteDomainsMax,
+    BackupIntervalMs, Erasure, ErasureAfterMs, HeartbeatIntervalMs, HostRepairDelayMs,
+    RebalanceMibPerS, SuspectAfterMs, WriteDomainsMax,
 };
 use dfs_core::wire::metadata::{ClusterSummary, Health};
 
@@ -47,6 +48,9 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .nodes_per_host(2)
             .large_chunks()
             .shows("A cluster whose disks are full still converts its files to erasure coding."),
+        scripted("photos-coded", 1, 6, photos_coded).nodes_per_host(2).large_chunks().shows(
+            "Files of 2 MiB are erasure coded as fast as the budget allows, and as estimated.",
+        ),
         scripted("unequal-disks", 1, 3, unequal_disks)
             .shows("The usable space is that of the smaller disks (110)."),
     ]
@@ -247,6 +251,19 @@ async fn full_before_coded(stage: &Stage<'_>) {
     }
     stage.change_settings(&[(Erasure, 0)]).await;
     stage.wait(minutes(2)).await;
+}
+
+/// Converts many small files while heartbeats are rare.
+async fn photos_coded(stage: &Stage<'_>) {
+    stage.change_settings(&[(SuspectAfterMs, 20_000), (HeartbeatIntervalMs, 10_000)]).await;
+    stage.change_settings(&[(RebalanceMibPerS, 1), (Erasure, 1)]).await;
+    for photo in 0..32 {
+        stage.upload(&format!("photo-{photo}"), mib(2)).await;
+    }
+    stage.expect_status("the leader knows the nodes", |status| status.repair.listened).await;
+
+    // Six disks may send the 48 MiB in 8 s. The first orders wait up to 10 s for a heartbeat.
+    stage.expect_timely_conversion(seconds(20)).await;
 }
 
 /// A cluster grows from one disk to three hosts without failing an upload.

@@ -57,9 +57,9 @@ pub use admin::access::{Grants, Users};
 pub use admin::access_key::AccessKeys;
 pub use admin::boundary::{BoundaryKind, CrossedBoundary, CrossingDirection, CrossingItem};
 pub use admin::cluster::{
-    Admin, ClusterNodes, DrainProgress, InvalidNodeChoice, LastCopies, Leaderless, LostReference,
-    MemberDescriptions, MetadataCheck, NodeChoice, NodeLookupError, NodeReport, PrecautionError,
-    PreparedDescent, ReferencesAtRisk, UpgradeStatus,
+    Admin, ClusterNodes, CopyAssessment, DrainProgress, InvalidNodeChoice, LastCopies, Leaderless,
+    LostReference, MemberDescriptions, MetadataCheck, NodeChoice, NodeLookupError, NodeReport,
+    PrecautionError, PreparedDescent, ReferencesAtRisk, UpgradeStatus,
 };
 pub use admin::deletion::{Deletion, Excerpt};
 pub use admin::invitation::{InvalidInvitation, Invitation};

@@ -21,7 +21,7 @@ use std::fmt;
 /// What would be unavailable while a node is offline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MaintenanceRisk {
-    /// This many chunks have no replica on another available node.
+    /// At least this many chunks have no replica on another available node.
     Chunks(u64),
     /// Chunks may have no other replica, because this node has not checked its disk yet.
     Unchecked(NodeId),
@@ -166,7 +166,7 @@ impl fmt::Display for MaintenanceRisk {
             MaintenanceRisk::Chunks(chunks) => {
                 write!(
                     f,
-                    "{} no copy on a node that is alive and active",
+                    "at least {} no copy on a node that is alive and active",
                     count(chunks, "chunk has", "chunks have")
                 )
             }

@@ -116,11 +116,10 @@ pub use record::{
     Caller, CopyChange, DelegationRecord, HistoryProgress, NodeRecord, ReceiptRecord, ReservedIds,
 };
 pub use reference::give_up::AbandonReference;
-pub use replica::census::{
-    census_page, changed_groups, count_groups, has_replicas, invalidates_census,
-};
+pub use replica::census::{AdvanceCensus, CensusChanges, CensusView, MemoryCensus};
 pub use replica::coding::{AdvanceCoding, CodingStep, RecordOldClient, may_code, survey_coding};
 pub use replica::copies::{KnownChunk, KnownPage, known_chunks};
+pub use replica::copy_count::LiveNodes;
 pub use replica::group_facts::{chunk_facts, group_facts};
 pub use replica::inventory::{check_inventory, check_writes};
 pub use replica::receipt::{RecordReceipts, find_receipts, receipts};

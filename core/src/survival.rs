@@ -1,19 +1,21 @@
 //! Says which failures the stored data survives, from where its replicas are. See ADR 0074.
 //!
-//! A [`Tolerance`] is computed for one chunk. The leader's [`Census`] keeps the lowest of all
-//! chunks, and [`NodeDoubts`] subtracts the nodes that cannot be counted on now. Every tool shows
-//! the resulting [`Survival`].
+//! A [`Tolerance`] is computed for one chunk. The census counts the chunks of each [`ChunkClass`],
+//! its [`CensusReport`] has the lowest tolerance, and [`NodeDoubts`] subtracts the disks that cannot
+//! be counted on now. Every tool shows the resulting [`Survival`].
 //!
 //! Deliberately absent: the metadata nodes, whose majority [`health`](crate::health) checks.
 
 mod census;
-mod tally;
+mod class;
+mod layout;
 
 #[cfg(test)]
 mod tests;
 
-pub use census::{Census, CensusPage, CensusReport, PageRequest};
-pub use tally::{CountedGroup, DiskLayout, Exposure, PlacedDisk, Tally};
+pub use census::{CensusReport, Exposure, SpreadPage};
+pub use class::{ChunkClass, Protection, Weakness};
+pub use layout::{SharedPairs, SpreadGoal};
 
 use crate::erasure::{Holder, survived_failures};
 use crate::id::NodeId;
@@ -160,16 +162,12 @@ pub struct NodeDoubts {
 }
 
 impl NodeDoubts {
-    /// Returns true if a node's recorded replicas cannot be counted on.
+    /// Collects the doubts about the disks on which a census counts.
     #[must_use]
-    pub fn applies_to(node: &StorageNodeInfo) -> bool {
-        node.is_unchecked() || is_offline(node)
-    }
-
-    /// Collects the doubts about these nodes. Leave out the nodes without replicas.
-    pub fn of<'n>(holders: impl IntoIterator<Item = &'n StorageNodeInfo>) -> NodeDoubts {
-        let mut doubts = NodeDoubts::default();
-        for node in holders {
+    pub fn of(nodes: &[StorageNodeInfo], census: &CensusReport) -> NodeDoubts {
+        let mut doubts =
+            NodeDoubts { offline: census.lost_stores.clone(), ..NodeDoubts::default() };
+        for node in nodes.iter().filter(|node| census.holders.contains(&node.address.node)) {
             doubts.awaits_report |= node.health == Health::Unknown;
             if node.is_unchecked() {
                 doubts.unchecked.push(node.address.node);

@@ -27,6 +27,7 @@ use crate::metadata::event_log::EventLog;
 use crate::metadata::scan_store::{ScanStatuses, ScanStore};
 use announcer::Announcer;
 use audit::AuditedPage;
+pub use census::CensusSource;
 use census::CensusTask;
 use dfs_core::checksum::Digest;
 use dfs_core::health::Problem;
@@ -40,7 +41,6 @@ use dfs_core::repair::{
 };
 use dfs_core::scan::ScanKind;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::survival::CensusReport;
 use dfs_core::task::TaskName;
 use dfs_core::wire::membership::{
     CopyReason, InventoryRecord, Order, OrderMark, OrderOutcome, Receipt,
@@ -95,8 +95,6 @@ pub struct RepairStatus {
     pub summary: RepairSummary,
     /// Number of chunks in the backlog that have all their live replicas on one host.
     pub confined_chunks: u64,
-    /// True if a file with a replication factor of one was found.
-    pub has_single_copies: bool,
     /// The problems of erasure coding.
     pub coding_problems: Vec<Problem>,
 }
@@ -133,8 +131,8 @@ pub enum RepairMessage {
     Recorded(NodeId, Vec<Receipt>),
     /// Reply with the progress of repair.
     Summary(RpcReplyPort<RepairStatus>),
-    /// Reply with the failures that all chunks survive.
-    Census(RpcReplyPort<CensusReport>),
+    /// Reply with the census.
+    Census(RpcReplyPort<CensusSource>),
     /// The census found that these groups depend on one failure domain. Check them.
     BadlySpread(Vec<GroupId>),
     /// The audit has read a page. Add the groups that need repair to the backlog.
@@ -269,7 +267,7 @@ impl RepairHandle {
     ///
     /// # Errors
     /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
-    pub async fn census(&self, deadline: Instant) -> Result<CensusReport, AskError> {
+    pub async fn census(&self, deadline: Instant) -> Result<CensusSource, AskError> {
         self.slot.ask(RepairMessage::Census, deadline).await
     }
 
@@ -835,7 +833,7 @@ impl Actor for RepairScheduler {
             RepairMessage::Advanced(groups) => state.advanced(groups, &me),
             RepairMessage::Census(port) => match &state.progress.census {
                 Some(census) => census.ask(port),
-                None => drop(port.send(CensusReport::default())),
+                None => drop(port.send(CensusSource::default())),
             },
             RepairMessage::BadlySpread(groups) => state.check_spread(groups, &me),
             RepairMessage::Summary(port) => {
@@ -849,7 +847,6 @@ impl Actor for RepairScheduler {
                 let _ = port.send(RepairStatus {
                     summary,
                     confined_chunks: progress.backlog.confined(),
-                    has_single_copies: false,
                     coding_problems,
                 });
             }

@@ -101,11 +101,29 @@ pub fn run_with_client<T>(
 ) -> Result<T, Failure> {
     run_interruptible(async |world| {
         let client = connect(&world)?;
-        let outcome = command(&world, &client).await;
+        let outcome = tokio::select! {
+            biased;
+            outcome = command(&world, &client) => outcome,
+            never = show_assessments(&client) => match never {},
+        };
         warn_of_filled_holes(&client);
         client.close().await;
         outcome
     })
+}
+
+/// Reports the progress whenever a command has to read the records of many chunks.
+async fn show_assessments(client: &Client) -> std::convert::Infallible {
+    const INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
+
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if let Some(progress) = client.admin().take_assessment_progress() {
+            let total = progress.expected_groups.map(|groups| format!(" of about {groups}"));
+            let total = total.unwrap_or_default();
+            note(format_args!("checked {}{total} groups of chunks", progress.read_groups));
+        }
+    }
 }
 
 /// Tells the user if the uploads and copies of `client` could not keep all holes.

@@ -1,5 +1,6 @@
 //! The [`Admin`] operations, which show and change the cluster itself.
 
+mod assessment;
 mod credential;
 mod metadata_check;
 mod node_choice;
@@ -11,6 +12,7 @@ mod revocation;
 mod upgrade;
 mod usage_check;
 
+pub use assessment::CopyAssessment;
 pub use credential::PreparedDescent;
 use dfs_core::wire::metadata::GatewayInfo;
 pub use metadata_check::{MetadataCheck, ReferencesAtRisk};
@@ -287,7 +289,7 @@ impl Admin<'_> {
 
     /// Returns how much space erasure coding has saved and could still save.
     ///
-    /// Reads the records of all blobs.
+    /// Reads the records of all blobs unless the metadata has a complete census.
     pub async fn survey_coding(self) -> Result<CodingSurvey, ClientError> {
         let mut sum = CodingSurvey::default();
         loop {
@@ -300,7 +302,9 @@ impl Admin<'_> {
         }
     }
 
-    /// Counts the live replicas of all chunks, from the metadata alone.
+    /// Counts the live replicas of all chunks, by reading all their records.
+    ///
+    /// [`Admin::assess_copies`] is much faster on a large cluster.
     ///
     /// If `without` names a node, only that node's chunks are examined, and only their replicas on
     /// other nodes count. Calls `at_risk` for each under-replicated or misplaced file, possibly
@@ -335,12 +339,7 @@ impl Admin<'_> {
         loop {
             let page = self.0.leader.ask(&CountCopies { without, after }, Subject::Cluster).await?;
             totals += page.totals;
-            for file in page.files {
-                at_risk(file, true);
-            }
-            for file in page.others.0 {
-                at_risk(file, false);
-            }
+            assessment::report_files(page.files, page.others.0, &mut at_risk);
 
             after = page.next;
             if after.is_none() {

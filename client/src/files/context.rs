@@ -15,7 +15,9 @@ use crate::files::waiter::Waiter;
 use dfs_core::id::{History, OperationId, RequestId};
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::Request;
-use dfs_core::wire::metadata::{AbortUpload, NodesSpace, Once, RequestKey, Signer};
+use dfs_core::wire::metadata::{
+    AbortUpload, AssessmentProgress, NodesSpace, Once, RequestKey, Signer,
+};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::lock::Mutex;
@@ -49,6 +51,8 @@ pub(crate) struct ClientContext {
     pub(crate) threads: Arc<TransferThreads>,
     pub(crate) prepared: Arc<PreparedStock>,
     pub(crate) endpoint: Endpoint,
+    /// The progress of a long search for chunks at risk, until it is shown.
+    pub(crate) assessment_progress: Arc<Mutex<Option<AssessmentProgress>>>,
     pub(crate) upkeep: Option<Arc<Upkeep>>,
     pub(crate) sessions: Arc<OwnSessions>,
     /// The space of the storage nodes, as a leader last reported it.
@@ -66,6 +70,7 @@ impl ClientContext {
         file: Option<ClusterFileStore>,
     ) -> ClientContext {
         ClientContext {
+            assessment_progress: Arc::default(),
             upkeep: Upkeep::start(&endpoint, &seeds, file).map(Arc::new),
             leader: LeaderClient::new(
                 world.scope.clone(),

@@ -16,8 +16,8 @@ use dfs_core::survival::{NodeDoubts, Survival};
 use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::membership::CopyReason;
 use dfs_core::wire::metadata::{
-    BlobReference, ChunkTotals, ExplainChunks, Health, KeptBlob, NodeMode, ReceiptFilter,
-    ReferenceNames, StorageNodeInfo,
+    BlobReference, ChunkTotals, CountMethod, ExplainChunks, Health, KeptBlob, NodeMode,
+    ReceiptFilter, ReferenceNames, StorageNodeInfo,
 };
 
 /// Maximum length of each list in a report: replica changes, events, and other file versions.
@@ -285,9 +285,16 @@ pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure>
         None => words::storage_state(&info),
     };
 
-    // Count the chunks that would lack replicas without this node. `drop` ignores the details about
-    // individual files.
-    let totals = client.admin().count_copies(Some(name.id), drop).await?;
+    // Count the chunks that would be unavailable without this node, and those that would lack a
+    // replica. The latter number is an estimate if it is large.
+    let assessment =
+        client.admin().assess_copies(Some(name.id), CountMethod::Quick, |_, _| {}).await?;
+    let mut totals = assessment.totals;
+    if assessment.stored.is_some() {
+        let estimate = client.admin().count_chunks_to_move(name.id, |_, _| {}).await?;
+        totals = ChunkTotals { unavailable: totals.unavailable, ..estimate };
+    }
+    let up_to = if assessment.stored.is_some() { "up to " } else { "" };
     let ChunkTotals { chunks, under_replicated, unavailable, .. } = totals;
 
     // Fetch the event log from its start, and keep the events about this node.
@@ -304,8 +311,8 @@ pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure>
         node: vec![format!("{name} in {} is {state}", words::place(&info))],
         disk: disk_line(&info).into_iter().collect(),
         chunks: vec![format!(
-            "{chunks} count on it; without it {under_replicated} lack a copy, and {unavailable} \
-             have none"
+            "{chunks} count on it; without it {up_to}{under_replicated} lack a copy, and \
+             {unavailable} have none"
         )],
         next: vec![next_for_node(&info, name, totals)],
         events: events[events.len().saturating_sub(HISTORY_MAX)..].to_vec(),

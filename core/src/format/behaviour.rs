@@ -85,6 +85,8 @@ pub enum Behaviour {
     GroupReadTokens,
     /// The state sums up the disk space that only the trash and freed blobs occupy.
     CountsReclaimable,
+    /// The state counts all chunks by the failures that they survive.
+    KeepsCensus,
     /// A quota that purges trash records an event.
     ReportsQuotaPurges,
     /// A commit that replaces all bytes of its base does not read the base's extents.
@@ -119,6 +121,7 @@ impl Behaviour {
             | Behaviour::CountsReclaimable
             | Behaviour::DisablesAdministrators
             | Behaviour::GroupReadTokens
+            | Behaviour::KeepsCensus
             | Behaviour::GuardsNamesInUse
             | Behaviour::HomesBelowGrants
             | Behaviour::HomesKeepTheirQuota

@@ -40,11 +40,13 @@ pub const SWEEP_PAUSE_MS: u64 = 10_000;
 /// groups, auditing 10 million chunks in full groups takes about 3.5 hours.
 pub const AUDIT_PAUSE_MS: u64 = 5_000;
 
-/// Maximum number of sections in the leader's census. Each takes less than a kilobyte.
-pub const CENSUS_SECTIONS_MAX: usize = 8192;
-/// Number of groups that one update of the census reads again, to find improvements.
-pub const CENSUS_GROUPS_PER_UPDATE: usize = 512;
-/// Maximum number of changed groups that wait for the census. With more, it starts over.
+/// Number of groups in one page of a recount of the census. Part of format level 3.
+pub const CENSUS_PAGE_GROUPS: usize = 512;
+/// Maximum number of groups that one request reads to find the chunks at risk.
+pub const ASSESSED_GROUPS_MAX: usize = 2048;
+/// Maximum number of groups that a census in memory lists for each weakness, at 150 bytes each.
+pub const WEAK_GROUPS_IN_MEMORY_MAX: usize = 16_384;
+/// Maximum number of changed rows that wait for a census in memory. With more, it starts over.
 pub const CHANGED_GROUPS_MAX: usize = 262_144;
 
 /// Maximum number of replicas that repair creates at once in the whole cluster.

@@ -2,6 +2,7 @@
 
 pub use super::delegation::check::check_delegations;
 pub use super::record::*;
+pub use super::replica::census::find_census_error;
 pub use super::state::{StateRecord, record};
 pub use super::table::QueueBounds;
 

@@ -2,6 +2,7 @@
 
 mod access;
 mod blob;
+mod census;
 mod cluster;
 mod counters;
 mod credential;
@@ -20,6 +21,7 @@ mod version;
 
 pub use access::*;
 pub use blob::*;
+pub use census::{CensusRecord, CodingSum, StoreCensus};
 pub use cluster::*;
 pub use counters::*;
 pub use credential::*;

@@ -1,5 +1,6 @@
 //! Replica bookkeeping and queries for repair, storage node inventories and operators.
 
+pub mod assessment;
 pub mod census;
 pub mod coding;
 pub mod copies;

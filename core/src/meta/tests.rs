@@ -3,6 +3,7 @@
 mod access;
 mod boundary;
 mod budget;
+mod census;
 mod client;
 mod coding;
 mod consistency;

@@ -4,8 +4,8 @@
 //! cluster has another host. Repair adds a replica on another host. The
 //! [`Balancer`](super::Balancer) then deletes the surplus replica.
 //!
-//! No index has these chunks, because a change of the nodes confines them without changing their
-//! records. The [`Census`](crate::survival::Census) finds them.
+//! Repair's indexes lack these chunks, because a change of the nodes confines them without changing
+//! their records. The [census](crate::meta::CensusView::badly_spread) finds them.
 
 use super::{ChunkFacts, KnownNodes};
 use crate::location::DomainKind;

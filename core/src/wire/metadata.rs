@@ -6,6 +6,7 @@
 //! which this module exports too.
 
 mod access;
+mod assessment;
 mod backup;
 mod cluster;
 mod coding;
@@ -31,6 +32,7 @@ mod upload;
 mod usage;
 
 pub use access::*;
+pub use assessment::*;
 pub use backup::*;
 pub use cluster::*;
 pub use coding::*;

@@ -191,6 +191,7 @@ crate::requests! {
         160 report_stopped_queue Once<ReportStoppedQueue> => ()           [Client, Metadata] User;
         161 cache_claim     CacheClaim               => ClaimOutcome      [Client, Metadata] Read;
         162 drop_unused_claims DropUnusedClaims      => ()                [Client, Metadata] User;
+        163 assess_copies   AssessCopies             => AssessedCopies    [Client, Metadata, Host] Observer;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

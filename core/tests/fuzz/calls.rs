@@ -28,5 +28,5 @@ calls! {
     PrepareSnapshots, Once<CreateSnapshot>, Once<ChangeSnapshot>, Once<SetSnapshotSchedule>, ListRoots, ListSnapshots, DiffSnapshots, OpenInSnapshot, ListInSnapshot,
     StartLeases, RenewLeases, EndLeases, ReadLeased, ServeHolder, ChangeBatch, ListDelegations, Once<ReportStoppedQueue>,
     Once<ChangeMirror>, ShowMirror, Once<TakeMirrorSnapshot>, Once<AdvanceMirror>, Once<SetMirroredFacts>, TraceInode, ReportMirror,
-    SurveyCoding,
+    SurveyCoding, AssessCopies,
 }

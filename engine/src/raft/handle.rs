@@ -28,11 +28,11 @@ use super::{MetadataSpace, RaftFailure, StateView, backup};
 use dfs_core::format::Behaviour;
 use dfs_core::id::{ClusterId, NodeId, NodeName};
 use dfs_core::meta::{
-    Caller, HistoryProgress, LogCommand, MetadataError, MountOrigin, StateReader, StorageNodes,
+    Caller, CensusChanges, HistoryProgress, LogCommand, MetadataError, MountOrigin, StateReader,
+    StorageNodes,
 };
 use dfs_core::position::{LeadershipId, LogPosition};
 use dfs_core::refusal::Refusal;
-use dfs_core::repair::GroupId;
 use dfs_core::scan::ScanStatus;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::ClusterTime;
@@ -597,13 +597,13 @@ impl RaftHandle {
         self.local.network.machine.storage_nodes()
     }
 
-    /// Returns the groups of data chunks that have changed since the last call.
+    /// Returns the current state, and its changes since the last call, for a census in memory.
     ///
-    /// Returns `None` if any group may have: on the first call, after too many changes, and after
-    /// a snapshot has replaced the state. Only one task may call this.
+    /// The changes are `None` on the first call, if they are too many, after a snapshot has replaced
+    /// the state, and if the state stores its own census. Only one task may call this.
     #[must_use]
-    pub fn take_changed_groups(&self) -> Option<BTreeSet<GroupId>> {
-        self.local.network.machine.take_changed_groups()
+    pub fn take_census_changes(&self) -> (StateView, Option<CensusChanges>) {
+        self.local.network.machine.take_census_changes()
     }
 
     /// Returns the name and length of two queues: log writes, and jobs that apply entries.

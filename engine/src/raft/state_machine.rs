@@ -48,13 +48,14 @@ use crate::directory_level::{DirectoryLevel, unsupported_level};
 use crate::disk::Disk;
 use crate::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores};
 use builder::SnapshotBuilder;
-use dfs_core::format::FormatLevel;
+use dfs_core::format::{Behaviour, FormatLevel};
 use dfs_core::id::ClusterIdentity;
 use dfs_core::limit::CHANGED_GROUPS_MAX;
-use dfs_core::meta::{self, HistoryProgress, Outcome, StateError, StateOverlay, StorageNodes};
+use dfs_core::meta::{
+    self, CensusChanges, HistoryProgress, Outcome, StateError, StateOverlay, StorageNodes,
+};
 use dfs_core::read_lease::AppliedChange;
 use dfs_core::refusal::Refusal;
-use dfs_core::repair::GroupId;
 use dfs_core::scan::ScanStatus;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::ClusterTime;
@@ -63,7 +64,6 @@ use dfs_transport::world::{Scope, Worker};
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use snapshot_check::SnapshotRequests;
-use std::collections::BTreeSet;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -127,8 +127,8 @@ struct Shared {
     state: Mutex<Option<Arc<StateStore>>>,
     /// The view of the state that readers get. It changes together with `summary`.
     view: Mutex<StateView>,
-    /// The groups that have changed since they were last taken; `None` if they are not tracked.
-    changed_groups: Mutex<Option<BTreeSet<GroupId>>>,
+    /// The changes that a census in memory has not taken yet; `None` if they are not tracked.
+    census_changes: Mutex<Option<CensusChanges>>,
     /// The read leases, while this node leads.
     leases: LeaseSlot,
     /// Stores that a snapshot has replaced, but that are still being read.
@@ -185,16 +185,16 @@ impl StateMachine {
 
     /// Makes the store's current content visible to readers. `summary` must describe it.
     ///
-    /// `changed_groups` is `None` if any group may have changed.
-    fn publish(&self, summary: StateSummary, changed_groups: Option<Vec<GroupId>>) {
+    /// `census_changes` is `None` if any group may have changed.
+    fn publish(&self, summary: StateSummary, census_changes: Option<CensusChanges>) {
         // Hold the lock until the view is replaced, so that whoever takes a group reads its change.
         // Tracking stops when nobody takes the groups, as on a former leader.
-        let mut tracked_groups = self.0.changed_groups.lock();
-        match (tracked_groups.as_mut(), changed_groups) {
-            (Some(groups), Some(changes)) if groups.len() < CHANGED_GROUPS_MAX => {
-                groups.extend(changes)
+        let mut tracked_keys = self.0.census_changes.lock();
+        match (tracked_keys.as_mut(), census_changes) {
+            (Some(keys), Some(changes)) if keys.key_count() < CHANGED_GROUPS_MAX => {
+                keys.extend(changes)
             }
-            _ => *tracked_groups = None,
+            _ => *tracked_keys = None,
         }
 
         let mut view = self.0.view.lock();
@@ -211,9 +211,10 @@ impl StateMachine {
         self.0.summary.borrow().storage_nodes.clone()
     }
 
-    /// Returns the groups that have changed since the last call, or `None` if that is not known.
-    pub(super) fn take_changed_groups(&self) -> Option<BTreeSet<GroupId>> {
-        self.0.changed_groups.lock().replace(BTreeSet::new())
+    /// Returns the current state, and its changes since the last call if they are known.
+    pub(super) fn take_census_changes(&self) -> (StateView, Option<CensusChanges>) {
+        let mut changes = self.0.census_changes.lock();
+        (self.0.view.lock().clone(), changes.replace(CensusChanges::default()))
     }
 
     /// Returns the length of the revocation list.
@@ -353,7 +354,7 @@ impl StateMachine {
         // Publish the new state before responding, so that a read after an acknowledged write sees
         // that write.
         *self.0.checkpoints.lock() = checkpoints;
-        let publish = || self.publish(batch.summary, Some(batch.changed_groups));
+        let publish = || self.publish(batch.summary, batch.census_changes);
         let barriers = match &leases {
             Some(leases) => leases.handle_changes(batch.lease_changes, batch.delegations, publish),
             None => {
@@ -450,7 +451,7 @@ struct AppliedBatch {
     lease_changes: Vec<AppliedChange>,
     delegations: ChangedDelegations,
     summary: StateSummary,
-    changed_groups: Vec<GroupId>,
+    census_changes: Option<CensusChanges>,
 }
 
 /// Applies log entries in order, and commits their changes as one batch.
@@ -509,7 +510,8 @@ fn apply(
     } else {
         old_summary.storage_nodes.clone()
     };
-    let changed_groups = meta::changed_groups(&overlay)?;
+    let stores_census = old_summary.level.has(Behaviour::KeepsCensus);
+    let census_changes = if stores_census { None } else { Some(CensusChanges::of(&overlay)?) };
     let delegations = meta::changed_delegations(&overlay)?;
     let mut summary = summarise(&overlay, storage_nodes)?;
     // Raise the directory's format level before the store contains records of that level.
@@ -536,7 +538,7 @@ fn apply(
     }
 
     store.commit(batch, Durability::Buffered)?;
-    Ok(AppliedBatch { answers, lease_changes, delegations, summary, changed_groups })
+    Ok(AppliedBatch { answers, lease_changes, delegations, summary, census_changes })
 }
 
 /// Reads the summary of a metadata state.

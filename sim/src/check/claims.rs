@@ -7,6 +7,7 @@
 //! and settings before it returns.
 
 mod advice;
+mod assessment;
 mod space;
 mod survival;
 

@@ -3,6 +3,7 @@
 use super::NamespaceServer;
 use super::cluster_space::ClusterSpace;
 use super::problem::ClusterNodes;
+use super::survival::DataSafety;
 use crate::metadata::repair_scheduler::{RepairMessage, RepairStatus};
 use dfs_core::capacity;
 use dfs_core::health::{self, HostProblems, ObservedHosts, Problem};
@@ -11,7 +12,7 @@ use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::limit::{NODES_PAGE_MAX, TROUBLED_NODES_MAX};
 use dfs_core::liveness::NodeStatus;
 use dfs_core::location::Domains;
-use dfs_core::meta::{self, Access, Caller, NodeRecord, StateError};
+use dfs_core::meta::{self, Access, Caller, LiveNodes, NodeRecord, StateError};
 use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
@@ -125,14 +126,27 @@ impl NamespaceServer {
     }
 
     /// Counts the replicas on live storage nodes.
-    ///
-    /// A new leader refuses until it knows the health of every node.
     pub(super) async fn count_copies(
         &self,
         request: CountCopies,
         client: &Caller,
         deadline: Instant,
     ) -> Result<CountedCopies, Refusal> {
+        let live_nodes = self.live_nodes(request.without, deadline).await?;
+        let caller = client.clone();
+        self.raft
+            .read_local(move |view| Access::of(view, &caller)?.count_copies(request, &live_nodes))
+            .await
+    }
+
+    /// Returns the nodes whose replicas count, in general or when the node `without` leaves.
+    ///
+    /// A new leader refuses until it knows the health of every node.
+    pub(super) async fn live_nodes(
+        &self,
+        without: Option<NodeId>,
+        deadline: Instant,
+    ) -> Result<LiveNodes, Refusal> {
         self.raft.read_index().await?;
         let nodes: Vec<NodeRecord> = self.raft.storage_nodes().iter().cloned().collect();
         let status = self.node_status(&nodes, deadline).await?;
@@ -142,7 +156,7 @@ impl NamespaceServer {
 
         // A disk that hangs, or that may be an older copy, cannot make another one dispensable.
         let is_doubtful = |node: NodeId, status: &NodeStatus| {
-            request.without.is_some_and(|leaving_node| leaving_node != node)
+            without.is_some_and(|leaving_node| leaving_node != node)
                 && status.load.is_some_and(|load| load.is_unchecked || load.disk_hangs)
         };
         let live_nodes = nodes.iter().zip(status).filter(|(record, status)| {
@@ -154,10 +168,7 @@ impl NamespaceServer {
             .map(|(record, _)| (record.node, (record.mode.at(time), registry.domains(record.node))))
             .collect();
 
-        let caller = client.clone();
-        self.raft
-            .read_local(move |view| Access::of(view, &caller)?.count_copies(request, &live_nodes))
-            .await
+        Ok(live_nodes)
     }
 
     /// Returns the files that lack the most replicas.
@@ -252,10 +263,10 @@ impl NamespaceServer {
             self.raft.storage_nodes().staying().map(|(_, domains)| domains).collect();
 
         // Add the problems of repair, of the cluster as a whole, and of mirrors.
-        let RepairStatus { summary: repair, confined_chunks, has_single_copies, coding_problems } =
+        let RepairStatus { summary: repair, confined_chunks, coding_problems } =
             self.repair.summary(deadline).await?;
-        let (survival, spread_problems) =
-            self.survival(observed_hosts.storage, confined_chunks, deadline).await?;
+        let DataSafety { survival, spread_problems, has_single_copies } =
+            self.data_safety(observed_hosts.storage, confined_chunks, deadline).await?;
         let nodes = ClusterNodes { metadata: &metadata, registered: &records, status: &storage };
         let mut problems = [
             host_problems.problems,

@@ -57,7 +57,7 @@ impl NamespaceServer {
     /// Returns the cluster's problems that need extra queries, such as full quotas or expiring
     /// keys.
     ///
-    /// `has_single_copies` is true if repair has found a file with a replication factor of one.
+    /// `has_single_copies` is true if some data has a replication factor of one.
     pub(super) async fn problems(
         &self,
         nodes: ClusterNodes<'_>,

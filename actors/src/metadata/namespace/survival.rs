@@ -1,29 +1,52 @@
-//! Answers from the leader's census: what the data survives, and what erasure coding saves.
+//! Answers from the census: what the data survives, what is at risk, and what erasure coding saves.
 
 use super::NamespaceServer;
+use crate::metadata::repair_scheduler::CensusSource;
+use dfs_core::format::Behaviour;
 use dfs_core::health::Problem;
 use dfs_core::id::NodeId;
 use dfs_core::limit::TROUBLED_NODES_MAX;
-use dfs_core::meta::{self, StateError};
+use dfs_core::meta::{self, Access, Caller};
 use dfs_core::refusal::Refusal;
 use dfs_core::survival::{DataSurvival, NodeDoubts};
-use dfs_core::wire::metadata::{CodingSurvey, StorageNodeInfo, SurveyCoding};
-use dfs_engine::raft::StateView;
+use dfs_core::wire::metadata::{
+    AssessCopies, AssessedCopies, CodingSurvey, StorageNodeInfo, SurveyCoding,
+};
 use tokio::time::Instant;
 
+/// The census's part of the cluster summary.
+pub(super) struct DataSafety {
+    /// What the data survives now.
+    pub survival: DataSurvival,
+    /// The problems with where it is.
+    pub spread_problems: Vec<Problem>,
+    /// True if some data has a replication factor of one.
+    pub has_single_copies: bool,
+}
+
 impl NamespaceServer {
-    /// Returns what the data on `nodes` survives now, and the problems with where it is.
+    /// Returns a census that includes all log entries applied so far.
+    ///
+    /// Get the nodes' status first. The census then has all losses of the nodes that were checked.
+    async fn census(&self, deadline: Instant) -> Result<CensusSource, Refusal> {
+        if self.raft.look_up_local(meta::format_level).await?.has(Behaviour::KeepsCensus) {
+            return Ok(CensusSource::Stored);
+        }
+        Ok(self.repair.census(deadline).await?)
+    }
+
+    /// Returns how safe the data on `nodes` is.
     ///
     /// `confined_chunks` is the number of chunks that repair has found on a single host.
-    pub(super) async fn survival(
+    pub(super) async fn data_safety(
         &self,
         nodes: &[StorageNodeInfo],
         confined_chunks: u64,
         deadline: Instant,
-    ) -> Result<(DataSurvival, Vec<Problem>), Refusal> {
-        // Ask the census last. It then knows all losses of the nodes that count as checked.
-        let doubts = self.node_doubts(nodes).await?;
-        let census = self.repair.census(deadline).await?;
+    ) -> Result<DataSafety, Refusal> {
+        let source = self.census(deadline).await?;
+        let census = source.read(&self.raft, |census, _| Ok(census.report()?)).await?;
+        let doubts = NodeDoubts::of(nodes, &census);
         let survival = DataSurvival {
             all: doubts.reduce(census.recorded.all),
             coded: doubts.reduce(census.recorded.coded),
@@ -35,43 +58,45 @@ impl NamespaceServer {
         if !unchecked_nodes.is_empty() {
             problems.push(Problem::StorageNodesUnchecked(unchecked_nodes));
         }
-        Ok((survival, problems))
+        Ok(DataSafety {
+            survival,
+            spread_problems: problems,
+            has_single_copies: census.has_single_copies,
+        })
     }
 
-    /// Finds the nodes that have recorded replicas, but cannot be counted on.
-    async fn node_doubts(&self, nodes: &[StorageNodeInfo]) -> Result<NodeDoubts, Refusal> {
-        let doubtful_nodes: Vec<StorageNodeInfo> =
-            nodes.iter().filter(|node| NodeDoubts::applies_to(node)).cloned().collect();
+    /// Finds the next page of chunks at risk.
+    pub(super) async fn assess_copies(
+        &self,
+        request: AssessCopies,
+        client: &Caller,
+        deadline: Instant,
+    ) -> Result<AssessedCopies, Refusal> {
+        let live_nodes = self.live_nodes(request.without, deadline).await?;
+        let source = self.census(deadline).await?;
 
-        let read = move |view: &StateView| {
-            let mut holders = Vec::new();
-            for node in &doubtful_nodes {
-                if let Some(record) = view.storage_nodes().get(node.address.node)
-                    && meta::has_replicas(view, record.node, record.generation)?
-                {
-                    holders.push(node);
-                }
-            }
-            Ok::<_, StateError>(NodeDoubts::of(holders))
-        };
-        self.raft.read_local(read).await
+        let caller = client.clone();
+        let page = source.read(&self.raft, move |census, state| {
+            Access::of(state, &caller)?.assess_copies(&request, census, &live_nodes)
+        });
+        page.await
     }
 
     /// Sums up what erasure coding saves.
     ///
     /// If the blobs need several pages, the census answers for all at once. The client has to read
-    /// the other pages only while the census is not complete.
+    /// the other pages during a recount, and below format level 3, where no row marks the trash.
     pub(super) async fn survey_coding(
         &self,
         request: SurveyCoding,
-        deadline: Instant,
     ) -> Result<CodingSurvey, Refusal> {
         let page = self.raft.read(move |view| meta::survey_coding(view, request)).await?;
         if request.after.is_some() || page.next.is_none() {
             return Ok(page);
         }
 
-        Ok(match self.repair.census(deadline).await?.survey {
+        let sums = CensusSource::Stored.read(&self.raft, |census, _| Ok(census.survey())).await?;
+        Ok(match sums {
             Some(sums) => {
                 CodingSurvey { totals: page.totals, old_clients: page.old_clients, ..sums }
             }

@@ -1,17 +1,18 @@
-//! The task that keeps the leader's [`Census`] up to date, and answers questions about it.
+//! The task that completes the census, and passes badly spread groups to the `RepairScheduler`.
 //!
-//! It updates the census once per second, and before each answer. An update reads the groups that
-//! have changed, and about [`CENSUS_GROUPS_PER_UPDATE`] others. The first pass over all groups uses
-//! half of the time. Badly spread groups are passed to the `RepairScheduler`.
+//! From format level 3 on, `apply` keeps the census, and this task only proposes the pages of a
+//! recount. Below that level, it keeps the census in memory, and updates it once per second and
+//! before each answer. A recount uses at most half of the time.
 
 use super::{RepairArguments, RepairMessage};
-use dfs_core::limit::{CENSUS_GROUPS_PER_UPDATE, REPAIR_PAGE_MAX};
-use dfs_core::meta;
+use dfs_core::format::Behaviour;
+use dfs_core::limit::SWEEP_PAUSE_MS;
+use dfs_core::meta::{self, AdvanceCensus, CensusView, MemoryCensus, MetadataError, StateError};
 use dfs_core::refusal::Refusal;
 use dfs_core::repair::GroupId;
-use dfs_core::survival::{Census, CensusReport, DiskLayout, Tally};
+use dfs_core::scan::{FinishedPass, RunningPass, ScanKind, ScanStatus};
 use dfs_core::task::TaskName;
-use dfs_engine::raft::StateView;
+use dfs_engine::raft::{RaftHandle, StateView};
 use dfs_transport::world::OwnedTask;
 use ractor::RpcReplyPort;
 use std::convert::Infallible;
@@ -22,10 +23,41 @@ use tokio::time::{Instant, sleep};
 
 /// The pause between two updates if nobody asks.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
-/// A shorter page counts as this many groups, because finding its start costs time too.
-const PAGE_COST_MIN: usize = 32;
 
-type Question = RpcReplyPort<CensusReport>;
+type Question = RpcReplyPort<CensusSource>;
+
+/// Where the census is.
+#[derive(Clone, Default)]
+pub enum CensusSource {
+    /// In the metadata. Below format level 3, this reads as a census that has not begun.
+    #[default]
+    Stored,
+    /// In the leader's memory.
+    Memory {
+        /// The census.
+        rows: Arc<MemoryCensus>,
+        /// The metadata that it describes.
+        state: StateView,
+    },
+}
+
+impl CensusSource {
+    /// Runs `read` on the census and the metadata that it describes.
+    ///
+    /// # Errors
+    /// The errors of [`RaftHandle::read_local`].
+    pub async fn read<T: Send + 'static>(
+        self,
+        raft: &RaftHandle,
+        read: impl FnOnce(&CensusView<'_>, &StateView) -> Result<T, MetadataError> + Send + 'static,
+    ) -> Result<T, Refusal> {
+        let open_and_read = move |view: &StateView| match &self {
+            CensusSource::Stored => read(&CensusView::open(view, view)?, view),
+            CensusSource::Memory { rows, state } => read(&CensusView::open(&**rows, state)?, state),
+        };
+        raft.read_local(open_and_read).await
+    }
+}
 
 /// The running task. Dropping this stops it.
 pub struct CensusTask {
@@ -35,21 +67,27 @@ pub struct CensusTask {
 }
 
 impl CensusTask {
-    /// Starts a new census.
+    /// Starts the task.
     pub fn start(arguments: &RepairArguments) -> CensusTask {
         let (questions, receiver) = mpsc::unbounded_channel();
         let taker = CensusTaker {
             arguments: arguments.clone(),
-            started: Instant::now(),
-            census: Census::default(),
-            layout: Arc::default(),
+            source: CensusSource::Stored,
+            recount: ScanStatus {
+                kind: ScanKind::Census,
+                running: None,
+                expected_items: None,
+                finished: None,
+            },
+            spread_cursor: None,
+            spread_due: Instant::now(),
         };
 
         let task = arguments.scope.spawn_permanent(TaskName::Census, taker.run(receiver));
         CensusTask { questions, _task: task }
     }
 
-    /// Asks for a report that includes all log entries applied so far.
+    /// Asks for a census that includes all log entries applied so far.
     pub fn ask(&self, port: Question) {
         let _ = self.questions.send(port);
     }
@@ -58,10 +96,12 @@ impl CensusTask {
 /// The state of the task.
 struct CensusTaker {
     arguments: RepairArguments,
-    started: Instant,
-    census: Census,
-    /// The layout for which the census is valid.
-    layout: Arc<DiskLayout>,
+    source: CensusSource,
+    /// The progress of the latest recount that this leader has seen, in chunks.
+    recount: ScanStatus,
+    /// The search for badly spread groups continues after this group.
+    spread_cursor: Option<GroupId>,
+    spread_due: Instant,
 }
 
 impl CensusTaker {
@@ -71,20 +111,18 @@ impl CensusTaker {
         loop {
             let start = Instant::now();
             let pause = match self.update().await {
-                Ok(()) if self.census.is_complete() => UPDATE_INTERVAL,
-                Ok(()) => start.elapsed(),
+                Ok(()) if self.recount.running.is_some() => start.elapsed(),
+                Ok(()) => UPDATE_INTERVAL,
                 Err(refusal) => {
-                    tracing::debug!(%refusal, "the census has missed changes, and starts over");
-                    self.census = Census::default();
+                    tracing::debug!(%refusal, "the census could not be updated");
+                    // A census in memory may have missed changes.
+                    self.source = CensusSource::Stored;
                     UPDATE_INTERVAL
                 }
             };
 
-            if !questions.is_empty() {
-                let report = self.census.report(&self.layout);
-                for port in questions.drain(..) {
-                    let _ = port.send(report.clone());
-                }
+            for port in questions.drain(..) {
+                let _ = port.send(self.source.clone());
             }
 
             tokio::select! {
@@ -96,72 +134,79 @@ impl CensusTaker {
         }
     }
 
-    /// Brings the census up to the last applied log entry, and reads some pages.
+    /// Brings the census up to the last applied log entry, and reads the pages that are due.
     async fn update(&mut self) -> Result<(), Refusal> {
-        // Take the changes before the layout, which then has all nodes that they mention.
-        let changes = self.arguments.raft.take_changed_groups();
-        let is_invalid = self.follow_layout().await?;
-        if is_invalid || changes.is_none() {
-            self.census = Census::default();
+        let level = self.arguments.raft.look_up_local(meta::format_level).await?;
+        if level.has(Behaviour::KeepsCensus) {
+            self.source = CensusSource::Stored;
+            if self.recount.running.is_some() {
+                self.arguments.raft.write(AdvanceCensus).await?;
+            }
+        } else {
+            self.advance_in_memory().await?;
         }
 
-        let changes: Vec<GroupId> = changes.into_iter().flatten().collect();
-        for ids in changes.chunks(REPAIR_PAGE_MAX) {
-            self.read_changes(ids.to_vec()).await?;
-        }
-
-        // The first pass must be faster than uploads, or it would never end.
-        let extra_groups = if self.census.is_complete() { 0 } else { changes.len() };
-        self.read_pages(CENSUS_GROUPS_PER_UPDATE + extra_groups).await
-    }
-
-    /// Adopts the current layout. Returns true if that makes the census invalid.
-    async fn follow_layout(&mut self) -> Result<bool, Refusal> {
-        let layout = Arc::new(self.arguments.raft.storage_nodes().layout());
-        let old_layout = std::mem::replace(&mut self.layout, layout.clone());
-        if layout == old_layout {
-            return Ok(false);
-        }
-
-        let read = move |view: &StateView| meta::invalidates_census(view, &old_layout, &layout);
-        self.arguments.raft.read_local(read).await
-    }
-
-    async fn read_changes(&mut self, ids: Vec<GroupId>) -> Result<(), Refusal> {
-        // Note all of them first, because the read leaves out the deleted ones.
-        for (blob, _) in &ids {
-            self.census.handle_change(*blob, &Tally::default());
-        }
-
-        let layout = self.layout.clone();
-        let read = move |view: &StateView| meta::count_groups(view, &ids, &layout);
-        for group in self.arguments.raft.read_local(read).await? {
-            let (blob, _) = group.id;
-            self.census.handle_change(blob, &group.tally);
+        self.publish_progress().await?;
+        if Instant::now() >= self.spread_due {
+            self.search_spread().await?;
         }
         Ok(())
     }
 
-    /// Reads the pages that are due, until they had `group_budget` groups.
-    async fn read_pages(&mut self, mut group_budget: usize) -> Result<(), Refusal> {
-        while group_budget > 0
-            && let Some(request) = self.census.next_page(&self.layout, self.started.elapsed())
-        {
-            let layout = self.layout.clone();
-            let read = move |view: &StateView| meta::census_page(view, request, &layout);
-            let page = self.arguments.raft.read_local(read).await?;
-            self.census.handle_page(&page);
-            group_budget = group_budget.saturating_sub(page.groups.len().max(PAGE_COST_MIN));
+    /// Applies the latest changes to the census in memory. Starts over if they are not known.
+    async fn advance_in_memory(&mut self) -> Result<(), Refusal> {
+        let (state, changes) = self.arguments.raft.take_census_changes();
+        let (mut rows, old_state) = match std::mem::take(&mut self.source) {
+            CensusSource::Memory { rows, state } if changes.is_some() => (rows, state),
+            _ => (Arc::default(), state.clone()),
+        };
 
-            let ids: Vec<GroupId> = page
-                .groups
-                .iter()
-                .filter(|group| group.needs_spreading)
-                .map(|group| group.id)
-                .collect();
-            if !ids.is_empty() {
-                let _ = self.arguments.handle.slot.cast(RepairMessage::BadlySpread(ids));
+        let advance = move |_: &StateView| {
+            Arc::make_mut(&mut rows).advance(&old_state, &state, changes.unwrap_or_default())?;
+            Ok::<_, StateError>(CensusSource::Memory { rows, state })
+        };
+        self.source = self.arguments.raft.read_local(advance).await?;
+        Ok(())
+    }
+
+    /// Finds out whether a recount is running, and shows its progress to operators.
+    async fn publish_progress(&mut self) -> Result<(), Refusal> {
+        let now = self.arguments.scans.wall_clock.now();
+        let mut status = self.recount;
+
+        let read = self.source.clone().read(&self.arguments.raft, move |census, state| {
+            let items = census.chunk_count();
+            let started_at = status.running.take().map(|pass| pass.started_at);
+            if !census.is_complete() {
+                status.running = Some(RunningPass { started_at: started_at.unwrap_or(now), items });
+                status.expected_items = Some(meta::counters(state)?.chunks);
+            } else if let Some(started_at) = started_at {
+                status.finished = Some(FinishedPass { started_at, finished_at: now, items });
             }
+            Ok(status)
+        });
+
+        self.recount = read.await?;
+        self.arguments.scans.publish(self.recount);
+        Ok(())
+    }
+
+    /// Passes a page of badly spread groups to repair. It repeats, because repair may drop them.
+    async fn search_spread(&mut self) -> Result<(), Refusal> {
+        let after = self.spread_cursor;
+        let source = self.source.clone();
+        let page = source
+            .read(&self.arguments.raft, move |census, _| Ok(census.badly_spread(after)?))
+            .await?;
+
+        let has_ended_pass = page.next.is_none() && !page.groups.is_empty();
+        let pause =
+            if has_ended_pass { Duration::from_millis(SWEEP_PAUSE_MS) } else { UPDATE_INTERVAL };
+        self.spread_due = Instant::now() + pause;
+        self.spread_cursor = page.next;
+
+        if !page.groups.is_empty() {
+            let _ = self.arguments.handle.slot.cast(RepairMessage::BadlySpread(page.groups));
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! `fsck`: lists the files and other references that lack live replicas.
 //!
-//! It reads only the metadata. It also recomputes the usage totals of directories.
+//! It reads only the metadata. A full check also recomputes the usage totals of directories.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
@@ -10,11 +10,12 @@ use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_client::report::survival_text;
 use dfs_client::{MetadataCheck, ReferencesAtRisk};
-use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
+use dfs_core::wire::metadata::{ChunkTotals, CountMethod, FileAtRisk};
 
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli fsck
+  dfs-cli fsck --full
   dfs-cli fsck --unavailable --json | jq -r '.files[].name'
 
 A copy that is known to be damaged or missing is not live. Exits with code 7 if a chunk has no \
@@ -24,8 +25,9 @@ A copy that is known to be damaged or missing is not live. Exits with code 7 if 
 Older versions, parts and held files count like files. The trash, displaced bytes, open uploads \
      and data abandoned with `give-up` are listed separately, and do not change the exit code.
 
-For an administrator, it also recomputes the usage of all directories, and exits with code 7 if a \
-     recorded sum differs.";
+On a large cluster, it reads only the records of chunks that may be at risk. --full reads all of \
+     them. For an administrator, a full check also recomputes the usage of all directories, and \
+     exits with code 7 if a recorded sum differs.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -33,6 +35,9 @@ pub struct FsckArgs {
     /// List only the files that cannot be read now
     #[arg(long)]
     unavailable: bool,
+    /// Read the record of every chunk and directory, which can take hours
+    #[arg(long)]
+    full: bool,
     /// Print JSON (described in docs/JSON.md)
     #[arg(long)]
     json: bool,
@@ -42,9 +47,10 @@ pub struct FsckArgs {
 
 impl FsckArgs {
     pub fn run(self) -> Result<(), Failure> {
+        let method = if self.full { CountMethod::Full } else { CountMethod::Quick };
         let check = run_with_client(
             |world| self.cluster.client(world),
-            async |_, client| Ok(client.admin().check_metadata(self.unavailable).await?),
+            async |_, client| Ok(client.admin().check_metadata(method, self.unavailable).await?),
         )?;
 
         show(self.json, || check.report(), || text(&check))?;
@@ -80,10 +86,15 @@ fn text(check: &MetadataCheck) -> String {
     let chunks = count(chunks, "chunk", "chunks");
     let survival =
         survival_text("stored data", check.survival).map_or(String::new(), |text| text + "\n");
+    let method_note = if check.is_full {
+        ""
+    } else {
+        "this was a quick check; `dfs-cli fsck --full` reads every record\n"
+    };
 
     format!(
         "{table}{truncation_note}checked {chunks} with {copies}: {under_replicated} \
          under-replicated, {unavailable} unavailable, {misplaced} misplaced\n\
-         {survival}{unchecked_note}"
+         {survival}{unchecked_note}{method_note}"
     )
 }

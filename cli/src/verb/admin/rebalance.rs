@@ -11,6 +11,7 @@ use dfs_client::report::words;
 use dfs_core::id::NodeName;
 use dfs_core::repair::BalanceState;
 use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::CountMethod;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -84,8 +85,9 @@ async fn follow(client: &Client) -> Result<(), Failure> {
         }
 
         if balance.state == BalanceState::Balanced {
-            // Count the replicas on all nodes. `drop` discards the details of each file.
-            return match client.admin().count_copies(None, drop).await?.misplaced {
+            let assessment =
+                client.admin().assess_copies(None, CountMethod::Quick, |_, _| {}).await?;
+            return match assessment.totals.misplaced {
                 0 => Ok(()),
                 chunks => Err(Failure::new(
                     FailureKind::Incomplete,

@@ -3,16 +3,18 @@
 //! The check finds the files and other references that lack live replicas, and recomputes the usage
 //! of each directory.
 
-use super::Admin;
+use super::{Admin, CopyAssessment};
 use crate::files::error::ClientError;
 use dfs_core::id::{InodeId, NodeName};
 use dfs_core::refusal::Refusal;
 use dfs_core::survival::Survival;
-use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk, Health, StorageNodeInfo};
+use dfs_core::wire::metadata::{ChunkTotals, CountMethod, FileAtRisk, Health, StorageNodeInfo};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of references in each list.
 const FILES_MAX: usize = 1_000_000;
+/// A quick check gives up on the usage of directories after this many pages.
+const QUICK_USAGE_PAGES_MAX: usize = 2;
 
 /// References with their chunk totals, keyed by each reference's display text.
 pub type ReferencesAtRisk = BTreeMap<String, FileAtRisk>;
@@ -30,8 +32,11 @@ pub struct MetadataCheck {
     pub others: ReferencesAtRisk,
     /// The storage nodes whose replicas were counted, but have not been confirmed to exist.
     pub unchecked_nodes: Vec<String>,
-    /// The directories whose recorded usage is wrong. Absent unless the caller is an administrator.
+    /// The directories whose recorded usage is wrong. Absent if that was not checked.
     pub wrong_usage: Option<BTreeSet<InodeId>>,
+    /// True if every record was read. Otherwise the numbers of all chunks and replicas can come
+    /// from the census, which includes uploads and the trash.
+    pub is_full: bool,
 }
 
 impl Admin<'_> {
@@ -40,6 +45,7 @@ impl Admin<'_> {
     /// With `only_unavailable`, the lists contain only references that cannot be read now.
     pub async fn check_metadata(
         self,
+        method: CountMethod,
         only_unavailable: bool,
     ) -> Result<MetadataCheck, ClientError> {
         let mut files = ReferencesAtRisk::new();
@@ -58,16 +64,32 @@ impl Admin<'_> {
         // List the unchecked nodes before counting, so that a node that finishes its check during
         // the count is still named.
         let unchecked_nodes = unchecked_nodes(&self.nodes().await?.storage);
-        let totals = self.count_all_copies(None, add).await?;
-        let survival = self.status().await?.survival.all;
+        let CopyAssessment { mut totals, stored } = self.assess_copies(None, method, add).await?;
+        if let Some(stored) = stored {
+            totals.chunks = stored.chunks;
+            totals.copies = stored.copies;
+        }
+        let status = self.status().await?;
 
         // Only administrators may check the usage, so skip that part for other callers.
-        let wrong_usage = match self.check_usage().await {
+        let pages_max =
+            if method == CountMethod::Full { usize::MAX } else { QUICK_USAGE_PAGES_MAX };
+        let usage_check = self.check_usage(pages_max).await;
+        let is_full = stored.is_none() && !matches!(usage_check, Ok(None));
+        let wrong_usage = match usage_check {
             Err(ClientError::Refused(Refusal::NotPermitted)) => None,
-            result => Some(result?),
+            result => result?,
         };
 
-        Ok(MetadataCheck { totals, survival, files, others, unchecked_nodes, wrong_usage })
+        Ok(MetadataCheck {
+            totals,
+            survival: status.survival.all,
+            files,
+            others,
+            unchecked_nodes,
+            wrong_usage,
+            is_full,
+        })
     }
 }
 

@@ -92,13 +92,14 @@ impl Admin<'_> {
             }
         };
         let totals = if force {
-            self.count_copies(Some(node.id), remember_example).await?
+            self.count_last_copies(node.id, remember_example).await?
         } else {
             self.count_remaining_copies(node.id, remember_example).await?
         };
 
         let info = self.storage_node(node).await?;
-        let is_drained = info.mode == NodeMode::Draining && totals.under_replicated == 0;
+        let is_drained = info.mode == NodeMode::Draining
+            && self.count_chunks_to_move(node.id, |_, _| {}).await?.under_replicated == 0;
         if info.health != Health::Dead && !is_drained {
             return Err(PrecautionError::NotDrained(node));
         }

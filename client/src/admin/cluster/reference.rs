@@ -8,7 +8,7 @@ use dfs_core::id::BlobNumber;
 use dfs_core::refusal::Refusal;
 use dfs_core::repair::GroupId;
 use dfs_core::wire::metadata::{
-    BlobReference, FileAtRisk, FindReferences, GiveUp, ReferenceAtRisk, ReferenceFate,
+    BlobReference, CountMethod, FileAtRisk, FindReferences, GiveUp, ReferenceAtRisk, ReferenceFate,
 };
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ impl Admin<'_> {
                 entry.chunks += totals.unavailable;
             }
         };
-        self.count_all_copies(None, add).await?;
+        self.assess_copies(None, CountMethod::Quick, add).await?;
 
         Ok(references.into_values().collect())
     }

@@ -17,8 +17,8 @@ use dfs_core::quorum::{Topology, WriteQuorum};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{ClusterTime, whole_milliseconds};
 use dfs_core::wire::metadata::{
-    ChunkTotals, ClusterSummary, ExcuseMembers, FileAtRisk, Health, MetadataNodeInfo, NodeMode,
-    StorageNodeInfo,
+    AssessCopies, ChunkTotals, ClusterSummary, CountMethod, ExcuseMembers, FileAtRisk, Health,
+    MetadataNodeInfo, NodeMode, StorageNodeInfo,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -39,6 +39,8 @@ pub struct DrainProgress {
     /// The draining node.
     pub node: StorageNodeInfo,
     /// The totals for the node's chunks, counting only their replicas on other nodes.
+    ///
+    /// They are estimates while many chunks remain.
     pub left: ChunkTotals,
     /// Some of the references with chunks to move.
     pub files: Vec<FileAtRisk>,
@@ -206,7 +208,7 @@ impl Admin<'_> {
             }
             add_example(&mut files, &file);
         };
-        let totals = self.count_all_copies(Some(node), collect_examples).await?;
+        let totals = self.count_chunks_to_move(node, collect_examples).await?;
 
         // The totals skip data that an operator has given up as lost. The drain may leave that data
         // behind only once the node is dead.
@@ -475,7 +477,7 @@ impl Admin<'_> {
         }
     }
 
-    /// Counts the replicas of a node's chunks on other nodes, before its disk is given up for good.
+    /// Counts the chunks that are unavailable without a node, before its disk is given up for good.
     ///
     /// # Errors
     /// [`ClientError::NodeIndispensable`] if chunks seem to have no other replica while another
@@ -486,7 +488,7 @@ impl Admin<'_> {
         at_risk: impl FnMut(FileAtRisk),
     ) -> Result<ChunkTotals, ClientError> {
         let unchecked_node = self.await_disk_checks(node).await?;
-        let totals = self.count_copies(Some(node), at_risk).await?;
+        let totals = self.count_last_copies(node, at_risk).await?;
 
         match unchecked_node {
             Some(other) if totals.unavailable > 0 => Err(ClientError::NodeIndispensable {
@@ -501,9 +503,11 @@ impl Admin<'_> {
     async fn check_maintenance(self, node: NodeId) -> Result<(), ClientError> {
         self.await_disk_checks(node).await?;
 
-        // Count the replicas as if the node were offline. Only the totals matter, so drop the
-        // affected files.
-        let totals = self.count_copies(Some(node), drop).await?;
+        // One chunk that needs the node is enough to refuse.
+        let request = AssessCopies { without: Some(node), method: CountMethod::Quick, after: None };
+        let is_needed = |totals: ChunkTotals| totals.without_active_copy > 0;
+        let totals = self.assess_until(request, |_, _| {}, is_needed).await?.totals;
+
         match find_risk(node, &self.nodes().await?.storage, totals, &self.settings().await?) {
             Some(risk) => {
                 Err(ClientError::NodeIndispensable { node: NodeName::storage(node), risk })

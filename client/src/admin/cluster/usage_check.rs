@@ -11,28 +11,36 @@ const WRONG_SUMS_MAX: usize = 1000;
 
 impl Admin<'_> {
     /// Recomputes the usage of all directories, and returns the ones with a wrong record.
-    pub async fn check_usage(self) -> Result<BTreeSet<InodeId>, ClientError> {
-        let suspects = self.find_wrong_sums().await?;
+    ///
+    /// Returns `None` if that takes more than `pages_max` requests.
+    pub async fn check_usage(
+        self,
+        pages_max: usize,
+    ) -> Result<Option<BTreeSet<InodeId>>, ClientError> {
+        let Some(suspects) = self.find_wrong_sums(pages_max).await? else { return Ok(None) };
         if suspects.is_empty() {
-            return Ok(suspects);
+            return Ok(Some(suspects));
         }
 
         // Report only directories that also fail a second pass. Concurrent writes that cancel each
         // other out can make a large directory look wrong once.
-        let second_pass = self.find_wrong_sums().await?;
-        Ok(suspects.intersection(&second_pass).copied().collect())
+        let second_pass = self.find_wrong_sums(pages_max).await?;
+        Ok(second_pass.map(|directories| &suspects & &directories))
     }
 
     /// Makes one pass over all directories, and returns the ones whose usage looks wrong.
-    async fn find_wrong_sums(self) -> Result<BTreeSet<InodeId>, ClientError> {
+    async fn find_wrong_sums(
+        self,
+        pages_max: usize,
+    ) -> Result<Option<BTreeSet<InodeId>>, ClientError> {
         let mut directories = BTreeSet::new();
         let mut request = CheckUsage { from: None };
 
-        loop {
+        for _ in 0..pages_max {
             let page = self.0.leader.ask(&request, Subject::Cluster).await?;
             directories.extend(page.wrong.into_iter().take(WRONG_SUMS_MAX - directories.len()));
             if page.next.is_none() || directories.len() == WRONG_SUMS_MAX {
-                return Ok(directories);
+                return Ok(Some(directories));
             }
 
             if page.next == request.from {
@@ -40,5 +48,6 @@ impl Admin<'_> {
             }
             request.from = page.next;
         }
+        Ok(None)
     }
 }

@@ -1,14 +1,11 @@
 //! The report about files that lack replicas, according to the metadata.
 
 use super::{ReferenceReport, SurvivedFailures};
-use crate::admin::cluster::ReferencesAtRisk;
-use dfs_core::id::InodeId;
+use crate::admin::cluster::MetadataCheck;
 use dfs_core::name::FileName;
-use dfs_core::survival::Survival;
 use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::collections::BTreeSet;
 
 /// The chunks of the cluster, and the files whose chunks are at risk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -23,6 +20,9 @@ pub struct FsckReport {
     pub copies: u64,
     /// The failures that all data survives; null if that is unknown, or if there is none.
     pub survives: Option<SurvivedFailures>,
+    /// True if every record was read. Otherwise `chunks` and `copies` can include uploads and the
+    /// trash.
+    pub full: bool,
     /// True if `files` has reached its limit of a million files.
     pub truncated: bool,
     /// The storage nodes that have not compared their chunks with the metadata since their start.
@@ -30,7 +30,7 @@ pub struct FsckReport {
     pub unchecked_nodes: Vec<String>,
     /// The ids of up to 1,000 directories whose recorded usage does not match their entries.
     ///
-    /// Null unless an administrator runs the command.
+    /// Null unless an administrator runs the command, with `--full` or on a small cluster.
     pub wrong_usage: Option<Vec<u64>>,
     /// The files, older versions, parts and held files with chunks at risk, ordered by name.
     ///
@@ -44,27 +44,20 @@ pub struct FsckReport {
 
 impl FsckReport {
     /// Combines the cluster's chunk totals with the lists of files that lack replicas.
-    ///
-    /// `others` lists the items that raise no alarm, such as the trash and open uploads.
-    /// `wrong_usage` lists the directories whose recorded usage is wrong.
     #[must_use]
-    pub fn new(
-        totals: ChunkTotals,
-        survival: Survival,
-        files: &ReferencesAtRisk,
-        others: &ReferencesAtRisk,
-        truncated: bool,
-        unchecked_nodes: &[String],
-        wrong_usage: Option<&BTreeSet<InodeId>>,
-    ) -> FsckReport {
+    pub fn new(check: &MetadataCheck) -> FsckReport {
+        let MetadataCheck { totals, survival, files, others, unchecked_nodes, wrong_usage, .. } =
+            check;
         FsckReport {
-            at_risk: totals.into(),
+            at_risk: (*totals).into(),
             chunks: totals.chunks,
             copies: totals.copies,
-            survives: SurvivedFailures::of(survival),
-            truncated,
-            unchecked_nodes: unchecked_nodes.to_vec(),
+            survives: SurvivedFailures::of(*survival),
+            full: check.is_full,
+            truncated: check.is_cut(),
+            unchecked_nodes: unchecked_nodes.clone(),
             wrong_usage: wrong_usage
+                .as_ref()
                 .map(|directories| directories.iter().map(|directory| directory.0).collect()),
             files: files.values().map(FileAtRiskReport::from).collect(),
             others: others.values().map(FileAtRiskReport::from).collect(),

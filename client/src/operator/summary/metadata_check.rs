@@ -9,16 +9,7 @@ impl MetadataCheck {
     /// Returns the report for JSON.
     #[must_use]
     pub fn report(&self) -> FsckReport {
-        FsckReport::new(
-            self.totals,
-            self.survival,
-            &self.files,
-            &self.others,
-            // True if the list of files was truncated.
-            self.is_cut(),
-            &self.unchecked_nodes,
-            self.wrong_usage.as_ref(),
-        )
+        FsckReport::new(self)
     }
 
     /// Returns the worst problem that the check found as a failure.

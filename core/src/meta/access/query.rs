@@ -11,6 +11,8 @@ use crate::meta::cluster::{event, query};
 use crate::meta::inode::past_file;
 use crate::meta::inode::reference::ReferenceRecord;
 use crate::meta::inode::{bucket, content, fence, inodes, mark};
+use crate::meta::replica::assessment::Assessment;
+use crate::meta::replica::census::CensusView;
 use crate::meta::replica::copy_count;
 use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, StateError};
@@ -21,8 +23,8 @@ use crate::model::{
 use crate::refusal::Refusal;
 use crate::repair::DegradedBlobs;
 use crate::wire::metadata::{
-    CountCopies, CountedCopies, DegradedFiles, ExtentList, FileBlob, FoundEntry, GroupLocations,
-    ListExtents, LocateBlobs, LocateGroups,
+    AssessCopies, AssessedCopies, CountCopies, CountedCopies, DegradedFiles, ExtentList, FileBlob,
+    FoundEntry, GroupLocations, ListExtents, LocateBlobs, LocateGroups,
 };
 use std::collections::BTreeMap;
 
@@ -336,6 +338,21 @@ impl Access<'_> {
     ) -> Result<CountedCopies, MetadataError> {
         self.require_observer()?;
         copy_count::count_copies(self.view, &self.requester, request, live)
+    }
+
+    /// Finds the next page of chunks at risk. `census` must describe the state that this reads.
+    ///
+    /// # Errors
+    /// [`Refusal::NotObserver`].
+    pub fn assess_copies(
+        &self,
+        request: &AssessCopies,
+        census: &CensusView<'_>,
+        live: &copy_count::LiveNodes,
+    ) -> Result<AssessedCopies, MetadataError> {
+        self.require_observer()?;
+        Ok(Assessment { view: self.view, requester: &self.requester, census, live, request }
+            .page()?)
     }
 
     /// Finds the files that use these under-replicated blobs.

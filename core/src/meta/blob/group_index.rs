@@ -23,9 +23,9 @@ use crate::repair::{GroupId, GroupScan, RecordedNeed, ScanCursor, ScanRange};
 use std::ops::RangeInclusive;
 
 /// The lowest possible group id.
-const FIRST: GroupId = (BlobNumber(0), GroupIndex(0));
+pub const FIRST: GroupId = (BlobNumber(0), GroupIndex(0));
 /// The highest possible group id.
-const LAST: GroupId = (BlobNumber(u64::MAX), GroupIndex(u32::MAX));
+pub const LAST: GroupId = (BlobNumber(u64::MAX), GroupIndex(u32::MAX));
 
 /// The keys that a group has in the two index tables.
 pub struct GroupEntries {

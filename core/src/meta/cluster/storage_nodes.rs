@@ -8,7 +8,6 @@ use crate::meta::record::NodeRecord;
 use crate::meta::state::{HOST_DESCRIPTIONS, NODES, SECRETS};
 use crate::meta::table::{StateError, StateOverlay, StateReader};
 use crate::model::NodeMode;
-use crate::survival::{DiskLayout, PlacedDisk};
 use crate::token::{StoreKey, TokenSecret};
 use std::collections::BTreeMap;
 
@@ -93,15 +92,6 @@ impl StorageNodes {
         self.iter()
             .filter(|record| record.mode.stays())
             .map(|record| (record.node, self.domains(record.node)))
-    }
-
-    /// Returns the failure domains and data directories of the nodes that are not removed.
-    #[must_use]
-    pub fn layout(&self) -> DiskLayout {
-        let place = |&NodeRecord { node, generation, mode, .. }: &NodeRecord| {
-            (node, PlacedDisk { domains: self.domains(node), generation, stays: mode.stays() })
-        };
-        DiskLayout::new(self.iter().map(place).collect())
     }
 
     /// Returns the number of hosts with a node that is neither draining nor removed.

@@ -114,6 +114,9 @@ impl RowKind {
             | TableId::Multipart
             | TableId::Part
             | TableId::EndedMultipart
+            | TableId::Census
+            | TableId::StoreCensus
+            | TableId::WeakGroup
             | TableId::DroppedMap
             | TableId::Group
             | TableId::PlacedOn

@@ -20,6 +20,7 @@ impl Command {
             | Command::RecordReceipts(_)
             | Command::ReclaimSpace(_)
             | Command::SetOverdraftLimit(_)
+            | Command::AdvanceCensus(_)
             | Command::RevokeDelegation(_)
             | Command::ForgetDelegations(_)
             | Command::AddLeaseHolder(_)

@@ -49,6 +49,7 @@ use crate::meta::object;
 use crate::meta::record::ReservedIds;
 use crate::meta::reference::give_up::AbandonReference;
 use crate::meta::reference::{copies, give_up};
+use crate::meta::replica::census::{self, AdvanceCensus};
 use crate::meta::replica::coding::{AdvanceCoding, RecordOldClient};
 use crate::meta::replica::receipt::RecordReceipts;
 use crate::meta::replica::surplus::{UncountCopies, UncountSpreadCopies};
@@ -294,6 +295,7 @@ commands! {
     repeatable ForgetDelegations => (),            delegation::lifetime::forget;
     once       ReportStoppedQueue => (),           delegation::lifetime::report_stopped_queue;
     repeatable RecordScan      => (),              scan::record;
+    repeatable AdvanceCensus   => (),              census::advance;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -729,6 +731,7 @@ impl fmt::Display for Command {
             Command::RecordScan(RecordScan { kind, .. }) => {
                 write!(f, "record the position of the {} scan", kind.as_str())
             }
+            Command::AdvanceCensus(AdvanceCensus) => f.write_str("advance the census"),
             Command::SetOverdraftLimit(SetOverdraftLimit { bytes }) => {
                 write!(f, "limit the overdrafts of all quotas to {bytes} bytes")
             }

@@ -119,6 +119,7 @@ impl Command {
             | Command::MakeLink(_)
             | Command::ReclaimSpace(_)
             | Command::SetOverdraftLimit(_)
+            | Command::AdvanceCensus(_)
             | Command::CheckedBatch(_)
             | Command::ForgetDelegations(_)
             | Command::AddLeaseHolder(_)

@@ -13,6 +13,7 @@ use crate::meta::commit::upload::CreateUpload;
 use crate::meta::delegation::exclusion;
 use crate::meta::inode::{fence, reclaimable};
 use crate::meta::record::{Caller, RequestRecord};
+use crate::meta::replica::census;
 use crate::meta::session::lifetime;
 use crate::meta::state::Transaction;
 use crate::meta::table::{Changes, MetadataError, StateError, StateOverlay, StateReader};
@@ -336,6 +337,7 @@ pub fn apply(view: &dyn StateReader, entry: &Entry) -> Result<AppliedEntry, Stat
         Ok(outcome) => {
             // Count the entry as a change only if its command modified the state.
             tx.counters.history.position.changes += u64::from(tx.differs_from(&savepoint)?);
+            census::settle(&mut tx)?;
             Ok(AppliedEntry { changes: tx.into_changes(), outcome: Ok(outcome) })
         }
         Err(MetadataError::Refused(refusal)) => {

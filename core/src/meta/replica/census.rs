@@ -1,93 +1,109 @@
-//! Reads groups of chunks for the leader's [`Census`](crate::survival::Census).
+//! The census: exact counts of all chunks by the failures that they survive. See ADR 0095.
+//!
+//! It has three tables: the sums (`CENSUS`), the replicas and failure domains of each store
+//! (`STORE_CENSUS`), and an index of the groups that are weaker than they could be (`WEAK_GROUPS`).
+//!
+//! No command updates them. After each log entry, [`settle`] subtracts the changed groups as they
+//! were, and adds them as they are. A *recount* reads all groups, a page per log entry. It is needed
+//! only after the upgrade to format level 3, and after a disk with replicas has moved to another
+//! failure domain. Below that level, the leader keeps the same rows in a [`MemoryCensus`].
+//!
+//! Deliberately absent: the health of nodes, and who refers to a blob. The census counts uploads
+//! and the trash too, so it can claim too little, but never too much.
 
-use super::coding::survey_group;
-use super::group_facts::group_facts;
-use crate::id::NodeId;
-use crate::limit::REPAIR_PAGE_MAX;
-use crate::meta::blob::group_index::groups_in_store;
-use crate::meta::state::{BLOBS, GROUPS};
-use crate::meta::table::{StateError, StateOverlay, StateReader};
-use crate::repair::{FileStatus, GroupId};
-use crate::survival::{CensusPage, CountedGroup, DiskLayout, PageRequest};
-use crate::wire::metadata::CodingSurvey;
+mod check;
+mod group;
+mod memory;
+mod query;
+mod survey;
+mod update;
 
-/// Returns the data groups whose record, or whose parity's record, `state` has written or deleted.
-///
-/// # Errors
-/// Fails if a key is damaged.
-pub fn changed_groups(state: &StateOverlay<'_>) -> Result<Vec<GroupId>, StateError> {
-    let keys = GROUPS.changed_keys(state)?;
-    Ok(keys.into_iter().map(|(blob, index)| (blob, index.data())).collect())
+pub use check::find_census_error;
+pub use memory::MemoryCensus;
+pub use query::{CensusView, CountedStore, CountedStores};
+
+use crate::format::Behaviour;
+use crate::id::{BlobNumber, NodeId};
+use crate::meta::state::{BLOBS, CENSUS, CLUSTER, GROUPS, NODES, RECLAIMABLE, Transaction};
+use crate::meta::table::{MetadataError, StateError, StateOverlay};
+use crate::repair::GroupId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use update::CensusUpdate;
+
+/// Counts the next page of groups, if the census is not complete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdvanceCensus;
+
+/// The keys of the changed rows on which the census depends.
+#[derive(Clone, Debug, Default)]
+pub struct CensusChanges {
+    /// Data groups. Each also stands for its parity group.
+    groups: BTreeSet<GroupId>,
+    blobs: BTreeSet<BlobNumber>,
+    nodes: BTreeSet<NodeId>,
 }
 
-/// Counts these groups of data chunks. Groups that no longer exist are left out.
-///
-/// # Errors
-/// Fails if the state cannot be read.
-pub fn count_groups(
-    view: &dyn StateReader,
-    ids: &[GroupId],
-    layout: &DiskLayout,
-) -> Result<Vec<CountedGroup>, StateError> {
-    let mut counted_groups = Vec::new();
-    for group in group_facts(view, ids)? {
-        let blob = BLOBS.referred(view, group.blob)?;
-        let stage = group.coding().map(|facts| facts.coding.stage);
-        let is_visible = group.purpose == FileStatus::Visible;
+impl CensusChanges {
+    /// Collects the keys that `state` has written or deleted.
+    ///
+    /// # Errors
+    /// Fails if a key is damaged.
+    pub fn of(state: &StateOverlay<'_>) -> Result<CensusChanges, StateError> {
+        let groups = GROUPS.changed_keys(state)?.into_iter();
+        let blobs = BLOBS.changed_keys(state)?.into_iter();
 
-        let mut survey = CodingSurvey::default();
-        survey_group(&mut survey, &blob, group.group, stage, is_visible);
-        counted_groups.push(CountedGroup::new(&group, survey, layout));
+        Ok(CensusChanges {
+            groups: groups.map(|(blob, index)| (blob, index.data())).collect(),
+            blobs: blobs.chain(RECLAIMABLE.changed_keys(state)?).collect(),
+            nodes: NODES.changed_keys(state)?.into_iter().collect(),
+        })
     }
-    Ok(counted_groups)
-}
 
-/// Counts up to [`REPAIR_PAGE_MAX`] consecutive groups.
-///
-/// # Errors
-/// Fails if the state cannot be read.
-pub fn census_page(
-    view: &dyn StateReader,
-    request: PageRequest,
-    layout: &DiskLayout,
-) -> Result<CensusPage, StateError> {
-    let mut ids = GROUPS.range(request.first..).keys(view, REPAIR_PAGE_MAX + 1)?;
-    let length = ids.partition_point(|(blob, _)| *blob <= request.last_blob).min(REPAIR_PAGE_MAX);
-    let next = ids.get(length).copied();
-
-    // A data group is read together with its parity.
-    ids.truncate(length);
-    ids.retain(|(_, index)| !index.is_parity());
-    Ok(CensusPage { groups: count_groups(view, &ids, layout)?, next })
-}
-
-/// Returns true if replicas are recorded in this generation of a node's data directory.
-///
-/// # Errors
-/// Fails if the state cannot be read.
-pub fn has_replicas(
-    view: &dyn StateReader,
-    node: NodeId,
-    generation: u32,
-) -> Result<bool, StateError> {
-    Ok(!groups_in_store(view, node, generation, None, 1)?.is_empty())
-}
-
-/// Returns true if a change of the layout affects recorded replicas, so that a census is invalid.
-///
-/// Adding a disk or removing a drained one does not.
-///
-/// # Errors
-/// Fails if the state cannot be read.
-pub fn invalidates_census(
-    view: &dyn StateReader,
-    before: &DiskLayout,
-    after: &DiskLayout,
-) -> Result<bool, StateError> {
-    for (node, disk) in before.changed_in(after) {
-        if has_replicas(view, node, disk.generation)? {
-            return Ok(true);
-        }
+    /// Adds later changes.
+    pub fn extend(&mut self, later: CensusChanges) {
+        self.groups.extend(later.groups);
+        self.blobs.extend(later.blobs);
+        self.nodes.extend(later.nodes);
     }
-    Ok(false)
+
+    /// Returns the number of keys.
+    #[must_use]
+    pub fn key_count(&self) -> usize {
+        self.groups.len() + self.blobs.len() + self.nodes.len()
+    }
+}
+
+/// Brings the census up to date with a transaction. Call it once, after all other changes.
+pub fn settle(tx: &mut Transaction<'_>) -> Result<(), StateError> {
+    if !tx.has(Behaviour::KeepsCensus) {
+        return Ok(());
+    }
+
+    let changes = CensusChanges::of(&tx.state)?;
+    let is_new = CLUSTER.is_changed_in(&tx.state) && !CENSUS.contains(&tx.state, ())?;
+    if changes.key_count() == 0 && !is_new {
+        return Ok(());
+    }
+
+    let mut update = CensusUpdate::open(&tx.state, &tx.state, usize::MAX)?;
+    update.follow(tx.state.base(), changes)?;
+    // Begin a recount at once, so that a small cluster is never without a census.
+    if update.has_restarted() {
+        update.count_page()?;
+    }
+
+    let rows = update.into_changes();
+    tx.state.extend(rows);
+    Ok(())
+}
+
+/// Executes [`AdvanceCensus`].
+pub fn advance(tx: &mut Transaction<'_>, _: &AdvanceCensus) -> Result<(), MetadataError> {
+    let mut update = CensusUpdate::open(&tx.state, &tx.state, usize::MAX)?;
+    update.count_page()?;
+
+    let rows = update.into_changes();
+    tx.state.extend(rows);
+    Ok(())
 }

@@ -364,22 +364,28 @@ pub fn survey_coding(
         let is_visible = needs.of(view, number, &blob)?.status == FileStatus::Visible;
         for index in (0..blob.groups()).map(GroupIndex) {
             let stage = GROUPS.referred(view, (number, index))?.coding.map(|coding| coding.stage);
-            survey_group(&mut survey, &blob, index, stage, is_visible);
+            survey_groups(&mut survey, &blob, index.0..index.0 + 1, stage, is_visible);
         }
     }
     Ok(survey)
 }
 
-/// Adds one group of data chunks to the byte counts of `survey`, if its blob is committed.
-pub(super) fn survey_group(
+/// Adds a range of a blob's data groups to the counts of `survey`, if the blob is committed.
+///
+/// The census stores the results, so these rules are part of format level 3.
+pub(super) fn survey_groups(
     survey: &mut CodingSurvey,
     blob: &BlobRecord,
-    index: GroupIndex,
+    groups: std::ops::Range<u32>,
     stage: Option<CodingStage>,
     is_visible: bool,
 ) {
-    let Some(bytes) = blob.length().filter(|_| index.0 < blob.groups()) else { return };
-    let group_bytes = GroupShape::of(bytes, blob.chunk_size, index).bytes();
+    let Some(bytes) = blob.length() else { return };
+    let group_count = u64::from(groups.end - groups.start);
+
+    // Only the last group can be shorter than the others.
+    let size_of = |index| GroupShape::of(bytes, blob.chunk_size, GroupIndex(index)).bytes();
+    let group_bytes = (group_count - 1) * size_of(groups.start) + size_of(groups.end - 1);
     let coded_size = match coded_bytes(bytes, blob.chunk_size, blob.copies()) {
         Ok(coded_size) => coded_size,
         Err(reason) => {
@@ -399,6 +405,7 @@ pub(super) fn survey_group(
         Some(CodingStage::Building) => survey.saving_bytes += saving,
         Some(CodingStage::Leaving) => {}
         None if is_visible => {
+            *survey.waiting_groups += group_count;
             survey.waiting_bytes += group_bytes;
             survey.saving_bytes += saving;
         }

@@ -24,6 +24,9 @@ use std::collections::BTreeMap;
 /// An upper bound on the key length of a group and of its index entries.
 const CURSOR_BYTES_MAX: usize = 64;
 
+/// The storage nodes whose replicas count, each with its mode and its failure domains.
+pub type LiveNodes = BTreeMap<NodeId, (NodeMode, Domains)>;
+
 /// Counts the replicas on the `live` storage nodes, for one page of chunks.
 ///
 /// The totals cover the chunks of data that is in use, which excludes uploads and the trash. With
@@ -36,7 +39,7 @@ pub fn count_copies(
     view: &dyn StateReader,
     requester: &Requester,
     request: CountCopies,
-    live: &BTreeMap<NodeId, (NodeMode, Domains)>,
+    live: &LiveNodes,
 ) -> Result<CountedCopies, MetadataError> {
     let CountCopies { without, after } = request;
     if after.as_ref().is_some_and(|cursor| cursor.0.len() > CURSOR_BYTES_MAX) {
@@ -65,49 +68,78 @@ pub fn count_copies(
             .take_while(|(number, _)| *number != first_group.blob)
             .count();
 
-        let SplitGroups { counted_groups, other_groups } = split(view, blob_groups, without, live)?;
-        let totals = count(&counted_groups, without, live);
-        let other_totals = count(&other_groups, without, live);
-
-        // An upload gets its last replicas later, so it is at risk only if a chunk is unavailable.
-        let is_upload = matches!(first_group.purpose, FileStatus::Upload { .. });
-        let other_chunks_at_risk =
-            if is_upload { other_totals.unavailable } else { other_totals.under_replicated };
-        let is_at_risk = totals.under_replicated > 0 || totals.misplaced > 0;
-
-        // Lists the files that use this blob, together with its first group that has an unavailable
-        // chunk.
-        let list_references = |groups: &[GroupFacts], totals| {
-            let lost_group = groups
-                .iter()
-                .find(|group| count(std::slice::from_ref(group), without, live).unavailable > 0);
-            let lost_id = lost_group.map(|group| (group.blob, group.group.data()));
-            at_risk(view, requester, first_group, totals, lost_id)
-        };
-        let files = if is_at_risk { list_references(&counted_groups, totals)? } else { Vec::new() };
-        // List a blob only once: in `others` only if it is not in `files`.
-        let others = if other_chunks_at_risk > 0 && files.is_empty() {
-            list_references(&other_groups, other_totals)?
-        } else {
-            Vec::new()
-        };
-
-        // Each name appears twice in the reply: in the file and in its reference.
-        let name_bytes: usize =
-            files.iter().chain(&others).map(|file| 2 * file.name.as_bytes().len()).sum();
-        if name_bytes > 0 && !budget.take(name_bytes) {
+        let blob = count_blob(view, requester, blob_groups, without, live, |_| true)?;
+        if blob.name_bytes() > 0 && !budget.take(blob.name_bytes()) {
             // The page is full, so the next page starts with this blob.
             page.next = group_index::scan_groups(view, &scan, finished_groups)?.1;
             break;
         }
 
-        page.files.extend(files);
-        page.others.extend(others);
-        page.totals += totals;
+        page.files.extend(blob.files);
+        page.others.extend(blob.others);
+        page.totals += blob.totals;
         finished_groups += blob_groups.len();
     }
 
     Ok(page)
+}
+
+/// The state of some groups of one blob. The fields are those of [`CountedCopies`].
+pub(super) struct CountedBlob {
+    pub totals: ChunkTotals,
+    pub files: Vec<FileAtRisk>,
+    pub others: Vec<FileAtRisk>,
+}
+
+impl CountedBlob {
+    /// Returns the size of the names in a reply, which has each in a file and in its reference.
+    pub fn name_bytes(&self) -> usize {
+        self.files.iter().chain(&self.others).map(|file| 2 * file.name.as_bytes().len()).sum()
+    }
+}
+
+/// Counts some groups of one blob, and lists its references if it is at risk and `is_listed`.
+pub(super) fn count_blob(
+    view: &dyn StateReader,
+    requester: &Requester,
+    blob_groups: &[GroupFacts],
+    without: Option<NodeId>,
+    live: &LiveNodes,
+    is_listed: impl Fn(ChunkTotals) -> bool,
+) -> Result<CountedBlob, StateError> {
+    let first_group = &blob_groups[0];
+    let SplitGroups { counted_groups, other_groups } = split(view, blob_groups, without, live)?;
+    let totals = count(&counted_groups, without, live);
+    let other_totals = count(&other_groups, without, live);
+
+    // An upload gets its last replicas later, so it is at risk only if a chunk is unavailable.
+    let is_upload = matches!(first_group.purpose, FileStatus::Upload { .. });
+    let other_chunks_at_risk =
+        if is_upload { other_totals.unavailable } else { other_totals.under_replicated };
+    let is_at_risk = totals.under_replicated > 0 || totals.misplaced > 0;
+
+    // Lists the files that use this blob, together with its first group that has an unavailable
+    // chunk.
+    let list_references = |groups: &[GroupFacts], totals| {
+        if !is_listed(totals) {
+            return Ok(Vec::new());
+        }
+
+        let lost_group = groups
+            .iter()
+            .find(|group| count(std::slice::from_ref(group), without, live).unavailable > 0);
+        let lost_id = lost_group.map(|group| (group.blob, group.group.data()));
+        at_risk(view, requester, first_group, totals, lost_id)
+    };
+    let files = if is_at_risk { list_references(&counted_groups, totals)? } else { Vec::new() };
+    // List a blob only once: in `others` only if it is not in `files`.
+    let others = if other_chunks_at_risk > 0 && files.is_empty() {
+        list_references(&other_groups, other_totals)?
+    } else {
+        Vec::new()
+    };
+
+    Ok(CountedBlob { totals, files, others })
 }
 
 /// A blob's groups, with their chunks divided by whether the totals include them.
@@ -124,7 +156,7 @@ fn split(
     view: &dyn StateReader,
     groups: &[GroupFacts],
     without: Option<NodeId>,
-    live: &BTreeMap<NodeId, (NodeMode, Domains)>,
+    live: &LiveNodes,
 ) -> Result<SplitGroups, StateError> {
     let GroupFacts { blob, purpose, .. } = groups[0];
     if purpose != FileStatus::Visible && without.is_none() {
@@ -192,11 +224,7 @@ pub fn degraded_files(
 ///
 /// With `without`, covers only the chunks on that node, and counts their replicas as if the node
 /// were gone.
-fn count(
-    groups: &[GroupFacts],
-    without: Option<NodeId>,
-    live: &BTreeMap<NodeId, (NodeMode, Domains)>,
-) -> ChunkTotals {
+fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &LiveNodes) -> ChunkTotals {
     let mut totals = ChunkTotals::default();
     for (group, chunk) in
         groups.iter().flat_map(|group| group.chunks.iter().map(move |chunk| (group, chunk)))
@@ -261,7 +289,7 @@ fn may_need_damaged_replica(
     group: &GroupFacts,
     chunk: &ChunkFacts,
     node: NodeId,
-    live: &BTreeMap<NodeId, (NodeMode, Domains)>,
+    live: &LiveNodes,
 ) -> bool {
     let bad_replicas = || chunk.copies.iter().filter(|copy| copy.bad.is_some());
     let has_other_sources = group.coding().is_some() || bad_replicas().count() > 1;

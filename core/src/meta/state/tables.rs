@@ -19,8 +19,9 @@ use crate::meta::record::{
     UploadRecord, UserRecord,
 };
 use crate::meta::record::{
-    DelegationRecord, ExpiredLocks, ExpiredSession, LeaseHolderRecord, OldClients, Overdraft,
-    PastKey, PastNumbers, PastRow, RootRecord, TreeDelegations, UserDelegations,
+    CensusRecord, DelegationRecord, ExpiredLocks, ExpiredSession, LeaseHolderRecord, OldClients,
+    Overdraft, PastKey, PastNumbers, PastRow, RootRecord, StoreCensus, TreeDelegations,
+    UserDelegations,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{
@@ -32,6 +33,7 @@ use crate::name::NameBytes;
 use crate::position::{LeadershipId, LogPosition};
 use crate::repair::{GroupId, RecordedNeed};
 use crate::scan::ScanRecord;
+use crate::survival::Weakness;
 use crate::time::ClusterTime;
 use std::cmp::Reverse;
 
@@ -339,6 +341,12 @@ tables! {
     0x46 LEASE_HOLDERS: Table<HolderId, LeaseHolderRecord> => LeaseHolder;
     /// The claims that may have more locks than programs hold, with the receivers of their recalls.
     0x4F CACHED_CLAIMS: Table<(SessionId, InodeId), HolderId> => CachedClaim;
+    /// The numbers of chunks by the failures that they survive.
+    0xB2 CENSUS: Table<(), CensusRecord> => Census;
+    /// The replicas that the census has counted, by node and store generation.
+    0xB3 STORE_CENSUS: Table<(NodeId, u32), StoreCensus> => StoreCensus;
+    /// An index of the data groups that survive less than they could.
+    0xB4 WEAK_GROUPS: Table<(Weakness, GroupId), ()> => WeakGroup;
     /// The positions of the leader's paced scans, by the number of their kind.
     0xB0 SCANS: Table<u32, ScanRecord> => Scan;
 }
@@ -361,6 +369,7 @@ versions! {
     BlobShare: 1;
     BucketInfo: 1;
     BucketName: 1;
+    CensusRecord: 1;
     ChangeRecord: 2;
     ChargeRecord: 1;
     ClusterRecord: 2;
@@ -416,6 +425,7 @@ versions! {
     SessionRecord: 2;
     SettingsRecord: 1, 2 at THIRD;
     SnapshotInfo: 1, 2 at THIRD;
+    StoreCensus: 1;
     TrashKey: 1;
     TrashRecord: 2, 3 at THIRD;
     TreeDelegations: 1;

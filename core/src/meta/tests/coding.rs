@@ -6,6 +6,7 @@ mod found_parity;
 mod search;
 mod space;
 
+use super::census::{census_of, checked_report, compare_with_walks, live_except};
 use super::domains::{at_level_on_hosts, join_at, on_hosts};
 use super::group_index::{known_nodes, scan};
 use super::receipts::record;
@@ -18,7 +19,7 @@ use crate::repair::{
     Balancer, ChunkFacts, ClusterView, CodingProgress, Converter, GroupFacts, KnownNodes,
     OrderLeases, ScanRange, assess, needs_six_hosts, plan,
 };
-use crate::survival::{Census, CensusReport, Exposure, Tolerance};
+use crate::survival::{Exposure, Tolerance};
 use crate::wire::membership::{
     CheckInventory, CheckedInventory, CopyOrder, CopyReason, InventoryRecord, OrderMark,
     OrderOutcome, OrderTask, Receipt,
@@ -523,14 +524,24 @@ fn with_avoided_host() -> Leader {
     leader
 }
 
-/// Reads all groups into a new census, and returns its report.
-fn take_census(machine: &Machine) -> CensusReport {
-    let layout = StorageNodes::read(&machine.state).unwrap().layout();
-    let mut census = Census::default();
-    while let Some(request) = census.next_page(&layout, Duration::ZERO) {
-        census.handle_page(&census_page(&machine.state, request, &layout).unwrap());
+#[test]
+fn assessments_find_all_risks_at_each_stage_of_a_conversion() {
+    let mut leader = Leader::on(on_hosts(&THREE_HOSTS));
+    let failures: [&[u64]; 4] = [&[], &[1], &[3, 4], &[1, 6]];
+
+    for (setting, stage) in [("erasure=1", Some(CodingStage::Coded)), ("erasure=0", None)] {
+        leader.set(setting);
+        for _ in 0..25 {
+            let old_groups = leader.groups();
+            leader.round();
+            if leader.groups() != old_groups {
+                for dead in failures {
+                    compare_with_walks(&leader.machine, &live_except(&leader.machine, dead));
+                }
+            }
+        }
+        assert_eq!(leader.stages(), [stage; 2]);
     }
-    census.report(&layout)
 }
 
 #[test]
@@ -538,7 +549,7 @@ fn stripes_survive_two_hosts_only_once_they_are_on_six() {
     let mut leader = Leader::coded(&["a", "a", "b", "c", "d", "e"]);
     join_at(&mut leader.machine, 7, Location { host: "f".to_owned(), ..Location::default() });
 
-    let report = take_census(&leader.machine);
+    let report = checked_report(&leader.machine);
     let one_host = Tolerance { disks: 2, hosts: 1, racks: 0, zones: 0 };
     assert_eq!(report.recorded.coded.tolerance(), Some(one_host));
     assert_eq!(report.problems(0), []);
@@ -546,26 +557,22 @@ fn stripes_survive_two_hosts_only_once_they_are_on_six() {
     // The census has the same sums as a walk over all blobs.
     let request = crate::wire::metadata::SurveyCoding { after: None };
     let survey = survey_coding(&leader.machine.state, request).unwrap();
-    assert_eq!(report.survey.unwrap().saved_bytes, survey.saved_bytes);
+    assert_eq!(census_of(&leader.machine).survey().unwrap().saved_bytes, survey.saved_bytes);
 
-    let report = take_census(&Leader::coded(&["a", "b", "c", "d", "e", "f"]).machine);
+    let report = checked_report(&Leader::coded(&["a", "b", "c", "d", "e", "f"]).machine);
     assert_eq!(report.recorded.coded.tolerance(), Some(Tolerance { hosts: 2, ..one_host }));
 }
 
 #[test]
 fn stripes_in_two_zones_are_a_problem_that_a_new_census_finds() {
     let mut machine = Leader::coded(&THREE_HOSTS).machine;
-    let old_layout = StorageNodes::read(&machine.state).unwrap().layout();
     let annex = Location { zone: "annex".to_owned(), host: "c".to_owned(), ..Location::default() };
 
-    // Node 7 is new, and has no replicas.
-    for (node, is_invalid) in [(7, false), (5, true), (6, true)] {
+    for node in [5, 6, 7] {
         join_at(&mut machine, node, annex.clone());
-        let layout = StorageNodes::read(&machine.state).unwrap().layout();
-        assert_eq!(invalidates_census(&machine.state, &old_layout, &layout).unwrap(), is_invalid);
     }
 
-    let exposures = take_census(&machine).exposures;
+    let exposures = checked_report(&machine).exposures;
     assert!(matches!(exposures[..], [Exposure { is_coded: true, .. }]), "{exposures:?}");
 }
 

@@ -73,6 +73,7 @@ pub fn check(state: &Memory) {
     snapshot::check(&records);
     trash_space::check(state, &records);
     check_delegations(state).unwrap();
+    assert_eq!(find_census_error(state, state).unwrap(), None);
 
     let tables = Tables::read(records);
     tables.check_names();

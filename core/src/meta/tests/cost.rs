@@ -58,7 +58,8 @@ fn a_name_that_was_often_used_costs_no_more_than_a_new_one() {
     let mut machine = Machine::with_nodes(3);
     machine.open(1, "a");
     // Upload one file first, because the first name also updates the root's bound on name lengths.
-    machine.upload("b", 0);
+    // The first chunk creates the census's rows for its disks.
+    machine.upload("b", 1);
 
     // Each step searches the open uploads of `a` (and finds one that does not match), then creates
     // and deletes a file with that name.

@@ -20,6 +20,7 @@ use crate::meta::inode::{kept_index, reclaimable, reservation, usage};
 use crate::meta::record::{
     BlobRecord, BlobState, ClusterRecord, NodeRecord, SecretRecord, UploadRecord,
 };
+use crate::meta::replica::census;
 use crate::meta::session::lifetime;
 use crate::meta::snapshot::role;
 use crate::meta::state::{ABANDONED, BLOBS, CLUSTER, FREED, NODES, SECRETS, Transaction, UPLOADS};
@@ -145,6 +146,7 @@ pub fn begin_history(
     }];
     event::record(&mut tx, &RecordEvents { events })?;
     usage::write(&mut tx)?;
+    census::settle(&mut tx)?;
     Ok(tx.into_changes())
 }
 
@@ -186,6 +188,7 @@ pub fn close_uploads(view: &dyn StateReader) -> Result<Option<Changes>, StateErr
     }
 
     usage::write(&mut tx)?;
+    census::settle(&mut tx)?;
     Ok(Some(tx.into_changes()))
 }
 

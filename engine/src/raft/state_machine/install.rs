@@ -86,7 +86,7 @@ impl StateMachine {
                 requests: Default::default(),
                 checkpoints: Mutex::default(),
                 has_diverged,
-                changed_groups: Mutex::new(None),
+                census_changes: Mutex::new(None),
                 leases: Default::default(),
                 files: AtomicU64::new(0),
                 summary: watch::Sender::new(summary),

@@ -1,5 +1,6 @@
 //! Inflicts the worst loss that `status`, `erasure status` or `maintenance` calls survivable.
 
+use super::assessment::compare_with_walk;
 use crate::check::data_layout::DataLayout;
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::NodeName;
@@ -152,6 +153,12 @@ async fn test_claim(
     }
     judge.shared.tally.operation(tool.name(), "done");
     judge.shared.tally.checked(CLAIMED_LOSSES_ARE_SURVIVED, 1);
+
+    // With these disks offline, little more can be lost. A quick check must know that.
+    let next_disk = layout.weakest_point(lost_disks).into_iter().next();
+    for without in BTreeSet::from([None, next_disk]) {
+        Box::pin(compare_with_walk(judge, without)).await?;
+    }
 
     cluster.recover_all().await?;
     if tool == Tool::Maintenance {

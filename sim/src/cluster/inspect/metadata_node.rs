@@ -4,7 +4,7 @@ use super::state_tables::{StateTables, TableReader};
 use super::{InspectedNode, MetadataNodeView};
 use crate::check::verdict::Failure;
 use dfs_core::id::ChunkId;
-use dfs_core::meta::inspect::check_delegations;
+use dfs_core::meta::inspect::{check_delegations, find_census_error};
 use dfs_core::meta::{KnownChunk, KnownPage, known_chunks};
 use dfs_engine::raft::inspect::{self, StoreView, StoredLog};
 use std::collections::BTreeMap;
@@ -95,6 +95,11 @@ pub(super) fn read_state(
     let Some(store) = node.stores.peek(&state_store(node)?) else { return Ok(Default::default()) };
 
     check_delegations(&StoreView(&*store)).map_err(|error| node.unreadable(error))?;
+
+    let census_error = find_census_error(&StoreView(&*store), &StoreView(&*store));
+    if let Some(detail) = census_error.map_err(|error| node.unreadable(error))? {
+        return Err(Failure::correctness("the-census-adds-up", detail));
+    }
 
     let mut all_chunks = BTreeMap::new();
     let mut cursor = None;

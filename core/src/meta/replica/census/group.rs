@@ -1,0 +1,81 @@
+//! Reads a data group together with its parity, and classifies its chunks.
+
+use crate::erasure::Holder;
+use crate::id::ChunkIndex;
+use crate::location::Domains;
+use crate::meta::record::{BlobRecord, BlobState, GroupRecord, NodeCopies};
+use crate::meta::state::GROUPS;
+use crate::meta::table::{StateError, StateReader};
+use crate::repair::GroupId;
+use crate::survival::ChunkClass;
+
+/// All that the classes of a group's chunks depend on, apart from the failure domains.
+pub struct CountedGroup {
+    id: GroupId,
+    replication: u8,
+    pub data: GroupRecord,
+    pub parity: Option<GroupRecord>,
+}
+
+/// Returns a blob's replication factor, or `None` if the census leaves the blob out.
+///
+/// Nothing repairs or frees an upload that a recovery closed, so it would lower the claims forever.
+pub fn counted_replication(blob: Option<&BlobRecord>) -> Option<u8> {
+    blob.filter(|blob| blob.state != BlobState::Abandoned).map(BlobRecord::copies)
+}
+
+impl CountedGroup {
+    /// Reads a data group of `blob`. Returns `None` if it has no chunks that the census counts.
+    pub fn read(
+        view: &dyn StateReader,
+        id: GroupId,
+        blob: Option<&BlobRecord>,
+    ) -> Result<Option<CountedGroup>, StateError> {
+        let Some(replication) = counted_replication(blob) else { return Ok(None) };
+        let Some(data) = GROUPS.get(view, id)?.filter(|data| !data.known().is_empty()) else {
+            return Ok(None);
+        };
+
+        let (number, index) = id;
+        let parity = match *data.coding {
+            Some(_) => GROUPS.get(view, (number, index.parity()))?,
+            None => None,
+        };
+        Ok(Some(CountedGroup { id, replication, data, parity }))
+    }
+
+    /// Returns the replicas of the parity chunks.
+    pub fn parity_holders(&self) -> &[NodeCopies] {
+        self.parity.as_ref().map(GroupRecord::holders).unwrap_or_default()
+    }
+
+    /// Returns the class of each data chunk. A replica counts if `domains_of` knows its store.
+    pub fn classes(&self, domains_of: impl Fn(&NodeCopies) -> Option<Domains>) -> Vec<ChunkClass> {
+        let holders_of = |chunk: ChunkIndex| -> Vec<Holder> {
+            let is_parity = chunk.group().is_parity();
+            let stores = if is_parity { self.parity_holders() } else { self.data.holders() };
+            stores
+                .iter()
+                .filter(|store| store.held.has(chunk.slot()))
+                .filter_map(|store| Some(Holder { node: store.node, domains: domains_of(store)? }))
+                .collect()
+        };
+
+        let (_, index) = self.id;
+        let Some(coding) = *self.data.coding else {
+            let holders = self.data.known().slots().map(|slot| holders_of(index.chunk(slot)));
+            return holders.map(|nodes| ChunkClass::of_replicas(nodes, self.replication)).collect();
+        };
+
+        let mut classes = Vec::new();
+        for stripe in coding.shape.stripes(index) {
+            let chunks = stripe.shards().map(|shard| stripe.chunk(shard));
+            let shards: Vec<Vec<Holder>> = chunks.clone().map(holders_of).collect();
+
+            for (shard, _) in chunks.enumerate().filter(|(_, chunk)| !chunk.group().is_parity()) {
+                classes.push(ChunkClass::of_shard(&shards, shard, coding, self.replication));
+            }
+        }
+        classes
+    }
+}

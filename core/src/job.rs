@@ -47,7 +47,6 @@ impl Cost {
                 Watchdog,
                 RaftState,
                 RaftElections,
-                RaftMembers,
                 RaftHealth,
                 ClusterId,
                 ClusterTime,
@@ -112,7 +111,7 @@ impl Cost {
                 MirrorRunner,
             ],
             Cost::Damage => &[RepairScan, Replication],
-            Cost::Size => &[Audit, Lifecycle, Scrub, Inventory, BackupCheck],
+            Cost::Size => &[Audit, Lifecycle, Scrub, Inventory, RaftMembers, BackupCheck],
         }
     }
 
@@ -201,11 +200,13 @@ impl Cost {
                 "bench",
                 "demo",
             ],
-            Cost::Damage => &["status", "fsck", "why", "maintenance", "dashboard", "doctor"],
+            Cost::Damage => {
+                &["status", "fsck", "give-up", "why", "maintenance", "dashboard", "doctor"]
+            }
             Cost::Size => &[
                 "list",
                 "verify",
-                "give-up",
+                "fsck --full",
                 "rebalance",
                 "drain",
                 "nodes remove",

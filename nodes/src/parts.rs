@@ -112,7 +112,7 @@ impl NodeParts {
                 scans
             }
             RoleParts::Metadata(namespace) => namespace.raft.scrub_status().into_iter().collect(),
-            RoleParts::Storage(..) => Vec::new(),
+            RoleParts::Storage(heartbeat, _) => heartbeat.scrub.scans(),
         }
     }
 

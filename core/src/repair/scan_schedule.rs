@@ -13,6 +13,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The pause after a pass is at least this many times as long as its first page takes to read.
+const SLOW_READ_PAUSE_FACTOR: u32 = 20;
+/// The longest pause between two passes.
+const SWEEP_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
+
 /// The groups of chunks that one scan reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ScanRange {
@@ -73,6 +78,17 @@ struct ScanProgress {
     turn: u64,
     /// When the scan last reached its end.
     ended: Option<Duration>,
+    /// How long the first page took to read in the last two passes.
+    read_times: [Duration; 2],
+}
+
+impl ScanProgress {
+    /// Returns the pause after a pass. A single slow read does not lengthen it.
+    fn pause(&self) -> Duration {
+        let read_time = self.read_times[0].min(self.read_times[1]);
+        (read_time * SLOW_READ_PAUSE_FACTOR)
+            .clamp(Duration::from_millis(SWEEP_PAUSE_MS), SWEEP_PAUSE_MAX)
+    }
 }
 
 impl ScanRange {
@@ -154,6 +170,16 @@ impl ScanSchedule {
         })
     }
 
+    /// Notes how long a page took to read. Call this before [`ScanSchedule::read`].
+    ///
+    /// After a large repair, even an empty range is slow: the key-value store passes over millions
+    /// of deleted keys until it has compacted them. Such a range is read less often.
+    pub fn note_read_time(&mut self, page: &GroupScan, duration: Duration) {
+        if let Some(progress) = self.scans.get_mut(&page.range).filter(|_| page.after.is_none()) {
+            progress.read_times = [progress.read_times[1], duration];
+        }
+    }
+
     /// Records that a page was read. `next` is where the scan continues, or `None` if it has
     /// reached its end.
     pub fn read(&mut self, page: &GroupScan, next: Option<ScanCursor>, now: Duration) {
@@ -164,8 +190,7 @@ impl ScanSchedule {
         let Some(progress) = self.scans.get_mut(&page.range).filter(is_next) else { return };
 
         self.pages += 1;
-        let pause_ms = if next.is_some() { 0 } else { SWEEP_PAUSE_MS };
-        progress.due = now + Duration::from_millis(pause_ms);
+        progress.due = if next.is_some() { now } else { now + progress.pause() };
         progress.turn = self.pages;
         progress.after = next;
         if progress.after.is_some() {

@@ -1,4 +1,4 @@
-//! Metrics of the paced scans. The leader and the storage nodes export them.
+//! Metrics of the paced scans. Each node exports its own.
 
 use super::set::MetricSet;
 use dfs_core::scan::ScanStatus;

@@ -144,6 +144,7 @@ impl RepairState {
 
         let has_more_groups = next.is_some() || round.due.len() == REPAIR_PAGE_MAX;
         if let Some(page) = &round.page {
+            progress.schedule.note_read_time(page, now.saturating_sub(progress.round_started_at));
             progress.schedule.read(page, next, now);
         }
 

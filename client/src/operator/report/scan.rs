@@ -7,7 +7,7 @@ use dfs_core::scan::ScanStatus;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// The scans of the leader and of all storage nodes.
+/// The scans of all metadata and storage nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ScansReport {
     /// The scans, by node. Nodes of 0.2.0 report none.

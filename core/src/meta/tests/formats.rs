@@ -213,6 +213,9 @@ fn add_tables(catalog: &mut Catalog) {
         PAST_NUMBERS OLD_CLIENTS DROPPED_MAPS CENSUS STORE_CENSUS WEAK_GROUPS LEASE_HOLDERS SCANS
     }
 
+    // `SCANS` has this cursor as bytes.
+    catalog.message::<crate::meta::LifecyclePass>("cursor of the lifecycle scan");
+
     // These keys do not implement `Deserialize`.
     add_record(catalog, ALLOTMENTS);
     for resource in key_variants::<Resource>() {

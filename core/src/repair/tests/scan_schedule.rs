@@ -121,3 +121,17 @@ fn the_groups_of_a_replaced_store_are_read_at_once() {
     assert_eq!(read(&mut schedule, None, HOUR), Some((ScanRange::OnReplacedStores, None)));
     assert!(!schedule.is_urgent());
 }
+
+#[test]
+fn a_range_that_stays_slow_to_read_is_read_less_often() {
+    let mut schedule = ScanSchedule::default();
+    let first_page = GroupScan { range: COPIES, after: None, number: 0 };
+
+    for now in [HOUR, HOUR + PAUSE] {
+        schedule.note_read_time(&first_page, Duration::from_secs(3));
+        assert!(read_all(&mut schedule, now).contains(&COPIES));
+    }
+
+    assert!(!read_all(&mut schedule, HOUR + 6 * PAUSE).contains(&COPIES));
+    assert!(read_all(&mut schedule, HOUR + 7 * PAUSE).contains(&COPIES));
+}

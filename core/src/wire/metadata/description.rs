@@ -53,7 +53,7 @@ pub struct NodeDescription {
     pub metrics: Option<SocketAddr>,
     /// The requests that the node has finished, by kind.
     pub requests: Vec<RequestCount>,
-    /// The progress of the node's scans. Of the metadata nodes, only the leader has any.
+    /// The progress of the node's scans.
     pub scans: Added<3, Vec<ScanStatus>>,
 }
 

@@ -8,7 +8,7 @@ use dfs_client::{
 };
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::model::{EVERYONE, SnapshotAction};
-use dfs_core::wire::metadata::{ListLevel, ListUploads, NodeMode};
+use dfs_core::wire::metadata::{CountMethod, ListLevel, ListUploads, NodeMode};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -40,7 +40,6 @@ const OUTSIDE_OF_THE_CLUSTER: &[&str] = &[
 ];
 /// The commands that need a special state, or would change the cluster for the other commands.
 const DISRUPTIVE: &[&str] = &[
-    "give-up",
     "rebalance",
     "drain",
     "nodes remove",
@@ -181,7 +180,11 @@ impl<'c> CommandRunner<'c> {
             "settings" => _ = admin.settings().await?,
             "upgrade status" => _ = admin.upgrade_status().await?,
             "erasure status" => _ = admin.survey_coding().await?,
-            "fsck" => _ = admin.check_metadata(false).await?,
+            // Leave out the sums of directories. `fsck` checks a bounded number of names, but
+            // more than either cluster has.
+            "fsck" => _ = admin.assess_copies(None, CountMethod::Quick, |_, _| {}).await?,
+            "fsck --full" => _ = admin.check_metadata(CountMethod::Full, false).await?,
+            "give-up" => _ = admin.lost_references(10, |_| true).await?,
             "locks" => _ = client.sessions().list().await?,
             "quota" => _ = client.tree().quota_page(None).await?,
             "whoami" => _ = client.users().who_am_i().await?,

@@ -21,6 +21,23 @@ mod tests;
 
 /// If nodes whose backups have failed must be chosen, they take turns of at least this length.
 const TURN_MIN: Duration = Duration::from_secs(10 * 60);
+/// A new leader waits at most this long for all nodes to report which backups they have.
+const REPORTS_WITHIN: Duration = Duration::from_secs(10);
+/// A node that was chosen this long ago is probably fetching a large base, and keeps its place.
+const INCUMBENT_AFTER: Duration = Duration::from_secs(30);
+/// The slowest fetch of a base that does not count as a failure: 10 MB/s.
+const BASE_BYTES_PER_MS_MIN: u64 = 10_000;
+/// A backup that lacks this many log entries is extended soon, before the members purge them.
+const LAG_ENTRIES_MAX: u64 = 1_000;
+/// The maximum age of such a backup, in milliseconds.
+const LAGGING_AGE_MS: u64 = 15_000;
+
+/// Returns how old a backup may get before the Raft log moves too far ahead, in milliseconds.
+#[must_use]
+pub fn age_limit_for_lag_ms(last_index: Option<u64>, applied_index: u64) -> u64 {
+    let lag = last_index.map_or(0, |index| applied_index.saturating_sub(index));
+    if lag >= LAG_ENTRIES_MAX { LAGGING_AGE_MS } else { u64::MAX }
+}
 
 /// What the leader knows about a registered storage node, apart from its backups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,8 +71,8 @@ pub struct BackupTracker {
     nodes: BTreeMap<NodeId, TrackedNode>,
     /// The nodes that should keep backups, each with the time when it was chosen.
     chosen: BTreeMap<NodeId, Duration>,
-    /// True once `nodes` includes the registered nodes that have sent no heartbeat.
-    knows_all_nodes: bool,
+    /// Since when `nodes` includes the registered nodes that have sent no heartbeat.
+    complete_since: Option<Duration>,
     coverage: BackupCoverage,
 }
 
@@ -66,6 +83,8 @@ struct TrackedNode {
     load: Option<StorageLoad>,
     /// The last log index in the node's newest backup.
     last_index: Option<u64>,
+    /// The highest `last_index` so far. It outlasts a restart of the node, and a damaged backup.
+    highest_index: Option<u64>,
     /// Kept until the node stores a backup, because only chosen nodes report their failures.
     failure: Option<BackupFailure>,
     /// True if the node must not see the metadata. It then counts like a dead one.
@@ -82,7 +101,14 @@ struct BackupFailure {
 
 impl TrackedNode {
     fn new(candidate: BackupCandidate) -> TrackedNode {
-        TrackedNode { candidate, load: None, last_index: None, failure: None, is_excluded: false }
+        TrackedNode {
+            candidate,
+            load: None,
+            last_index: None,
+            highest_index: None,
+            failure: None,
+            is_excluded: false,
+        }
     }
 
     /// Returns true unless the node is dead or excluded, or its disk hangs.
@@ -113,7 +139,7 @@ impl BackupTracker {
             node.candidate = *candidate;
         }
 
-        self.knows_all_nodes = true;
+        self.complete_since.get_or_insert(now);
         self.refresh(now);
     }
 
@@ -131,11 +157,20 @@ impl BackupTracker {
             node.load.is_none() || node.candidate != candidate || node.last_index != last_index;
 
         // In an idle cluster, a new backup has the same index as the previous one.
-        let is_younger = load.backup_age_ms < node.load.and_then(|load| load.backup_age_ms);
-        let has_new_backup = last_index.is_some() && (last_index > node.last_index || is_younger);
+        let old_age_ms = node.load.and_then(|load| load.backup_age_ms).unwrap_or(u64::MAX);
+        let is_younger = load.backup_age_ms.is_some_and(|age_ms| age_ms < old_age_ms);
+        let has_new_backup =
+            last_index.is_some() && (last_index > node.highest_index || is_younger);
         let failure = if has_new_backup { None } else { node.failure };
-        *node =
-            TrackedNode { candidate, load: Some(load), last_index, failure, is_excluded: false };
+        let highest_index = node.highest_index.max(last_index);
+        *node = TrackedNode {
+            candidate,
+            load: Some(load),
+            last_index,
+            highest_index,
+            failure,
+            is_excluded: false,
+        };
 
         if has_changed {
             self.refresh(now);
@@ -158,6 +193,17 @@ impl BackupTracker {
         self.chosen.contains_key(&id) && self.nodes[&id].load.is_some()
     }
 
+    /// Returns true if a node is chosen, and should be asked for backups now.
+    ///
+    /// A new leader first waits for the other nodes' heartbeats, which may change the choice.
+    #[must_use]
+    pub fn should_fetch(&self, id: NodeId, now: Duration) -> bool {
+        let have_all_reported =
+            || self.nodes.values().all(|node| node.load.is_some() || !node.is_live());
+        let is_settled = |since: Duration| now >= since + REPORTS_WITHIN || have_all_reported();
+        self.is_chosen(id) && self.complete_since.is_some_and(is_settled)
+    }
+
     /// Returns how much of the Raft log is in enough backups.
     #[must_use]
     pub fn coverage(&self) -> BackupCoverage {
@@ -178,7 +224,7 @@ impl BackupTracker {
         self.choose(now);
 
         // A new leader must not mistake the first node that reports for the whole cluster.
-        if self.knows_all_nodes {
+        if self.complete_since.is_some() {
             let all_nodes: Vec<_> =
                 self.nodes.values().map(|node| node.candidate.domains).collect();
             let expected_nodes = self.chosen_domains(TrackedNode::fits_backup);
@@ -191,6 +237,10 @@ impl BackupTracker {
 
     /// Marks the chosen nodes whose backup did not fit, or is overdue.
     fn note_failures(&mut self, now: Duration) {
+        // Allow time for a base. Otherwise nodes could take turns without ever finishing one.
+        let sizes = self.nodes.values().filter_map(|node| Some(node.load?.backup_bytes));
+        let base_ms = sizes.max().unwrap_or(0) / BASE_BYTES_PER_MS_MIN;
+
         for (id, chosen_at) in &self.chosen {
             let Some(node) = self.nodes.get_mut(id) else { continue };
             let Some(load) = node.load else { continue };
@@ -199,7 +249,8 @@ impl BackupTracker {
             let turn_ms = u64::try_from(turn.as_millis()).unwrap_or(u64::MAX);
             let waited_ms = load.backup_age_ms.map_or(turn_ms, |age_ms| age_ms.min(turn_ms));
             let lacks_space = load.lacks_space_for_backup;
-            let has_failed = lacks_space || !is_backup_recent(waited_ms, &self.settings);
+            let has_failed =
+                lacks_space || !is_backup_recent(waited_ms.saturating_sub(base_ms), &self.settings);
 
             if has_failed && (node.failure.is_none() || turn >= TURN_MIN) {
                 node.failure = Some(BackupFailure { noticed_at: now, lacks_space });
@@ -210,24 +261,29 @@ impl BackupTracker {
     /// Chooses live nodes on as many hosts as possible.
     ///
     /// Among those it prefers nodes whose backups have not failed, then nodes with free space, then
-    /// other zones and racks. Ties go to the lowest id, so that the choice rarely changes.
+    /// other zones and racks, and then the newest backups. A change costs a whole base, so a node
+    /// that has a backup keeps its place on a full disk.
     fn choose(&mut self, now: Duration) {
         let mut chosen = BTreeMap::new();
         let mut used_domains = Vec::new();
 
         for _ in 0..BACKUP_NODES.max(self.hosts_needed().into()) {
-            let rank = |node: &TrackedNode| {
+            let rank = |id: &NodeId, node: &TrackedNode| {
                 let overlap = node.candidate.domains.overlap(&used_domains);
                 let shares_host = overlap.0[DomainKind::Host as usize] > 0;
                 let failed_at = node.failure.map(|failure| failure.noticed_at);
-                let is_full = node.load.is_some_and(|load| load.refuses_chunks);
-                (shares_host, failed_at, node.candidate.is_draining, is_full, overlap)
+                let is_incumbent =
+                    self.chosen.get(id).is_some_and(|since| now >= *since + INCUMBENT_AFTER);
+                let is_newcomer = node.highest_index.is_none() && !is_incumbent;
+                let is_full = is_newcomer && node.load.is_some_and(|load| load.refuses_chunks);
+                let head_start = Reverse((node.highest_index, is_incumbent));
+                (shares_host, failed_at, node.candidate.is_draining, is_full, overlap, head_start)
             };
             let best_node = self
                 .nodes
                 .iter()
                 .filter(|(id, node)| node.is_live() && !chosen.contains_key(*id))
-                .min_by_key(|(_, node)| rank(node));
+                .min_by_key(|(id, node)| rank(id, node));
             let Some((id, node)) = best_node else { break };
 
             chosen.insert(*id, self.chosen.get(id).copied().unwrap_or(now));
@@ -262,6 +318,8 @@ impl BackupTracker {
             .values()
             .filter(|node| node.candidate.health == Health::Alive && node.is_live())
             .filter(|node| node.last_index.is_some())
+            // A restarted node reports no age until it has compared its backup with the log.
+            .filter(|node| node.load.is_some_and(|load| load.backup_age_ms.is_some()))
             .collect();
         holders.sort_by_key(|node| Reverse(node.last_index));
 

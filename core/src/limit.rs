@@ -174,7 +174,7 @@ pub const EXCLUDED_NODES_MAX: usize = 64;
 pub const BACKUP_NODES: usize = 3;
 /// Maximum number of storage nodes that a summary names as the limit of the usable space.
 pub const LIMITING_NODES_MAX: usize = 5;
-/// Number of metadata backups that each of the [`BACKUP_NODES`] keeps.
+/// Minimum number of restore points that each of the [`BACKUP_NODES`] keeps.
 pub const BACKUPS_KEPT: usize = 3;
 
 /// Maximum number of orders to copy or check a chunk in one heartbeat reply.

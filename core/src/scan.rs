@@ -42,6 +42,8 @@ pub enum ScanKind {
     DiskCheck,
     /// A metadata node verifies its Raft snapshot and log. An item is a MiB.
     RaftScrub,
+    /// A storage node verifies the checksums of its metadata backup. The items are bytes.
+    Backup,
 }
 
 impl ScanKind {
@@ -58,6 +60,7 @@ impl ScanKind {
             ScanKind::Inventory => "inventory",
             ScanKind::DiskCheck => "disk-check",
             ScanKind::RaftScrub => "raft-scrub",
+            ScanKind::Backup => "backup-check",
         }
     }
 }

@@ -18,7 +18,7 @@ use administrator::AdministratorSigner;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::{ClusterId, NodeId, NodeName, Role};
 use dfs_nodes::settings::NodeSettings;
-use dfs_nodes::{RecoveredState, RecoveryError, RecoverySource, StartError};
+use dfs_nodes::{BackupDefect, RecoveredState, RecoveryError, RecoverySource, StartError};
 use dfs_transport::world::World;
 use std::collections::BTreeSet;
 
@@ -221,11 +221,11 @@ impl Recovery {
                 ));
         };
 
-        let last_member = dfs_nodes::last_member(backup.clone(), directory.program.build.levels);
-        let highest_id = last_member.map_err(|cause| {
+        let content = backup.check(directory.program.build.levels).map_err(|cause| {
             Failure::new(FailureKind::Other, format!("cannot use the backup: {cause}"))
                 .hint("use another backup")
         })?;
+        let highest_id = content.map_err(|defect| explain(defect.into()))?.last_member();
         // Leave a gap in the ids, for nodes that may have joined after the backup was made.
         let name = NodeName::metadata(NodeId(highest_id + NODE_ID_GAP));
 
@@ -340,7 +340,13 @@ fn explain(error: RecoveryError) -> Failure {
         RecoveryError::Silent(_) => {
             "if their disks are lost for good, name them with --lost; otherwise start them"
         }
-        RecoveryError::Backup | RecoveryError::OtherCluster => "use another backup",
+        RecoveryError::Backup(BackupDefect::Damaged { intact_until: Some(index), .. }) => {
+            return failure.hint(format!(
+                "use the backup of another storage node; if none is whole, --until {index} \
+                 restores the intact part"
+            ));
+        }
+        RecoveryError::Backup(_) | RecoveryError::OtherCluster => "use another backup",
         RecoveryError::BackupFormat(_)
         | RecoveryError::RestoreInterrupted
         | RecoveryError::Open(_)

@@ -25,6 +25,7 @@ pub use dfs_engine::disk::buffer::DiskBuffer;
 pub use dfs_engine::disk::directory::DirectoryDisk;
 pub use dfs_engine::disk::{Disk, DiskFile};
 pub use dfs_engine::raft::seed;
+pub use dfs_engine::raft::backup::{BackupDefect, BackupSource, RestoreProgress};
 pub use dfs_engine::raft::{
     InitialiseError, RaftOpenError, RecoveredState, RecoveryError, RecoverySource,
 };
@@ -33,4 +34,4 @@ pub use environment::{Environment, EnvironmentError, Machine};
 pub use gateway::{GatewayError, GatewayNode};
 pub use node::{InitialiseCluster, Node, StartError, start};
 pub use process::usage as process_usage;
-pub use recovery::{check_backup, find_backup, last_member, recover};
+pub use recovery::{check_backup, find_backup, list_backups, recover};

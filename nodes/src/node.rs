@@ -400,6 +400,7 @@ impl RoleOpener<'_> {
             endpoint: endpoint.clone(),
             seeds: seeds.clone(),
             disk: backup_disk,
+            wall_clock: world.wall_clock.clone(),
             store: node.store.clone(),
         };
 

@@ -8,13 +8,14 @@ use dfs_core::id::{ClusterId, NodeId};
 use dfs_core::limit::READ_LEASE_TERM_AT_LEADER;
 use dfs_core::model::RecoveryAdmin;
 use dfs_engine::disk::directory::open_to_read;
-use dfs_engine::raft::{RecoverRaft, RecoveredState, RecoveryError, RecoverySource, backup};
+use dfs_engine::raft::backup::{self, BackupSource};
+use dfs_engine::raft::{RecoverRaft, RecoveredState, RecoveryError, RecoverySource};
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
 use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tokio::time::{Instant, sleep_until};
 
 /// Recovers the metadata from `source`, with this node as the only member of the Raft cluster.
@@ -94,18 +95,32 @@ pub fn recover(
 ///
 /// # Errors
 /// [`io::ErrorKind::NotFound`] if there is no backup. Other errors if it cannot be read.
-pub fn find_backup(path: &Path) -> io::Result<RecoverySource> {
+pub fn find_backup(path: &Path) -> io::Result<BackupSource> {
+    let open_newest = || -> io::Result<BackupSource> {
+        let path = list_backups(path)?.pop().ok_or(io::ErrorKind::NotFound)?;
+        let name = path.file_name().and_then(|name| name.to_str());
+        let named_last = name.and_then(backup::last_entry_in_name);
+        Ok(BackupSource { named_last, ..BackupSource::new(open_to_read(&path)?) })
+    };
+
+    // Try twice, because a running storage node renames its backup after each increment.
+    open_newest().or_else(|_| open_newest())
+}
+
+/// Returns the backups in the directory `path`, oldest first, or `path` itself if it is a file.
+///
+/// # Errors
+/// [`io::ErrorKind::NotFound`] if there is no backup. Other errors if `path` cannot be read.
+pub fn list_backups(path: &Path) -> io::Result<Vec<PathBuf>> {
     if !std::fs::metadata(path)?.is_dir() {
-        return Ok(RecoverySource::Backup(open_to_read(path)?));
+        return Ok(vec![path.to_owned()]);
     }
 
-    let files = std::fs::read_dir(path)?.flatten().map(|entry| entry.path());
-    let backups =
-        files.filter(|file| file.extension().is_some_and(|extension| extension == "backup"));
-
-    // The newest backup has the name that sorts last.
-    let newest_backup = backups.max().ok_or(io::ErrorKind::NotFound)?;
-    Ok(RecoverySource::Backup(open_to_read(&newest_backup)?))
+    let files = std::fs::read_dir(path)?.map(|entry| Ok(entry?.path()));
+    let mut backups = files.collect::<io::Result<Vec<PathBuf>>>()?;
+    backups.retain(|file| file.extension().is_some_and(|extension| extension == "backup"));
+    backups.sort_unstable();
+    if backups.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(backups) }
 }
 
 /// Reads and checks a whole backup file.
@@ -115,15 +130,4 @@ pub fn find_backup(path: &Path) -> io::Result<RecoverySource> {
 /// [`io::ErrorKind::Unsupported`] if it is too new for a build with these `levels`.
 pub fn check_backup(path: &Path, levels: LevelRange) -> io::Result<()> {
     backup::verify(open_to_read(path)?, levels).map(drop)
-}
-
-/// Returns the highest metadata node id in a backup.
-///
-/// # Errors
-/// Fails if the backup is incomplete, damaged, or too new for a build with these `levels`.
-pub fn last_member(
-    backup: std::sync::Arc<dyn crate::DiskFile>,
-    levels: LevelRange,
-) -> io::Result<u64> {
-    backup::verify(backup, levels).map(|content| content.last_member())
 }

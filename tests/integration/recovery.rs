@@ -34,6 +34,10 @@ fn a_backup_on_a_storage_node_brings_back_the_names() {
     // `recover` runs `meta recover` on metadata-1. It needs a backup, and `--lost` for the other
     // nodes.
     let old_disks = lose_disks(&cluster);
+    let points = recover(&cluster, &["--dry-run", "--from", text(&backups)]).succeeds();
+    assert!(points.stdout.contains(".backup"), "{}", points.stdout);
+    recover(&cluster, &["--from", text(&backups), "--until", "1000000"])
+        .fails(1, "the backup can restore only the log entries");
     recover(&cluster, &[]).fails(1, "there is no metadata in the data directory");
     recover(&cluster, &["--from", text(&backups)])
         .fails(1, "metadata-2 and metadata-3 do not respond");

@@ -552,11 +552,7 @@ impl HeartbeatArguments {
         self.node.reports.acknowledge(reply.reports_taken);
 
         self.node.store.hold_space_for_backup(reply.backup_bytes);
-        match reply.backup_age_max_ms {
-            Some(age) => self.backups.wanted(Duration::from_millis(age)),
-            // This node is not chosen to keep backups, so clear any warning about them.
-            None => self.backups.set_lacks_space(false),
-        }
+        self.backups.follow(reply.backup_age_max_ms, &reply.settings);
 
         // An order's mark is the leader's term and log index when it planned the order.
         for order in reply.orders {

@@ -156,3 +156,41 @@ fn overdue_backups_move_to_other_nodes_and_are_reported_if_that_does_not_help() 
     cluster.observe();
     assert!(cluster.tracker.is_overdue());
 }
+
+#[test]
+fn holders_keep_their_place_after_an_election_a_restart_and_on_a_full_disk() {
+    let mut cluster = Cluster::on_hosts(&[1, 2, 3, 4, 5]);
+    cluster.tracker = BackupTracker::default();
+    cluster.back_up(1, 5);
+    cluster.report(2, StorageLoad::default(), None);
+    assert!(!cluster.tracker.should_fetch(NodeId(2), cluster.now), "others may have backups");
+
+    (3..=5).for_each(|id| cluster.back_up(id, 100));
+    assert!(cluster.tracker.should_fetch(NodeId(3), cluster.now));
+
+    cluster.report(3, StorageLoad::default(), None);
+    cluster.report(4, StorageLoad { refuses_chunks: true, ..StorageLoad::default() }, Some(100));
+    assert_eq!(cluster.chosen(), [3, 4, 5]);
+}
+
+#[test]
+fn a_backup_counts_only_after_it_was_compared_with_the_log() {
+    let mut cluster = Cluster::on_hosts(&[1, 2]);
+    cluster.back_up(1, 100);
+    cluster.report(2, StorageLoad::default(), Some(100));
+    cluster.expect_coverage(None, None);
+
+    cluster.back_up(2, 100);
+    cluster.expect_coverage(Some(100), Some(100));
+}
+
+#[test]
+fn a_large_base_may_take_longer_than_the_backup_interval() {
+    let mut cluster = Cluster::on_hosts(&[1, 2, 3, 4]);
+    cluster.settings.backup_interval_ms = 60_000;
+    cluster.report(1, StorageLoad { backup_bytes: 60 << 30, ..StorageLoad::default() }, None);
+
+    cluster.now += Duration::from_secs(3600);
+    cluster.observe();
+    assert_eq!(cluster.chosen(), [1, 2, 3]);
+}

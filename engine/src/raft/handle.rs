@@ -371,16 +371,34 @@ impl RaftHandle {
 
     /// Returns the next part of a backup, or the first part of a new one.
     ///
+    /// `reader` is the storage node that asks, or `None` for an administrator.
+    ///
     /// # Errors
     /// [`Refusal::BackupGone`] if this node no longer has the snapshot or the log entries of the
     /// backup, or finds them damaged. Start a new one. [`Refusal::NotLeader`] if this node is not
     /// the leader.
     pub async fn read_backup(
         &self,
+        reader: Option<NodeId>,
         position: Option<BackupPosition>,
     ) -> Result<BackupPage, Refusal> {
-        self.check_leadership()?;
-        backup::read_page(&self.local, position).await
+        if position.is_some_and(BackupPosition::is_increment) {
+            // A deposed leader's shorter log would look like a different one.
+            self.read_index().await?;
+        } else if !self.continues_backup(reader, position) {
+            self.check_leadership()?;
+        }
+        backup::read_page(&self.local, reader, position).await
+    }
+
+    /// Returns true if `reader` began this backup here. It may finish it after an election.
+    #[must_use]
+    pub fn continues_backup(
+        &self,
+        reader: Option<NodeId>,
+        position: Option<BackupPosition>,
+    ) -> bool {
+        position.is_some_and(|position| self.local.backups.has_begun(reader, position))
     }
 
     /// Returns true if this node's snapshot includes the log entry at `index`.

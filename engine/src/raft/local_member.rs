@@ -4,6 +4,7 @@
 //! [`participation`](super::participation) decides when a member may take part. All other parts of
 //! the engine build on this module.
 
+use super::backup::BackupReaders;
 use super::clock::ClusterClock;
 use super::codec::{LogIdForm, VoteForm};
 use super::elections::Elections;
@@ -52,6 +53,7 @@ pub(super) struct LocalMember {
     pub(super) address: SocketAddr,
     pub(super) elections: Arc<Elections>,
     pub(super) clock: Arc<ClusterClock>,
+    pub(super) backups: BackupReaders,
     config: Arc<Config>,
     disk: Arc<dyn Disk>,
     entropy: Entropy,
@@ -88,6 +90,7 @@ impl LocalMember {
             address,
             elections: Arc::new(Elections::new(entropy.clone())),
             clock: Arc::new(ClusterClock::new(entropy.number())),
+            backups: BackupReaders::default(),
             config,
             disk,
             entropy,

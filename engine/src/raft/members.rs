@@ -125,6 +125,7 @@ impl MemberUpdater {
         tokio::select! {
             biased;
             never = self.update_members() => never,
+            never = self.local.backups.close_idle() => never,
             never = self.watch_own_member() => never,
             never = Box::pin(machine.watch_snapshot()) => never,
             never = Box::pin(machine.scrub_regularly(self.writer.wall_clock.now())) => never,

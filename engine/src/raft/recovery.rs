@@ -7,7 +7,7 @@
 //! A recovery changes several files. A marker file exists meanwhile, and a node with this file does
 //! not start.
 
-use super::backup::{self, Backup};
+use super::backup::{BackupContent, BackupDefect, BackupSource, RestoreProgress};
 use super::codec::LogIdForm;
 use super::inspect::LogPlace;
 use super::log_store::{LogStore, ReadLog, SalvagedLog};
@@ -15,7 +15,7 @@ use super::state_machine::{self, StateMachine};
 use super::types::{LogId, Member, MemberId, Membership, StoredMembership, Vote, log_id};
 use super::wire::Introduction;
 use super::{RaftOpenError, introductions, open_directory};
-use crate::disk::{Disk, DiskFile};
+use crate::disk::Disk;
 use crate::key_value::KeyValueStores;
 use dfs_core::format::{FormatLevel, LevelRange};
 use dfs_core::id::{ClusterId, History, NodeId, NodeName, Role};
@@ -89,7 +89,7 @@ pub enum RecoverySource {
     /// The metadata in the node's own data directory.
     Own,
     /// A backup file. The data directory must contain no metadata.
-    Backup(Arc<dyn DiskFile>),
+    Backup(BackupSource),
     /// Change nothing, and only report what [`RecoverySource::Own`] would recover.
     DryRun,
 }
@@ -109,6 +109,8 @@ pub struct RecoveredState {
     pub others: Vec<NodeAddress>,
     /// True if the node's Raft log was damaged, so that its latest changes may be missing.
     pub log_damaged: bool,
+    /// The number of unusable bytes at the end of the backup.
+    pub ignored_backup_bytes: u64,
     /// Number of storage nodes that did not report their history.
     ///
     /// Such a node refuses the recovered metadata if it saw an earlier recovery on a machine whose
@@ -143,9 +145,9 @@ pub enum RecoveryError {
     /// These metadata nodes do not respond, and are not known to be lost.
     #[error("{} not respond", names(.0))]
     Silent(Vec<NodeId>),
-    /// The backup is incomplete or damaged.
-    #[error("the backup is damaged or incomplete")]
-    Backup,
+    /// The backup is incomplete or damaged, or lacks the requested log entry.
+    #[error(transparent)]
+    Backup(#[from] BackupDefect),
     /// The backup belongs to a different cluster than [`RecoverRaft::cluster`].
     #[error("this is a backup of another cluster")]
     OtherCluster,
@@ -208,6 +210,7 @@ impl RecoverRaft<'_> {
         let last_logged = log.as_ref().and_then(|log| log.head.last);
 
         // Check the source, create the marker file, and then load the metadata into the state.
+        let mut ignored_backup_bytes = 0;
         match &source {
             RecoverySource::DryRun => {}
             RecoverySource::Own => {
@@ -216,20 +219,18 @@ impl RecoverRaft<'_> {
                 self.write_marker(OWN).await?;
                 self.replay(&machine, log).await?;
             }
-            RecoverySource::Backup(file) => {
+            RecoverySource::Backup(backup) => {
                 if machine.applied().is_some() || last_logged.is_some() {
                     return Err(RecoveryError::NotEmpty);
                 }
-                let file_to_verify = file.clone();
+                let reader = backup.clone();
                 let levels = self.levels;
-                let content = self
-                    .blocking(move || {
-                        backup::verify(file_to_verify, levels).map_err(invalid_backup)
-                    })
-                    .await?;
+                let content =
+                    self.blocking(move || reader.check(levels).map_err(invalid_backup)).await??;
                 self.check_others(&content.members).await?;
                 self.write_marker(RESTORE).await?;
-                self.restore(&machine, file.clone()).await?;
+                self.restore(&machine, backup, &content).await?;
+                ignored_backup_bytes = content.ignored_bytes;
             }
         }
 
@@ -277,6 +278,7 @@ impl RecoverRaft<'_> {
             uploads: counters.open_uploads,
             others: addresses.collect(),
             log_damaged,
+            ignored_backup_bytes,
             silent_storage: 0,
             raised_level: (level < self.levels.oldest).then_some(self.levels.oldest),
             issuer,
@@ -440,24 +442,30 @@ impl RecoverRaft<'_> {
     async fn restore(
         &self,
         machine: &StateMachine,
-        file: Arc<dyn DiskFile>,
+        backup: &BackupSource,
+        content: &BackupContent,
     ) -> Result<(), RecoveryError> {
-        let backup = Arc::new(Backup::open(file)?);
-        if let Some(snapshot) = backup.snapshot() {
+        if let Some(snapshot) = backup.snapshot(content) {
+            (backup.progress)(RestoreProgress::LoadingSnapshot);
             machine.restore(snapshot).await?;
         }
 
-        let mut offset = backup.first_entries();
-        loop {
+        let mut cursor = content.first_entries;
+        let first_index = cursor.next_index;
+        let entry_count = content.last + 1 - first_index;
+        while cursor.next_index <= content.last {
+            let percent = (cursor.next_index - first_index) * 100 / entry_count;
+            (backup.progress)(RestoreProgress::Applying(percent));
+
             let reader = backup.clone();
-            let Some((entries, next)) =
-                self.blocking(move || Ok(reader.entries_at(offset)?)).await?
-            else {
-                return Ok(());
-            };
+            let (mut entries, next) = self.blocking(move || Ok(reader.entries_at(cursor)?)).await?;
+            entries.retain(|entry| entry.log_id.index <= content.last);
             machine.catch_up(entries).await?;
-            offset = next;
+            cursor = next;
         }
+
+        (backup.progress)(RestoreProgress::Finishing);
+        Ok(())
     }
 
     /// Completes the recovery by starting `history`, a new generation of the metadata.
@@ -573,7 +581,6 @@ fn names(nodes: &[NodeId]) -> String {
 /// Classifies an error from the verification of a backup.
 fn invalid_backup(error: io::Error) -> RecoveryError {
     match error.kind() {
-        io::ErrorKind::InvalidData => RecoveryError::Backup,
         io::ErrorKind::Unsupported => RecoveryError::BackupFormat(error),
         _ => error.into(),
     }

@@ -36,9 +36,9 @@ pub(super) const STEP_BYTES: u64 = 1024 * 1024;
 
 // The kinds of frames.
 const SECRET: u8 = b'S';
-const HEADER: u8 = b'H';
-const PAGE: u8 = b'P';
-const END: u8 = b'E';
+pub(super) const HEADER: u8 = b'H';
+pub(super) const PAGE: u8 = b'P';
+pub(super) const END: u8 = b'E';
 
 /// A part of a snapshot or backup file that has its own checksum.
 pub(super) struct Frame {
@@ -440,6 +440,13 @@ impl StateReader for SnapshotFile {
 /// Encodes a frame: a part of a file with its own checksum.
 pub(super) fn encode_frame(kind: u8, payload: &[u8]) -> io::Result<Vec<u8>> {
     Ok([&frame_header(kind, payload)?, payload].concat())
+}
+
+/// Returns the payload of the first frame in `bytes`, if that frame is intact and of this `kind`.
+pub(super) fn decode_frame(kind: u8, bytes: &[u8]) -> Option<&[u8]> {
+    let (header, rest) = bytes.split_first_chunk::<FRAME_HEADER_BYTES>()?;
+    let payload = rest.get(..u32::from_le_bytes(*header.first_chunk()?) as usize)?;
+    (frame_header(kind, payload).ok()? == *header).then_some(payload)
 }
 
 /// Encodes a frame's header: the payload's length, the checksum and the kind.

@@ -25,7 +25,7 @@ use dfs_core::health::Problem;
 use dfs_core::refusal::Refusal;
 use dfs_core::repair::BalanceState;
 use dfs_core::wire::metadata::NodeMode;
-use dfs_nodes::RecoverySource;
+use dfs_nodes::{BackupSource, RecoverySource};
 use dfs_transport::authority::Authority;
 use std::io::IoSlice;
 use std::rc::Rc;
@@ -248,7 +248,7 @@ pub fn backup_file(
     // Create the file on a scratch copy of the disk, which leaves the node's own disk untouched.
     let file = cluster.machine(node)?.disk().durable_copy().mount().open("backup", true)?;
     file.write_at(0, &[IoSlice::new(backup)])?;
-    Ok(RecoverySource::Backup(file))
+    Ok(RecoverySource::Backup(BackupSource::new(file)))
 }
 
 /// Reads a backup. Like `dfs-cli`, starts over if the leader or its snapshot changes.

@@ -15,20 +15,25 @@ impl NamespaceServer {
         request: ReadBackup,
         sender: PeerIdentity,
     ) -> Result<BackupPage, Refusal> {
-        // Only the leader knows which storage nodes it chose to keep backups.
-        self.raft.check_leadership()?;
+        let reader = sender.node().filter(|_| sender.role == Role::Storage);
 
-        if let (Role::Storage, Some(node)) = (sender.role, sender.node()) {
+        if let Some(node) = reader {
+            // Only the leader knows which storage nodes it chose to keep backups.
+            let is_chosen = match self.raft.check_leadership() {
+                Ok(()) => self.backups.is_chosen(node),
+                Err(_) if self.raft.continues_backup(reader, request.position) => true,
+                Err(refusal) => return Err(refusal),
+            };
             let is_registered = self
                 .raft
                 .storage_nodes()
                 .get(node)
                 .is_some_and(|node| node.mode != NodeMode::Removed);
-            if !is_registered || !self.backups.is_chosen(node) {
+            if !is_registered || !is_chosen {
                 return Err(Refusal::NotPermitted);
             }
         }
 
-        self.raft.read_backup(request.position).await
+        self.raft.read_backup(reader, request.position).await
     }
 }

@@ -69,6 +69,12 @@ impl BackupNodes {
         self.tracker.lock().is_chosen(node)
     }
 
+    /// Returns true if this node is chosen, and should be asked for backups now.
+    #[must_use]
+    pub fn should_fetch(&self, node: NodeId) -> bool {
+        self.tracker.lock().should_fetch(node, self.started.elapsed())
+    }
+
     /// Returns how much of the Raft log is in enough backups.
     #[must_use]
     pub fn coverage(&self) -> BackupCoverage {

@@ -16,11 +16,12 @@
 
 use dfs_core::capacity::{self, NodeSpace};
 use dfs_core::id::NodeId;
-use dfs_core::limit::{CHUNK_BYTES_DEFAULT, ORDER_LEASE_MS};
+use dfs_core::limit::{CHUNK_BYTES_DEFAULT, FREED_BLOBS_PER_HEARTBEAT_MAX, ORDER_LEASE_MS};
 use dfs_core::meta::{self, ReclaimSpace, StateError};
 use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
+use dfs_core::wire::membership::FreedBlobs;
 use dfs_core::wire::metadata::{FreeingWait, StorageLoad};
 use dfs_engine::raft::{RaftHandle, StateView};
 use dfs_transport::lock::Mutex;
@@ -59,6 +60,8 @@ const WRITE_WAITS_FOR: Duration = Duration::from_secs(30);
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(90);
 /// Maximum number of unreleased parts of the freed list. Beyond it, adjacent parts are merged.
 const PARTS_MAX: usize = 256;
+/// Number of pages of the freed list that are kept in memory. Each takes up to about 100 KiB.
+const CACHED_PAGES_MAX: usize = 64;
 /// Maximum age of metadata backups while storage nodes are low on space.
 const BACKUP_AGE_SHORT_MS: u64 = 60_000;
 /// Maximum age of a metadata backup while purged or overwritten data waits for a newer one.
@@ -81,6 +84,8 @@ struct Progress {
     released: u64,
     /// The parts of the freed list that are not released yet, oldest first.
     parts: VecDeque<Part>,
+    /// Recently sent pages of the freed list, by their first position. All nodes need the same.
+    pages: BTreeMap<u64, FreedBlobs>,
     /// Each storage node's position in the freed list. It has deleted all earlier entries.
     deleted: BTreeMap<NodeId, u64>,
     /// The space of each live storage node, and when it was reported.
@@ -181,6 +186,34 @@ impl FreedSpace {
         }
 
         progress.released
+    }
+
+    /// Returns the first page of the freed blobs at the released positions `from..before`.
+    ///
+    /// # Errors
+    /// The errors of [`RaftHandle::read_local`].
+    pub async fn page(
+        &self,
+        raft: &RaftHandle,
+        from: u64,
+        before: u64,
+    ) -> Result<FreedBlobs, Refusal> {
+        let cached_page = self.progress.lock().pages.get(&from).cloned();
+        if let Some(page) = cached_page.filter(|page| page.next <= before) {
+            return Ok(page);
+        }
+
+        let page = raft.read_local(move |view| meta::freed_blobs(view, from, before)).await?;
+
+        // Keep only full pages, so that a node that was offline does not catch up in small steps.
+        if page.blobs.len() == FREED_BLOBS_PER_HEARTBEAT_MAX {
+            let mut progress = self.progress.lock();
+            progress.pages.insert(from, page.clone());
+            if progress.pages.len() > CACHED_PAGES_MAX {
+                progress.pages.pop_first();
+            }
+        }
+        Ok(page)
     }
 
     /// Records that a write waits for the space of deleted files, so that these are freed early.

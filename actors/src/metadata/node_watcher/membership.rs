@@ -7,6 +7,7 @@ use super::{ReceivedHeartbeat, WatcherArguments, WatcherMessage};
 use crate::metadata::key_gate::Sender;
 use crate::metadata::repair_scheduler::{NodeOrders, OtherNodes, RepairMessage};
 use crate::metadata::token_issuer::TokenIssuer;
+use dfs_core::backup::age_limit_for_lag_ms;
 use dfs_core::format::{Behaviour, FormatLevel};
 use dfs_core::id::{Incarnation, KeyId, NodeId};
 use dfs_core::limit::{
@@ -426,7 +427,7 @@ impl WatcherArguments {
         } else {
             self.backups.record(node, &self.raft.storage_nodes(), load, backup);
         }
-        let keeps_backups = self.backups.is_chosen(node);
+        let keeps_backups = self.backups.should_fetch(node);
         let health_report =
             ReceivedHeartbeat { node, incarnation, load, working_bytes, leaving, slow, unreached };
         let _ = watcher.send_message(WatcherMessage::Heartbeat(health_report));
@@ -448,9 +449,7 @@ impl WatcherArguments {
         let released_before =
             self.freed.record(node, deleted_before, backed_up, self.repair.no_copies_at());
         let freed = if released_before > deleted_before && !is_deleting {
-            self.raft
-                .read_local(move |view| meta::freed_blobs(view, deleted_before, released_before))
-                .await?
+            self.freed.page(&self.raft, deleted_before, released_before).await?
         } else {
             FreedBlobs::default()
         };
@@ -460,16 +459,21 @@ impl WatcherArguments {
         let cluster_time = state.cluster_time;
         let members = state.members;
 
-        // Ask for a backup sooner while erasure coding is waiting for one.
+        // Ask for a backup sooner while erasure coding is waiting for one, or if the log is far
+        // ahead. A node of 0.2.0 copies all metadata each time.
+        let is_incremental = inbound.build.levels.newest >= FormatLevel::THIRD;
         let coding_limit_ms = if !self.repair.awaits_backup() {
             u64::MAX
-        } else if inbound.build.levels.newest < FormatLevel::THIRD {
-            CODING_FULL_BACKUP_AGE_MS
-        } else {
+        } else if is_incremental {
             CODING_BACKUP_AGE_MS
+        } else {
+            CODING_FULL_BACKUP_AGE_MS
         };
-        let backup_age_max_ms = keeps_backups
-            .then(|| self.freed.backup_age_max_ms(&settings, backup).min(coding_limit_ms));
+        let lag_limit_ms =
+            if is_incremental { age_limit_for_lag_ms(backup, state.applied) } else { u64::MAX };
+        let backup_age_max_ms = keeps_backups.then(|| {
+            self.freed.backup_age_max_ms(&settings, backup).min(coding_limit_ms).min(lag_limit_ms)
+        });
 
         let probed =
             self.handle.0.ask(|port| WatcherMessage::Probed(node, port), inbound.deadline).await?;

@@ -27,6 +27,23 @@ pub struct BackupPosition {
     pub level: FormatLevel,
 }
 
+impl BackupPosition {
+    /// Returns the position that asks for all applied log entries from the index `next` on.
+    ///
+    /// `next` must not be zero. The position ends before it begins, so a leader of 0.2.0 refuses it
+    /// with `BackupGone`, and the requester falls back to a whole backup.
+    #[must_use]
+    pub fn increment(next: u64) -> BackupPosition {
+        BackupPosition { snapshot: None, offset: 0, next, end: 0, level: FormatLevel::FIRST }
+    }
+
+    /// Returns true for a position from [`BackupPosition::increment`].
+    #[must_use]
+    pub fn is_increment(self) -> bool {
+        self.next > 0 && self == BackupPosition::increment(self.next)
+    }
+}
+
 /// One part of a backup. The bytes of all parts together are the backup file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupPage {

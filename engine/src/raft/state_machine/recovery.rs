@@ -13,6 +13,7 @@ use dfs_core::meta::{Changes, recovery};
 use dfs_core::model::RecoveryAdmin;
 use dfs_core::time::WallTime;
 use dfs_core::token::TokenSecret;
+use futures_util::stream;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use std::io;
 
@@ -36,8 +37,11 @@ impl StateMachine {
             None => Ok(()),
             Some(first) if first.log_id.index != next_index => Err(CodecError::Damaged.into()),
             Some(_) => {
-                // No client waits for these entries, so they have no responders.
-                self.apply_batch(new_entries.into_iter().map(|entry| (entry, None)).collect()).await
+                // No client waits for these entries, so they have no responders. `apply` divides
+                // them into batches, because small entries can change many rows.
+                let items = new_entries.into_iter().map(|entry| Ok((entry, None)));
+                let items: Vec<_> = items.collect();
+                self.clone().apply(stream::iter(items)).await
             }
         }
     }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::disk::Disk;
 use crate::disk::directory::open_to_read;
+use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use std::io::Write;
 
 impl Cluster {
@@ -50,11 +51,12 @@ impl Cluster {
 
         let mut position = None;
         loop {
-            let page = self.nodes[&leader].raft.read_backup(position).await.unwrap();
+            let page = self.nodes[&leader].raft.read_backup(None, position).await.unwrap();
             file.write_all(&page.bytes).unwrap();
             position = page.next;
             if position.is_none() {
-                return RecoverySource::Backup(open_to_read(&directory.join("backup")).unwrap());
+                let file = open_to_read(&directory.join("backup")).unwrap();
+                return RecoverySource::Backup(backup::BackupSource::new(file));
             }
         }
     }
@@ -140,6 +142,28 @@ async fn a_backup_restores_the_cluster_if_all_disks_are_lost() {
         assert_eq!(registered(cluster.node(1)), nodes + 1);
         cluster.kill(NodeId(1)).await;
     }
+}
+
+#[tokio::test]
+async fn a_backup_outlasts_a_newer_snapshot() {
+    let cluster = Cluster::start(1).await;
+    let raft = cluster.node(1);
+    let take_snapshot = async |node| {
+        cluster.write(register(node)).await;
+        let index = raft.local.network.machine.applied_level().0;
+        let mut builder = raft.local.network.machine.clone().get_snapshot_builder().await;
+        let snapshot = builder.build_snapshot().await.unwrap();
+        assert!(snapshot.meta.last_log_id.unwrap().index >= index);
+    };
+
+    take_snapshot(1).await;
+    let position = raft.read_backup(None, None).await.unwrap().next;
+    let page = raft.read_backup(None, position).await.unwrap();
+
+    take_snapshot(2).await;
+    assert_eq!(raft.read_backup(None, position).await, Ok(page));
+    assert!(raft.continues_backup(None, position));
+    assert!(!raft.continues_backup(Some(NodeId(1)), position));
 }
 
 #[tokio::test]

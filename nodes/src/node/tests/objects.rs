@@ -363,7 +363,7 @@ async fn a_backup_has_no_secret_and_keys_work_again_once_the_secret_is_imported(
     crate::recover(
         &settings,
         environment,
-        crate::find_backup(&path).unwrap(),
+        crate::RecoverySource::Backup(crate::find_backup(&path).unwrap()),
         BTreeSet::new(),
         None,
         Some(recovery_admin),

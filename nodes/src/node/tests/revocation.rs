@@ -159,7 +159,7 @@ async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery
 
     // Recover from the old backup. The storage node then returns the revocation to the new leader.
     std::fs::write(data("old.backup"), backup).unwrap();
-    let source: RecoverySource = crate::recovery::find_backup(&data("old.backup")).unwrap();
+    let source = RecoverySource::Backup(crate::find_backup(&data("old.backup")).unwrap());
     let settings = NodeSettings {
         data: data("recovered"),
         ..metadata_settings(&cluster, 1, cluster.metadata)

@@ -3,7 +3,7 @@
 use super::member_copies::{has_problem, roles};
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
 use crate::cluster::fault::FaultKind::{EmptyDisk, HungSync, RottenSnapshot, SlowSync};
-use crate::scenario::stage::Nodes::{AllMetadata, Follower};
+use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Follower};
 use dfs_core::id::NodeName;
 use dfs_core::settings::SettingKey::BackupIntervalMs;
 use dfs_core::wire::metadata::ClusterSummary;
@@ -96,11 +96,13 @@ async fn rotten_backups(stage: &Stage<'_>) {
     stage.churn("churn", 72).await;
     stage.inject(RottenSnapshot, AllMetadata).await;
 
+    // Only a new base needs the snapshot.
+    stage.delete_backups(AllStorage).await;
     stage.change_settings(&[(BackupIntervalMs, 2_000)]).await;
-    stage.wait(seconds(10)).await;
+    stage.wait(seconds(30)).await;
     stage
         .expect_status("there is a new backup", |status| {
-            status.backup_age_ms.is_some_and(|age| age < 3_000)
+            status.backup_age_ms.is_some_and(|age| age < 5_000)
         })
         .await;
 }

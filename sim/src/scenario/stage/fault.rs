@@ -171,9 +171,9 @@ impl Stage<'_> {
     /// Makes metadata backups fail on these storage nodes.
     pub async fn block_backups(&self, nodes: Nodes) {
         let block = async |cluster: &mut TestCluster, node| {
-            // Occupy the name of the backup's temporary file with a directory.
+            // Occupy the name of a temporary file that every backup needs with a directory.
             let disk = cluster.machine(node)?.disk().mount();
-            eventually(async || disk.create_directory("backups/unfinished.tmp").ok()).await?;
+            eventually(async || disk.create_directory("backups/state.tmp").ok()).await?;
             Ok(disk.sync_directory("backups")?)
         };
 

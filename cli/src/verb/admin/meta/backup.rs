@@ -25,7 +25,7 @@ The backup contains the names of all files and where their chunks are, but not t
 
 /// Maximum number of attempts at a backup.
 ///
-/// A backup restarts when the metadata leader changes or writes a new Raft snapshot.
+/// A backup restarts if the metadata node that sends it fails, or has purged its log entries.
 const TRIES_MAX: u32 = 5;
 /// Pause before a backup starts again. The leader may be replacing a damaged Raft snapshot.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

@@ -1,5 +1,7 @@
 //! `meta recover`: restores the metadata on one node, which becomes the cluster's first member.
 
+mod backup_file;
+
 use crate::command::connect::ClusterChoice;
 use crate::command::machine_options::MachineArgs;
 use crate::command::{build, runtime};
@@ -8,18 +10,20 @@ use crate::view::table::count;
 use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_core::id::{NodeName, Role};
+use dfs_core::unit::ByteCount;
 use dfs_machine::enrolment::{HostOptions, domain_name};
 use dfs_machine::node::environment::load_settings;
 use dfs_machine::recovery::{AdministratorChoice, Recovered, Recovery};
 use dfs_machine::recovery_key::RecoveryKey;
 use dfs_nodes::settings::NodeSettings;
-use dfs_nodes::{RecoveredState, RecoverySource, find_backup};
+use dfs_nodes::{RecoveredState, RecoverySource};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli meta recover --dry-run
+  dfs-cli meta recover --dry-run --from /mnt/disk1/backups
   dfs-cli meta recover --lost metadata-2,metadata-3 --recovery-key recovery.key
   dfs-cli meta recover --lost metadata-2,metadata-3 --recovery-key recovery.key --from \
                         /mnt/disk1/backups
@@ -64,6 +68,9 @@ pub struct RecoverArgs {
     /// Backup to restore: a file, or the directory `backups` of a storage node
     #[arg(long, value_name = "PATH")]
     from: Option<PathBuf>,
+    /// Restore the backup only up to this log entry; files deleted since may have lost their content
+    #[arg(long, value_name = "ENTRY", requires = "from", conflicts_with = "dry_run")]
+    until: Option<u64>,
     /// The other metadata nodes, whose disks are lost for good
     #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
     lost: Vec<NodeName>,
@@ -85,8 +92,9 @@ pub struct RecoverArgs {
     /// number]
     #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "config", value_parser = domain_name)]
     name: Option<String>,
-    /// Only show what the metadata of this node contains
-    #[arg(long, conflicts_with = "from")]
+    /// Only show what the metadata of this node contains; with --from, check the backups and list
+    /// their restore points
+    #[arg(long)]
     dry_run: bool,
 }
 
@@ -95,9 +103,8 @@ impl RecoverArgs {
     pub fn run(self) -> Result<(), Failure> {
         let recovery_key = self.recovery_key.as_deref().map(RecoveryKey::read).transpose()?;
         let source = match &self.from {
-            Some(path) => {
-                find_backup(path).map_err(|cause| Failure::local_file("read", path, &cause))?
-            }
+            Some(path) if self.dry_run => return backup_file::list_restore_points(path),
+            Some(path) => RecoverySource::Backup(backup_file::open(path, self.until)?),
             None if self.dry_run => RecoverySource::DryRun,
             None => RecoverySource::Own,
         };
@@ -147,6 +154,12 @@ impl RecoverArgs {
         }
 
         report_recovery(&outcome.state);
+        if self.until.is_some() {
+            note(
+                "warning: files that were deleted after this entry may have lost their content; \
+                 `dfs-cli verify` checks them",
+            );
+        }
         if let Some(level) = outcome.state.raised_level {
             note(format_args!(
                 "raised the format level to {level}; install this release on all machines and \
@@ -230,6 +243,12 @@ fn report_recovery(state: &RecoveredState) {
             "the Raft log of this node is damaged, so some of its latest changes may be missing \
              too",
         );
+    }
+    if state.ignored_backup_bytes > 0 {
+        note(format_args!(
+            "the last {} of the backup are incomplete or damaged, and were ignored",
+            ByteCount(state.ignored_backup_bytes)
+        ));
     }
     if *uploads > 0 {
         note(format_args!(

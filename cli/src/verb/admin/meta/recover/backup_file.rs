@@ -1,0 +1,80 @@
+//! Opens the backup for `meta recover --from`, and lists its restore points.
+
+use crate::command::build;
+use crate::view::output::{note, print};
+use crate::view::table::Table;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::utc;
+use dfs_nodes::{BackupDefect, BackupSource, RestoreProgress, find_backup, list_backups};
+use dfs_transport::lock::Mutex;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+/// A smaller backup is restored too quickly to need progress reports.
+const PROGRESS_BYTES_MIN: u64 = 64 << 20;
+
+/// Opens the backup at `path`, or the newest one in that directory.
+pub fn open(path: &Path, until: Option<u64>) -> Result<BackupSource, Failure> {
+    let read_failure = |cause: io::Error| Failure::local_file("read", path, &cause);
+    let mut backup = BackupSource { until, ..find_backup(path).map_err(read_failure)? };
+
+    if backup.file.length().map_err(read_failure)? >= PROGRESS_BYTES_MIN {
+        let last_line = Mutex::new(String::new());
+        backup.progress = Arc::new(move |progress| {
+            let line = describe(progress);
+            let mut last_line = last_line.lock();
+            if *last_line != line {
+                note(&line);
+                *last_line = line;
+            }
+        });
+    }
+    Ok(backup)
+}
+
+/// Describes the progress in steps of ten percent.
+fn describe(progress: RestoreProgress) -> String {
+    match progress {
+        RestoreProgress::Checking(percent) => {
+            format!("checking the backup: {}%", percent / 10 * 10)
+        }
+        RestoreProgress::LoadingSnapshot => "loading its snapshot".to_owned(),
+        RestoreProgress::Applying(percent) => format!("applying its log: {}%", percent / 10 * 10),
+        RestoreProgress::Finishing => "writing a snapshot of the recovered metadata".to_owned(),
+    }
+}
+
+/// Checks the backups at `path`, and prints their restore points. Fails if any is damaged.
+pub fn list_restore_points(path: &Path) -> Result<(), Failure> {
+    // Open all files first, because a running storage node renames the newest.
+    let files = list_backups(path).map_err(|cause| Failure::local_file("read", path, &cause))?;
+    let backups = files.iter().map(|file| open(file, None)).collect::<Result<Vec<_>, _>>()?;
+
+    let mut table = Table::new(["LOG ENTRY", "TIME (UTC)", "FILE"]);
+    let mut defects = Vec::new();
+    for (file, backup) in files.iter().zip(backups) {
+        let outcome = backup.check(build::current().levels);
+        match outcome.map_err(|cause| Failure::local_file("read", file, &cause))? {
+            Ok(content) => {
+                for point in content.points {
+                    let time = point.time.map_or("-".to_owned(), utc);
+                    table.row([&point.index, &time, &file.display()]);
+                }
+            }
+            Err(defect) => {
+                if let BackupDefect::Damaged { intact_until: Some(index), .. } = defect {
+                    table.row([&index, &"-", &file.display()]);
+                }
+                defects.push(format!("{}: {defect}", file.display()));
+            }
+        }
+    }
+
+    print(table)?;
+    if defects.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(FailureKind::Other, defects.join("; "))
+        .hint("check the backups of the other storage nodes"))
+}

@@ -1,0 +1,178 @@
+//! Reads a backup frame by frame, and checks that each frame fits those before it.
+//!
+//! Storage nodes and recoveries share this reader, so a node counts only what a recovery accepts.
+
+use super::{ENTRIES, FOOTER_BYTES};
+use crate::key_value::Pairs;
+use crate::raft::codec::{self, CodecError};
+use crate::raft::log_store::decode_entry;
+use crate::raft::snapshot::{END, Frame, HEADER, PAGE, SnapshotFile, decode_frame};
+use crate::raft::types::{LogEntry, Payload};
+use dfs_core::checksum::{crc32c, crc32c_append};
+use dfs_core::wire::metadata::{BackupPage, BackupPosition};
+use serde::{Deserialize, Serialize};
+use std::io;
+
+/// A chain with fewer bytes of log entries is not worth a new base.
+const OUTGROWN_BYTES_MIN: u64 = 64 * 1024;
+
+/// A position between two frames of a backup, with a summary of the frames before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupCursor {
+    /// The file offset of the next frame.
+    pub offset: u64,
+    /// The index of the last log entry in the snapshot, if the backup has one.
+    pub snapshot: Option<u64>,
+    /// The snapshot's length. Zero until its last frame was read.
+    pub snapshot_bytes: u64,
+    /// The index of the next log entry.
+    pub next_index: u64,
+    /// The number of increments that have begun.
+    pub(super) increments: u64,
+    pub(super) overlap: Overlap,
+    /// The number of key-value pairs so far. `None` outside the snapshot.
+    pairs: Option<u64>,
+    /// The checksum of the snapshot's header, which contains a digest of all earlier changes.
+    header_checksum: u32,
+    last_frame_offset: u64,
+    last_frame_checksum: u32,
+}
+
+/// A backup's last log entries, which the next increment fetches again and compares.
+///
+/// Terms and indexes cannot identify a log, because an old copy of the metadata reuses them. Each
+/// command has its leader's random id, so the overlap begins at the last command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Overlap {
+    pub first_index: u64,
+    /// The checksum of the encoded entries.
+    pub checksum: u32,
+    /// False if no command follows the snapshot. The overlap then begins after the snapshot.
+    has_command: bool,
+}
+
+/// What a frame of a backup contains.
+pub(super) enum FrameContent {
+    Snapshot,
+    Entries(Vec<LogEntry>),
+    Separator,
+}
+
+impl BackupCursor {
+    /// Returns the last log entry that the frames so far can restore, if any.
+    #[must_use]
+    pub fn last_index(&self) -> Option<u64> {
+        self.next_index.checked_sub(1).filter(|_| self.pairs.is_none())
+    }
+
+    /// Returns the length of a backup file whose last frame ends here.
+    #[must_use]
+    pub fn file_bytes(&self) -> u64 {
+        self.offset + FOOTER_BYTES
+    }
+
+    /// Returns true if the log entries take more space than the snapshot.
+    #[must_use]
+    pub fn has_outgrown_snapshot(&self) -> bool {
+        self.offset - self.snapshot_bytes > self.snapshot_bytes.max(OUTGROWN_BYTES_MIN)
+    }
+
+    /// Returns the position of the snapshot's header, if only that identifies the backup's log.
+    ///
+    /// Pass that page to [`BackupCursor::matches_header`] before adding anything to the backup.
+    #[must_use]
+    pub fn header_to_compare(&self) -> Option<BackupPosition> {
+        let snapshot = self.snapshot.filter(|_| !self.overlap.has_command)?;
+        Some(BackupPosition {
+            snapshot: Some(snapshot),
+            offset: 0,
+            next: snapshot + 1,
+            end: snapshot + 1,
+            level: Default::default(),
+        })
+    }
+
+    /// Returns true if `page` begins with the header of this backup's snapshot.
+    #[must_use]
+    pub fn matches_header(&self, page: &BackupPage) -> bool {
+        decode_frame(HEADER, &page.bytes)
+            .is_some_and(|payload| crc32c(payload) == self.header_checksum)
+    }
+
+    /// Reads and checks the next frame. After an error, the cursor is unchanged.
+    pub(super) fn advance(&mut self, file: &SnapshotFile) -> io::Result<FrameContent> {
+        let Frame { kind, payload, end } = file.frame_at(self.offset)?;
+        let mut next = BackupCursor {
+            offset: end,
+            last_frame_offset: self.offset,
+            last_frame_checksum: crc32c(&payload),
+            ..*self
+        };
+
+        let mut content = FrameContent::Snapshot;
+        match (kind, self.pairs) {
+            (HEADER, None) if self.offset == 0 => {
+                next.snapshot = file.position()?.last.map(|last| last.index);
+                next.next_index = next.snapshot.map_or(0, |index| index + 1);
+                next.overlap.first_index = next.next_index;
+                next.header_checksum = next.last_frame_checksum;
+                next.pairs = Some(0);
+            }
+            (PAGE, Some(count)) => {
+                next.pairs = Some(count + codec::decode::<Pairs>(&payload)?.len() as u64);
+            }
+            (END, Some(count)) if codec::decode::<u64>(&payload)? == count => {
+                next.pairs = None;
+                next.snapshot_bytes = end;
+            }
+            (ENTRIES, None) => content = next.add_entries(codec::decode(&payload)?)?,
+            _ => return Err(CodecError::Damaged.into()),
+        }
+
+        *self = next;
+        Ok(content)
+    }
+
+    /// Checks the frames that begin before `end`, as they are on the disk and not in its cache.
+    pub(super) fn advance_to(&mut self, file: &SnapshotFile, end: u64) -> io::Result<()> {
+        if self.offset < end {
+            file.file.drop_cached(self.offset, end - self.offset);
+        }
+        while self.offset < end {
+            self.advance(file)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that `file` still has the frame that this cursor read last.
+    pub(super) fn check_last_frame(&self, file: &SnapshotFile) -> io::Result<()> {
+        let Frame { payload, end, .. } = file.frame_at(self.last_frame_offset)?;
+        let is_same = end == self.offset && crc32c(&payload) == self.last_frame_checksum;
+        if is_same { Ok(()) } else { Err(CodecError::Damaged.into()) }
+    }
+
+    /// Decodes a frame's log entries, which must follow the earlier ones without a gap.
+    fn add_entries(&mut self, encoded_entries: Vec<Vec<u8>>) -> Result<FrameContent, CodecError> {
+        if encoded_entries.is_empty() {
+            self.increments += 1;
+            return Ok(FrameContent::Separator);
+        }
+
+        let mut entries = Vec::new();
+        for bytes in encoded_entries {
+            let entry = decode_entry(&bytes)?;
+            if entry.log_id.index != self.next_index {
+                return Err(CodecError::Damaged);
+            }
+
+            if matches!(entry.payload, Payload::Normal(_)) {
+                self.overlap =
+                    Overlap { first_index: self.next_index, checksum: 0, has_command: true };
+            }
+            self.overlap.checksum = crc32c_append(self.overlap.checksum, &bytes);
+            self.next_index += 1;
+            entries.push(entry);
+        }
+        Ok(FrameContent::Entries(entries))
+    }
+}

@@ -24,8 +24,8 @@ pub use dfs_engine::chunk_store::synthetic::SyntheticStore;
 pub use dfs_engine::disk::buffer::DiskBuffer;
 pub use dfs_engine::disk::directory::DirectoryDisk;
 pub use dfs_engine::disk::{Disk, DiskFile};
-pub use dfs_engine::raft::seed;
 pub use dfs_engine::raft::backup::{BackupDefect, BackupSource, RestoreProgress};
+pub use dfs_engine::raft::seed;
 pub use dfs_engine::raft::{
     InitialiseError, RaftOpenError, RecoveredState, RecoveryError, RecoverySource,
 };

@@ -41,8 +41,10 @@ pub(super) fn snapshot_threshold(node: NodeId, snapshot_bytes: u64) -> u64 {
 pub(super) enum LogUser {
     /// A metadata node that receives a snapshot, or catches up.
     Member(NodeId),
-    /// The holders of backups.
-    Backup,
+    /// A storage node, or an administrator, that reads a backup's snapshot.
+    BackupBase(Option<NodeId>),
+    /// A storage node that will ask for its next increment.
+    BackupChain(NodeId),
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -6,6 +6,7 @@
 //! the cluster must become healthy, and every file and invariant is checked. The numbers in a
 //! scenario's description refer to the guarantees in `docs/GUARANTEES.md`.
 
+mod backups;
 mod budgets;
 mod cached_locks;
 mod cached_reads;
@@ -145,6 +146,7 @@ impl ScriptedScenario {
             history::all(),
             member_copies::all(),
             member_disks::all(),
+            backups::all(),
             locks::all(),
             cached_locks::all(),
             leases::all(),

@@ -3,6 +3,7 @@
 //! Each step is a method of [`Stage`] that changes the cluster or checks a requirement. A step that
 //! fails ends the scenario: it records the failure and never returns.
 
+mod backup;
 mod budget;
 mod certificates;
 mod conversion;

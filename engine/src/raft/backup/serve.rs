@@ -4,6 +4,7 @@ use super::{entries_frame, footer};
 use crate::raft::local_member::LocalMember;
 use crate::raft::log_store::encode_entry;
 use crate::raft::network::SNAPSHOT_CHUNK_BYTES;
+use crate::raft::retention::LogUser;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::types::{LogEntry, Payload};
 use dfs_core::id::NodeId;
@@ -103,6 +104,7 @@ pub(in crate::raft) async fn read_page(
         // Storage nodes often read only the first page, to identify the snapshot.
         if position.offset > 0 {
             local.backups.keep_open(index, file.clone(), reader);
+            local.network.machine.retain_log(LogUser::BackupBase(reader), position.next);
         }
         snapshot_bytes = file.length - file.header;
         if position.offset < snapshot_bytes {
@@ -114,6 +116,10 @@ pub(in crate::raft) async fn read_page(
     let needs_unapplied = position.next < position.end && position.end > applied_index + 1;
     if position.offset > snapshot_bytes || position.next > position.end || needs_unapplied {
         return Err(Refusal::BackupGone);
+    }
+
+    if let Some(node) = reader {
+        local.network.machine.retain_log(LogUser::BackupChain(node), position.next);
     }
     entries_page(local, position, snapshot_bytes).await
 }

@@ -25,10 +25,14 @@ impl StoredBackup {
         disk.durable().list(DIRECTORY).ok()?.iter().filter_map(parse).max()
     }
 
+    /// Returns the path of the backup's file in the data directory.
+    pub fn path(self) -> String {
+        format!("{DIRECTORY}/{:010}-{:016}.backup", self.history, self.last)
+    }
+
     /// Reads the backup's file from the disk on which it was found.
     pub fn read(self, disk: &SimDisk) -> io::Result<Vec<u8>> {
-        let path = format!("{DIRECTORY}/{:010}-{:016}.backup", self.history, self.last);
-        let file = disk.durable_copy().mount().open(&path, false)?;
+        let file = disk.durable_copy().mount().open(&self.path(), false)?;
 
         let mut bytes = vec![0; file.length()? as usize];
         file.read_at(0, &mut bytes)?;

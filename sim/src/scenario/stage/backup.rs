@@ -1,0 +1,51 @@
+//! Steps that inspect and damage the backups on storage nodes.
+
+use super::{Nodes, Stage, require};
+use crate::cluster::inspect::StoredBackup;
+use crate::cluster::operator;
+use crate::cluster::test_cluster::TestCluster;
+use dfs_core::id::NodeName;
+use dfs_engine::disk::Disk;
+use dfs_engine::raft::backup;
+use std::io::IoSlice;
+
+impl Stage<'_> {
+    /// Checks that each node's newest backup is intact, and has at least `count` restore points.
+    pub async fn expect_restore_points(&self, nodes: Nodes, count: usize) {
+        let check = async |cluster: &mut TestCluster, node| {
+            let disk = cluster.machine(node)?.disk().durable_copy();
+            let path = StoredBackup::newest(&disk).ok_or("there is no backup")?.path();
+            let points =
+                backup::verify(disk.mount().open(&path, false)?, Default::default())?.points;
+            require(points.len() >= count, || format!("its restore points are {points:?}"))
+        };
+
+        self.change("check the backup of", nodes, check).await;
+    }
+
+    /// Overwrites some bytes in the middle of each node's newest backup.
+    pub async fn damage_backups(&self, nodes: Nodes) {
+        let damage = async |cluster: &mut TestCluster, node| {
+            let machine = cluster.machine(node)?;
+            let path = StoredBackup::newest(machine.disk()).ok_or("there is no backup")?.path();
+            let file = machine.disk().mount().open(&path, false)?;
+            file.write_at(file.length()? / 2, &[IoSlice::new(b"damage")])?;
+            Ok(file.sync_data()?)
+        };
+
+        self.change("damage the backup of", nodes, damage).await;
+    }
+
+    /// Wipes all metadata disks, and recovers the backup of the storage node `holder` on `node`.
+    pub async fn recover_backup_of(&self, holder: NodeName, node: Nodes) {
+        let recover = async |cluster: &mut TestCluster, node| {
+            let disk = cluster.machine(holder)?.disk().durable_copy();
+            let bytes = StoredBackup::newest(&disk).ok_or("there is no backup")?.read(&disk)?;
+            let stored_chunks = cluster.stored_chunks()?;
+            operator::replace_metadata(cluster, self.users[1], node, Some(&bytes), &stored_chunks)
+                .await
+        };
+
+        self.change("recover a storage node's backup on", node, recover).await;
+    }
+}

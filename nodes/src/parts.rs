@@ -112,7 +112,9 @@ impl NodeParts {
                 scans
             }
             RoleParts::Metadata(namespace) => namespace.raft.scrub_status().into_iter().collect(),
-            RoleParts::Storage(heartbeat, _) => heartbeat.scrub.scans(),
+            RoleParts::Storage(heartbeat, backups) => {
+                heartbeat.scrub.scans().into_iter().chain(backups.handle.scan()).collect()
+            }
         }
     }
 

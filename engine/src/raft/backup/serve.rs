@@ -11,7 +11,7 @@ use dfs_core::id::NodeId;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{BackupPage, BackupPosition};
 use dfs_transport::lock::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -32,13 +32,15 @@ pub(in crate::raft) struct BackupReaders(Mutex<BTreeMap<u64, OpenSnapshot>>);
 #[derive(Debug)]
 struct OpenSnapshot {
     file: SnapshotFile,
-    /// The storage nodes that read it. `None` stands for administrators.
-    readers: BTreeSet<Option<NodeId>>,
+    /// The storage nodes that read it, each with the log index at which its backup ends.
+    ///
+    /// `None` stands for administrators.
+    readers: BTreeMap<Option<NodeId>, u64>,
     read_at: Instant,
 }
 
 impl BackupReaders {
-    /// Returns true if `reader` has begun to read the snapshot of `position` from this node.
+    /// Returns true if `reader` has begun to read the backup of `position` from this node.
     pub(in crate::raft) fn has_begun(
         &self,
         reader: Option<NodeId>,
@@ -46,7 +48,7 @@ impl BackupReaders {
     ) -> bool {
         let snapshots = self.0.lock();
         let snapshot = position.snapshot.and_then(|index| snapshots.get(&index));
-        snapshot.is_some_and(|snapshot| snapshot.readers.contains(&reader))
+        snapshot.is_some_and(|snapshot| snapshot.readers.get(&reader) >= Some(&position.end))
     }
 
     /// Closes the snapshots that nobody reads any more, which frees the space of replaced ones.
@@ -61,10 +63,10 @@ impl BackupReaders {
         self.0.lock().get(&index).map(|snapshot| snapshot.file.clone())
     }
 
-    fn keep_open(&self, index: u64, file: SnapshotFile, reader: Option<NodeId>) {
+    fn keep_open(&self, index: u64, file: SnapshotFile, reader: Option<NodeId>, end: u64) {
         let mut snapshots = self.0.lock();
         let mut readers = snapshots.remove(&index).map(|open| open.readers).unwrap_or_default();
-        readers.insert(reader);
+        readers.entry(reader).and_modify(|old_end| *old_end = end.max(*old_end)).or_insert(end);
         snapshots.insert(index, OpenSnapshot { file, readers, read_at: Instant::now() });
 
         // Each replaced snapshot takes as much disk space as the state.
@@ -103,7 +105,12 @@ pub(in crate::raft) async fn read_page(
 
         // Storage nodes often read only the first page, to identify the snapshot.
         if position.offset > 0 {
-            local.backups.keep_open(index, file.clone(), reader);
+            local.backups.keep_open(
+                index,
+                file.clone(),
+                reader,
+                position.end.min(applied_index + 1),
+            );
             local.network.machine.retain_log(LogUser::BackupBase(reader), position.next);
         }
         snapshot_bytes = file.length - file.header;

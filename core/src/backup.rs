@@ -11,6 +11,7 @@ use crate::limit::BACKUP_NODES;
 use crate::location::{DomainKind, Domains};
 use crate::quorum::WriteQuorum;
 use crate::settings::{ClusterSettings, write_quorum};
+use crate::time::whole_milliseconds;
 use crate::wire::metadata::{Health, StorageLoad};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -85,6 +86,8 @@ struct TrackedNode {
     last_index: Option<u64>,
     /// The highest `last_index` so far. It outlasts a restart of the node, and a damaged backup.
     highest_index: Option<u64>,
+    /// When the node last took a backup. It also outlasts a restart and damage.
+    backed_up_at: Option<Duration>,
     /// Kept until the node stores a backup, because only chosen nodes report their failures.
     failure: Option<BackupFailure>,
     /// True if the node must not see the metadata. It then counts like a dead one.
@@ -106,6 +109,7 @@ impl TrackedNode {
             load: None,
             last_index: None,
             highest_index: None,
+            backed_up_at: None,
             failure: None,
             is_excluded: false,
         }
@@ -162,12 +166,15 @@ impl BackupTracker {
         let has_new_backup =
             last_index.is_some() && (last_index > node.highest_index || is_younger);
         let failure = if has_new_backup { None } else { node.failure };
+        let age = load.backup_age_ms.map(Duration::from_millis);
+        let backed_up_at = age.map(|age| now.saturating_sub(age)).or(node.backed_up_at);
         let highest_index = node.highest_index.max(last_index);
         *node = TrackedNode {
             candidate,
             load: Some(load),
             last_index,
             highest_index,
+            backed_up_at,
             failure,
             is_excluded: false,
         };
@@ -246,8 +253,9 @@ impl BackupTracker {
             let Some(load) = node.load else { continue };
 
             let turn = now.saturating_sub(*chosen_at);
-            let turn_ms = u64::try_from(turn.as_millis()).unwrap_or(u64::MAX);
-            let waited_ms = load.backup_age_ms.map_or(turn_ms, |age_ms| age_ms.min(turn_ms));
+            let known_age = node.backed_up_at.map_or(turn, |time| now.saturating_sub(time));
+            let age = load.backup_age_ms.map_or(known_age, Duration::from_millis);
+            let waited_ms = whole_milliseconds(age.min(turn));
             let lacks_space = load.lacks_space_for_backup;
             let has_failed =
                 lacks_space || !is_backup_recent(waited_ms.saturating_sub(base_ms), &self.settings);

@@ -168,6 +168,8 @@ fn holders_keep_their_place_after_an_election_a_restart_and_on_a_full_disk() {
     (3..=5).for_each(|id| cluster.back_up(id, 100));
     assert!(cluster.tracker.should_fetch(NodeId(3), cluster.now));
 
+    cluster.now += Duration::from_secs(24 * 3600);
+    (3..=5).for_each(|id| cluster.back_up(id, 100));
     cluster.report(3, StorageLoad::default(), None);
     cluster.report(4, StorageLoad { refuses_chunks: true, ..StorageLoad::default() }, Some(100));
     assert_eq!(cluster.chosen(), [3, 4, 5]);

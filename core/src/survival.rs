@@ -164,10 +164,17 @@ pub struct NodeDoubts {
 impl NodeDoubts {
     /// Collects the doubts about the disks on which a census counts.
     #[must_use]
-    pub fn of(nodes: &[StorageNodeInfo], census: &CensusReport) -> NodeDoubts {
-        let mut doubts =
-            NodeDoubts { offline: census.lost_stores.clone(), ..NodeDoubts::default() };
-        for node in nodes.iter().filter(|node| census.holders.contains(&node.address.node)) {
+    pub fn of_census(nodes: &[StorageNodeInfo], census: &CensusReport) -> NodeDoubts {
+        let holders = nodes.iter().filter(|node| census.holders.contains(&node.address.node));
+        let mut doubts = NodeDoubts::of(holders);
+        doubts.offline.extend(&census.lost_stores);
+        doubts
+    }
+
+    /// Collects the doubts about these nodes. Leave out the nodes without replicas.
+    pub fn of<'n>(holders: impl IntoIterator<Item = &'n StorageNodeInfo>) -> NodeDoubts {
+        let mut doubts = NodeDoubts::default();
+        for node in holders {
             doubts.awaits_report |= node.health == Health::Unknown;
             if node.is_unchecked() {
                 doubts.unchecked.push(node.address.node);

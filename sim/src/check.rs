@@ -1,5 +1,6 @@
 //! The checks that decide whether a run has passed: invariants, the oracle and linearizability.
 
+pub(crate) mod backups;
 pub(crate) mod claims;
 pub(crate) mod data_layout;
 pub(crate) mod final_checks;
@@ -10,4 +11,5 @@ pub(crate) mod linearizability;
 pub(crate) mod oracle;
 pub(crate) mod parity;
 pub(crate) mod references;
+pub(crate) mod scans;
 pub(crate) mod verdict;

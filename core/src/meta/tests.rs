@@ -244,6 +244,7 @@ impl Machine {
             .apply(Initialise { level, cluster: ClusterId(1), settings, secret: SECRET })
             .unwrap();
         machine.level = level;
+        machine.state.scan_limit_max.set(0);
 
         for node in 1..=nodes {
             machine.register(node, u128::from(node), u128::from(node)).unwrap();

@@ -5,18 +5,20 @@
 
 use super::codec::{self, CodecError, LogIdForm, VoteForm};
 use super::log_store::{ReadLog, decode_entry};
+use super::snapshot::OWN_KEYS;
 use super::state_machine::{APPLIED_KEY, read_pointer, store_name};
 use super::types::Payload;
 use crate::disk::Disk;
-use crate::key_value::{self, KeyValueError, KeyValueView};
+use crate::key_value::{self, KeyValueError, KeyValueView, Pairs};
 use dfs_core::checksum::Digest;
 use dfs_core::id::NodeId;
-use dfs_core::meta::Entry;
+use dfs_core::meta::{Entry, SECRET_KEY};
 use sha2::{Digest as _, Sha256};
 use std::fmt;
 use std::io;
 use std::ops::Bound;
 
+pub use super::recovery::restore_for_inspection;
 pub use super::view::StoreView;
 
 /// Identifies a Raft log entry by its term and index.
@@ -171,6 +173,20 @@ pub fn state_hash(view: &dyn KeyValueView) -> Result<Digest, KeyValueError> {
     }
 
     Ok(Digest(hasher.finalize().into()))
+}
+
+/// Returns the rows of a metadata state that a backup restores: all tables but the secrets.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn backed_up_rows(view: &dyn KeyValueView) -> Result<Pairs, KeyValueError> {
+    let mut rows = Pairs::new();
+    for page in key_value::pages(view, Bound::Unbounded, Bound::Unbounded) {
+        rows.extend(page?);
+    }
+
+    rows.retain(|(key, _)| key[..] < OWN_KEYS[..] && *key != SECRET_KEY);
+    Ok(rows)
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{DescribeNode, NodeMode};
 use dfs_transport::address::HostAddress;
 use dfs_transport::peers::{ConnectionClass, Destination, Peers};
-use dfs_transport::world::World;
+use dfs_transport::world::{Scope, World};
 use futures_util::future::join_all;
 use openraft::storage::RaftLogStorage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -229,7 +229,7 @@ impl RecoverRaft<'_> {
                     self.blocking(move || reader.check(levels).map_err(invalid_backup)).await??;
                 self.check_others(&content.members).await?;
                 self.write_marker(RESTORE).await?;
-                self.restore(&machine, backup, &content).await?;
+                restore(&self.world.scope, &machine, backup, &content).await?;
                 ignored_backup_bytes = content.ignored_bytes;
             }
         }
@@ -438,36 +438,6 @@ impl RecoverRaft<'_> {
         histories
     }
 
-    /// Fills the empty state from a backup.
-    async fn restore(
-        &self,
-        machine: &StateMachine,
-        backup: &BackupSource,
-        content: &BackupContent,
-    ) -> Result<(), RecoveryError> {
-        if let Some(snapshot) = backup.snapshot(content) {
-            (backup.progress)(RestoreProgress::LoadingSnapshot);
-            machine.restore(snapshot).await?;
-        }
-
-        let mut cursor = content.first_entries;
-        let first_index = cursor.next_index;
-        let entry_count = content.last + 1 - first_index;
-        while cursor.next_index <= content.last {
-            let percent = (cursor.next_index - first_index) * 100 / entry_count;
-            (backup.progress)(RestoreProgress::Applying(percent));
-
-            let reader = backup.clone();
-            let (mut entries, next) = self.blocking(move || Ok(reader.entries_at(cursor)?)).await?;
-            entries.retain(|entry| entry.log_id.index <= content.last);
-            machine.catch_up(entries).await?;
-            cursor = next;
-        }
-
-        (backup.progress)(RestoreProgress::Finishing);
-        Ok(())
-    }
-
     /// Completes the recovery by starting `history`, a new generation of the metadata.
     ///
     /// This node becomes the only voter, with a new Raft log that continues after the entry `last`.
@@ -551,6 +521,60 @@ impl RecoverRaft<'_> {
     ) -> Result<T, RecoveryError> {
         self.world.scope.blocking(work).await.map_err(io::Error::from)?
     }
+}
+
+/// Restores a backup into an empty data directory as a recovery does, but begins no new history.
+///
+/// The state can then be inspected. No node can start with it.
+///
+/// # Errors
+/// The backup cannot be restored as requested, or the disk fails.
+pub async fn restore_for_inspection(
+    scope: &Scope,
+    disk: Arc<dyn Disk>,
+    stores: Arc<dyn KeyValueStores>,
+    backup: &BackupSource,
+    levels: LevelRange,
+) -> Result<(), RecoveryError> {
+    let reader = backup.clone();
+    let check = scope.blocking(move || reader.check(levels)).await.map_err(io::Error::from)?;
+    let content = check.map_err(invalid_backup)??;
+
+    let machine = StateMachine::open(scope, disk, stores, levels).await?;
+    restore(scope, &machine, backup, &content).await?;
+    drop(machine.close());
+    Ok(())
+}
+
+/// Fills the empty state from a backup.
+async fn restore(
+    scope: &Scope,
+    machine: &StateMachine,
+    backup: &BackupSource,
+    content: &BackupContent,
+) -> Result<(), RecoveryError> {
+    if let Some(snapshot) = backup.snapshot(content) {
+        (backup.progress)(RestoreProgress::LoadingSnapshot);
+        machine.restore(snapshot).await?;
+    }
+
+    let mut cursor = content.first_entries;
+    let first_index = cursor.next_index;
+    let entry_count = content.last + 1 - first_index;
+    while cursor.next_index <= content.last {
+        let percent = (cursor.next_index - first_index) * 100 / entry_count;
+        (backup.progress)(RestoreProgress::Applying(percent));
+
+        let reader = backup.clone();
+        let (mut entries, next) =
+            scope.blocking(move || reader.entries_at(cursor)).await.map_err(io::Error::from)??;
+        entries.retain(|entry| entry.log_id.index <= content.last);
+        machine.catch_up(entries).await?;
+        cursor = next;
+    }
+
+    (backup.progress)(RestoreProgress::Finishing);
+    Ok(())
 }
 
 /// Removes the snapshot and the state that an unfinished restore left behind.

@@ -1,6 +1,7 @@
 //! The checks at the end of a run: replication is complete, every file can be read, and the history
 //! is linearizable.
 
+use crate::check::backups::{BACKUPS_ARE_WHOLE, BACKUPS_EQUAL_STATE};
 use crate::check::claims::{
     ADVICE_IS_SAFE, CLAIMED_LOSSES_ARE_SURVIVED, FREE_SPACE_IS_REAL, REPAIR_LEAVES_SPACE,
 };
@@ -9,10 +10,11 @@ use crate::check::history::Outcome;
 use crate::check::linearizability;
 use crate::check::parity::PARITY_EQUALS_FORMULA;
 use crate::check::references::TOOLS_COVER_REFERENCES;
+use crate::check::scans::SCANS_FINISH;
 use crate::check::verdict::{Failure, Verdict};
 use crate::cluster::operator::{
-    CODED_FILES_ARE_RECOVERED, DRAINS_END, FILES_GET_CODED, METADATA_IS_RECOVERED, MOVES_END,
-    OLD_METADATA_IS_STOPPED,
+    BACKUPS_KEEP_UP, CODED_FILES_ARE_RECOVERED, DRAINS_END, FILES_GET_CODED, METADATA_IS_RECOVERED,
+    MOVES_END, OLD_METADATA_IS_STOPPED,
 };
 use crate::cluster::test_cluster::{
     ACTORS_STAY, NODES_STAY, ONE_PROCESS_PER_LOG, RECOVERS, STATUS_IS_HONEST, STOPS, TestCluster,
@@ -193,6 +195,10 @@ pub const GUARANTEES: &[(&str, &str)] = &[
         METADATA_IS_RECOVERED,
         "A recovery from older metadata brings back exactly the files that it had.",
     ),
+    (BACKUPS_ARE_WHOLE, "A node's newest backup reaches the log entry in its name."),
+    (BACKUPS_EQUAL_STATE, "A backup restores the rows that the metadata had at that log entry."),
+    (BACKUPS_KEEP_UP, "Backups get each change, and a damaged one is replaced."),
+    (SCANS_FINISH, "After each round, the audit and the checks of disks and backups finish."),
     (DRAINS_END, "Every chunk on a draining storage node gets all its replicas on other nodes."),
     (
         UPLOADS_OUTLIVE_NODES,

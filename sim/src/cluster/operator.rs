@@ -1,10 +1,14 @@
 //! Operator tasks on a simulated cluster, such as recovering the metadata and retiring storage
 //! nodes.
 
+mod backup_chain;
+mod chain_recovery;
 mod coded_recovery;
 mod redundancy;
 mod settings_override;
 
+pub use backup_chain::BACKUPS_KEEP_UP;
+pub use chain_recovery::{ChainMishap, recover_from_chain};
 pub use coded_recovery::{CODED_FILES_ARE_RECOVERED, recover_after_coding};
 pub use redundancy::{
     FILES_GET_CODED, can_code, can_code_without, restore_redundancy, until_coded, write_coded_file,

@@ -33,6 +33,7 @@ pub use coding::{CONVERSIONS_END, GETS_TEMPORARY_REPLICAS, JUDGED_BY_MARGIN, STR
 pub use delegations::DELEGATIONS_END;
 pub use feature::{Feature, FeatureSet, InvalidFeatures};
 
+use crate::check::backups;
 use crate::check::verdict::{AnyError, Verdict};
 use crate::cluster::fault::Fault;
 use crate::cluster::inspect::InspectionDepth;
@@ -128,6 +129,12 @@ async fn start_cluster(world: &mut SimWorld, plan: &RunPlan) -> Result<StartedCl
     for (host, nodes) in plan.hosts.iter().enumerate() {
         for node in nodes {
             cluster.member_mut(*node)?.set_host(host);
+        }
+    }
+    if plan.has_hdds {
+        for node in &cluster.storage {
+            node.machine().disk().make_hdd();
+            world.tally().fault("hdd");
         }
     }
     let spare_nodes = cluster.storage.split_off(plan.shape.storage as usize);
@@ -236,7 +243,16 @@ async fn inject_faults(run: &mut Run<'_>) -> Verdict {
             run.cluster.defects().check_status(run.judge.user.client()).await?;
         }
 
-        if is_start { run.cluster.inject(fault).await? } else { run.cluster.undo(fault).await? }
+        if is_start {
+            run.cluster.inject(fault).await?
+        } else {
+            run.cluster.undo(fault).await?
+        }
+
+        // Check what a crash has left of the node's backup, before a restart can repair it.
+        if is_start && let Ok(node) = run.cluster.cluster.member(fault.node) {
+            backups::check_newest(node, &run.judge.shared.tally)?;
+        }
     }
     Ok(())
 }

@@ -46,7 +46,7 @@ impl NamespaceServer {
     ) -> Result<DataSafety, Refusal> {
         let source = self.census(deadline).await?;
         let census = source.read(&self.raft, |census, _| Ok(census.report()?)).await?;
-        let doubts = NodeDoubts::of(nodes, &census);
+        let doubts = NodeDoubts::of_census(nodes, &census);
         let survival = DataSurvival {
             all: doubts.reduce(census.recorded.all),
             coded: doubts.reduce(census.recorded.coded),

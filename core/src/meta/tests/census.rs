@@ -123,7 +123,7 @@ fn on_host(host: &str) -> Location {
 
 fn survived_hosts(machine: &Machine) -> Option<u32> {
     let report = checked_report(machine);
-    Some(NodeDoubts::of(&[], &report).reduce(report.recorded.all).tolerance()?.hosts)
+    Some(NodeDoubts::of_census(&[], &report).reduce(report.recorded.all).tolerance()?.hosts)
 }
 
 #[test]

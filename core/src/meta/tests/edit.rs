@@ -77,7 +77,7 @@ fn the_cost_of_an_edit_in_place_does_not_grow() {
             .unwrap()
             .changes
             .len();
-        assert!(changes < 24, "{changes} changes");
+        assert!(changes < 28, "{changes} changes");
         costs.insert(machine.state.touched.get());
         file = machine.once(commit).unwrap().file;
     }

@@ -307,7 +307,8 @@ fn a_commit_reads_no_more_for_a_large_file_than_for_a_small_one() {
         machine.state.gets.get()
     };
 
-    assert_eq!(gets(1), gets(200));
+    // The census samples at most 16 groups of a blob.
+    assert_eq!(gets(16), gets(200));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use crate::world::disk::SimDisk;
 use dfs_engine::disk::Disk;
+use dfs_engine::raft::backup::BackupSource;
 use std::io;
 
 const DIRECTORY: &str = "backups";
@@ -30,9 +31,15 @@ impl StoredBackup {
         format!("{DIRECTORY}/{:010}-{:016}.backup", self.history, self.last)
     }
 
+    /// Opens the backup's durable bytes, as `meta recover` would after a power cut.
+    pub fn open(self, disk: &SimDisk) -> io::Result<BackupSource> {
+        let file = disk.durable_copy().mount().open(&self.path(), false)?;
+        Ok(BackupSource { named_last: Some(self.last), ..BackupSource::new(file) })
+    }
+
     /// Reads the backup's file from the disk on which it was found.
     pub fn read(self, disk: &SimDisk) -> io::Result<Vec<u8>> {
-        let file = disk.durable_copy().mount().open(&self.path(), false)?;
+        let file = self.open(disk)?.file;
 
         let mut bytes = vec![0; file.length()? as usize];
         file.read_at(0, &mut bytes)?;

@@ -5,10 +5,11 @@
 
 use super::delegations;
 use super::participant::{Participant, Run};
-use crate::check::claims;
 use crate::check::final_checks::{check_every_file, wait_until_replicated};
 use crate::check::history::Outcome;
+use crate::check::scans::ScanChecker;
 use crate::check::verdict::{AnyError, Failure, Verdict};
+use crate::check::{backups, claims};
 use crate::cluster::fault::{Fault, FaultKind};
 use crate::cluster::test_cluster::TestCluster;
 use crate::cluster::{Member, NodeName};
@@ -42,6 +43,7 @@ const SPACE_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
 pub(super) struct Baseline {
     /// The storage nodes that have not joined yet.
     spare_nodes: Vec<Member>,
+    scans: ScanChecker,
 }
 
 impl Baseline {
@@ -49,7 +51,7 @@ impl Baseline {
         if run.plan.changes_settings {
             switch_windows(run.judge, DetectionWindows::DEFAULT).await?;
         }
-        Ok(Baseline { spare_nodes })
+        Ok(Baseline { spare_nodes, scans: ScanChecker::default() })
     }
 }
 
@@ -83,7 +85,11 @@ impl Participant for Baseline {
         if run.plan.changes_settings && run.random.chance(500_000) {
             switch_windows(run.judge, DetectionWindows::draw(&mut run.random)).await?;
         }
-        Ok(())
+
+        for node in &run.cluster.cluster.storage {
+            backups::check_newest(node, &run.judge.shared.tally)?;
+        }
+        self.scans.until_finished(&run.cluster.cluster, run.judge).await
     }
 
     async fn finish(self: Box<Self>, run: &mut Run<'_>) -> Verdict {

@@ -96,6 +96,8 @@ pub struct RunPlan {
     pub changes_settings: bool,
     /// True if the storage nodes' file systems cannot punch holes.
     pub keeps_holes: bool,
+    /// True if the storage nodes' disks need time to seek.
+    pub has_hdds: bool,
     /// True if a client is suspended with unanswered requests while deleted files are freed.
     pub has_sleeper: bool,
     /// The kinds of faults that this run injects, each with its relative probability.
@@ -179,6 +181,7 @@ impl RunPlan {
             changes_settings: random.chance(300_000),
             keeps_holes: random.chance(200_000),
             has_sleeper: random.chance(600_000),
+            has_hdds: random.chance(250_000),
             kinds,
             victim,
             metadata_victim,
@@ -382,8 +385,11 @@ fn draw_settings(features: &FeatureSet, random: &mut Random) -> ClusterSettings 
     if features.has_any(&LOCKING_FEATURES) && random.chance(750_000) {
         settings.session_lease_ms = SHORT_LEASE_MS;
     }
-    // Replicas give way to parity only after a backup.
-    if features.has(Feature::Coding) {
+    // Replicas give way to parity only after a backup. Also let faults interrupt the increments
+    // that a recovery reads.
+    if features.has(Feature::Coding)
+        || (features.has(Feature::Recoveries) && random.chance(700_000))
+    {
         settings.backup_interval_ms = random.within(5_000..=20_000);
     }
     // These features count the disks that can take data, and an automatic drain would remove one.
@@ -409,6 +415,7 @@ impl fmt::Display for RunPlan {
 
         write!(f, "{}", if *changes_settings { "changing settings, " } else { "" })?;
         write!(f, "{}", if *keeps_holes { "disks that keep holes, " } else { "" })?;
+        write!(f, "{}", if self.has_hdds { "HDDs, " } else { "" })?;
         write!(f, "{}", if self.is_nearly_full { "nearly full disks, " } else { "" })?;
         write!(f, "{}", if self.has_sleeper { "a client that stands still, " } else { "" })?;
         write!(f, "a session lease of {} ms, ", self.settings.session_lease_ms)?;

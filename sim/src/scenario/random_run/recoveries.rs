@@ -6,7 +6,7 @@ use super::coding;
 use super::feature::Feature;
 use super::participant::{Participant, Run};
 use crate::check::verdict::Verdict;
-use crate::cluster::operator;
+use crate::cluster::operator::{self, ChainMishap};
 use async_trait::async_trait;
 use std::time::Duration;
 
@@ -33,8 +33,11 @@ impl Participant for Recoveries {
 /// Loses the metadata and recovers it, in a randomly chosen way.
 async fn recover(run: &mut Run<'_>) -> Verdict {
     let can_code = run.has(Feature::Coding) && coding::holds_stripes(run, None);
-    let survivor = run.plan.metadata_node(&mut run.random);
+    if run.random.chance(if can_code { 300_000 } else { 600_000 }) {
+        return recover_from_chains(run).await;
+    }
 
+    let survivor = run.plan.metadata_node(&mut run.random);
     match run.random.index(10) {
         0..=3 if can_code => {
             run.record_action("recovery-after-coding");
@@ -59,6 +62,17 @@ async fn recover(run: &mut Run<'_>) -> Verdict {
             operator::recover_older_metadata(cluster, *judge, survivor, from_backup, *round).await
         }
     }
+}
+
+/// Recovers from a storage node's incremental backup, and sometimes from its successor right away.
+async fn recover_from_chains(run: &mut Run<'_>) -> Verdict {
+    let count = if run.random.chance(300_000) { 2 } else { 1 };
+    for _ in 0..count {
+        let Run { cluster, judge, random, .. } = run;
+        let mishap = ChainMishap::ALL[random.index(ChainMishap::ALL.len())];
+        Box::pin(operator::recover_from_chain(cluster, *judge, mishap, random)).await?;
+    }
+    Ok(())
 }
 
 /// Recovers from a backup that was taken during a conversion to or from erasure coding.

@@ -13,6 +13,9 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         ),
         scripted("damaged-backup-is-replaced", 1, 3, damaged_backup)
             .shows("A storage node finds damage in its backup, and fetches a new one (72)."),
+        scripted("chain-recoveries", 1, 4, chain_recoveries).shows(
+            "Recoveries succeed after a torn increment, a flipped bit and a lost holder (72).",
+        ),
     ]
 }
 
@@ -46,4 +49,10 @@ async fn damaged_backup(stage: &Stage<'_>) {
     stage.damage_backups(AllStorage).await;
     stage.wait(seconds(30)).await;
     stage.expect_restore_points(AllStorage, 1).await;
+}
+
+async fn chain_recoveries(stage: &Stage<'_>) {
+    stage.upload("a", kib(20)).await;
+    stage.recover_after_each_mishap().await;
+    stage.read_back("a").await;
 }

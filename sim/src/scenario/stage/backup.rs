@@ -36,6 +36,18 @@ impl Stage<'_> {
         self.change("damage the backup of", nodes, damage).await;
     }
 
+    /// Recovers the metadata from a storage node's chain after each kind of mishap in turn.
+    pub async fn recover_after_each_mishap(&self) {
+        for mishap in operator::ChainMishap::ALL {
+            let recover = async {
+                let mut cluster = self.cluster();
+                let mut random = cluster.fork_random();
+                operator::recover_from_chain(&mut cluster, self.users[1], mishap, &mut random).await
+            };
+            self.step("recover from a chain of increments", recover).await;
+        }
+    }
+
     /// Wipes all metadata disks, and recovers the backup of the storage node `holder` on `node`.
     pub async fn recover_backup_of(&self, holder: NodeName, node: Nodes) {
         let recover = async |cluster: &mut TestCluster, node| {

@@ -113,6 +113,7 @@ pub(super) async fn fetch_part(
     let ReadTarget { inode, blob, index, .. } = target;
     let mut failures = Failures::new();
     let mut location = locations.find(index, &client.peer_health.ranks()).ok_or(CHUNK_MISSING)?;
+    let mut is_overloaded = false;
     let mut overloaded_until = Duration::ZERO;
 
     // Each round tries all replicas.
@@ -129,8 +130,13 @@ pub(super) async fn fetch_part(
             return Ok(bytes);
         }
 
+        // A round after an overload may have waited in a queue, so its time does not count either.
+        if is_overloaded {
+            overloaded_until = stopwatch.elapsed();
+        }
+
         // An overloaded node may have the whole part, so wait for it instead of salvaging blocks.
-        let is_overloaded = failures.values().any(TransferFailure::is_overload)
+        is_overloaded = failures.values().any(TransferFailure::is_overload)
             && stopwatch.elapsed() < client.settings.overload_timeout;
         if is_overloaded {
             sleep(OVERLOAD_BACKOFF.after(round, client.world.entropy.number())).await;

@@ -13,10 +13,10 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("drained", 3, 4, drained).shows(
             "A drain survives an election, and no file lacks a replica when the node is gone (88).",
         ),
-        scripted("dead-node-removed", 3, 4, dead_node_removed).shows(
+        scripted("dead-node-removed", 1, 4, dead_node_removed).shows(
             "After a dead node is removed, the cluster no longer waits for it to free space (89).",
         ),
-        scripted("removal-undone", 3, 6, removal_undone).shows(
+        scripted("removal-undone", 1, 6, removal_undone).shows(
             "Removed nodes keep their replicas, which count again when the removal is undone (89).",
         ),
         scripted("maintenance", 3, 4, maintenance).shows(

@@ -42,7 +42,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("surplus-copies", 1, 4, surplus_copies).shows(
             "A storage node that returns after its replicas were replaced deletes its own (41).",
         ),
-        scripted("counted-surplus", 3, 4, counted_surplus).shows(
+        scripted("counted-surplus", 1, 4, counted_surplus).shows(
             "A surplus replica stops counting before it is deleted, and only if the other \
              replicas are alive (41).",
         ),
@@ -60,7 +60,7 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
         scripted("deleted-while-verified", 1, 3, deleted_while_verified).shows(
             "Verification reports no missing replicas for a file that was freed meanwhile (87).",
         ),
-        scripted("space-after-backup", 3, 3, space_after_backup).shows(
+        scripted("space-after-backup", 1, 3, space_after_backup).shows(
             "Chunks are deleted only when a backup of the metadata lists them as freed (51).",
         ),
         scripted("purged", 3, 3, purged).shows(

@@ -5,7 +5,6 @@ use crate::cluster::inspect::StoredBackup;
 use crate::cluster::operator;
 use crate::cluster::test_cluster::TestCluster;
 use dfs_core::id::NodeName;
-use dfs_engine::disk::Disk;
 use dfs_engine::raft::backup;
 use std::io::IoSlice;
 

@@ -57,6 +57,11 @@ impl Admin<'_> {
                 }
                 page => page?,
             };
+
+            if page.has_restarted {
+                totals = ChunkTotals::default();
+                read_groups = 0;
+            }
             totals += page.totals;
             report_files(page.files, page.others, &mut at_risk);
 

@@ -56,7 +56,44 @@ pub struct Assessment<'a> {
 
 impl Assessment<'_> {
     /// Reads the page that the request asks for.
+    ///
+    /// An assessment without a node starts over if a store has failed, because the earlier pages
+    /// counted its replicas. It never trusts that store again, so it ends even if a node flaps.
     pub fn page(&self) -> Result<AssessedCopies, StateError> {
+        if self.request.without.is_none() {
+            return self.read_page();
+        }
+
+        let mut trusted_stores = self.live_stores()?;
+        let mut has_restarted = false;
+        if let Some(cursor) = &self.request.after {
+            trusted_stores
+                .retain(|node, generation| cursor.trusted_stores.get(node) == Some(&*generation));
+            has_restarted = trusted_stores != cursor.trusted_stores;
+        }
+
+        let after = if has_restarted { None } else { self.request.after.clone() };
+        let request = AssessCopies { after, ..*self.request };
+        let mut live = self.live.clone();
+        live.retain(|node, _| trusted_stores.contains_key(node));
+
+        let mut page = Assessment { live: &live, request: &request, ..*self }.read_page()?;
+        page.has_restarted = has_restarted;
+        if let Some(cursor) = &mut page.next {
+            cursor.trusted_stores = trusted_stores;
+        }
+        Ok(page)
+    }
+
+    /// Returns the generation of each live node's store.
+    fn live_stores(&self) -> Result<BTreeMap<NodeId, u32>, StateError> {
+        let nodes = query::all_nodes(self.view)?.into_iter();
+        let live_nodes = nodes.filter(|record| self.live.contains_key(&record.node));
+        Ok(live_nodes.map(|record| (record.node, record.generation)).collect())
+    }
+
+    /// Makes a plan, and reads the groups at the request's cursor.
+    fn read_page(&self) -> Result<AssessedCopies, StateError> {
         let stores = self.census.stores()?;
         let whole_source = match self.request.without {
             Some(node) => {
@@ -79,9 +116,12 @@ impl Assessment<'_> {
 
         let mut cursor = match (&self.request.after, next_source(&BTreeSet::new())) {
             (Some(cursor), _) => cursor.clone(),
-            (None, Some(source)) => {
-                AssessmentCursor { finished: BTreeSet::new(), source, after: None }
-            }
+            (None, Some(source)) => AssessmentCursor {
+                finished: BTreeSet::new(),
+                source,
+                after: None,
+                trusted_stores: BTreeMap::new(),
+            },
             (None, None) => return Ok(page),
         };
 

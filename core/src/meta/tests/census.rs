@@ -167,6 +167,32 @@ fn a_disk_that_fails_during_an_assessment_is_read_too() {
 }
 
 #[test]
+fn a_node_is_not_dispensable_because_of_a_disk_that_has_failed_since() {
+    let mut machine = on_hosts(&HOSTS);
+    let blobs = upload_files(&mut machine, 3);
+    place(&mut machine, blobs[0], 3, &[1, 3, 5]);
+    place(&mut machine, blobs[1], 2, &[4, 6]);
+    let page = |after, dead: &[u64]| {
+        let request = AssessCopies { method: CountMethod::Census, after, ..quick(Some(1)) };
+        let live = live_except(&machine, dead);
+        machine.access().assess_copies(&request, &census_of(&machine), &live).unwrap()
+    };
+
+    // The first page reads the groups of node 5, and relies on node 3 for the first file.
+    let first = page(None, &[5, 6]);
+    assert_eq!((first.totals.chunks, first.totals.unavailable), (1, 0));
+
+    let second = page(first.next, &[3, 5, 6]);
+    assert!(second.has_restarted);
+    assert_eq!(second.totals.unavailable, 1);
+
+    // Node 3 returns and fails again.
+    let third = page(second.next, &[5, 6]);
+    assert!(third.next.is_some() && !third.has_restarted);
+    assert!(!page(third.next, &[3, 5, 6]).has_restarted);
+}
+
+#[test]
 fn a_recount_claims_nothing_and_misses_no_change() {
     let mut machine = on_hosts(&HOSTS);
     let blobs = upload_files(&mut machine, MANY);

@@ -4,7 +4,7 @@ use super::{ChunkTotals, FileAtRisk};
 use crate::id::NodeId;
 use crate::repair::GroupId;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Like [`CountCopies`](super::CountCopies), but skips the chunks that the census proves safe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +57,9 @@ pub struct AssessmentCursor {
     pub source: GroupSource,
     /// The last group that was read from it.
     pub after: Option<GroupId>,
+    /// The nodes that have been live on every page, each with the generation of its data directory.
+    /// Empty unless [`AssessCopies::without`] names a node.
+    pub trusted_stores: BTreeMap<NodeId, u32>,
 }
 
 /// One page of the reply to [`AssessCopies`].
@@ -74,6 +77,9 @@ pub struct AssessedCopies {
     pub read_groups: u64,
     /// An estimate of the number of groups that all pages read, if there is one.
     pub expected_groups: Option<u64>,
+    /// True if the earlier pages no longer count, because they relied on a disk that has failed.
+    /// This happens only if [`AssessCopies::without`] names a node.
+    pub has_restarted: bool,
     /// True on the last page if no chunk was skipped.
     pub is_exhaustive: bool,
     /// Where the next page begins; absent after the last one.

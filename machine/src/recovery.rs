@@ -342,8 +342,8 @@ fn explain(error: RecoveryError) -> Failure {
         }
         RecoveryError::Backup(BackupDefect::Damaged { intact_until: Some(index), .. }) => {
             return failure.hint(format!(
-                "use the backup of another storage node; if none is whole, --until {index} \
-                 restores the intact part"
+                "use another storage node's backup if it reaches beyond entry {index}; otherwise \
+                 --until {index} restores the intact part"
             ));
         }
         RecoveryError::Backup(_) | RecoveryError::OtherCluster => "use another backup",

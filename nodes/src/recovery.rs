@@ -8,7 +8,7 @@ use dfs_core::id::{ClusterId, NodeId};
 use dfs_core::limit::READ_LEASE_TERM_AT_LEADER;
 use dfs_core::model::RecoveryAdmin;
 use dfs_engine::disk::directory::open_to_read;
-use dfs_engine::raft::backup::{self, BackupSource};
+use dfs_engine::raft::backup::{self, BackupSource, NoNewestBackup};
 use dfs_engine::raft::{RecoverRaft, RecoveredState, RecoveryError, RecoverySource};
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
 use futures_util::future::BoxFuture;
@@ -94,10 +94,11 @@ pub fn recover(
 /// Opens the metadata backup at `path`. If `path` is a directory, opens its newest backup.
 ///
 /// # Errors
-/// [`io::ErrorKind::NotFound`] if there is no backup. Other errors if it cannot be read.
+/// [`io::ErrorKind::NotFound`] if the backup is missing, and [`io::ErrorKind::InvalidInput`] if the
+/// names do not show which is the newest. Other errors if it cannot be read.
 pub fn find_backup(path: &Path) -> io::Result<BackupSource> {
     let open_newest = || -> io::Result<BackupSource> {
-        let path = list_backups(path)?.pop().ok_or(io::ErrorKind::NotFound)?;
+        let path = if path.is_dir() { newest_backup_in(path)? } else { path.to_owned() };
         let name = path.file_name().and_then(|name| name.to_str());
         let named_last = name.and_then(backup::last_entry_in_name);
         Ok(BackupSource { named_last, ..BackupSource::new(open_to_read(&path)?) })
@@ -107,7 +108,23 @@ pub fn find_backup(path: &Path) -> io::Result<BackupSource> {
     open_newest().or_else(|_| open_newest())
 }
 
-/// Returns the backups in the directory `path`, oldest first, or `path` itself if it is a file.
+fn newest_backup_in(directory: &Path) -> io::Result<PathBuf> {
+    let state = open_to_read(&directory.join("state")).ok();
+    let names = std::fs::read_dir(directory)?
+        .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+        .collect::<io::Result<Vec<String>>>()?;
+
+    let name = backup::choose_newest(&names, state.as_ref()).map_err(|error| {
+        let kind = match error {
+            NoNewestBackup::Empty | NoNewestBackup::Missing { .. } => io::ErrorKind::NotFound,
+            NoNewestBackup::Ambiguous { .. } => io::ErrorKind::InvalidInput,
+        };
+        io::Error::new(kind, error)
+    })?;
+    Ok(directory.join(name))
+}
+
+/// Returns the backups in the directory `path`, sorted by name, or `path` itself if it is a file.
 ///
 /// # Errors
 /// [`io::ErrorKind::NotFound`] if there is no backup. Other errors if `path` cannot be read.

@@ -13,6 +13,7 @@
 
 mod cursor;
 mod increment;
+mod newest;
 mod serve;
 mod source;
 mod store;
@@ -21,6 +22,7 @@ mod tests;
 
 pub use cursor::BackupCursor;
 pub use increment::{Increment, LogMismatch};
+pub use newest::{NoNewestBackup, choose_newest};
 pub(super) use serve::{BackupReaders, read_page};
 pub use source::{BackupContent, BackupDefect, BackupSource, RestorePoint, RestoreProgress};
 pub use store::{BackupStore, Chain, PartialBase, last_entry_in_name};

@@ -191,6 +191,12 @@ impl PartFile {
         Ok(Some(file))
     }
 
+    /// Returns the path of the hidden file.
+    #[must_use]
+    pub fn hidden_path(&self) -> &Path {
+        &self.temporary
+    }
+
     /// Truncates the hidden file to `offset` bytes, and returns a handle for appending.
     pub fn writer_from(&self, offset: u64) -> io::Result<File> {
         self.file.set_len(offset)?;

@@ -28,11 +28,13 @@ const DIRECTORY: &str = "backups";
 const UNFINISHED: &str = "backups/unfinished.tmp";
 const STATE: &str = "backups/state";
 const NEW_STATE: &str = "backups/state.tmp";
-const EXTENSION: &str = ".backup";
+pub(super) const EXTENSION: &str = ".backup";
 /// Ends the name of a chain whose successor reached the same log entry. It sorts before that one.
 const PREVIOUS_EXTENSION: &str = "-previous.backup";
 /// The kind of the only frame in the file `state`.
 const STATE_FRAME: u8 = b'B';
+/// A chain up to this size is checked before each increment, which costs about one seek on an HDD.
+const SMALL_CHAIN_BYTES: u64 = 1 << 20;
 
 /// A whole backup to which increments are added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,8 +72,22 @@ struct StoreRecord {
     check: Option<ScanRecord>,
 }
 
+impl StoreRecord {
+    /// Returns true if the file at `previous_path` already belongs to the next base.
+    fn is_previous_path_reused(&self) -> bool {
+        self.previous_path == UNFINISHED && self.base.is_some()
+    }
+}
+
 impl codec::Stored for StoreRecord {
     const VERSION: u8 = 1;
+}
+
+/// The names of a chain's file.
+pub(super) struct ChainNames {
+    pub current: String,
+    /// The name that the file still has if a crash prevented its last rename.
+    pub previous: Option<String>,
 }
 
 /// The backups on one disk. Only one clone may be in use.
@@ -140,17 +156,16 @@ impl Chain {
 impl BackupStore {
     /// Opens the backups on a disk, and repairs the effects of a crash. Reads only a few frames.
     pub fn open(disk: Arc<dyn Disk>) -> io::Result<BackupStore> {
-        let record = match read_record(&*disk) {
+        let record = match disk.open(STATE, false).and_then(|file| read_record(&file)) {
             Err(error) if is_lost(&error) => StoreRecord::default(),
             record => record?,
         };
         let mut store = BackupStore { disk, record };
 
         if let Some(chain) = store.chain() {
-            // The temporary file may already belong to the next base.
-            let previous_path = &store.record.previous_path;
-            let is_reused = previous_path == UNFINISHED && store.base().is_some();
-            if !is_reused && chain.open(&*store.disk, previous_path).is_ok() {
+            let awaits_rename = !store.record.is_previous_path_reused()
+                && chain.open(&*store.disk, &store.record.previous_path).is_ok();
+            if awaits_rename {
                 store.rename_chain(chain)?;
             }
 
@@ -179,6 +194,11 @@ impl BackupStore {
         let file = chain.open(&*self.disk, &path)?;
         if increment.frames.is_empty() {
             return Ok(());
+        }
+
+        // An increment permits deletions, but is useless after damage.
+        if chain.tip.offset <= SMALL_CHAIN_BYTES {
+            self.check_frames(BackupCursor::default(), u64::MAX)?.ok_or(CodecError::Damaged)?;
         }
 
         chain.level = chain.level.max(increment.level);
@@ -366,9 +386,19 @@ impl BackupStore {
     }
 }
 
-fn read_record(disk: &dyn Disk) -> io::Result<StoreRecord> {
-    let file = disk.open(STATE, false)?;
-    let frame = frames(&file, file.length()?).frame_at(0)?;
+/// Returns the names that the newest backup can have according to the file `state`.
+pub(super) fn recorded_names(state: &Arc<dyn DiskFile>) -> Option<ChainNames> {
+    let record = read_record(state).ok()?;
+    let name = |path: &str| path.rsplit_once('/').map(|(_, name)| name.to_owned());
+
+    let current = name(&record.chain.or(record.damaged)?.path())?;
+    let may_await_rename = record.chain.is_some() && !record.is_previous_path_reused();
+    let previous = name(&record.previous_path).filter(|_| may_await_rename);
+    Some(ChainNames { current, previous })
+}
+
+fn read_record(file: &Arc<dyn DiskFile>) -> io::Result<StoreRecord> {
+    let frame = frames(file, file.length()?).frame_at(0)?;
     // After a rollback, the record can have a later version.
     Ok(codec::decode(&frame.payload).unwrap_or_default())
 }

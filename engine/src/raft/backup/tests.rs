@@ -92,6 +92,13 @@ impl Holder {
             .collect()
     }
 
+    /// Returns the log index in the name of the backup that a recovery would choose.
+    fn newest(&self) -> Result<u64, NoNewestBackup> {
+        let state = self.disk.open("backups/state", false).ok();
+        let names = self.disk.list("backups").unwrap();
+        choose_newest(&names, state.as_ref()).map(|name| last_entry_in_name(name).unwrap())
+    }
+
     fn path(&self) -> String {
         format!("backups/0000000000-{:016}.backup", self.tip().next_index - 1)
     }
@@ -151,6 +158,7 @@ fn a_start_completes_an_interrupted_rename() {
     let old_path = holder.path();
     holder.extend(20);
     holder.disk.rename(&holder.path(), &old_path).unwrap();
+    assert_eq!(holder.newest(), Ok(10));
 
     holder.restart();
     assert_eq!(holder.files(), [20]);
@@ -230,4 +238,41 @@ fn three_restore_points_stay_and_the_last_one_before_a_recovery() {
 #[test]
 fn a_name_that_an_operator_chose_has_no_log_index() {
     assert_eq!(last_entry_in_name("2027-01.backup"), None);
+}
+
+#[test]
+fn a_small_chain_with_unnoticed_damage_takes_no_increment() {
+    let mut holder = Holder::new();
+    holder.overwrite(5_000);
+
+    assert!(holder.store.extend_chain(&fetch(holder.tip(), 20, LEADER).unwrap()).is_err());
+    holder.restart();
+    assert_eq!(holder.store.chain(), None);
+}
+
+#[test]
+fn a_recovery_does_not_take_an_older_file_in_place_of_a_missing_one() {
+    let mut holder = Holder::new();
+    holder.begin_base(History(1 << 30), 100);
+    holder.finish_base(101);
+    assert_eq!(holder.newest(), Ok(101));
+
+    let names = holder.disk.list("backups").unwrap();
+    let name = choose_newest(&names, None).unwrap().to_owned();
+    holder.disk.remove(&format!("backups/{name}")).unwrap();
+    let refusal = Err(NoNewestBackup::Missing { name });
+    assert_eq!(holder.newest(), refusal);
+
+    // The node notices the loss, and begins to replace the file.
+    holder.restart();
+    holder.begin_base(History(1 << 30), 100);
+    assert_eq!(holder.newest(), refusal);
+}
+
+#[test]
+fn a_recovery_does_not_order_names_that_an_operator_chose() {
+    let names = ["old.backup", "0000000000-0000000000000099.backup"].map(String::from);
+    let refusal = NoNewestBackup::Ambiguous { name: names[0].clone() };
+    assert_eq!(choose_newest(&names, None), Err(refusal));
+    assert_eq!(choose_newest(&names[..1], None), Ok("old.backup"));
 }

@@ -50,7 +50,7 @@ impl BackupArgs {
 
 /// Writes a metadata backup to the file `path`, and reads it back to verify it.
 ///
-/// The bytes go to a temporary file, which replaces `path` only when it is complete.
+/// The bytes go to a temporary file, which replaces `path` only when it is complete and intact.
 pub async fn back_up(world: &World, client: &Client, path: &Path) -> Result<(), Failure> {
     let write_failure = |cause: io::Error| Failure::local_file("write", path, &cause);
 
@@ -60,8 +60,9 @@ pub async fn back_up(world: &World, client: &Client, path: &Path) -> Result<(), 
 
         match write_backup(client, file).await {
             Ok(bytes) => {
+                verify_backup(temporary_file.hidden_path())
+                    .map_err(|cause| Failure::local_file("verify the new", path, &cause))?;
                 temporary_file.finish().map_err(write_failure)?;
-                verify_backup(path)?;
                 note(format_args!("wrote {} to {}", ByteCount(bytes), path.display()));
                 return Ok(());
             }
@@ -80,7 +81,7 @@ pub async fn back_up(world: &World, client: &Client, path: &Path) -> Result<(), 
 }
 
 /// Reads the backup at `path` back and checks it.
-fn verify_backup(path: &Path) -> Result<(), Failure> {
+fn verify_backup(path: &Path) -> io::Result<()> {
     match dfs_nodes::check_backup(path, build::current().levels) {
         // Only warn about an unknown format: a client of the previous release can fetch a backup
         // that it cannot read.
@@ -88,7 +89,7 @@ fn verify_backup(path: &Path) -> Result<(), Failure> {
             note(format_args!("warning: the backup was not checked: {cause}"));
             Ok(())
         }
-        outcome => outcome.map_err(|cause| Failure::local_file("read back", path, &cause)),
+        outcome => outcome,
     }
 }
 

@@ -5,6 +5,7 @@ use crate::view::output::{note, print};
 use crate::view::table::Table;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::utc;
+use dfs_core::unit::ByteCount;
 use dfs_nodes::{BackupDefect, BackupSource, RestoreProgress, find_backup, list_backups};
 use dfs_transport::lock::Mutex;
 use std::io;
@@ -45,18 +46,33 @@ fn describe(progress: RestoreProgress) -> String {
     }
 }
 
-/// Checks the backups at `path`, and prints their restore points. Fails if any is damaged.
+/// Checks the backups at `path`, and prints their restore points.
+///
+/// Fails if any is damaged, or the newest is missing.
 pub fn list_restore_points(path: &Path) -> Result<(), Failure> {
+    let mut defects = Vec::new();
+    if let Err(cause) = find_backup(path)
+        && cause.kind() == io::ErrorKind::NotFound
+    {
+        defects.push(format!("{}: {cause}", path.display()));
+    }
+
     // Open all files first, because a running storage node renames the newest.
     let files = list_backups(path).map_err(|cause| Failure::local_file("read", path, &cause))?;
     let backups = files.iter().map(|file| open(file, None)).collect::<Result<Vec<_>, _>>()?;
 
     let mut table = Table::new(["LOG ENTRY", "TIME (UTC)", "FILE"]);
-    let mut defects = Vec::new();
     for (file, backup) in files.iter().zip(backups) {
         let outcome = backup.check(build::current().levels);
         match outcome.map_err(|cause| Failure::local_file("read", file, &cause))? {
             Ok(content) => {
+                if content.ignored_bytes > 0 {
+                    note(format_args!(
+                        "the last {} of {} are incomplete or damaged, and a recovery ignores them",
+                        ByteCount(content.ignored_bytes),
+                        file.display()
+                    ));
+                }
                 for point in content.points {
                     let time = point.time.map_or("-".to_owned(), utc);
                     table.row([&point.index, &time, &file.display()]);

@@ -10,14 +10,16 @@ use dfs_core::settings::SettingKey;
 /// The number of files in the smaller cluster.
 const FEW_FILES: u64 = 60;
 /// The number of files in the larger cluster.
-const MANY_FILES: u64 = 600;
+///
+/// Some commands read a sample of up to 1,024 files. That must be less than half of the added ones.
+const MANY_FILES: u64 = 2_300;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         // Take no Raft snapshot: its cost belongs to all log entries since the previous one.
         scripted("costs-at-two-sizes", 3, 4, costs_at_two_sizes)
             .snapshots_every(100_000)
-            .shows("With ten times the files, routine tasks and commands read and write no more."),
+            .shows("With many more files, routine tasks and commands read and write no more."),
         scripted("scan-under-elections", 3, 1, scan_under_elections)
             .shows("The audit finishes although no leader lasts long enough for a whole pass."),
     ]

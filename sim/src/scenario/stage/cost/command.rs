@@ -135,7 +135,7 @@ impl<'c> CommandRunner<'c> {
             "grant" => _ = client.grants().grant(large_directory, everyone, Rights::ALL).await?,
             "revoke" => _ = client.grants().revoke(large_directory, everyone, Rights::ALL).await?,
             "grants" => _ = client.grants().on(large_directory).await?,
-            "verify" => client.verify_all("background/1", &Verification::default()).await?,
+            "verify" => client.verify_all("background/2", &Verification::default()).await?,
             "move" => {
                 tree.move_name(large_directory.clone(), new_name.clone()).await?;
                 tree.move_name(new_name, large_directory).await?;

@@ -30,8 +30,8 @@ async fn chains_continue(stage: &Stage<'_>) {
         stage.wait(seconds(8)).await;
     }
 
-    let old_leader = stage.inject(Stop, Leader).await;
     stage.rolling_restart(Storage(1)).await;
+    let old_leader = stage.inject(Stop, Leader).await;
     stage.upload("d", kib(20)).await;
     stage.wait(seconds(12)).await;
     stage.expect_restore_points(AllStorage, 5).await;

@@ -24,6 +24,8 @@ const SNAPSHOT_PERCENTS: [u64; 5] = [59, 79, 67, 53, 73];
 const SPARE_PERCENT: u64 = 25;
 /// Size of the whole log up to which it is kept for a [`LogUser`], in percent of the snapshot.
 const RETAINED_PERCENT_MAX: u64 = 150;
+/// Nothing is kept for a [`LogUser`] if the snapshot is smaller, because copying it is cheap.
+const RETAINING_SNAPSHOT_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// How long entries are kept after a user has last asked for them.
 const RETAIN_FOR: Duration = Duration::from_secs(2 * 60 * 60);
 /// Maximum bytes that one purge removes. Writes to the log wait meanwhile.
@@ -108,7 +110,9 @@ pub(super) struct SnapshotExtent {
 impl StateMachine {
     /// Keeps the log entries from `first` on for `user`, within limits of time and size.
     pub(super) fn retain_log(&self, user: LogUser, first: u64) {
-        self.retention().retain(user, first);
+        if self.snapshot_bytes() >= RETAINING_SNAPSHOT_BYTES_MIN {
+            self.retention().retain(user, first);
+        }
     }
 }
 

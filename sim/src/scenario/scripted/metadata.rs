@@ -258,11 +258,11 @@ async fn follower_far_behind(stage: &Stage<'_>) {
 /// Minimum number of log entries between two snapshots, in scenarios with frequent snapshots.
 const FREQUENT_SNAPSHOT_ENTRIES: u64 = 150;
 
-/// Maximum log length in `snapshots_under_load`, which writes about 4,000 entries.
+/// Maximum log length in `snapshots_under_load`, which writes about 5,000 entries.
 ///
-/// A snapshot is due when the log is as large as the last snapshot. Stored replies and the trash
-/// make each snapshot almost three times as large as the one before.
-const LOG_ENTRIES_MAX: usize = 3_000;
+/// The log gets about as large as the last snapshot. Stored replies and the trash make the state
+/// grow as fast as the log, so up to two thirds of all entries stay.
+const LOG_ENTRIES_MAX: usize = 3_600;
 
 /// Raft logs stay short under load, even if the leader dies while it sends a snapshot.
 async fn snapshots_under_load(stage: &Stage<'_>) {

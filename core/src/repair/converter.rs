@@ -26,7 +26,7 @@ use crate::health::Problem;
 use crate::id::{BlobNumber, ChunkId, Epoch, NodeId};
 use crate::limit::{
     CODING_BACKUP_AGE_MS, CODING_STEPS_MAX, CONVERSION_STALL_S, ENCODING_BYTES_PER_NODE_MAX,
-    ENCODINGS_PER_NODE_MAX, TROUBLED_NODES_MAX,
+    ENCODINGS_PER_NODE_MAX, SWEEP_PAUSE_MS, TROUBLED_NODES_MAX,
 };
 use crate::meta::{AdvanceCoding, CodingStep};
 use crate::scan::{PacedScan, ScanKind, ScanRecord};
@@ -599,8 +599,8 @@ pub fn conversion_time(
     let transfer_ms = (bytes / 4 * 3).checked_div(bytes_per_ms)?;
     let planning_ms = groups * 1000 / LEADER_GROUPS_PER_S.min(disks * DISK_GROUPS_PER_S);
 
-    // The last groups still wait for a backup, and for the deletion of their replicas.
-    let backup_ms = if bytes > 0 { CODING_BACKUP_AGE_MS } else { 0 };
+    // The last groups still wait for a backup, and for the next scan of the repair index.
+    let backup_ms = if bytes > 0 { CODING_BACKUP_AGE_MS + SWEEP_PAUSE_MS } else { 0 };
     Some(Duration::from_millis(transfer_ms.max(planning_ms) + backup_ms))
 }
 

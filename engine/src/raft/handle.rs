@@ -386,8 +386,6 @@ impl RaftHandle {
             // A deposed leader's shorter log would look like a different one.
             self.read_index().await?;
         } else if !self.continues_backup(reader, position) {
-            // A new leader must not offer a base that ends before the chain that it replaces.
-            self.settle().await?;
             self.check_leadership()?;
         }
         backup::read_page(&self.local, reader, position).await

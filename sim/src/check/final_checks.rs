@@ -3,7 +3,8 @@
 
 use crate::check::backups::{BACKUPS_ARE_WHOLE, BACKUPS_EQUAL_STATE};
 use crate::check::claims::{
-    ADVICE_IS_SAFE, CLAIMED_LOSSES_ARE_SURVIVED, FREE_SPACE_IS_REAL, REPAIR_LEAVES_SPACE,
+    ADVICE_IS_SAFE, CLAIMED_LOSSES_ARE_SURVIVED, FREE_SPACE_IS_REAL, QUICK_CHECKS_MISS_NOTHING,
+    REPAIR_LEAVES_SPACE,
 };
 use crate::check::freshness::READS_ARE_FRESH;
 use crate::check::history::Outcome;
@@ -219,6 +220,7 @@ pub const GUARANTEES: &[(&str, &str)] = &[
         CLAIMED_LOSSES_ARE_SURVIVED,
         "Files survive every loss that `status`, `erasure status` or `maintenance` allows.",
     ),
+    (QUICK_CHECKS_MISS_NOTHING, "The census adds up, and hides no chunk at risk."),
     (FREE_SPACE_IS_REAL, "The bytes that `df` shows as free can be written."),
     (REPAIR_LEAVES_SPACE, "Temporary replicas leave space for writes."),
     (ADVICE_IS_SAFE, "A command that `status` advises loses no data."),

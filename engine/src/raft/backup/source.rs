@@ -79,6 +79,7 @@ pub enum BackupDefect {
 fn describe_loss(intact_until: &Option<u64>, named_last: &Option<u64>) -> String {
     match (*intact_until, *named_last) {
         (None, _) => String::new(),
+        (Some(intact), Some(last)) if last == intact + 1 => format!(": log entry {last} is lost"),
         (Some(intact), Some(last)) if last > intact => {
             format!(": the log entries {} to {last} are lost", intact + 1)
         }

@@ -6,7 +6,7 @@ use dfs_core::id::NodeId;
 use dfs_core::wire::metadata::{ChunkTotals, CountMethod};
 
 /// Name of the guarantee that a quick check finds every chunk at risk.
-const QUICK_CHECKS_MISS_NOTHING: &str = "quick-checks-miss-nothing";
+pub const QUICK_CHECKS_MISS_NOTHING: &str = "quick-checks-miss-nothing";
 /// How often the answers must differ. The cluster can change between the requests.
 const ATTEMPTS: usize = 4;
 

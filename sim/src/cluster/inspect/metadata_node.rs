@@ -2,6 +2,7 @@
 
 use super::state_tables::{StateTables, TableReader};
 use super::{InspectedNode, MetadataNodeView};
+use crate::check::claims::QUICK_CHECKS_MISS_NOTHING;
 use crate::check::verdict::Failure;
 use dfs_core::id::ChunkId;
 use dfs_core::meta::inspect::{check_delegations, find_census_error};
@@ -98,7 +99,7 @@ pub(super) fn read_state(
 
     let census_error = find_census_error(&StoreView(&*store), &StoreView(&*store));
     if let Some(detail) = census_error.map_err(|error| node.unreadable(error))? {
-        return Err(Failure::correctness("the-census-adds-up", detail));
+        return Err(Failure::correctness(QUICK_CHECKS_MISS_NOTHING, detail));
     }
 
     let mut all_chunks = BTreeMap::new();

@@ -325,13 +325,17 @@ impl BackupStore {
     /// Makes `chain`, which is durable at `path`, the current one.
     fn commit(&mut self, chain: Chain, path: String) -> io::Result<()> {
         let damaged_chain = self.record.damaged.take().filter(|old| old.history == chain.history);
+        // An old chain without increments that ends at the same entry adds no restore point.
+        let duplicate_chain =
+            self.chain().filter(|old| old.tip.increments == 0 && old.path() == chain.path());
+
         self.record.chain = Some(chain);
         self.record.previous_path = path;
         self.save()?;
         self.rename_chain(chain)?;
 
-        if let Some(damaged_chain) = damaged_chain {
-            let path = damaged_chain.path();
+        if let Some(obsolete_chain) = damaged_chain.or(duplicate_chain) {
+            let path = obsolete_chain.path();
             let path = if path == chain.path() { set_aside(&path) } else { path };
             unless_missing(self.disk.remove(&path))?;
         }

@@ -221,18 +221,30 @@ fn a_base_resumes_after_a_restart_and_must_catch_up_with_the_old_chain() {
 #[test]
 fn three_restore_points_stay_and_the_last_one_before_a_recovery() {
     let mut holder = Holder::new();
-    holder.begin_base(History(0), 8);
-    holder.finish_base(10);
     holder.extend(11);
-    assert_eq!(holder.files(), [10, 11]);
+    holder.begin_base(History(0), 8);
+    holder.finish_base(11);
     holder.extend(12);
-    assert_eq!(holder.files(), [12]);
+    assert_eq!(holder.files(), [11, 12]);
+    holder.extend(13);
+    assert_eq!(holder.files(), [13]);
 
     holder.begin_base(History(1 << 30), 100);
     holder.finish_base(101);
     (102..110).for_each(|last| holder.extend(last));
     holder.store.remove_older().unwrap();
-    assert_eq!(holder.files(), [12, 109]);
+    assert_eq!(holder.files(), [13, 109]);
+}
+
+#[test]
+fn a_repeated_base_displaces_no_restore_point() {
+    // A leader of 0.2.0 sends only bases, even if nothing changed.
+    let mut holder = Holder::new();
+    for last in [11, 12, 12] {
+        holder.begin_base(History(0), 8);
+        holder.finish_base(last);
+    }
+    assert_eq!(holder.files(), [10, 11, 12]);
 }
 
 #[test]

@@ -28,6 +28,9 @@ use crate::refusal::Refusal;
 use crate::wire::metadata::{FindReceipts, FoundReceipts, ReceiptFilter};
 use serde::{Deserialize, Serialize};
 
+/// Maximum number of receipts that one request searches.
+const SEARCHED_RECEIPTS_MAX: u64 = RECEIPTS_KEPT_MAX / 4;
+
 /// Records the results of repair orders that a storage node has executed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordReceipts {
@@ -408,14 +411,16 @@ pub fn receipts(
     RECEIPTS.rows(view, first..u64::MAX, limit.min(REPAIR_PAGE_MAX))
 }
 
-/// Filters the [`REPAIR_PAGE_MAX`] repair results before the cursor, and returns them newest first.
+/// Searches the repair results before the cursor, and returns the matches newest first.
+///
+/// Stops after the first page with a match, so a reply has at most [`REPAIR_PAGE_MAX`] results.
 pub fn find_receipts(
     view: &dyn StateReader,
     request: &FindReceipts,
 ) -> Result<FoundReceipts, StateError> {
     let QueueBounds { first: oldest, next } = RECEIPTS.bounds(view)?;
-    let end = next.min(request.before);
-    let first = end.saturating_sub(REPAIR_PAGE_MAX as u64);
+    let mut end = next.min(request.before);
+    let search_start = oldest.max(end.saturating_sub(SEARCHED_RECEIPTS_MAX));
 
     let matches_filter = |receipt: &ReceiptRecord| match (request.filter, &receipt.change) {
         (ReceiptFilter::Chunk(number, index), _) => {
@@ -427,7 +432,13 @@ pub fn find_receipts(
         (ReceiptFilter::Node(node), _) => receipt.source == node,
     };
 
-    let page = RECEIPTS.rows(view, first..end, REPAIR_PAGE_MAX)?.into_iter().rev();
-    let receipts = page.map(|(_, receipt)| receipt).filter(matches_filter).collect();
-    Ok(FoundReceipts { receipts, before: (first > oldest).then_some(first) })
+    let mut receipts = Vec::new();
+    while receipts.is_empty() && end > search_start {
+        let first = search_start.max(end.saturating_sub(REPAIR_PAGE_MAX as u64));
+        let page = RECEIPTS.rows(view, first..end, REPAIR_PAGE_MAX)?.into_iter().rev();
+        receipts.extend(page.map(|(_, receipt)| receipt).filter(matches_filter));
+        end = first;
+    }
+
+    Ok(FoundReceipts { receipts, before: (end > oldest).then_some(end) })
 }

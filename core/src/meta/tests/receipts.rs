@@ -389,6 +389,26 @@ fn the_newest_receipts_are_kept() {
 }
 
 #[test]
+fn a_few_requests_search_all_receipts() {
+    let mut machine = Machine::with_nodes(4);
+    let blob = machine.upload_blob("a", 1);
+    record(&mut machine, 1, vec![copied_receipt(blob, 0, 3, 1, None)]);
+    machine.tamper(|state| RECEIPTS.skip_to(state, RECEIPTS_KEPT_MAX - 1).unwrap());
+    record(&mut machine, 1, vec![copied_receipt(blob, 0, 4, 1, Some(2))]);
+
+    let mut match_counts = Vec::new();
+    let mut cursor = Some(u64::MAX);
+    while let Some(before) = cursor {
+        let request = FindReceipts { filter: ReceiptFilter::Node(NodeId(1)), before };
+        let reply = find_receipts(&machine.state, &request).unwrap();
+        match_counts.push(reply.receipts.len());
+        cursor = reply.before;
+    }
+
+    assert_eq!(match_counts, [1, 0, 0, 0, 1]);
+}
+
+#[test]
 fn an_entry_full_of_receipts_fits_the_log() {
     let receipt = copied_receipt(BlobNumber(u64::MAX), 15, u64::MAX, u64::MAX, Some(u64::MAX));
     let mark = OrderMark { term: u64::MAX, index: u64::MAX };

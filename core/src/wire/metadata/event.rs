@@ -21,7 +21,7 @@ pub enum ReceiptFilter {
     Node(NodeId),
 }
 
-/// Searches one page of receipts, from the newest to the oldest.
+/// Searches a part of the receipts, from the newest to the oldest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindReceipts {
     /// What to search for.

@@ -15,6 +15,8 @@ use std::io;
 
 /// Free space below which a disk counts as nearly full, in addition to the space for snapshots.
 const RESERVE_BYTES: u64 = 64 * 1024 * 1024;
+/// A disk with free space for this many snapshots is never nearly full.
+const SNAPSHOT_COPIES: u64 = 3;
 
 /// The metadata nodes whose disks are short of space, as far as this node knows.
 #[derive(Debug, Default)]
@@ -41,6 +43,8 @@ impl FullDisks {
 pub struct MetadataSpace {
     /// The size of the metadata state.
     pub state_bytes: u64,
+    /// The size of the current snapshot.
+    pub snapshot_bytes: u64,
     /// The size of the Raft log.
     pub log_bytes: u64,
     /// The size of the snapshots that are being written or received.
@@ -52,13 +56,21 @@ pub struct MetadataSpace {
 impl MetadataSpace {
     /// Returns the free space below which the disk counts as nearly full.
     ///
-    /// The log and a new snapshot can each reach the state's size. Installing the snapshot needs a
-    /// second store.
+    /// The snapshot's size limits the result. The state's size includes deleted rows until they are
+    /// compacted, which may never happen while uploads are refused.
     #[must_use]
     pub fn required_bytes(&self) -> u64 {
+        RESERVE_BYTES + self.growth_bytes().min(SNAPSHOT_COPIES * self.snapshot_bytes)
+    }
+
+    /// Returns how much more space the node may use without any growth of the state.
+    ///
+    /// The log and a new snapshot can each reach the state's size. Installing the snapshot needs a
+    /// second store.
+    fn growth_bytes(&self) -> u64 {
         let log_growth = self.state_bytes.saturating_sub(self.log_bytes);
         let snapshot_growth = self.state_bytes.saturating_sub(self.temporary_bytes);
-        RESERVE_BYTES + log_growth + snapshot_growth + self.state_bytes
+        log_growth + snapshot_growth + self.state_bytes
     }
 
     pub(super) fn is_nearly_full(&self) -> bool {
@@ -69,7 +81,7 @@ impl MetadataSpace {
     ///
     /// The disk needs five times the state, so such growth takes the state's size once more.
     pub(super) fn is_low(&self) -> bool {
-        self.available_bytes < self.required_bytes() + self.state_bytes
+        self.available_bytes < RESERVE_BYTES + self.growth_bytes() + self.state_bytes
     }
 }
 
@@ -93,6 +105,7 @@ impl StateMachine {
         let log_bytes = self.log().map_or(0, |log| log.bytes_from(0));
         Ok(MetadataSpace {
             state_bytes: self.state_bytes(),
+snapshot_bytes: self.snapshot_bytes(),
             log_bytes,
             temporary_bytes,
             available_bytes,
@@ -107,10 +120,24 @@ mod tests {
     const STATE: u64 = 60 << 30;
 
     #[test]
+    fn deleted_rows_in_the_store_cause_a_warning_but_refuse_no_uploads() {
+        let space = MetadataSpace {
+            state_bytes: STATE,
+            snapshot_bytes: STATE / 10,
+            available_bytes: STATE,
+            ..MetadataSpace::default()
+        };
+
+        assert!(space.is_low());
+        assert!(!space.is_nearly_full());
+    }
+
+    #[test]
     fn a_disk_is_low_below_six_times_the_state_and_nearly_full_below_five_in_every_phase() {
         for (log_bytes, temporary_bytes) in [(0, 0), (STATE, 0), (STATE, STATE)] {
             let disk_of = |capacity: u64| MetadataSpace {
                 state_bytes: STATE,
+snapshot_bytes: STATE,
                 log_bytes,
                 temporary_bytes,
                 available_bytes: RESERVE_BYTES + capacity - 2 * STATE - log_bytes - temporary_bytes,

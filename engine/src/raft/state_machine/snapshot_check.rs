@@ -111,6 +111,14 @@ impl StateMachine {
         }
 
         let turn = self.0.building.clone().lock_owned().await;
+
+        // Wait until a diverged state is replaced. Its snapshot could be newer than the leader's,
+        // and would then stay and bring that state back.
+        if self.has_diverged() {
+            requests.check.notify_one();
+            return;
+        }
+
         let is_too_old = !self.snapshot_includes(requests.required_index.load(Ordering::Relaxed));
         let is_requested = requests.replace.swap(false, Ordering::Relaxed);
         if !is_requested && !is_too_old {

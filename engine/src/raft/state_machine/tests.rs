@@ -250,3 +250,25 @@ async fn the_snapshot_of_a_state_that_was_replaced_meanwhile_is_discarded() {
     machine.restore(older.snapshot).await.unwrap();
     assert_eq!(builder.build_snapshot().await.unwrap().meta, older.meta);
 }
+
+#[tokio::test]
+async fn a_requested_snapshot_waits_while_the_state_has_diverged() {
+    let world = World::production("test");
+    let stores = Arc::new(MemoryStores::default());
+    let host = Machine::new();
+    let mut machine =
+        StateMachine::open(&world.scope, host.disk(), stores, Default::default()).await.unwrap();
+
+    apply_all(&mut machine, vec![entry(1, Tick)]).await;
+    let correct = machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
+    apply_all(&mut machine, vec![entry(2, Tick)]).await;
+    machine.mark_diverged().await.unwrap();
+
+    machine.request_snapshot_after_log_error(&io::ErrorKind::InvalidData.into());
+    machine.check_snapshot().await;
+    machine.roll_back_to(correct.snapshot).await.unwrap();
+    assert!(!machine.has_diverged());
+
+    machine.check_snapshot().await;
+    assert!(machine.has_unreported_snapshot());
+}

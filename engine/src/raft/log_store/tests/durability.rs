@@ -370,6 +370,34 @@ fn a_start_skips_applied_segments_and_still_finds_their_entries() {
 }
 
 #[test]
+fn a_start_that_skips_segments_finds_the_same_log_after_any_change() {
+    let append = |term, first| Step::Append { term, first, count: 3, bytes: 9_000 };
+    let machine = Machine::new();
+    let log_id = 7;
+    let mut log = Segments::create(machine.disk(), log_id, NODE, SEGMENT).unwrap();
+
+    // Term 2 replaces entries of term 1, and a later leader brings them back within one segment.
+    let mut steps: Vec<Step> = (0..21).step_by(3).map(|first| append(1, first)).collect();
+    let short_term = Step::Append { term: 2, first: 17, count: 1, bytes: 10 };
+    steps.extend([Step::Truncate(16), short_term, Step::Vote(3), Step::Truncate(16)]);
+    steps.extend((17..35).step_by(3).map(|first| append(1, first)));
+
+    // The second purge follows a snapshot that ends beyond the log, in the same term.
+    steps.extend([8, 99].map(|upto| Step::Purge { term: 1, upto }));
+    steps.extend((100..118).step_by(3).map(|first| append(1, first)));
+
+    let mut expected = Expected::default();
+    for step in steps {
+        apply(&mut log, &step).unwrap();
+        expected.apply(&step);
+
+        let disk = machine.duplicate().disk();
+        let reopened_log = Segments::open(disk, SEGMENT, log.head.last).unwrap().unwrap();
+        assert!(Expected::of(&reopened_log) == expected, "{step:?}");
+    }
+}
+
+#[test]
 fn a_start_finds_damage_in_unapplied_entries_and_after_a_failed_read() {
     let machine = Machine::new();
     drop(long_log(&machine));

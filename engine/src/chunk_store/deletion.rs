@@ -20,9 +20,9 @@ use std::ops::AddAssign;
 
 /// Maximum number of records that are deleted at once. Writers wait meanwhile.
 pub const RECORDS_AT_ONCE: usize = 256;
-/// A batch takes no further blob once it touches this many segments. Each costs an open file and an
-/// fdatasync, and writers wait meanwhile.
-const SEGMENTS_AT_ONCE: usize = 16;
+/// Maximum number of segments that one job of the flush worker deletes from. Each costs an open
+/// file and an fdatasync, and writers wait meanwhile.
+pub const SEGMENTS_AT_ONCE: usize = 16;
 /// Maximum number of blobs whose records are looked up at once.
 const BLOBS_AT_ONCE: usize = 1024;
 
@@ -131,19 +131,37 @@ impl ClaimedRecords {
         self.records.iter().map(|record| &record.key)
     }
 
-    /// Deletes the records and frees their space. Must run on the flush worker.
+    /// Returns true if no record is left to delete.
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    /// Removes and returns the records in the first [`SEGMENTS_AT_ONCE`] segments.
+    fn take_batch(&mut self) -> Vec<IndexedRecord> {
+        let mut segments = BTreeSet::new();
+        let is_in_batch = |record: &mut IndexedRecord| {
+            let segment = record.location.position.segment;
+            if segments.len() < SEGMENTS_AT_ONCE {
+                segments.insert(segment);
+            }
+            segments.contains(&segment)
+        };
+        self.records.extract_if(.., is_in_batch).collect()
+    }
+
+    /// Deletes the next batch of records and frees their space. Must run on the flush worker.
     ///
     /// Fails if a record's space cannot be freed, because rebuilding the index would bring that
     /// record back. A retry succeeds, since the record has left the index, and every later deletion
     /// tries again to free the space.
-    pub fn delete(&self, stored: &StoredRecords) -> Result<DeletionCounts, StoreError> {
+    pub fn delete_batch(&mut self, stored: &StoredRecords) -> Result<DeletionCounts, StoreError> {
         if stored.health.is_failed() {
             return Err(StoreError::Failed);
         }
 
         // `open_holes` lists the records that were deleted earlier, but whose space could not be
         // freed.
-        let records = &self.records;
+        let records = &self.take_batch();
         if records.is_empty() && stored.open_holes.lock().is_empty() {
             return Ok(DeletionCounts::default());
         }

@@ -183,14 +183,22 @@ impl ChunkStore {
     /// As for [`ChunkStore::delete`].
     pub async fn delete_claimed(
         &self,
-        records: ClaimedRecords,
+        mut records: ClaimedRecords,
     ) -> Result<DeletionCounts, StoreError> {
-        let stored = self.stored.clone();
-        self.workers
-            .flushes
-            .run(move || records.delete(&stored))
-            .await
-            .map_err(|_| StoreError::Stopping)?
+        let mut counts = DeletionCounts::default();
+        loop {
+            // Each batch is a job of its own, so that writes are flushed in between.
+            let stored = self.stored.clone();
+            let job = self.workers.flushes.run(move || (records.delete_batch(&stored), records));
+            let (outcome, rest) = job.await.map_err(|_| StoreError::Stopping)?;
+            counts += outcome?;
+
+            if rest.is_empty() {
+                return Ok(counts);
+            }
+            self.stored.health.check()?;
+            records = rest;
+        }
     }
 
     /// Returns up to `limit` stored chunks, ordered by key, beginning after the key `after`.

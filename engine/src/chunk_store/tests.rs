@@ -7,6 +7,7 @@ mod formats;
 mod fuzz;
 mod long_reads;
 pub(crate) mod machine;
+mod many_segments;
 mod power;
 mod sectors;
 

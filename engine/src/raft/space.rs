@@ -105,7 +105,7 @@ impl StateMachine {
         let log_bytes = self.log().map_or(0, |log| log.bytes_from(0));
         Ok(MetadataSpace {
             state_bytes: self.state_bytes(),
-snapshot_bytes: self.snapshot_bytes(),
+            snapshot_bytes: self.snapshot_bytes(),
             log_bytes,
             temporary_bytes,
             available_bytes,
@@ -137,7 +137,7 @@ mod tests {
         for (log_bytes, temporary_bytes) in [(0, 0), (STATE, 0), (STATE, STATE)] {
             let disk_of = |capacity: u64| MetadataSpace {
                 state_bytes: STATE,
-snapshot_bytes: STATE,
+                snapshot_bytes: STATE,
                 log_bytes,
                 temporary_bytes,
                 available_bytes: RESERVE_BYTES + capacity - 2 * STATE - log_bytes - temporary_bytes,

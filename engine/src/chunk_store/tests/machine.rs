@@ -44,6 +44,8 @@ struct State {
     refuse_deallocations: bool,
     capacity: u64,
     bytes_read: u64,
+    /// The paths that were opened or listed.
+    visited_paths: BTreeSet<String>,
     defects: Defects,
     locked: bool,
     directories: BTreeSet<String>,
@@ -105,6 +107,7 @@ impl Machine {
             refuse_deallocations: false,
             capacity: 1 << 30,
             bytes_read: 0,
+            visited_paths: BTreeSet::new(),
             defects: Defects::default(),
             locked: false,
             directories: BTreeSet::new(),
@@ -233,6 +236,11 @@ impl Machine {
     /// Returns the number of bytes that were read from files since the last call.
     pub fn take_bytes_read(&self) -> u64 {
         std::mem::take(&mut self.0.lock().bytes_read)
+    }
+
+    /// Returns the paths that were opened or listed since the last call.
+    pub fn take_visited_paths(&self) -> BTreeSet<String> {
+        std::mem::take(&mut self.0.lock().visited_paths)
     }
 
     /// Lets `access` read or damage the content of a file, and then makes that content durable.
@@ -377,6 +385,8 @@ impl MachineDisk {
 
 impl Disk for MachineDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
+        self.machine.0.lock().visited_paths.insert(path.to_owned());
+
         let existing_inode =
             self.machine.with(self.incarnation, |state| Ok(state.names.get(path).copied()))?;
         let inode = match existing_inode {
@@ -415,6 +425,8 @@ impl Disk for MachineDisk {
     }
 
     fn list(&self, path: &str) -> io::Result<Vec<String>> {
+        self.machine.0.lock().visited_paths.insert(path.to_owned());
+
         let prefix = format!("{path}/");
         self.machine.with(self.incarnation, |state| {
             Ok(state

@@ -33,6 +33,7 @@
 mod audit;
 mod backlog;
 mod balancer;
+mod conversion_estimate;
 mod converter;
 mod deletion_history;
 mod explanation;
@@ -59,7 +60,8 @@ use crate::format::Added;
 pub use audit::{AUDIT_PACE, assess_audited};
 pub use backlog::{DegradedBlobs, GroupNeeds, RepairBacklog, assess};
 pub use balancer::{BalanceLeft, BalanceState, BalanceSummary, Balancer};
-pub use converter::{CodingProgress, Converter, conversion_time};
+pub use conversion_estimate::ConversionEstimate;
+pub use converter::{CodingProgress, Converter};
 pub use deletion_history::{DeletionHistory, DeletionPermit};
 pub use explanation::{ChunkExplanation, ExplainedStripe, NodeVerdict, explain};
 pub use lease::OrderLeases;
@@ -68,6 +70,7 @@ pub use pace::{HeartbeatPace, RepairPace, RoundCost};
 pub use plan::{ClusterView, RepairPlan, WaitReason, WaitingChunk, plan};
 pub use scan_schedule::{GroupScan, RecordedNeed, ScanCursor, ScanRange, ScanSchedule};
 pub use search::SearchPage;
+pub use spread::SPREAD_PACE;
 pub use stripe::{ChunkRedundancy, CodingFacts, ParityFacts, StripeFacts, needs_six_hosts};
 
 use crate::capacity::NodeSpace;

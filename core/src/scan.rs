@@ -44,6 +44,8 @@ pub enum ScanKind {
     RaftScrub,
     /// A storage node verifies the checksums of its metadata backup. The items are bytes.
     Backup,
+    /// The leader looks for groups that depend on one host or zone, although there are others.
+    Spread,
 }
 
 impl ScanKind {
@@ -61,6 +63,7 @@ impl ScanKind {
             ScanKind::DiskCheck => "disk-check",
             ScanKind::RaftScrub => "raft-scrub",
             ScanKind::Backup => "backup-check",
+            ScanKind::Spread => "spread",
         }
     }
 }

@@ -652,7 +652,7 @@ impl RepairState {
             }
             // Check the group again at once, because it may need further repair.
             if receipt.reports_loss() {
-                progress.backlog.add_suspect(group, now);
+                progress.backlog.add_loss(group, now);
             }
             if copied_bytes.is_some() {
                 progress.balancer.handle_copied();
@@ -742,7 +742,7 @@ impl RepairState {
         let mut summary = RepairSummary {
             listened: true,
             swept,
-            more: backlog.is_nearly_full(),
+            more: backlog.is_nearly_full() || schedule.is_catching_up(),
             copies_under_way: leases.copies() as u64,
             verifies_under_way: leases.verifies() as u64,
             copies_made: progress.copies_made,
@@ -765,6 +765,11 @@ impl RepairState {
             summary.lacking += needs.lacking;
             summary.copies_missing += u64::from(needs.copies_missing);
             summary.bytes_missing += needs.bytes_missing;
+        }
+
+        // An empty backlog proves nothing until the scans have found the groups that it dropped.
+        if summary.chunks_below == 0 && schedule.is_catching_up() {
+            summary.swept = None;
         }
 
         summary.eta = progress.time_remaining(&observation.nodes, bytes_to_copy, now);

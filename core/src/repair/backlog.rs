@@ -267,6 +267,8 @@ pub struct RepairBacklog {
     unreadable: usize,
     /// Number of chunks that are confined to one host.
     confined: u64,
+    /// True if a group that lacks replicas was rejected or evicted, until the leader takes note.
+    has_dropped_loss: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -372,6 +374,7 @@ impl RepairBacklog {
             None => BacklogEntry { needs, since: now, due: now, waits: None, stuck: false },
         };
         if !self.make_space_for(&entry) {
+            self.has_dropped_loss |= needs.chunks_below > 0;
             return None;
         }
 
@@ -387,6 +390,17 @@ impl RepairBacklog {
         if self.unverified < REPAIR_BACKLOG_VERIFIES_MAX / 4 {
             self.add_unassessed(id, now);
         }
+    }
+
+    /// Adds a group in which a node has lost a replica, even if many groups wait for a check.
+    pub fn add_loss(&mut self, id: GroupId, now: Duration) {
+        self.add_unassessed(id, now);
+        self.has_dropped_loss |= !self.groups.contains_key(&id);
+    }
+
+    /// Returns true if a group that lacks replicas has found no space since the last call.
+    pub fn take_dropped_loss(&mut self) -> bool {
+        std::mem::take(&mut self.has_dropped_loss)
     }
 
     /// Makes a group due now, because one step of its repair, move or conversion has ended.
@@ -437,6 +451,7 @@ impl RepairBacklog {
             return false;
         }
 
+        self.has_dropped_loss |= self.groups[&victim].needs.chunks_below > 0;
         self.take(victim).is_some()
     }
 

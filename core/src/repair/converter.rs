@@ -8,6 +8,7 @@
 //! [`plan`](super::plan()) distributes its shards. So a new leader finishes the conversions of the
 //! previous one.
 
+use super::conversion_estimate::conversion_traffic;
 use super::lease::NodeProcess;
 use super::search::{GroupSearch, SearchPage};
 use super::stripe::{StripeFacts, strictest_limit};
@@ -25,8 +26,8 @@ use crate::erasure::{
 use crate::health::Problem;
 use crate::id::{BlobNumber, ChunkId, Epoch, NodeId};
 use crate::limit::{
-    CODING_BACKUP_AGE_MS, CODING_STEPS_MAX, CONVERSION_STALL_S, ENCODING_BYTES_PER_NODE_MAX,
-    ENCODINGS_PER_NODE_MAX, SWEEP_PAUSE_MS, TROUBLED_NODES_MAX,
+    CODING_STEPS_MAX, CONVERSION_STALL_S, ENCODING_BYTES_PER_NODE_MAX, ENCODINGS_PER_NODE_MAX,
+    TROUBLED_NODES_MAX,
 };
 use crate::meta::{AdvanceCoding, CodingStep};
 use crate::scan::{PacedScan, ScanKind, ScanRecord};
@@ -43,10 +44,6 @@ use std::time::Duration;
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Minimum pause before a step is proposed again. The log may have lost or skipped it.
 const REPEAT_PAUSE: Duration = Duration::from_secs(5);
-/// About how many groups per second the leader can take through all stages of a conversion.
-const LEADER_GROUPS_PER_S: u64 = 500;
-/// About how many groups per second each disk adds, whatever the bandwidth budget allows.
-const DISK_GROUPS_PER_S: u64 = 30;
 /// Maximum number of samples of earlier metadata states that the converter keeps.
 const MARKS_MAX: usize = 256;
 /// How many samples of the metadata's state are taken in a period of `erasure_after_ms`.
@@ -584,26 +581,6 @@ impl Converter {
     }
 }
 
-/// Estimates how long `disks` disks take to code `groups` groups with `bytes` of data in all.
-///
-/// Returns `None` if the bandwidth budget is zero.
-#[must_use]
-pub fn conversion_time(
-    bytes: u64,
-    groups: u64,
-    disks: u64,
-    settings: &ClusterSettings,
-) -> Option<Duration> {
-    // The traffic is 3/4 of the data: 1/2 for the parity, and 1/4 for data chunks that move.
-    let bytes_per_ms = (settings.rebalance_mib_per_s << 20) * disks / 1000;
-    let transfer_ms = (bytes / 4 * 3).checked_div(bytes_per_ms)?;
-    let planning_ms = groups * 1000 / LEADER_GROUPS_PER_S.min(disks * DISK_GROUPS_PER_S);
-
-    // The last groups still wait for a backup, and for the next scan of the repair index.
-    let backup_ms = if bytes > 0 { CODING_BACKUP_AGE_MS + SWEEP_PAUSE_MS } else { 0 };
-    Some(Duration::from_millis(transfer_ms.max(planning_ms) + backup_ms))
-}
-
 /// Returns true if users can read the group's file, and each chunk has exactly its replicas.
 fn is_healthy(group: &GroupFacts, view: &ClusterView<'_>) -> bool {
     group.purpose == FileStatus::Visible
@@ -674,8 +651,7 @@ fn order_encoding(
     };
     let stripes = shape.stripes(group.group).map(sources_of).collect::<Option<_>>()?;
 
-    // Charge the budget for the expected traffic: the parity, and about a quarter of the data.
-    let bytes = shape.parity_bytes() + shape.bytes() / 4;
+    let bytes = conversion_traffic(shape.bytes(), shape.parity_bytes());
     let node = candidates.into_iter().find(|node| balancer.spend(*node, bytes))?;
 
     // The order is identified by the group's first parity chunk.

@@ -13,8 +13,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The pause after a pass is at least this many times as long as its first page takes to read.
+/// A range is slow if one of its pages takes this long to read.
+const SLOW_READ_MIN: Duration = Duration::from_millis(100);
+/// A slow range pauses this many times as long as the slowest pages of all ranges take together.
 const SLOW_READ_PAUSE_FACTOR: u32 = 20;
+/// The shortest pause between two passes.
+const SWEEP_PAUSE_MIN: Duration = Duration::from_millis(SWEEP_PAUSE_MS);
 /// The longest pause between two passes.
 const SWEEP_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
 
@@ -78,16 +82,18 @@ struct ScanProgress {
     turn: u64,
     /// When the scan last reached its end.
     ended: Option<Duration>,
-    /// How long the first page took to read in the last two passes.
+    /// How long the slowest page took to read in the current pass.
+    slowest_read: Duration,
+    /// The same for the last two finished passes.
     read_times: [Duration; 2],
+    /// How many passes must end before one has begun after the backlog last dropped a loss.
+    passes_to_catch_up: u8,
 }
 
 impl ScanProgress {
-    /// Returns the pause after a pass. A single slow read does not lengthen it.
-    fn pause(&self) -> Duration {
-        let read_time = self.read_times[0].min(self.read_times[1]);
-        (read_time * SLOW_READ_PAUSE_FACTOR)
-            .clamp(Duration::from_millis(SWEEP_PAUSE_MS), SWEEP_PAUSE_MAX)
+    /// Returns how long the slowest page of a pass usually takes. One slow pass does not count.
+    fn read_time(&self) -> Duration {
+        self.read_times[0].min(self.read_times[1])
     }
 }
 
@@ -175,14 +181,36 @@ impl ScanSchedule {
     /// After a large repair, even an empty range is slow: the key-value store passes over millions
     /// of deleted keys until it has compacted them. Such a range is read less often.
     pub fn note_read_time(&mut self, page: &GroupScan, duration: Duration) {
-        if let Some(progress) = self.scans.get_mut(&page.range).filter(|_| page.after.is_none()) {
-            progress.read_times = [progress.read_times[1], duration];
+        if let Some(progress) = self.scans.get_mut(&page.range) {
+            progress.slowest_read = progress.slowest_read.max(duration);
         }
+    }
+
+    /// Notes that the backlog had no space for a group that lacks replicas.
+    ///
+    /// The scans for missing replicas then keep their shortest pause until they have caught up.
+    pub fn handle_dropped_loss(&mut self) {
+        for (_, progress) in self.scans.iter_mut().filter(|(range, _)| range.finds_losses()) {
+            // A running pass may already be past the group.
+            progress.passes_to_catch_up = if progress.after.is_some() { 2 } else { 1 };
+            if let Some(ended) = progress.ended {
+                progress.due = progress.due.min(ended + SWEEP_PAUSE_MIN);
+            }
+        }
+    }
+
+    /// Returns true if groups that lack replicas may be waiting for a scan to find them again.
+    #[must_use]
+    pub fn is_catching_up(&self) -> bool {
+        self.scans.values().any(|progress| progress.passes_to_catch_up > 0)
     }
 
     /// Records that a page was read. `next` is where the scan continues, or `None` if it has
     /// reached its end.
     pub fn read(&mut self, page: &GroupScan, next: Option<ScanCursor>, now: Duration) {
+        let other_scans = self.scans.iter().filter(|(range, _)| **range != page.range);
+        let other_read_time: Duration = other_scans.map(|(_, scan)| scan.read_time()).sum();
+
         // Ignore the page if its scan ended or restarted while it was being read.
         let is_next = |progress: &&mut ScanProgress| {
             progress.number == page.number && progress.after == page.after
@@ -190,7 +218,7 @@ impl ScanSchedule {
         let Some(progress) = self.scans.get_mut(&page.range).filter(is_next) else { return };
 
         self.pages += 1;
-        progress.due = if next.is_some() { now } else { now + progress.pause() };
+        progress.due = now;
         progress.turn = self.pages;
         progress.after = next;
         if progress.after.is_some() {
@@ -199,6 +227,18 @@ impl ScanSchedule {
 
         // The pass is complete.
         progress.ended = Some(now);
+        progress.passes_to_catch_up = progress.passes_to_catch_up.saturating_sub(1);
+        progress.read_times = [progress.read_times[1], std::mem::take(&mut progress.slowest_read)];
+
+        // A slow range backs off, unless it may hold the rest of a large repair or drain.
+        let has_many_losses = page.range.finds_losses() && page.after.is_some();
+        let is_slow = progress.read_time() >= SLOW_READ_MIN;
+        let pause = if is_slow && !has_many_losses && progress.passes_to_catch_up == 0 {
+            (progress.read_time() + other_read_time) * SLOW_READ_PAUSE_FACTOR
+        } else {
+            SWEEP_PAUSE_MIN
+        };
+        progress.due = now + pause.clamp(SWEEP_PAUSE_MIN, SWEEP_PAUSE_MAX);
     }
 
     /// Returns when the scans for missing replicas last completed: the oldest of their end times.

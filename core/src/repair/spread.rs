@@ -8,7 +8,17 @@
 //! their records. The [census](crate::meta::CensusView::badly_spread) finds them.
 
 use super::{ChunkFacts, KnownNodes};
+use crate::limit::{CENSUS_PAGE_GROUPS, SWEEP_PAUSE_MS};
 use crate::location::DomainKind;
+use crate::scan::ScanPace;
+use std::time::Duration;
+
+/// The pace of the search for badly spread groups. It repeats, because repair may drop them.
+pub const SPREAD_PACE: ScanPace = ScanPace {
+    page_pause: Duration::from_secs(1),
+    pass_pause: Some(Duration::from_millis(SWEEP_PAUSE_MS)),
+    stored_items_min: 2 * CENSUS_PAGE_GROUPS as u64,
+};
 
 /// A chunk with all replicas on one host is as urgent as one with this many live replicas.
 ///

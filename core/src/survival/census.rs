@@ -22,6 +22,8 @@ pub struct Exposure {
 /// One page of the search for groups that repair should spread.
 #[derive(Clone, Debug, Default)]
 pub struct SpreadPage {
+    /// The number of groups that were searched.
+    pub rows: u64,
     /// The groups that were found.
     pub groups: Vec<GroupId>,
     /// The next page begins after this group; absent after the last page.

@@ -60,6 +60,8 @@ const WRITE_WAITS_FOR: Duration = Duration::from_secs(30);
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(90);
 /// Maximum number of unreleased parts of the freed list. Beyond it, adjacent parts are merged.
 const PARTS_MAX: usize = 256;
+/// Maximum number of freed blobs that are read to find out how much is being deleted.
+const SUMMED_BLOBS_MAX: usize = 4096;
 /// Number of pages of the freed list that are kept in memory. Each takes up to about 100 KiB.
 const CACHED_PAGES_MAX: usize = 64;
 /// Maximum age of metadata backups while storage nodes are low on space.
@@ -442,7 +444,7 @@ impl FreedSpace {
         let read = move |view: &StateView| {
             let replication = meta::cluster(view)?.map_or(1, |(_, settings)| settings.replication);
             let totals = meta::counters(view)?;
-            let pending_bytes = meta::listed_bytes(view, live_position)?;
+            let pending_bytes = meta::listed_bytes(view, live_position, SUMMED_BLOBS_MAX)?;
             Ok::<_, StateError>((totals, view.applied()?, replication, pending_bytes))
         };
         let (totals, applied_index, replication, pending_bytes) = raft.read_local(read).await?;

@@ -52,6 +52,10 @@ impl RepairProgress {
             }
         }
 
+        if self.backlog.take_dropped_loss() {
+            self.schedule.handle_dropped_loss();
+        }
+
         // Plan the repairs, and schedule each group's next check.
         let plan = plan(&groups_to_repair, view, &mut self.leases);
         let waits = plan.waits();
@@ -126,7 +130,8 @@ impl RepairState {
         else {
             return;
         };
-        let FoundGroups { groups, next, movable, convertible, positions, coding } = contents;
+        let FoundGroups { groups, next, scan_time, movable, convertible, positions, coding } =
+            contents;
         if let Some(positions) = positions {
             let wall_time = self.arguments.scans.wall_clock.now();
             progress.balancer.resume(positions.balance, now, wall_time);
@@ -144,7 +149,7 @@ impl RepairState {
 
         let has_more_groups = next.is_some() || round.due.len() == REPAIR_PAGE_MAX;
         if let Some(page) = &round.page {
-            progress.schedule.note_read_time(page, now.saturating_sub(progress.round_started_at));
+            progress.schedule.note_read_time(page, scan_time);
             progress.schedule.read(page, next, now);
         }
 

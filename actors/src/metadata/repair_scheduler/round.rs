@@ -10,6 +10,8 @@ use dfs_core::scan::{ScanKind, ScanRecord};
 use dfs_core::wire::membership::OrderMark;
 use dfs_engine::raft::StateView;
 use std::ops::Range;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Groups of chunks that were read from the metadata together, to plan their repair.
 pub struct RepairRound {
@@ -31,6 +33,8 @@ pub struct FoundGroups {
     pub groups: Vec<GroupFacts>,
     /// Where the scan continues. `None` if it is finished, or if no page was due.
     pub next: Option<ScanCursor>,
+    /// How long the scan's page took to read from its index.
+    pub scan_time: Duration,
     /// The page that was read for rebalancing.
     pub movable: Option<SearchPage>,
     /// The page that was read for erasure coding.
@@ -97,12 +101,14 @@ fn read(
     page: Option<GroupScan>,
     background: BackgroundScans,
 ) -> Result<FoundGroups, StateError> {
+    let scan_start = Instant::now();
     let mut next = None;
     if let Some(scan) = page {
         let (groups, cursor) = meta::scan_groups(view, &scan, REPAIR_PAGE_MAX)?;
         next = cursor;
         group_ids.extend(groups);
     }
+    let scan_time = scan_start.elapsed();
 
     let movable =
         background.rebalancing.map(|range| meta::movable_groups(view, range)).transpose()?;
@@ -121,6 +127,7 @@ fn read(
     Ok(FoundGroups {
         groups: meta::group_facts(view, &group_ids)?,
         next,
+        scan_time,
         movable,
         convertible,
         positions,

@@ -5,7 +5,7 @@ use super::moment::span;
 use dfs_core::erasure::{CodingTotals, SHARDS, SpreadLimit, SpreadShortage};
 use dfs_core::health::Problem;
 use dfs_core::location::Domains;
-use dfs_core::repair::conversion_time;
+use dfs_core::repair::ConversionEstimate;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::whole_milliseconds;
 use dfs_core::unit::ByteCount;
@@ -138,7 +138,7 @@ impl ErasureReport {
         uncoded_data.retain(|data| data.bytes > 0);
 
         let disks = usable_domains(nodes).len() as u64;
-        let eta = conversion_time(survey.waiting_bytes, *survey.waiting_groups, disks, settings);
+        let eta = ConversionEstimate::new(survey, disks, settings).map(ConversionEstimate::total);
 
         ErasureReport {
             on: settings.is_coding(),

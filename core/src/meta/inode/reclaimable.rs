@@ -19,9 +19,7 @@ use crate::meta::cluster::query;
 use crate::meta::record::{
     BlobRecord, InodePlace, InodeRecord, PastKey, PastRow, VersionId, VersionLayout,
 };
-use crate::meta::state::{
-    BLOBS, FREED, FREED_OFFSETS, INODES, RECLAIMABLE, RECOUNTS, ROOTS, SHARES, Transaction,
-};
+use crate::meta::state::{BLOBS, INODES, RECLAIMABLE, RECOUNTS, ROOTS, SHARES, Transaction};
 use crate::meta::table::{Record, StateError, StateReader};
 
 /// Returns the disk space that deleted data occupies in the cluster, in bytes, with redundancy.
@@ -33,9 +31,7 @@ use crate::meta::table::{Record, StateError, StateReader};
 /// Fails if the state cannot be read.
 pub fn reclaimable_bytes(view: &dyn StateReader, deleted_before: u64) -> Result<u64, StateError> {
     let totals = *query::counters(view)?.trash;
-    let position = deleted_before.max(FREED.bounds(view)?.first);
-    let next_blob = FREED_OFFSETS.range(position..).rows(view, 1)?.pop();
-    let freed_bytes = next_blob.map_or(0, |(_, offset)| totals.freed_offset.wrapping_sub(offset));
+    let freed_bytes = freed::listed_disk_bytes(view, deleted_before)?;
     Ok(totals.reclaimable_bytes.saturating_add(freed_bytes))
 }
 

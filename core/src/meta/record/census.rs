@@ -46,6 +46,8 @@ pub enum CodingSum {
     SavingBytes,
     /// The data that stays replicated for this reason.
     UnsuitableBytes(Unsuitable),
+    /// The size of the parity that the waiting data will get.
+    WaitingParityBytes,
 }
 
 /// The counted replicas in one store (data directory). A store without any has no record.

@@ -406,6 +406,7 @@ pub(super) fn survey_groups(
         Some(CodingStage::Leaving) => {}
         None if is_visible => {
             *survey.waiting_groups += group_count;
+            *survey.waiting_parity_bytes += coded_group_bytes - group_bytes;
             survey.waiting_bytes += group_bytes;
             survey.saving_bytes += saving;
         }

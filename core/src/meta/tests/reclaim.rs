@@ -49,6 +49,21 @@ fn freed(machine: &Machine) -> Vec<BlobNumber> {
 }
 
 #[test]
+fn the_size_of_the_freed_blobs_includes_those_beyond_one_page() {
+    let mut machine = Machine::with_nodes(3);
+    for (request, name) in (1..).zip(["a", "b", "c", "d", "e"]) {
+        machine.upload(name, 1);
+        machine.delete(request, name).unwrap();
+    }
+    machine.now += delete_grace_ms();
+    reclaim(&mut machine, 0);
+
+    for from in 0..=5 {
+        assert_eq!(listed_bytes(&machine.state, from, 1).unwrap(), (5 - from) * u64::from(CHUNK));
+    }
+}
+
+#[test]
 fn a_deleted_file_frees_its_chunks_when_it_can_no_longer_be_restored() {
     let mut machine = Machine::with_nodes(3);
     let initial_rows = machine.state.pairs.clone();
@@ -71,7 +86,7 @@ fn a_deleted_file_frees_its_chunks_when_it_can_no_longer_be_restored() {
     assert_eq!(freed(&machine), [blob]);
     assert_eq!(counters(&machine.state).unwrap().freed_bytes, 3 * u64::from(CHUNK));
     assert_eq!(
-        [0, 1].map(|from| listed_bytes(&machine.state, from).unwrap()),
+        [0, 1].map(|from| listed_bytes(&machine.state, from, 9).unwrap()),
         [3 * u64::from(CHUNK), 0]
     );
     assert_eq!(freed_blobs(&machine.state, 0, 0).unwrap().blobs, [], "no backup has it yet");

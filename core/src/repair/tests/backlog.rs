@@ -367,3 +367,28 @@ fn verification_waits_for_the_end_of_a_large_repair() {
     }
     assert_eq!(backlog.note(&repaired_group, needs, HOUR), Some(HOUR));
 }
+
+#[test]
+fn a_reported_loss_enters_the_backlog_during_a_large_conversion() {
+    let mut backlog = RepairBacklog::default();
+    for blob in (1000..).take(REPAIR_BACKLOG_VERIFIES_MAX) {
+        backlog.follow_up(first_group(blob), HOUR);
+    }
+
+    backlog.add_loss(first_group(1), HOUR);
+    assert_eq!(backlog.since(first_group(1)), Some(HOUR));
+    assert!(!backlog.take_dropped_loss());
+}
+
+#[test]
+fn a_full_backlog_reports_the_losses_that_it_rejects_or_evicts() {
+    let replicas = [on(1), on(2)];
+    let mut backlog = full_backlog(&replicas);
+
+    for replica_count in [2, 1] {
+        assert!(!backlog.take_dropped_loss());
+        let (group, needs) = assessed_group(1, &replicas[..replica_count]);
+        backlog.note(&group, needs, HOUR);
+        assert!(backlog.take_dropped_loss());
+    }
+}

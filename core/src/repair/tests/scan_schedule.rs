@@ -135,3 +135,34 @@ fn a_range_that_stays_slow_to_read_is_read_less_often() {
     assert!(!read_all(&mut schedule, HOUR + 6 * PAUSE).contains(&COPIES));
     assert!(read_all(&mut schedule, HOUR + 7 * PAUSE).contains(&COPIES));
 }
+
+/// Returns a schedule that has read these ranges twice, in 3 s each. It is then `HOUR + PAUSE`.
+fn with_slow_ranges(ranges: &[ScanRange]) -> ScanSchedule {
+    let mut schedule = ScanSchedule::default();
+    for now in [HOUR, HOUR + PAUSE] {
+        for &range in ranges {
+            let page = GroupScan { range, after: None, number: 0 };
+            schedule.note_read_time(&page, Duration::from_secs(3));
+        }
+        read_all(&mut schedule, now);
+    }
+    schedule
+}
+
+#[test]
+fn slow_ranges_share_their_time_and_do_not_delay_quick_ones() {
+    let mut schedule = with_slow_ranges(&[COPIES, CHECKS]);
+    assert_eq!(read_all(&mut schedule, HOUR + 2 * PAUSE), [ScanRange::OnReplacedStores]);
+    assert!(!read_all(&mut schedule, HOUR + 12 * PAUSE).contains(&CHECKS));
+    assert!(read_all(&mut schedule, HOUR + 13 * PAUSE).contains(&CHECKS));
+}
+
+#[test]
+fn a_loss_that_the_backlog_dropped_ends_the_back_off() {
+    let mut schedule = with_slow_ranges(&[COPIES]);
+    schedule.handle_dropped_loss();
+    assert!(schedule.is_catching_up());
+
+    assert!(read_all(&mut schedule, HOUR + 2 * PAUSE).contains(&COPIES));
+    assert!(!schedule.is_catching_up());
+}

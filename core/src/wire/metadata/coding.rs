@@ -37,6 +37,8 @@ pub struct CodingSurvey {
     pub next: Option<BlobNumber>,
     /// The number of groups in `waiting_bytes`.
     pub waiting_groups: Added<3, u64>,
+    /// The size of the parity that these groups will get.
+    pub waiting_parity_bytes: Added<3, u64>,
 }
 
 impl CodingSurvey {
@@ -48,6 +50,7 @@ impl CodingSurvey {
     pub fn with(self, mut page: CodingSurvey) -> CodingSurvey {
         page.waiting_bytes += self.waiting_bytes;
         *page.waiting_groups += *self.waiting_groups;
+        *page.waiting_parity_bytes += *self.waiting_parity_bytes;
         page.deleted_bytes += self.deleted_bytes;
         page.saved_bytes += self.saved_bytes;
         page.saving_bytes += self.saving_bytes;

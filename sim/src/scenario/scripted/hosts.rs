@@ -262,7 +262,8 @@ async fn photos_coded(stage: &Stage<'_>) {
     }
     stage.expect_status("the leader knows the nodes", |status| status.repair.listened).await;
 
-    // Six disks may send the 48 MiB in 8 s. The first orders wait up to 10 s for a heartbeat.
+    // Each photo has two data chunks, so it gets 2 MiB of parity and costs 2.5 MiB of the budget.
+    // Six disks send that in 13 s. Two orders per disk and heartbeat would take more than 20 s.
     stage.expect_timely_conversion(seconds(20)).await;
 }
 

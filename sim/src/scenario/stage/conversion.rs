@@ -3,6 +3,7 @@
 use super::{Stage, eventually, require};
 use dfs_client::report::ErasureReport;
 use dfs_core::erasure::CodingTotals;
+use dfs_core::repair::ConversionEstimate;
 use dfs_core::settings::SettingKey::ErasureAfterMs;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -11,7 +12,8 @@ impl Stage<'_> {
     /// Makes all waiting data due for erasure coding, and measures its conversion.
     ///
     /// All parity must be computed within `encoding_time_max`. The whole conversion must take as
-    /// long as `erasure status` has estimated, within a factor of two.
+    /// long as `erasure status` has estimated, within a factor of two. So must the encoding alone,
+    /// because the wait for a backup would hide any error in a conversion this small.
     pub async fn expect_timely_conversion(&self, encoding_time_max: Duration) {
         let measurement = async {
             let admin = self.observer().admin();
@@ -20,6 +22,9 @@ impl Stage<'_> {
             let nodes = admin.nodes().await?.storage;
             let report = ErasureReport::new(&survey, &settings, &nodes, &self.summary().await?);
             let estimate = Duration::from_millis(report.eta_ms.unwrap_or(0));
+            let encoding_estimate = ConversionEstimate::new(&survey, nodes.len() as u64, &settings)
+                .unwrap_or_default()
+                .encoding;
             require(report.waiting_bytes > 0, || format!("no data waits: {report:?}"))?;
 
             self.change_settings(&[(ErasureAfterMs, 0)]).await;
@@ -37,6 +42,10 @@ impl Stage<'_> {
             require(encoding_time <= encoding_time_max, || {
                 format!("computing the parity took {encoding_time:?}")
             })?;
+            require(
+                (encoding_estimate / 2..=encoding_estimate * 2).contains(&encoding_time),
+                || format!("encoding took {encoding_time:?} instead of {encoding_estimate:?}"),
+            )?;
             require((estimate / 2..=estimate * 2).contains(&time), || {
                 format!("the conversion took {time:?}, and the estimate was {estimate:?}")
             })

@@ -221,6 +221,10 @@ impl<'v> CensusView<'v> {
             }
         }
 
-        Ok(SpreadPage { groups, next: ids.get(CENSUS_PAGE_GROUPS - 1).copied() })
+        Ok(SpreadPage {
+            rows: ids.len() as u64,
+            groups,
+            next: ids.get(CENSUS_PAGE_GROUPS - 1).copied(),
+        })
     }
 }

@@ -40,6 +40,7 @@ pub fn share_of(
     let mut share = vec![
         (CodingSum::WaitingGroups, *survey.waiting_groups),
         (CodingSum::WaitingBytes, survey.waiting_bytes),
+        (CodingSum::WaitingParityBytes, *survey.waiting_parity_bytes),
         (CodingSum::DeletedBytes, survey.deleted_bytes),
         (CodingSum::SavedBytes, survey.saved_bytes),
         (CodingSum::SavingBytes, survey.saving_bytes),
@@ -58,6 +59,7 @@ pub fn from_sums(sums: &BTreeMap<CodingSum, u64>) -> CodingSurvey {
         let field = match sum {
             CodingSum::WaitingGroups => &mut *survey.waiting_groups,
             CodingSum::WaitingBytes => &mut survey.waiting_bytes,
+            CodingSum::WaitingParityBytes => &mut *survey.waiting_parity_bytes,
             CodingSum::DeletedBytes => &mut survey.deleted_bytes,
             CodingSum::SavedBytes => &mut survey.saved_bytes,
             CodingSum::SavingBytes => &mut survey.saving_bytes,

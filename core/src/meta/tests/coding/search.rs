@@ -1,8 +1,6 @@
 //! Which blobs the converter reads, and when.
 
 use super::*;
-use crate::repair::conversion_time;
-use crate::settings::ClusterSettings;
 use crate::time::WallTime;
 
 impl Leader {
@@ -40,14 +38,4 @@ fn data_comes_of_age_under_repeated_elections() {
         assert!(minute > 9 || leader.stages() == [None; 2]);
     }
     assert_eq!(leader.stages(), [Some(CodingStage::Coded); 2]);
-}
-
-#[test]
-fn the_estimate_counts_groups_as_well_as_bytes() {
-    let bytes = 100_000_000_000_000;
-    let hours = |group_mib: u64| {
-        let groups = bytes / (group_mib << 20);
-        conversion_time(bytes, groups, 96, &ClusterSettings::default()).unwrap().as_secs() / 3600
-    };
-    assert_eq!([64, 2].map(hours), [6, 26]);
 }

@@ -375,22 +375,14 @@ async fn unreadable_when_verified(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
 
-    // Wait until the index is saved, so that a restarting node does not read its records.
-    stage.wait(seconds(15)).await;
-
-    // Cause a first repair, which copies all 16 chunks. The unreadable one will be the 17th.
-    let dead_node = stage.inject(Crash, Holder("a", 0, 0)).await;
-    stage.wait(seconds(28)).await;
-    stage.expect_repaired("a", 3, dead_node).await;
-    stage.recover(dead_node).await;
-    stage.until_healthy().await;
-
-    // Make chunk 3 unreadable on the file's second holder.
+    // Leave chunk 3 with one readable replica.
+    stage.break_sector("a", 3, Holder("a", 0, 0)).await;
     stage.break_sector("a", 3, Holder("a", 0, 1)).await;
-    // Repair verifies the replicas of a node that has restarted.
-    stage.rolling_restart(Holder("a", 0, 1)).await;
+
+    // Repair verifies all replicas of a chunk before it deletes one of them.
+    stage.set_replication("a", 2).await;
     stage
-        .expect_status("the unreadable copy was replaced", |status| status.repair.copies_made == 17)
+        .expect_status("an unreadable copy was replaced", |status| status.repair.copies_made == 1)
         .await;
 
     stage.until_healthy().await;

@@ -3,6 +3,7 @@
 //! Those that compare durations have three metadata nodes. The others need only one.
 
 use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
+use crate::scenario::stage::Nodes::AllStorage;
 use crate::workload::budget::FULL_TREE_FILES;
 use dfs_core::wire::metadata::DelegationMode::{NewFiles, WriteBack};
 
@@ -94,6 +95,8 @@ async fn unused_mount(stage: &Stage<'_>) {
 }
 
 async fn read_storm(stage: &Stage<'_>) {
+    // Simulated HDDs have no page cache, which would serve these reads without any delay.
+    stage.use_hdds(AllStorage).await;
     stage.check_budgets(async |test| test.read_all_at_once(200).await).await;
 }
 

@@ -20,8 +20,9 @@ const BURST_FILES: u64 = BURST_CHANGES as u64 + 2;
 /// Mounts return their delegations and cached locks within this time.
 const REST_TIME: Duration = Duration::from_secs(4);
 const IDLE_SECONDS: u64 = 5;
-/// A renewal with its reply, three keep-alives, their acknowledgements, and a share of Raft's.
-const IDLE_PACKETS_PER_SECOND_MAX: u64 = 15;
+/// Covers the renewals of a mount's leases and session, its keep-alives to three metadata nodes,
+/// all acknowledgements, and a share of Raft's packets.
+const IDLE_PACKETS_PER_SECOND_MAX: u64 = 18;
 /// How long the leader hangs. The other members elect a new one meanwhile.
 const LEADER_PAUSE: Duration = Duration::from_secs(4);
 /// An unused mount returns its leases and closes its connections within this time.
@@ -31,6 +32,8 @@ const UNUSED_TIME: Duration = Duration::from_secs(12 * 60);
 const STORM_FILE_BYTES: u64 = 8 * CHUNK_BYTES_MIN as u64;
 /// The time of one disk job. It lets small chunks occupy a node like large ones on a busy HDD.
 const STORM_JOB_MS: u64 = 1000;
+/// How long all reads may take. Two disks that are never idle need 17 s for 200 clients.
+const STORM_MS_MAX: u64 = 30_000;
 
 impl BudgetTest<'_> {
     /// Lets many mounts write at once, rest, and read each other's files during an election.
@@ -41,7 +44,7 @@ impl BudgetTest<'_> {
         let writes = mounts.iter().zip(0..).map(|(mount, number)| write_own_files(mount, number));
         let writing = async { try_join_all(writes).await.map(drop) };
         let cost = self.meter.measure("all mounts write", writing.boxed_local()).await?;
-        self.meter.expect_within(&cost, Budget::writing(mounts.len(), 90.0, 35.0));
+        self.meter.expect_within(&cost, Budget::writing(mounts.len(), 40.0, 24.0));
 
         sleep(REST_TIME).await;
         let rest = sleep(Duration::from_secs(IDLE_SECONDS)).map(Ok);
@@ -58,8 +61,8 @@ impl BudgetTest<'_> {
             self.while_leader_hangs(async { try_join_all(reads).await.map(drop) }).await
         };
         let cost = self.meter.measure("an election", election.boxed_local()).await?;
-        self.meter.expect_within(&cost, Budget::writing(mounts.len(), 40.0, 2.0));
-        self.meter.expect_at_most(&cost, cost.time_ms, 8000, "ms");
+        self.meter.expect_within(&cost, Budget::writing(mounts.len(), 25.0, 1.5));
+        self.meter.expect_at_most(&cost, cost.time_ms, 6000, "ms");
 
         self.unmount(&mounts).await;
         Ok(())
@@ -109,8 +112,8 @@ impl BudgetTest<'_> {
         let cost = self.meter.measure("all clients read", reading.boxed_local()).await?;
 
         // The clients' retries must not reach the leader.
-        self.meter.expect_within(&cost, Budget::reading(count, 5.0));
-        self.meter.expect_at_most(&cost, cost.time_ms, 120_000, "ms");
+        self.meter.expect_within(&cost, Budget::reading(count, 2.5));
+        self.meter.expect_at_most(&cost, cost.time_ms, STORM_MS_MAX, "ms");
         if Duration::from_millis(cost.time_ms) < ClientSettings::default().read_timeout {
             self.meter.record_failure(format!("the nodes were not overloaded in {cost}"));
         }

@@ -6,11 +6,10 @@
 
 use super::{RepairArguments, RepairMessage};
 use dfs_core::format::Behaviour;
-use dfs_core::limit::SWEEP_PAUSE_MS;
 use dfs_core::meta::{self, AdvanceCensus, CensusView, MemoryCensus, MetadataError, StateError};
 use dfs_core::refusal::Refusal;
-use dfs_core::repair::GroupId;
-use dfs_core::scan::{FinishedPass, RunningPass, ScanKind, ScanStatus};
+use dfs_core::repair::SPREAD_PACE;
+use dfs_core::scan::{FinishedPass, PacedScan, RunningPass, ScanKind, ScanStatus};
 use dfs_core::task::TaskName;
 use dfs_engine::raft::{RaftHandle, StateView};
 use dfs_transport::world::OwnedTask;
@@ -79,8 +78,8 @@ impl CensusTask {
                 expected_items: None,
                 finished: None,
             },
-            spread_cursor: None,
-            spread_due: Instant::now(),
+            spread: None,
+            started: Instant::now(),
         };
 
         let task = arguments.scope.spawn_permanent(TaskName::Census, taker.run(receiver));
@@ -99,9 +98,10 @@ struct CensusTaker {
     source: CensusSource,
     /// The progress of the latest recount that this leader has seen, in chunks.
     recount: ScanStatus,
-    /// The search for badly spread groups continues after this group.
-    spread_cursor: Option<GroupId>,
-    spread_due: Instant,
+    /// The search for badly spread groups. `None` until its stored position has been read.
+    spread: Option<PacedScan>,
+    /// The origin of that search's clock.
+    started: Instant,
 }
 
 impl CensusTaker {
@@ -147,10 +147,7 @@ impl CensusTaker {
         }
 
         self.publish_progress().await?;
-        if Instant::now() >= self.spread_due {
-            self.search_spread().await?;
-        }
-        Ok(())
+        self.search_spread().await
     }
 
     /// Applies the latest changes to the census in memory. Starts over if they are not known.
@@ -191,23 +188,37 @@ impl CensusTaker {
         Ok(())
     }
 
-    /// Passes a page of badly spread groups to repair. It repeats, because repair may drop them.
+    /// Passes a page of badly spread groups to repair, and stores the position, if either is due.
     async fn search_spread(&mut self) -> Result<(), Refusal> {
-        let after = self.spread_cursor;
-        let source = self.source.clone();
-        let page = source
-            .read(&self.arguments.raft, move |census, _| Ok(census.badly_spread(after)?))
-            .await?;
+        let RepairArguments { raft, scans, handle, .. } = &self.arguments;
+        let now = self.started.elapsed();
+        let scan = match &mut self.spread {
+            Some(scan) => scan,
+            None => {
+                // Read locally, because `status` waits for this task even without a quorum.
+                let kind = ScanKind::Spread;
+                let record = raft.read_local(move |view| meta::stored_scan(view, kind)).await?;
+                let scan =
+                    PacedScan::resume(kind, SPREAD_PACE, record, now, scans.wall_clock.now());
+                self.spread.insert(scan)
+            }
+        };
 
-        let has_ended_pass = page.next.is_none() && !page.groups.is_empty();
-        let pause =
-            if has_ended_pass { Duration::from_millis(SWEEP_PAUSE_MS) } else { UPDATE_INTERVAL };
-        self.spread_due = Instant::now() + pause;
-        self.spread_cursor = page.next;
+        if scan.is_due(now) {
+            let after = scan.cursor();
+            let source = self.source.clone();
+            let page = source.read(raft, move |census, _| Ok(census.badly_spread(after)?)).await?;
 
-        if !page.groups.is_empty() {
-            let _ = self.arguments.handle.slot.cast(RepairMessage::BadlySpread(page.groups));
+            // Begin no pass if all groups are well spread, so that an idle cluster stores nothing.
+            if page.rows > 0 || after.is_some() {
+                scan.handle_page(page.rows, page.next.as_ref(), now);
+            }
+            if !page.groups.is_empty() {
+                let _ = handle.slot.cast(RepairMessage::BadlySpread(page.groups));
+            }
         }
+
+        scans.checkpoint(scan, None, now).await;
         Ok(())
     }
 }

@@ -4,13 +4,14 @@
 
 use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{BadLink, Crash, CutOff, Pause, Unplug};
-use crate::scenario::stage::Nodes::{Leader, Metadata, User};
+use crate::scenario::stage::Nodes::{AllStorage, Leader, Metadata, User};
 use crate::workload::mount::hot::ChangeKind::{Append, Recreate, Regrant, Rename};
 use crate::workload::mount::hot::HotMount::{Guest, Holder, Peer, Plain};
 use crate::workload::mount::hot::{
     CLOCK_RATES_PERCENT, ChangeKind, HotTree, Misconduct, Subject, Writer,
 };
 use crate::workload::mount::{Access, Call, LockCall};
+use crate::world::network::Link;
 use dfs_core::id::MountId;
 use dfs_core::limit::{
     BUSY_LEASE_TIME, KERNEL_LOAN_PAUSE, LEASE_BAN_TIME, LEASE_RENEWAL_WAIT, READ_LEASE_TERM,
@@ -81,6 +82,9 @@ async fn start_warm<'s>(stage: &Stage<'s>) -> (HotTree<'s>, Subject) {
 
 /// Makes each change with each writer, just after a listing has filled a kernel (rules 2, 5, 8).
 async fn recalled(stage: &Stage<'_>) {
+    // Writers often reconnect to storage nodes here, and a lost handshake would cost them 300 ms.
+    stage.set_link(AllStorage, Link::default()).await;
+
     let tree = stage.create_hot_tree().await;
     let subjects = stage.add_subjects(&tree, ChangeKind::ALL).await;
     // A fast clock shortens the holder's wait for its kernel.

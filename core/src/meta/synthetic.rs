@@ -26,8 +26,7 @@ use crate::synthetic::{self, DIRECTORY_ENTRIES, FILE_BYTES, SyntheticCluster};
 use crate::time::{ClusterTime, WallTime};
 use crate::token::TokenSecret;
 use crate::unit::ChunkSize;
-use std::borrow::Borrow;
-use std::cmp::Ordering;
+use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::{Bound, RangeBounds};
@@ -41,8 +40,11 @@ const PREFIX_BYTES: usize = size_of::<u16>();
 
 /// A metadata state in memory. It takes about 600 bytes for each file.
 pub struct SyntheticState {
-    /// The rows, by the first byte of their keys. Most lookups then search a small table.
-    tables: Vec<BTreeSet<PackedRow>>,
+    /// The rows, by the first two bytes of their keys. Each storage node then has its own sets.
+    ///
+    /// The sets descend, because a B-tree searches its nodes from the front, and nearly all
+    /// searches are for the highest keys.
+    partitions: Vec<BTreeSet<Reverse<PackedRow>>>,
 }
 
 impl SyntheticCluster {
@@ -56,7 +58,8 @@ impl SyntheticCluster {
         secret: TokenSecret,
         settings: ClusterSettings,
     ) -> Result<SyntheticState, MetadataError> {
-        let mut state = SyntheticState { tables: (0..=u8::MAX).map(|_| BTreeSet::new()).collect() };
+        let partitions = (0..=u16::MAX).map(|_| BTreeSet::new()).collect();
+        let mut state = SyntheticState { partitions };
         let settings = ClusterSettings { replication: self.replication(), ..settings };
         state.apply(Initialise { cluster, settings, secret, level: FormatLevel::NEWEST })?;
         for node in self.nodes() {
@@ -154,33 +157,44 @@ impl SyntheticState {
 
     /// Returns all keys and values in key order, and frees their memory on the way.
     pub fn into_pairs(self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
-        self.tables.into_iter().flatten().map(|row| row.to_pair())
+        self.partitions
+            .into_iter()
+            .flat_map(|rows| rows.into_iter().rev())
+            .map(|row| row.0.to_pair())
     }
 
     fn write(&mut self, changes: Changes) {
         for (key, value) in changes {
-            let table = &mut self.tables[table_index(&key)];
+            let rows = &mut self.partitions[partition_of(&key)];
             if let Some(value) = value {
-                table.replace(PackedRow::new(&key, &value));
+                rows.replace(Reverse(PackedRow::new(&key, &value)));
             } else {
-                table.remove(key.as_slice());
+                rows.remove(&search_key(&key));
             }
         }
     }
 }
 
-fn table_index(key: &[u8]) -> usize {
-    key.first().copied().map_or(0, usize::from)
+fn partition_of(key: &[u8]) -> usize {
+    let byte = |index: usize| key.get(index).copied().unwrap_or(0);
+    usize::from(u16::from_be_bytes([byte(0), byte(1)]))
+}
+
+fn search_key(key: &[u8]) -> Reverse<PackedRow> {
+    Reverse(PackedRow::new(key, &[]))
 }
 
 impl StateReader for SyntheticState {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
-        // Most keys of a new file are beyond the end of their table, and need no search.
-        let table = &self.tables[table_index(key)];
-        if table.last().is_none_or(|last| last.key() < key) {
-            return Ok(None);
-        }
-        Ok(table.get(key).map(|row| row.value().to_vec()))
+        let rows = &self.partitions[partition_of(key)];
+        let Some(highest_row) = rows.first() else { return Ok(None) };
+
+        let row = match key.cmp(highest_row.0.key()) {
+            Ordering::Greater => None,
+            Ordering::Equal => Some(highest_row),
+            Ordering::Less => rows.get(&search_key(key)),
+        };
+        Ok(row.map(|row| row.0.value().to_vec()))
     }
 
     fn scan(
@@ -189,15 +203,17 @@ impl StateReader for SyntheticState {
         end: Bound<&[u8]>,
         limit: usize,
     ) -> Result<Pairs, StateError> {
-        let table_at = |bound: Bound<&[u8]>, unbounded: u8| match bound {
-            Bound::Included(key) | Bound::Excluded(key) => table_index(key),
+        let partition_at = |bound: Bound<&[u8]>, unbounded: u16| match bound {
+            Bound::Included(key) | Bound::Excluded(key) => partition_of(key),
             Bound::Unbounded => usize::from(unbounded),
         };
 
-        let rows = (table_at(start, 0)..=table_at(end, u8::MAX))
-            .flat_map(|index| self.tables[index].range::<[u8], _>((start, Bound::Unbounded)))
-            .take_while(|row| RangeBounds::<[u8]>::contains(&(start, end), row.key()));
-        Ok(rows.take(limit).map(PackedRow::to_pair).collect())
+        let rows = (partition_at(start, 0)..=partition_at(end, u16::MAX))
+            .map(|index| &self.partitions[index])
+            .filter(|rows| !rows.is_empty())
+            .flat_map(|rows| rows.range((Bound::Unbounded, start.map(search_key))).rev())
+            .take_while(|row| RangeBounds::<[u8]>::contains(&(start, end), row.0.key()));
+        Ok(rows.take(limit).map(|row| row.0.to_pair()).collect())
     }
 }
 
@@ -224,12 +240,6 @@ impl PackedRow {
 
     fn to_pair(&self) -> (Vec<u8>, Vec<u8>) {
         (self.key().to_vec(), self.value().to_vec())
-    }
-}
-
-impl Borrow<[u8]> for PackedRow {
-    fn borrow(&self) -> &[u8] {
-        self.key()
     }
 }
 

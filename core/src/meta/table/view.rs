@@ -89,7 +89,12 @@ impl<'v> StateOverlay<'v> {
 
     /// Returns the changed keys of the table with this number.
     pub(in crate::meta) fn changed_keys(&self, table: u8) -> impl Iterator<Item = &[u8]> {
-        self.changes.range(vec![table]..vec![table + 1]).map(|(key, _)| key.as_slice())
+        let first_key = [table];
+        let keys = (Bound::Included(first_key.as_slice()), Bound::Unbounded);
+        self.changes
+            .range::<[u8], _>(keys)
+            .map(|(key, _)| key.as_slice())
+            .take_while(move |key| key.first() == Some(&table))
     }
 
     /// Returns true if any key that this overlay wrote has a different value in `earlier`.

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 const LOCK: &str = "bench-scale.lock";
 /// The approximate size of one file's metadata.
-const STATE_BYTES_PER_FILE: u64 = 270;
+const STATE_BYTES_PER_FILE: u64 = 250;
 /// A run needs this many times the state: for stores, snapshots, backups and the nodes' reserve.
 const STATE_COPIES: u64 = 10;
 /// The space for Raft logs and new chunks.

@@ -121,6 +121,10 @@ impl<'t> PhaseRunner<'t> {
 
     /// Waits until the new cluster is healthy and has all its backups, and reads a file from it.
     pub async fn start(&self) -> Result<(), Failure> {
+        // No leader has seen the generated files, so the balancer would read them all during the
+        // first phases. It would also even out the disks, which report very different sizes.
+        self.set(SettingKey::RebalanceMibPerS, 0).await?;
+
         let start = Instant::now();
         let leader = self.leader().await?;
         let is_checked = |node: &StorageNodeInfo| node.load.is_some_and(|load| !load.is_unchecked);

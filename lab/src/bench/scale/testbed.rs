@@ -8,7 +8,7 @@ use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientSettings, local_file};
 use dfs_core::build::Build;
 use dfs_core::id::{ClusterId, NodeId, NodeName, Role};
-use dfs_core::settings::{ClusterSettings, SettingKey};
+use dfs_core::settings::ClusterSettings;
 use dfs_core::synthetic::SyntheticCluster;
 use dfs_core::token::TokenSecret;
 use dfs_machine::Program;
@@ -329,11 +329,8 @@ async fn ensure_state(
     let voters = BTreeMap::from(MEMBERS.map(|node| (node, address(id, NodeName::metadata(node)))));
     let disk = DirectoryDisk::open(directory).map_err(failed)?;
 
-    // The disks report very different sizes, and must still count as balanced.
-    let rebalance_min_mib = SettingKey::RebalanceMinMib.setting().max;
-    let settings = ClusterSettings { rebalance_min_mib, ..ClusterSettings::default() };
     let generate = move || {
-        let state = size.generate(id, secret, settings).map_err(failed)?;
+        let state = size.generate(id, secret, ClusterSettings::default()).map_err(failed)?;
         seed::write_snapshot(&disk, state, &voters).map_err(failed)
     };
     world.scope.blocking(generate).await.map_err(failed)??;

@@ -79,11 +79,10 @@ impl ScaleBenchmark {
         recorder.record("state", state_bytes, Unit::Bytes);
 
         testbed.start_metadata().await?;
-        testbed.start_storage(self.includes(Phase::DiskCheck))?;
         let runner = PhaseRunner::new(world, &testbed, recorder, self.duration);
 
         let run_phases = async {
-            self.attempt(&runner, "start", runner.start()).await;
+            self.attempt(&runner, "start", runner.start(self.includes(Phase::DiskCheck))).await;
             for phase in Phase::ALL.into_iter().filter(|phase| self.includes(*phase)) {
                 self.attempt(&runner, phase.name(), runner.run(phase)).await;
             }

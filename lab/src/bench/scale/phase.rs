@@ -12,7 +12,7 @@ use dfs_core::id::{NodeId, NodeName};
 use dfs_core::limit::BACKUP_NODES;
 use dfs_core::settings::{ClusterSettings, SettingChange, SettingKey};
 use dfs_core::synthetic;
-use dfs_core::wire::metadata::{ClusterSummary, StorageNodeInfo};
+use dfs_core::wire::metadata::{ClusterSummary, Health, StorageNodeInfo};
 use dfs_transport::world::World;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -119,17 +119,25 @@ impl<'t> PhaseRunner<'t> {
         PhaseRunner { recorder, testbed, load, duration, baseline: Cell::new(None) }
     }
 
-    /// Waits until the new cluster is healthy and has all its backups, and reads a file from it.
-    pub async fn start(&self) -> Result<(), Failure> {
+    /// Starts the storage nodes, waits for a healthy cluster with all backups, and reads a file.
+    pub async fn start(&self, checks_disks: bool) -> Result<(), Failure> {
         // No leader has seen the generated files, so the balancer would read them all during the
         // first phases. It would also even out the disks, which report very different sizes.
         self.set(SettingKey::RebalanceMibPerS, 0).await?;
+
+        // The nodes have new addresses, which the leader accepts only once they are suspect. On a
+        // slow machine, they must not count as dead before they have registered.
+        self.set(SettingKey::DeadAfterMs, SettingKey::DeadAfterMs.setting().max).await?;
+        self.wait_for_disks(|nodes| nodes.iter().all(|node| node.health != Health::Unknown))
+            .await?;
+        self.testbed.start_storage(checks_disks)?;
 
         let start = Instant::now();
         let leader = self.leader().await?;
         let is_checked = |node: &StorageNodeInfo| node.load.is_some_and(|load| !load.is_unchecked);
         self.wait_for_disks(|nodes| nodes.iter().all(is_checked)).await?;
         self.recorder.time("first start: all disks ready", start.elapsed());
+        self.set(SettingKey::DeadAfterMs, ClusterSettings::default().dead_after_ms).await?;
 
         self.wait_for(|status| status.is_healthy() && status.backups as usize >= BACKUP_NODES)
             .await?;
@@ -385,9 +393,6 @@ impl<'t> PhaseRunner<'t> {
 
     async fn repair(&self) -> Result<(), Failure> {
         let baseline = self.baseline().await?;
-        let settings = self.admin().settings().await?;
-        let dead_after_ms = settings.suspect_after_ms + settings.heartbeat_interval_ms;
-        self.set(SettingKey::DeadAfterMs, dead_after_ms).await?;
         self.set(SettingKey::HostRepairDelayMs, 0).await?;
 
         let host = self.host_without_backup().await?;

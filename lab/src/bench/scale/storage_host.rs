@@ -9,13 +9,19 @@ use dfs_core::id::{ClusterId, NodeId, NodeName};
 use dfs_core::synthetic::SyntheticCluster;
 use dfs_machine::node::{end_with, environment};
 use dfs_nodes::settings::{LogFilter, LogFormat};
-use dfs_nodes::{SyntheticStore, logging};
-use futures_util::future::try_join_all;
+use dfs_nodes::{Node, SyntheticStore, logging};
+use futures_util::future::select_all;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
+use tokio::time::sleep;
 
 const PLAN_FILE: &str = "host-plan";
+/// The UDP payload of Ethernet. Probing for more costs much CPU time on each new connection.
+const UDP_PAYLOAD_BYTES: u16 = 1472;
+/// The pause between two checks whether a node has registered.
+const READY_POLL: Duration = Duration::from_millis(100);
 
 /// The benchmark's instructions for its storage hosts.
 #[derive(Serialize, Deserialize)]
@@ -41,9 +47,16 @@ impl HostPlan {
         encoding::decode(&bytes).map_err(failed)
     }
 
-    /// Runs one storage node until it fails.
-    async fn run_node(&self, directory: &Path, id: NodeId, build: Build) -> Result<(), Failure> {
-        let settings = read_settings(directory, NodeName::storage(id))?;
+    /// Starts one storage node, and waits until it has registered.
+    async fn start_node(
+        &self,
+        directory: &Path,
+        id: NodeId,
+        build: Build,
+    ) -> Result<Node, Failure> {
+        let mut settings = read_settings(directory, NodeName::storage(id))?;
+        settings.max_udp_payload = UDP_PAYLOAD_BYTES;
+        settings.large_packets = false;
         let mut environment = environment::open(&settings, build)?;
 
         let store = SyntheticStore::new(self.size, id);
@@ -54,7 +67,13 @@ impl HostPlan {
             .map_err(failed)?;
 
         let node = dfs_nodes::start(settings, environment).await.map_err(failed)?;
-        Err(failed(node.ended().await))
+        while !node.is_ready() {
+            tokio::select! {
+                reason = node.ended() => return Err(failed(reason)),
+                () = sleep(READY_POLL) => {}
+            }
+        }
+        Ok(node)
     }
 }
 
@@ -67,6 +86,12 @@ pub async fn run(directory: &Path, host: u64, build: Build) -> Result<(), Failur
     end_with(plan.parent)?;
     logging::start(format!("h{host}"), &LogFilter::default(), LogFormat::Text, None)?;
 
-    let nodes = plan.size.nodes().filter(|node| plan.size.host(*node) == host);
-    try_join_all(nodes.map(|node| plan.run_node(directory, node, build))).await.map(drop)
+    // Start one node at a time, so that their handshakes do not time out on a busy machine.
+    let mut nodes = Vec::new();
+    for id in plan.size.nodes().filter(|id| plan.size.host(*id) == host) {
+        nodes.push(plan.start_node(directory, id, build).await?);
+    }
+
+    let (reason, _, _) = select_all(nodes.iter().map(|node| Box::pin(node.ended()))).await;
+    Err(failed(reason))
 }

@@ -25,6 +25,8 @@ pub use increment::{Increment, LogMismatch};
 pub use newest::{NoNewestBackup, choose_newest};
 pub(super) use serve::{BackupReaders, read_page};
 pub use source::{BackupContent, BackupDefect, BackupSource, RestorePoint, RestoreProgress};
+#[cfg(test)]
+pub(super) use store::StoreRecord;
 pub use store::{BackupStore, Chain, PartialBase, last_entry_in_name};
 
 use super::codec::{self, CodecError};

@@ -60,7 +60,7 @@ pub struct PartialBase {
 
 /// The content of the file `state`. Losing it costs only a new base.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct StoreRecord {
+pub(in crate::raft) struct StoreRecord {
     chain: Option<Chain>,
     /// The path that the chain's file had when its last frames were written.
     previous_path: String,

@@ -26,13 +26,23 @@ fn encodings_are_those_of_the_releases() {
     add_messages(&mut catalog);
     add_log(&mut catalog);
     add_state(&mut catalog);
+    catalog.message::<backup::StoreRecord>("backup state".to_owned());
     catalog.check("raft");
 
-    // Exempt some types: the snapshot file already covers `SnapshotHeader`, and the others
-    // implement serde only because openraft requires it, or for a disposable scrub position.
+    // Exempt some types: the snapshot file already covers `SnapshotHeader`, and the chunk index
+    // covers `StopRecord` and `Position`. The others implement serde only because openraft requires
+    // it, or for a disposable scrub position.
     catalog.require_types(
         &Path::new(env!("CARGO_MANIFEST_DIR")).join("src"),
-        &["SnapshotHeader", "Member", "Applied", "ScrubCursor", "PagePosition"],
+        &[
+            "SnapshotHeader",
+            "Member",
+            "Applied",
+            "ScrubCursor",
+            "PagePosition",
+            "StopRecord",
+            "Position",
+        ],
     );
 }
 

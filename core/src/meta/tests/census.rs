@@ -11,7 +11,7 @@ use crate::quorum::Redundancy;
 use crate::survival::{CensusReport, NodeDoubts, Survival};
 use proptest::prelude::*;
 
-/// The hosts of storage nodes 1 to 6. `Machine::upload` uses the first three nodes.
+/// The hosts of storage nodes 1 to 6.
 const HOSTS: [&str; 6] = ["a", "b", "c", "a", "b", "c"];
 /// More files than one page of a recount has.
 const MANY: usize = CENSUS_PAGE_GROUPS + 50;
@@ -90,8 +90,14 @@ pub fn compare_with_walks(machine: &Machine, live: &LiveNodes) {
     }
 }
 
+/// Uploads files that have all their replicas, on the first three nodes.
 fn upload_files(machine: &mut Machine, count: usize) -> Vec<BlobNumber> {
-    (0..count).map(|number| machine.upload_blob(&format!("f{number}"), 1)).collect()
+    let upload = |number| {
+        let blob = machine.upload_blob(&format!("f{number}"), 1);
+        place(machine, blob, 3, &[1, 2, 3]);
+        blob
+    };
+    (0..count).map(upload).collect()
 }
 
 /// Gives the only chunk of a blob any replication factor and holders.

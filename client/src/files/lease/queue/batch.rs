@@ -189,7 +189,11 @@ impl<'q> RunningBatch<'q> {
                 holder.cache.lock().finish_batch(declaration, facts, unapplied_items);
             }
             if applied_count == self.items.len() {
+                let old_delegation = state.holder.active();
                 state.holder.finish_step(&self.ticket, result.grant.as_ref(), now);
+                if state.holder.active() != old_delegation {
+                    state.delegated_at = self.queue.client().world.wall_clock.now().into();
+                }
                 self.is_step_finished = true;
             }
 

@@ -34,6 +34,8 @@ pub(super) type QueueItem = QueuedChange<PendingChange>;
 
 pub(super) struct QueueState {
     pub holder: DelegationHolder,
+    /// When the latest delegation arrived, by this machine's clock.
+    pub delegated_at: FileTime,
     pub subqueues: Subqueues<PendingChange>,
     pub overlay: Overlay,
     /// A delegated directory in which concurrent changes have just prevented a prediction.
@@ -82,6 +84,7 @@ impl QueueState {
     pub fn new() -> QueueState {
         QueueState {
             holder: DelegationHolder::default(),
+            delegated_at: FileTime::default(),
             subqueues: Subqueues::new(DelegationMode::NewFiles),
             overlay: Overlay::default(),
             contended_directory: None,
@@ -98,6 +101,11 @@ impl QueueState {
         now: Duration,
     ) -> Option<ChangeAdmission> {
         let delegation = self.holder.active()?;
+
+        // The cluster would raise this ctime to the time of the grant, after programs have seen it.
+        if offer.time < self.delegated_at {
+            return None;
+        }
 
         // The recall of the new directory would not wait for the kernel's loan under the old one.
         let moves_lent_file = matches!(&offer.change, Change::MoveName(request)

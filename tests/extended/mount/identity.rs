@@ -187,7 +187,8 @@ fn an_edit_clears_set_group_id_if_only_a_named_user_may_execute() {
     Mounted::shared().run(
         "echo x >program; chmod 2740 program; setfacl -m u:1001:rx program
         is 2750 stat -c %a program
-        echo y | $DFS append -q - $PREFIX/program; soon is 750 stat -c %a program",
+        echo y | $DFS append -q - $PREFIX/program
+        cleared() { test $(stat -c %a program) = 750; }; soon cleared",
     );
 }
 

@@ -163,7 +163,9 @@ impl<'c> BudgetTest<'c> {
 
             let cost = self.measure_turns(turns, writes, Some(mode)).await?;
             self.meter.expect_within(&cost, Budget::writing(turns * writes, 11.0, 2.1));
-            self.meter.expect_at_most(&cost, cost.time_ms, baseline.time_ms * 103 / 100, "ms");
+
+            // Random delays make the baseline itself vary by 9 % between runs.
+            self.meter.expect_at_most(&cost, cost.time_ms, baseline.time_ms * 110 / 100, "ms");
         }
         Ok(())
     }

@@ -28,6 +28,9 @@ const BYTES_PER_SECOND: u64 = 32 * 1024 * 1024;
 /// Compaction closes a mostly unused last segment only if it has at least this many bytes.
 const TAIL_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
+/// A disk counts as full if uploads have fewer free bytes than this.
+const FULL_BELOW_BYTES: u64 = 16 * 1024 * 1024;
+
 /// The used bytes of each segment that cannot be emptied now, by segment number.
 ///
 /// Compaction retries such a segment when its used bytes change.
@@ -70,7 +73,7 @@ pub async fn compact(workers: Weak<WriteWorkers>) -> Infallible {
     }
 }
 
-/// Moves the records out of the least used segment, if they fill less than half of it.
+/// Moves the records out of the least used segment, if that frees enough space.
 ///
 /// Returns false if there is no such segment. A segment that cannot be emptied is added to `stuck`,
 /// so that later calls skip it. Fails if the disk has no free space for the records.
@@ -185,11 +188,13 @@ fn unreadable(error: io::Error) -> StoreError {
     StoreError::Unreadable(error.kind())
 }
 
-fn is_mostly_unused(used: u64, length: u64) -> bool {
-    used.saturating_mul(2) < length
+/// Returns true if more than half of a segment is unused, or more than a quarter on a full disk.
+fn is_worth_compacting(used: u64, length: u64, is_disk_full: bool) -> bool {
+    let unused_part = if is_disk_full { 4 } else { 2 };
+    length.saturating_sub(used).saturating_mul(unused_part) > length
 }
 
-/// Returns the segment with the fewest used bytes among those that are less than half used.
+/// Returns the segment with the fewest used bytes among those that are worth compacting.
 ///
 /// Skips `stuck` segments, which compaction failed to empty, until their usage changes. Also skips
 /// segments that may have writes in progress. Blocks the thread.
@@ -204,6 +209,7 @@ fn least_used_segment(
         .segment_uses()
         .map_err(|error| stored.health.fail(&error, "read the index"))?;
 
+    let is_disk_full = !stored.allocator.space.has_space(FULL_BELOW_BYTES, WritePurpose::Upload);
     let mut candidates = Vec::new();
     for (&number, usage) in &uses {
         if number >= first_active_segment || stuck.get(&number) == Some(&usage.bytes) {
@@ -212,16 +218,18 @@ fn least_used_segment(
 
         // If the file is missing, its chunks are lost and cannot move.
         let length = stored.segments.final_length(number).unwrap_or(0);
-        if is_mostly_unused(usage.bytes, length) {
+        if is_worth_compacting(usage.bytes, length, is_disk_full) {
             candidates.push(Candidate { used_bytes: usage.bytes, number });
         }
     }
 
-    // Close the last segment if it is mostly unused, so that a later round can compact it.
+    // Close the last segment if it is worth compacting, so that a later round can do so.
     let mut tail = stored.allocator.tail.lock();
     let Position { segment, offset } = tail.position();
     if offset >= TAIL_BYTES_MIN
-        && uses.get(&segment).is_some_and(|usage| is_mostly_unused(usage.bytes, offset))
+        && uses
+            .get(&segment)
+            .is_some_and(|usage| is_worth_compacting(usage.bytes, offset, is_disk_full))
     {
         tail.end_segment();
     }

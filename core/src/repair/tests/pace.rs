@@ -7,7 +7,7 @@ use crate::settings::ClusterSettings;
 fn repair_leaves_time_for_active_clients_unless_a_chunk_is_endangered() {
     let settings = ClusterSettings::default();
     let duration = Duration::from_millis(30);
-    let round = RoundCost { duration, groups: 256, orders: 200, is_urgent: false };
+    let round = RoundCost { duration, groups: 256, orders: 60, is_urgent: false };
     let mut pace = RepairPace::default();
     let short_pause = pace.pause_after(round, &settings);
 

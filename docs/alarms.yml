@@ -226,7 +226,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           problems: mirror_fails mirror_late
-          summary: "a mirror does not follow its source; see dfs-cli mirror status"
+          summary: "a mirror does not follow its source; see dfs-cli mirror status at both sites"
       - alert: DfsMirrorInDoubt
         expr: max(dfs_problems{kind=~"mirror_unconfirmed|mirror_differs"}) > 0
         for: 1m

@@ -40,6 +40,31 @@ impl ClusterTime {
 )]
 pub struct WallTime(pub u64);
 
+impl WallTime {
+    /// Returns the time that has passed since `earlier`, or zero if `earlier` is in the future.
+    #[must_use]
+    pub fn since(self, earlier: WallTime) -> Duration {
+        Duration::from_millis(self.0.saturating_sub(earlier.0))
+    }
+}
+
+/// A point in time by both clocks of a cluster, for ages that must not be underestimated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timestamp {
+    /// The cluster time, which stops during an outage.
+    pub cluster: ClusterTime,
+    /// The time by the leader's clock, which can be set back.
+    pub wall: WallTime,
+}
+
+impl Timestamp {
+    /// Returns the time since `earlier`, by the clock that advanced more.
+    #[must_use]
+    pub fn since(self, earlier: Timestamp) -> Duration {
+        self.cluster.since(earlier.cluster).max(self.wall.since(earlier.wall))
+    }
+}
+
 /// The modification time of a file: nanoseconds since 1970-01-01T00:00:00Z, from the year 1677
 /// to 2262.
 #[derive(

@@ -466,7 +466,7 @@ fn add_data_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
     metrics.labelled(
         Gauge,
         "dfs_mirror_lag_seconds",
-        "Age of the last complete snapshot of a target.",
+        "Age of the last complete snapshot of a target, or of a source's oldest copy.",
         "inode",
         lags,
     );

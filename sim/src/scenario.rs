@@ -32,6 +32,8 @@ pub enum Scenario {
     Idle,
     /// A mirror over a long distance.
     MirrorSpeed,
+    /// A mirror abandons snapshots that it cannot copy.
+    MirrorAbandonedGoal,
     /// Two processes compete to run the rounds of one mirror.
     MirrorLateRun,
     /// A mirror is resynced while its source has too many snapshots.
@@ -75,6 +77,7 @@ impl Scenario {
             Scenario::Machines,
             Scenario::Idle,
             Scenario::MirrorSpeed,
+            Scenario::MirrorAbandonedGoal,
             Scenario::MirrorLateRun,
             Scenario::MirrorHeldSnapshots,
             Scenario::MirrorLostBase,
@@ -91,6 +94,7 @@ impl Scenario {
             Scenario::Machines => "machines",
             Scenario::Idle => "idle",
             Scenario::MirrorSpeed => "mirror-speed",
+            Scenario::MirrorAbandonedGoal => "mirror-abandoned-goal",
             Scenario::MirrorLateRun => "mirror-late-run",
             Scenario::MirrorHeldSnapshots => "mirror-held-snapshots",
             Scenario::MirrorLostBase => "mirror-lost-base",
@@ -119,6 +123,9 @@ impl Scenario {
             }
             Scenario::MirrorSpeed => {
                 "A mirror copies 100 MiB or 500 small files a second over a round trip of 80 ms."
+            }
+            Scenario::MirrorAbandonedGoal => {
+                "A mirror continues within 30 s after an unreadable file is deleted."
             }
             Scenario::MirrorLateRun => {
                 "A run that has missed a round of a mirror keeps that snapshot, and reports no \
@@ -177,6 +184,7 @@ impl Scenario {
             | Scenario::Seams => WorldSettings { link: Link::lossy(), ..WorldSettings::default() },
             Scenario::Idle
             | Scenario::MirrorSpeed
+            | Scenario::MirrorAbandonedGoal
             | Scenario::MirrorLateRun
             | Scenario::MirrorHeldSnapshots
             | Scenario::MirrorLostBase
@@ -196,6 +204,9 @@ impl Scenario {
             Scenario::Machines => crate::scenario::machines::play(world).await,
             Scenario::Idle => idle::play(world).await,
             Scenario::MirrorSpeed => crate::scenario::mirrors::speed::play(world).await,
+            Scenario::MirrorAbandonedGoal => {
+                crate::scenario::mirrors::abandoned_goal::play(world).await
+            }
             Scenario::MirrorLateRun => crate::scenario::mirrors::late_run::play(world).await,
             Scenario::MirrorHeldSnapshots => {
                 crate::scenario::mirrors::held_snapshots::play(world).await

@@ -16,6 +16,8 @@
 
 mod content;
 mod equality;
+mod leftovers;
+mod obstacle;
 mod round;
 mod runner;
 mod sides;
@@ -146,20 +148,6 @@ impl MirrorError {
         }
     }
 
-    /// Returns true if the target refuses the names or size of the snapshot being copied (the
-    /// goal).
-    ///
-    /// Retries with the same snapshot then fail too.
-    fn is_caused_by_goal(&self) -> bool {
-        let Some(error) = self.local() else { return false };
-
-        let is_bad_name = matches!(
-            error,
-            ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep) | ClientError::Name(_)
-        );
-        is_bad_name || error.kind() == ErrorKind::Quota
-    }
-
     /// Returns the refusal of the target's cluster, if that is the cause.
     fn refusal(&self) -> Option<&MirrorRefusal> {
         match self.local()? {
@@ -185,7 +173,12 @@ impl Tree {
 
     async fn show_mirror(&self, directory: FileTarget) -> Result<MirrorStatus, ClientError> {
         let request = ShowMirror { directory };
-        self.client.leader.ask(&request, Subject::File(&request.directory)).await
+        let mut status: MirrorStatus =
+            self.client.leader.ask(&request, Subject::File(&request.directory)).await?;
+
+        // A leader of 0.2.0 does not send its time.
+        *status.wall_time = status.wall_time.or(Some(self.client.world.wall_clock.now()));
+        Ok(status)
     }
 }
 

@@ -95,6 +95,8 @@ pub enum Behaviour {
     SkipsReplacedBase,
     /// One undo snapshot of each directory may exceed the limits. Snapshots record their data size.
     UndoSnapshots,
+    /// A mirror source records since when it waits for each target's first copy.
+    TracksMirrorCopies,
     /// Mounts can get read leases, and the state records their holders.
     ReadLeases,
 }
@@ -133,6 +135,7 @@ impl Behaviour {
             | Behaviour::ReadLeases
             | Behaviour::ReportsQuotaPurges
             | Behaviour::SkipsReplacedBase
+            | Behaviour::TracksMirrorCopies
             | Behaviour::UndoSnapshots => FormatLevel::THIRD,
         }
     }

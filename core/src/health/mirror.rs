@@ -2,12 +2,19 @@
 //! it.
 
 use crate::limit::MIRROR_TEXT_BYTES_MAX;
-use crate::wire::metadata::{MirrorActivity, MirrorStatus, TargetRole};
+use crate::time::{DAY_MS, Timestamp};
+use crate::wire::metadata::{
+    MirrorActivity, MirrorCopy, MirrorCopyState, MirrorStatus, TargetRole,
+};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// A target is late if its lag exceeds two intervals plus this grace period.
 const LATE_AFTER: Duration = Duration::from_secs(5 * 60);
+/// How long a source waits for a first copy, or for a target whose interval it does not know.
+const UNREPORTED_LAG_MAX: Duration = Duration::from_millis(DAY_MS);
+/// A source warns beyond this lag, whatever interval the target claims.
+const REPORTED_LAG_MAX: Duration = Duration::from_millis(65 * DAY_MS);
 
 /// What is wrong with a mirror. Later variants are worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -29,10 +36,31 @@ impl MirrorStatus {
         self.mirror.as_ref()?.target()
     }
 
-    /// Returns how far a mirror target is behind its source, or `None` if this is not a target.
+    /// Returns the age of a target's copy, or of the oldest copy of a source.
+    ///
+    /// Without a complete round, this is the time since the mirror was set up.
     #[must_use]
     pub fn lag(&self) -> Option<Duration> {
-        Some(self.target()?.lag(self.now))
+        let Some(target) = self.target() else {
+            return self.copies.values().map(|copy| self.age(copy.since)).max();
+        };
+        Some(target.checkpoint_time().map_or(self.now.since(target.added), |time| self.age(time)))
+    }
+
+    /// Returns the time from `earlier` until this status.
+    #[must_use]
+    pub fn age(&self, earlier: Timestamp) -> Duration {
+        Timestamp { cluster: self.now, wall: self.wall_time.unwrap_or_default() }.since(earlier)
+    }
+
+    /// Returns true if one of a source's [`copies`](Self::copies) is too old.
+    #[must_use]
+    pub fn is_late(&self, copy: &MirrorCopy) -> bool {
+        let limit = match (copy.state, copy.interval) {
+            (MirrorCopyState::Complete, Some(interval)) => lag_max(interval).min(REPORTED_LAG_MAX),
+            _ => UNREPORTED_LAG_MAX,
+        };
+        self.age(copy.since) > limit
     }
 
     /// Returns the mirror's worst fault, if it has any.
@@ -42,18 +70,23 @@ impl MirrorStatus {
             return Some(MirrorFault::Unconfirmed);
         }
 
-        let target = self.target()?;
+        let Some(target) = self.target() else {
+            return self
+                .copies
+                .values()
+                .any(|copy| self.is_late(copy))
+                .then_some(MirrorFault::Late);
+        };
         let activity = self.activity.as_ref();
         // The initial full copy has no deadline while it is running.
         let is_first_round_running =
             target.checkpoint.is_none() && activity.is_some_and(|activity| activity.work.is_some());
-        let lag_max = target.pace.interval.saturating_mul(2).saturating_add(LATE_AFTER);
 
         if target.verified.is_some_and(|verdict| verdict.differences > 0) {
             Some(MirrorFault::Differs)
         } else if !target.is_paused && activity.is_some_and(|activity| activity.failure.is_some()) {
             Some(MirrorFault::Fails)
-        } else if !is_first_round_running && target.lag(self.now) > lag_max {
+        } else if !is_first_round_running && self.lag()? > lag_max(target.pace.interval) {
             Some(MirrorFault::Late)
         } else {
             None
@@ -69,6 +102,11 @@ impl MirrorStatus {
             failure.advice = "ask an administrator".to_owned();
         }
     }
+}
+
+/// Returns the lag beyond which a mirror with this interval is late.
+fn lag_max(interval: Duration) -> Duration {
+    interval.saturating_mul(2).saturating_add(LATE_AFTER)
 }
 
 impl MirrorActivity {

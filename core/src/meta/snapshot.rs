@@ -5,6 +5,7 @@
 pub mod catalog;
 pub mod deletion;
 pub mod diff;
+pub mod mirror_copy;
 pub mod role;
 pub mod root;
 pub mod round;

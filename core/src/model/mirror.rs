@@ -4,11 +4,12 @@
 //! snapshot, its *goal*. The last complete round is the *checkpoint*. See ADR 0064.
 
 use super::{Digests, ExtendedAttributes, FileAttributes, FileTarget, SnapshotSchedule};
+use crate::format::Added;
 use crate::id::{ClusterId, CommitNumber, InodeId, SessionId, SnapshotId};
 use crate::limit::{MIRROR_SNAPSHOTS_MAX, MIRROR_USERS_MAX};
-use crate::time::{ClusterTime, WallTime};
+use crate::time::{ClusterTime, Timestamp, WallTime, whole_milliseconds};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -45,6 +46,41 @@ pub struct SourceRole {
     pub users: BTreeSet<String>,
     /// True if the source was made read-only for a planned switchover.
     pub is_demoted: bool,
+    /// What each user's target has copied.
+    pub targets: Added<3, BTreeMap<String, MirrorCopy>>,
+}
+
+/// What a source knows about the copy at one target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorCopy {
+    /// How far the target has come.
+    pub state: MirrorCopyState,
+    /// When the copied snapshot was taken. Without a copy, when the source began to wait for one.
+    pub since: Timestamp,
+    /// The target's time between two rounds, if it has reported that.
+    pub interval: Option<Duration>,
+}
+
+/// How far a target has come, as its source sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MirrorCopyState {
+    /// The target has not completed a round.
+    Missing,
+    /// The target sends no reports. It is assumed to have the oldest snapshot that it keeps.
+    Assumed,
+    /// The target has reported a complete round.
+    Complete,
+}
+
+/// Reports to a source what the caller's target has copied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordMirrorCopy {
+    /// The source.
+    pub directory: FileTarget,
+    /// The snapshot of the target's last complete round, if there was one.
+    pub checkpoint: Option<SnapshotId>,
+    /// The target's time between two rounds.
+    pub interval: Duration,
 }
 
 /// The state of a mirror's target directory.
@@ -100,7 +136,7 @@ pub struct MirrorSource {
 pub struct MirrorGoal {
     /// The snapshot's id. Its copy at the target gets the same id.
     pub id: SnapshotId,
-    /// When the snapshot was taken, by the source's clock.
+    /// When the snapshot was taken. A target corrects this with [`MirrorGoal::dated`].
     pub time: WallTime,
     /// True if the source was made read-only for a switchover before the snapshot was taken.
     ///
@@ -141,7 +177,7 @@ pub enum RoundStart {
 pub struct MirrorCheckpoint {
     /// The source snapshot that the round copied.
     pub goal: MirrorGoal,
-    /// When the round began to copy its snapshot. The mirror's lag is measured from here.
+    /// When the round began to copy its snapshot.
     pub began: ClusterTime,
     /// The number of the snapshot [`LATEST_SNAPSHOT`].
     pub number: CommitNumber,
@@ -407,25 +443,24 @@ impl TargetRole {
         self.checkpoint.filter(|checkpoint| checkpoint.is_common)
     }
 
-    /// Returns how far the mirror is behind its source.
-    ///
-    /// This is the time since the last completed round began, or else since the mirror was added.
+    /// Returns when the checkpoint's snapshot was taken, or `None` without a checkpoint.
     #[must_use]
-    pub fn lag(&self, now: ClusterTime) -> Duration {
-        now.since(self.checkpoint.map_or(self.added, |checkpoint| checkpoint.began))
+    pub fn checkpoint_time(&self) -> Option<Timestamp> {
+        let checkpoint = self.checkpoint?;
+        Some(Timestamp { cluster: checkpoint.began, wall: checkpoint.goal.time })
     }
 
     /// Decides whether the mirror resumes an interrupted round, rolls it back, or starts anew.
     ///
     /// A round copies one source snapshot, its `goal`. `source_has` returns true if the source
-    /// still has the given snapshot.
+    /// still has the given snapshot, and the mirror has not abandoned it.
     #[must_use]
     pub fn next_start(&self, source_has: impl Fn(SnapshotId) -> bool) -> RoundStart {
         match &self.round {
             None => RoundStart::Fresh,
             Some(_) if self.is_restoring() => RoundStart::Restore,
             Some(round) if source_has(round.goal.id) => RoundStart::Resume(round.goal),
-            // The source deleted the half-copied snapshot, so roll back to the last common one.
+            // The half-copied snapshot is obsolete, so roll back to the last common one.
             Some(_) if self.base().is_some() => RoundStart::Restore,
             // Without a common snapshot, a round compares the whole tree, so no rollback is needed.
             Some(_) => RoundStart::Fresh,
@@ -442,6 +477,18 @@ impl TargetRole {
 }
 
 impl MirrorGoal {
+    /// Converts the snapshot's time to the target's clock. It stays if the two clocks agree.
+    ///
+    /// The snapshot was `age` old at some point in the `window` that began at `start`, by the
+    /// target's clock. So no source can make a snapshot look newer than the window's end.
+    #[must_use]
+    pub fn dated(self, age: Duration, start: WallTime, window: Duration) -> MirrorGoal {
+        let earliest = start.0.saturating_sub(whole_milliseconds(age));
+        // Add a millisecond, because both terms were rounded down.
+        let latest = earliest.saturating_add(whole_milliseconds(window)).saturating_add(1);
+        MirrorGoal { time: WallTime(self.time.0.clamp(earliest, latest)), ..self }
+    }
+
     /// Returns the name of the directory for temporary files while a mirror copies this snapshot.
     ///
     /// No file in the snapshot can have this name, because it contains the id that the snapshot got

@@ -192,6 +192,7 @@ crate::requests! {
         161 cache_claim     CacheClaim               => ClaimOutcome      [Client, Metadata] Read;
         162 drop_unused_claims DropUnusedClaims      => ()                [Client, Metadata] User;
         163 assess_copies   AssessCopies             => AssessedCopies    [Client, Metadata, Host] Observer;
+        164 record_mirror_copy Once<RecordMirrorCopy> => ()               [Client, Metadata] Read;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

@@ -27,6 +27,6 @@ calls! {
     FindUnchanged, Once<ChangeOwner>, ExcuseMembers, ReportHost, ReportOverload, ResumeSession,
     PrepareSnapshots, Once<CreateSnapshot>, Once<ChangeSnapshot>, Once<SetSnapshotSchedule>, ListRoots, ListSnapshots, DiffSnapshots, OpenInSnapshot, ListInSnapshot,
     StartLeases, RenewLeases, EndLeases, ReadLeased, ServeHolder, ChangeBatch, ListDelegations, Once<ReportStoppedQueue>,
-    Once<ChangeMirror>, ShowMirror, Once<TakeMirrorSnapshot>, Once<AdvanceMirror>, Once<SetMirroredFacts>, TraceInode, ReportMirror,
+    Once<ChangeMirror>, ShowMirror, Once<TakeMirrorSnapshot>, Once<AdvanceMirror>, Once<SetMirroredFacts>, TraceInode, ReportMirror, Once<RecordMirrorCopy>,
     SurveyCoding, AssessCopies,
 }

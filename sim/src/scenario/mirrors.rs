@@ -4,6 +4,7 @@
 //! competes with the mirror service: it runs rounds without asking the leader, and abandons them at
 //! random.
 
+pub mod abandoned_goal;
 pub mod held_snapshots;
 pub mod late_run;
 pub mod lost_base;

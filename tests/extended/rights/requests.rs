@@ -316,6 +316,14 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
                 }),
             ),
             case(by, ShowMirror { directory: directory.clone() }),
+            case(
+                by,
+                fixture.once(RecordMirrorCopy {
+                    directory: directory.clone(),
+                    checkpoint: None,
+                    interval: MirrorPace::INTERVAL_MIN,
+                }),
+            ),
             case(by, fixture.once(TakeMirrorSnapshot { directory: directory.clone() })),
             case(
                 by,

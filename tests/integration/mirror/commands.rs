@@ -139,7 +139,7 @@ fn a_mirror_that_cannot_go_on_says_what_to_do_and_that_helps() {
     // copy, and move on to a newer one.
     run(&source, "rm projects/b").succeeds();
     source.put("projects/fits", b"1");
-    wait_within(Duration::from_secs(600), "the goal is given up", || {
+    wait_within(Duration::from_secs(60), "the goal is given up", || {
         run(&target, "stat projects/.snapshots/latest/fits").code == 0
     });
     run(&target, "quota projects --bytes none").succeeds();

@@ -127,6 +127,7 @@ impl NamespaceServer {
             Once<ChangeMirror> => raft.write_for(client, request),
             ShowMirror => self.show_mirror(request, client),
             ReportMirror => self.report_mirror(request, client),
+            Once<RecordMirrorCopy> => raft.write_for(client, request),
             Once<TakeMirrorSnapshot> => async move {
                 self.check_space_for(request.key).await?;
                 raft.write_for(client, request).await

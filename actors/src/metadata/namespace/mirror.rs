@@ -5,7 +5,7 @@ use dfs_core::id::InodeId;
 use dfs_core::limit::{LISTED_MIRRORS_MAX, MIRROR_SILENCE_MS};
 use dfs_core::meta::{self, Caller};
 use dfs_core::refusal::Refusal;
-use dfs_core::time::ClusterTime;
+use dfs_core::time::Timestamp;
 use dfs_core::wire::metadata::{
     MirrorActivity, MirrorStatus, ReportMirror, RunnerClaim, ShowMirror,
 };
@@ -28,7 +28,7 @@ impl MirrorReports {
     ///
     /// The time in `status` may be old, because the state machine's clock only advances with log
     /// entries.
-    fn add_to(&self, status: MirrorStatus, now: ClusterTime) -> MirrorStatus {
+    fn add_to(&self, status: MirrorStatus, now: Timestamp) -> MirrorStatus {
         let mut reports = self.0.lock();
         reports.retain(|_, (received_at, _)| received_at.elapsed() < SILENCE);
 
@@ -37,7 +37,12 @@ impl MirrorReports {
             .target()
             .and(reports.get(&status.place.root))
             .map(|(_, activity)| activity.clone());
-        MirrorStatus { activity, now: now.max(status.now), ..status }
+        MirrorStatus {
+            activity,
+            now: now.cluster.max(status.now),
+            wall_time: Some(now.wall).into(),
+            ..status
+        }
     }
 
     /// Records a report from a runner (a process that runs a mirror), and applies its claim.
@@ -63,6 +68,13 @@ impl MirrorReports {
 }
 
 impl NamespaceServer {
+    fn timestamp(&self) -> Timestamp {
+        Timestamp {
+            cluster: self.raft.cluster_time(),
+            wall: self.endpoint.world().wall_clock.now(),
+        }
+    }
+
     /// Returns a mirror's stored state, with the latest activity of the process that runs it.
     pub(super) async fn show_mirror(
         &self,
@@ -70,7 +82,7 @@ impl NamespaceServer {
         client: &Caller,
     ) -> Result<MirrorStatus, Refusal> {
         let status = self.read(client, move |access| access.show_mirror(&request)).await?;
-        Ok(self.mirrors.add_to(status, self.raft.cluster_time()))
+        Ok(self.mirrors.add_to(status, self.timestamp()))
     }
 
     /// Records a report from the process that runs a mirror, and returns the mirror's status.
@@ -85,7 +97,7 @@ impl NamespaceServer {
             self.read(client, move |access| access.accept_mirror_report(root, claim)).await?;
 
         self.mirrors.record(report);
-        Ok(self.mirrors.add_to(status, self.raft.cluster_time()))
+        Ok(self.mirrors.add_to(status, self.timestamp()))
     }
 
     /// Returns the mirrors for the cluster summary: faulty ones first, and targets before sources.
@@ -93,7 +105,7 @@ impl NamespaceServer {
         let mirrors = self.raft.read_local(|view| meta::all_mirrors(view)).await?;
         let mut mirrors: Vec<_> = mirrors
             .into_iter()
-            .map(|status| self.mirrors.add_to(status, self.raft.cluster_time()))
+            .map(|status| self.mirrors.add_to(status, self.timestamp()))
             .collect();
 
         mirrors.sort_by_key(|status| Reverse((status.fault(), status.target().is_some())));

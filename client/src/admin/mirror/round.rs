@@ -2,9 +2,14 @@
 //!
 //! This module chooses the goal (the source snapshot to copy), keeps the round's session alive, and
 //! deletes obsolete source snapshots. [`Walk`] does the copying.
+//!
+//! A mirror's newest source snapshot is its fencing token: taking one abandons all older goals. A
+//! run checks its goal only after its session owns the round. So once a run owns a round, earlier
+//! sessions cannot complete an older goal, and later ones refuse to. Only then are the abandoned
+//! snapshots deleted. See ADR 0102.
 
 use super::walk::{CommonSnapshots, RoundPlan, Walk};
-use super::{MirrorError, Mirrors};
+use super::{MirrorError, Mirrors, leftovers};
 use crate::admin::rollback::RollbackRequest;
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind, Subject};
@@ -18,13 +23,13 @@ use dfs_core::mirror::ChangedNames;
 use dfs_core::name::NameBytes;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    AdvanceMirror, ChangeSnapshot, FileTarget, LATEST_SNAPSHOT, ListUploads, MirrorGoal,
-    MirrorRefusal, RoundStart, RoundStep, SnapshotAction, SnapshotAuthor, SnapshotInfo,
-    TakeMirrorSnapshot, TargetRole,
+    AdvanceMirror, ChangeSnapshot, Difference, FileTarget, LATEST_SNAPSHOT, ListUploads,
+    MirrorGoal, MirrorRefusal, RecordMirrorCopy, RoundStart, RoundStep, SnapshotAction,
+    SnapshotAuthor, SnapshotInfo, TakeMirrorSnapshot, TargetRole,
 };
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// The pause after a renewal of the session got no reply.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
@@ -89,6 +94,32 @@ impl<'c> SourceRoot<'c> {
         self.tree.snapshots_of(&self.directory).await.map_err(MirrorError::Source)
     }
 
+    /// Finds a goal's snapshot, unless the mirror has abandoned it by taking a newer one.
+    fn find_goal(&self, snapshots: &[SnapshotInfo], id: SnapshotId) -> Option<SnapshotInfo> {
+        let goal = find_snapshot(snapshots, id)?;
+        let is_abandoned =
+            snapshots.iter().any(|info| info.author == self.author && info.number > goal.number);
+        (!is_abandoned).then_some(goal)
+    }
+
+    /// Checks that `goal` is not abandoned, and returns the goals that can now be deleted.
+    ///
+    /// The caller must have begun the round, and have read `checkpoint` after that.
+    async fn confirm_goal(
+        &self,
+        goal: SnapshotId,
+        checkpoint: Option<SnapshotId>,
+    ) -> Result<Vec<SnapshotInfo>, MirrorError> {
+        let mut snapshots = self.snapshots().await?;
+        let goal = self.find_goal(&snapshots, goal).ok_or(MirrorRefusal::Superseded)?;
+
+        snapshots.retain(|info| Some(info.id) != checkpoint);
+        snapshots.retain(|info| {
+            info.author == self.author && info.number < goal.number && !info.is_held
+        });
+        Ok(snapshots)
+    }
+
     /// Deletes this mirror's snapshots from before `checkpoint`, and returns the rest of them.
     ///
     /// Keeps held snapshots. Also keeps newer ones, because another process may be copying one.
@@ -129,29 +160,32 @@ impl<'c> SourceRoot<'c> {
         if is_gone { Ok(()) } else { Err(MirrorError::Source(error)) }
     }
 
-    /// Returns the names that differ between two snapshots, or `None` if they exceed `bytes_max`.
-    async fn changed_names(
+    /// Returns the differences between two snapshots, or `None` if they exceed `bytes_max`.
+    async fn differences(
         &self,
         base: &SnapshotInfo,
         goal: &SnapshotInfo,
         bytes_max: usize,
-    ) -> Result<Option<ChangedNames>, MirrorError> {
-        let differences = self
-            .tree
+    ) -> Result<Option<Vec<Difference>>, MirrorError> {
+        self.tree
             .differences(&self.directory, &base.name, Some(&goal.name), bytes_max)
             .await
-            .map_err(MirrorError::Source)?;
-        Ok(differences.map(|differences| ChangedNames::new(&differences)))
+            .map_err(MirrorError::Source)
     }
 
     /// Returns the source snapshot for the next round to copy. Normally takes a new one.
     ///
     /// `own_snapshots` are this mirror's snapshots, and `base` is the last one that it copied.
+    /// The goal's time is by the clock of `target`.
     async fn next_goal(
         &self,
+        target: &Mirrors,
         own_snapshots: &[SnapshotInfo],
         base: CommitNumber,
     ) -> Result<MirrorGoal, MirrorError> {
+        let start = Instant::now();
+        let target_time = target.show().await?.wall_time.unwrap_or_default();
+
         // Interrupted attempts may have left snapshots that were never copied. If no more are
         // allowed, reuse the newest.
         let is_at_limit = own_snapshots.len() >= MIRROR_SNAPSHOTS_MAX;
@@ -159,7 +193,11 @@ impl<'c> SourceRoot<'c> {
             && let Some(newest) = own_snapshots.last()
             && newest.number > base
         {
-            return Ok(MirrorGoal { id: newest.id, time: newest.time, is_last: false });
+            let status =
+                self.tree.show_mirror(self.directory.clone()).await.map_err(MirrorError::Source)?;
+            let age = status.wall_time.unwrap_or_default().since(newest.time);
+            let goal = MirrorGoal { id: newest.id, time: newest.time, is_last: false };
+            return Ok(goal.dated(age, target_time, start.elapsed()));
         }
 
         let request = TakeMirrorSnapshot { directory: self.directory.clone() };
@@ -170,7 +208,8 @@ impl<'c> SourceRoot<'c> {
             {
                 Err(MirrorRefusal::Superseded.into())
             }
-            goal => goal.map_err(MirrorError::Source),
+            Err(error) => Err(MirrorError::Source(error)),
+            Ok(goal) => Ok(goal.dated(Duration::ZERO, target_time, start.elapsed())),
         }
     }
 }
@@ -214,12 +253,17 @@ impl Mirrors {
         let source_root = SourceRoot::new(source, role);
 
         let snapshots = source_snapshots(source, role).await?;
+        if role.checkpoint.is_none() {
+            // Keep the source from mistaking the first goal for a complete copy.
+            self.report_copy(source).await;
+        }
         let base = self.find_base(role, &snapshots).await?;
         let goal = self.choose_goal(&source_root, role, snapshots).await?;
 
         // List the snapshots again, because `choose_goal` may have taken a new one.
         let snapshots = source_root.snapshots().await?;
-        let goal_snapshot = find_snapshot(&snapshots, goal.id).ok_or(MirrorRefusal::Superseded)?;
+        let goal_snapshot =
+            source_root.find_goal(&snapshots, goal.id).ok_or(MirrorRefusal::Superseded)?;
 
         let copy = async |target: Snapshots| {
             // Read the target's state again, because a rollback may have replaced its latest
@@ -227,6 +271,19 @@ impl Mirrors {
             let TargetRole { checkpoint, round, .. } = self.role().await?;
             let round =
                 round.filter(|round| round.goal.id == goal.id).ok_or(MirrorRefusal::Superseded)?;
+
+            let last_goal = checkpoint.map(|checkpoint| checkpoint.goal.id);
+            for abandoned in source_root.confirm_goal(goal.id, last_goal).await? {
+                if base.is_none() {
+                    let changes = source_root
+                        .differences(&abandoned, &goal_snapshot, limits.differences_bytes)
+                        .await?
+                        .unwrap_or_default();
+                    leftovers::delete(&target.tree, status.place.root, &abandoned, &changes)
+                        .await?;
+                }
+                source_root.delete(&abandoned).await?;
+            }
 
             let mut plan = RoundPlan {
                 goal: round.goal,
@@ -245,8 +302,9 @@ impl Mirrors {
                     checkpoint: checkpoint.number,
                 });
                 plan.changed_names = source_root
-                    .changed_names(base, &goal_snapshot, limits.differences_bytes)
-                    .await?;
+                    .differences(base, &goal_snapshot, limits.differences_bytes)
+                    .await?
+                    .map(|differences| ChangedNames::new(&differences));
             }
 
             // The number of files to compare is known only for a full comparison. Zero means
@@ -259,6 +317,7 @@ impl Mirrors {
         let first_step = RoundStep::Begin { from: base.as_ref().map(|base| base.id), goal };
         self.in_round(first_step, copy).await?;
 
+        self.report_copy(source).await;
         source_root.delete_snapshots_before(snapshots, goal_snapshot.number).await?;
         Ok(goal)
     }
@@ -293,7 +352,8 @@ impl Mirrors {
         role: &TargetRole,
         snapshots: Vec<SnapshotInfo>,
     ) -> Result<MirrorGoal, MirrorError> {
-        let open_goal = match role.next_start(|id| find_snapshot(&snapshots, id).is_some()) {
+        let open_goal = match role.next_start(|id| source_root.find_goal(&snapshots, id).is_some())
+        {
             RoundStart::Resume(goal) => Some(goal),
             RoundStart::Restore => {
                 self.restore().await?;
@@ -315,7 +375,7 @@ impl Mirrors {
 
         match open_goal {
             Some(goal) => Ok(goal),
-            None => source_root.next_goal(&own_snapshots, last_goal_number).await,
+            None => source_root.next_goal(self, &own_snapshots, last_goal_number).await,
         }
     }
 
@@ -341,41 +401,57 @@ impl Mirrors {
         }
     }
 
-    /// Abandons an unfinished round and its source snapshot, if the source has changed since.
-    ///
-    /// The next round then copies the source's current state.
-    pub(super) async fn abandon_goal(&self, source: &Client) -> Result<(), MirrorError> {
+    /// Returns the source snapshot that the next run would resume, if any.
+    pub(super) async fn open_goal(
+        &self,
+        source: &Client,
+    ) -> Result<Option<SnapshotInfo>, MirrorError> {
         let role = self.role().await?;
-        let snapshots = source_snapshots(source, &role).await?;
-        let RoundStart::Resume(goal) =
-            role.next_start(|id| find_snapshot(&snapshots, id).is_some())
-        else {
-            return Ok(());
+        let Some(round) = role.round.as_ref().filter(|_| !role.is_restoring()) else {
+            return Ok(None);
         };
-        let goal = find_snapshot(&snapshots, goal.id).ok_or(MirrorRefusal::Superseded)?;
 
-        // With a memory limit of 0, the diff is empty if nothing changed, and `None` otherwise.
+        let snapshots = source_snapshots(source, &role).await?;
+        Ok(SourceRoot::new(source, &role).find_goal(&snapshots, round.goal.id))
+    }
+
+    /// Abandons the goal of the open round, if there is one, by taking a newer snapshot.
+    ///
+    /// The next run undoes the round and deletes its snapshot, unless a run that is already under
+    /// way completes it first.
+    ///
+    /// # Errors
+    /// Held snapshots fill the mirror's limit at the source.
+    pub async fn abandon_goal(&self, source: &Client) -> Result<(), MirrorError> {
+        if let Some(goal) = self.open_goal(source).await? {
+            let request = TakeMirrorSnapshot { directory: FileTarget::Inode(goal.root) };
+            source.tree().ask_once(request, Subject::Cluster).await.map_err(MirrorError::Source)?;
+            tracing::info!(snapshot = %goal.id, "the mirror abandons a snapshot");
+        }
+        Ok(())
+    }
+
+    /// Reports the checkpoint and the interval to the source. Returns false if that failed.
+    ///
+    /// A failure stops no round: the source only overestimates the lag until the next report.
+    pub(super) async fn report_copy(&self, source: &Client) -> bool {
+        let Ok(role) = self.role().await else { return false };
         let directory = FileTarget::Inode(role.source.root);
-        let changes = source
-            .tree()
-            .differences(&directory, &goal.name, None, 0)
-            .await
-            .map_err(MirrorError::Source)?;
-        if changes.is_some_and(|changes| changes.is_empty()) {
-            return Ok(());
+        let Ok(status) = source.tree().show_mirror(directory.clone()).await else { return false };
+        // A source of 0.2.0 tracks no copies.
+        if status.copies.is_empty() {
+            return true;
         }
 
-        // Roll the target back to the last complete round (the base), if there is one.
-        if role.base().is_some() {
-            self.restore().await?;
+        let checkpoint = role.checkpoint.map(|checkpoint| checkpoint.goal.id);
+        let request = RecordMirrorCopy { directory, checkpoint, interval: role.pace.interval };
+        match source.tree().ask_once(request, Subject::Cluster).await {
+            Err(error) if !error.needs_upgrade() => {
+                tracing::debug!(%error, "the source did not record the mirror's copy");
+                false
+            }
+            _ => true,
         }
-
-        // Keep the snapshot if another process completed the round meanwhile: the next round needs
-        // it.
-        if self.role().await?.base().is_some_and(|base| base.goal.id == goal.id) {
-            return Ok(());
-        }
-        SourceRoot::new(source, &role).delete(&goal).await
     }
 
     /// Undoes an unfinished round by rolling the target back to the last complete round's snapshot.

@@ -3,6 +3,7 @@
 //! Several hosts can have the keys of a target. The target's leader chooses one of them as the
 //! *runner*. An administrator's command can take over from it.
 
+use super::obstacle::{ObstacleWatch, RoundEnd};
 use super::round::{RoundLimits, RoundProgress};
 use super::verification::ComparedBytes;
 use super::{MirrorError, Mirrors};
@@ -20,7 +21,7 @@ use dfs_core::wire::metadata::{
 };
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The time between two reports to the leader.
 const REPORT_INTERVAL: Duration = Duration::from_millis(MIRROR_REPORT_INTERVAL_MS);
@@ -34,10 +35,8 @@ const VERIFICATION_INTERVAL: Duration = Duration::from_secs(7 * 24 * 3600);
 const VERIFICATION_RETRY: Duration = Duration::from_secs(3600);
 /// A retry that runs this long and makes progress clears the reported failure.
 const RECOVERED_AFTER: Duration = Duration::from_secs(120);
-/// The first try after which the runner may abandon a snapshot that the target refuses.
-const ABANDON_TRIES_MIN: u32 = 4;
-/// Maximum number of tries between two chances to abandon a snapshot that the target refuses.
-const ABANDON_TRIES_MAX: u32 = 64;
+/// The time limit for requests to the source between rounds, which delay the runner's reports.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this many failed tries in a row, even a conflict is reported as a failure.
 const CONFLICTS_MAX: u32 = 5;
 /// Limit on a command's retries after a conflict with the service, which may not have stopped its
@@ -70,21 +69,12 @@ struct Retry {
     failures: u32,
     /// The earliest time to retry a round.
     round_due: Instant,
+    /// What keeps the round from completing.
+    obstacles: ObstacleWatch,
     /// The earliest time for the next verification.
     verification_due: Instant,
     /// Why the last verification failed. It is still reported while rounds succeed.
     verification_failure: Option<MirrorFailure>,
-}
-
-impl Retry {
-    /// Returns true if the next try may abandon a source snapshot that the target refuses.
-    ///
-    /// That happens only at growing intervals, because it discards what was already copied.
-    fn may_abandon_goal(&self) -> bool {
-        let tries = self.failures + 1;
-        tries >= ABANDON_TRIES_MIN
-            && (tries.is_power_of_two() || tries.is_multiple_of(ABANDON_TRIES_MAX))
-    }
 }
 
 impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, C> {
@@ -126,10 +116,12 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         let mut retry = Retry {
             failures: 0,
             round_due: now,
+            obstacles: ObstacleWatch::default(),
             verification_due: now,
             verification_failure: None,
         };
         let mut has_run = false;
+        let mut reported_interval = None;
         let mut last_warning = None;
 
         loop {
@@ -154,25 +146,60 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
             last_warning = None;
 
             // A mirror that is caught up waits for its interval. Otherwise the round starts as soon
-            // as the retry pause allows. That includes this process's first round: after a
-            // failback, the target's data is older than `lag` reports.
+            // as the retry pause allows. That includes this process's first round, which shows
+            // whether its keys work.
             let is_caught_up =
                 has_run && retry.failures == 0 && target.round.is_none() && target.base().is_some();
             let wait = if is_caught_up {
-                target.pace.interval.saturating_sub(target.lag(status.now))
+                target.pace.interval.saturating_sub(status.lag().unwrap_or_default())
             } else {
                 retry.round_due.saturating_duration_since(Instant::now())
             };
             if !wait.is_zero() {
                 sleep(wait.clamp(SLEEP_MIN, REPORT_INTERVAL)).await;
+
+                // The source must learn of a longer interval before it misses a round.
+                let interval = Some(target.pace.interval);
+                if is_caught_up && reported_interval != interval && self.report_copy(&status).await
+                {
+                    reported_interval = interval;
+                }
+                if self.is_obstacle_removed(&status, &retry.obstacles).await {
+                    retry.round_due = Instant::now();
+                }
                 continue;
             }
 
             has_run = true;
+            reported_interval = Some(target.pace.interval);
             if self.try_round(&status, &mut retry, describe).await {
                 self.verify_if_due(&status, target, &mut retry, describe).await;
             }
         }
+    }
+
+    /// Reports the target's state to the source between rounds. Returns false if that failed.
+    async fn report_copy(&mut self, status: &MirrorStatus) -> bool {
+        let Some(Ok(source)) = status.target().map(|role| self.source_client(role)) else {
+            return false;
+        };
+        let mirrors = self.mirrors(status);
+        timeout(SOURCE_TIMEOUT, Box::pin(mirrors.report_copy(&source))).await.unwrap_or(false)
+    }
+
+    /// Returns true if the source has removed the cause of the last round's failure.
+    async fn is_obstacle_removed(&mut self, status: &MirrorStatus, watch: &ObstacleWatch) -> bool {
+        let target = status.target().filter(|_| watch.waits_for_source());
+        let Some(Ok(source)) = target.map(|role| self.source_client(role)) else { return false };
+        let mirrors = self.mirrors(status);
+        timeout(SOURCE_TIMEOUT, Box::pin(watch.is_removed(&mirrors, &source)))
+            .await
+            .unwrap_or(false)
+    }
+
+    /// Returns the operations on the target, under its current name.
+    fn mirrors(&self, status: &MirrorStatus) -> Mirrors {
+        self.target.mirrors(status.directory.as_ref().and_then(|name| FileName::new(name).ok()))
     }
 
     /// Runs a round, and returns true if it completes. Otherwise schedules a retry.
@@ -183,24 +210,24 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         describe: DescribeMirrorError,
     ) -> bool {
         let limits = self.limits;
-        let may_abandon_goal = retry.may_abandon_goal();
-        let round = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
-            let outcome = mirrors.run_round(source, limits, progress).await;
-            // If the target keeps refusing this source snapshot (the goal), drop it, so that the
-            // next try copies a newer one.
-            if may_abandon_goal && outcome.as_ref().is_err_and(MirrorError::is_caused_by_goal) {
-                mirrors.abandon_goal(source).await?;
-            }
-            outcome
+        let obstacles = &mut retry.obstacles;
+        let round = async move |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
+            obstacles.run_round(mirrors, source, limits, progress).await
         };
 
         let is_verification = false;
-        let Err(error) =
-            self.perform(status, RunnerClaim::IfFree, is_verification, |_| (), round).await
-        else {
-            retry.failures = 0;
-            return true;
-        };
+        let error =
+            match self.perform(status, RunnerClaim::IfFree, is_verification, |_| (), round).await {
+                Ok(RoundEnd::Completed) => {
+                    retry.failures = 0;
+                    return true;
+                }
+                Ok(RoundEnd::Abandoned) => {
+                    retry.round_due = Instant::now() + REPORT_INTERVAL;
+                    return false;
+                }
+                Err(error) => error,
+            };
 
         retry.failures += 1;
         let pause = RETRY_BACKOFF.after(retry.failures, self.target.context.world.entropy.number());
@@ -301,9 +328,7 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         let target = status.target().ok_or(MirrorRefusal::NotTarget)?;
         let progress = RoundProgress::default();
         let source = self.source_client(target).map_err(MirrorError::Source)?;
-        let mirrors = self
-            .target
-            .mirrors(status.directory.as_ref().and_then(|name| FileName::new(name).ok()));
+        let mirrors = self.mirrors(status);
 
         // Report periodically. This future ends only when `work` must be cancelled.
         let reports = async {

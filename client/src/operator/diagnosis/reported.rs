@@ -3,7 +3,7 @@
 use super::Problem;
 use crate::operator::report::moment::span;
 use crate::operator::report::words::{argument, disk_failure};
-use crate::operator::report::{mirror_name, rfc3339};
+use crate::operator::report::{mirror_copy_text, mirror_name, rfc3339};
 use dfs_core::erasure::{PARITY_SHARDS, SHARDS};
 use dfs_core::health::{GatewayLimit, HostOutage, MirrorFault};
 use dfs_core::health::{MACHINES_MIN, Problem as Reported, ProblemKind, SPACE_LOW_PERCENT};
@@ -88,6 +88,13 @@ fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, R
         (MirrorFault::Fails, Some(failure)) => {
             (format!("the mirror of {name} fails: {}", failure.message), advise(&failure.advice))
         }
+        (MirrorFault::Late, _) if status.is_some() && target.is_none() => (
+            format!(
+                "the mirror of {name} is late: {}",
+                status.map(late_copies).unwrap_or_default()
+            ),
+            run("look at the other site; if it is gone for good, remove its user here", "status"),
+        ),
         (MirrorFault::Fails | MirrorFault::Late, _) => {
             let remedy = if target.is_some_and(|target| target.is_paused) {
                 run("it is paused; resume it", "resume")
@@ -105,6 +112,13 @@ fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, R
             (format!("the mirror of {name} is {} behind", span(lag)), remedy)
         }
     }
+}
+
+/// Describes the late targets of a mirror's source.
+fn late_copies(status: &MirrorStatus) -> String {
+    let copies = status.copies.iter().filter(|(_, copy)| status.is_late(copy));
+    let texts: Vec<_> = copies.map(|(user, copy)| mirror_copy_text(status, user, copy)).collect();
+    texts.join("; ")
 }
 
 /// Returns the message and the remedy for a problem.

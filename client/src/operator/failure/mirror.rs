@@ -79,6 +79,10 @@ fn source_hint(error: &ClientError) -> &'static str {
             "check the source, and that UDP reaches all its nodes; if it is lost for good, see \
              `dfs-cli mirror promote --help`"
         }
+        (ClientError::ChunkUnreadable { .. }, _) => {
+            "see `dfs-cli status` at the source; the mirror continues once the file is readable, \
+             replaced or gone there"
+        }
         _ => "see `dfs-cli status` at the source",
     }
 }

@@ -5,7 +5,7 @@ use super::rfc3339;
 use crate::admin::mirror::{MirrorVerification, mirror_name};
 use dfs_core::time::whole_milliseconds;
 use dfs_core::unit::{ByteCount, count};
-use dfs_core::wire::metadata::{MirrorRole, MirrorStatus, MirrorWork};
+use dfs_core::wire::metadata::{MirrorCopy, MirrorCopyState, MirrorRole, MirrorStatus, MirrorWork};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -23,9 +23,12 @@ pub struct MirrorReport {
     pub state: &'static str,
     /// For a source: the users that the other sites connect as.
     pub users: Vec<String>,
+    /// For a source: the copy at each of these sites.
+    pub targets: Vec<MirrorTargetReport>,
     /// The id of the cluster that a target copies from.
     pub source_cluster: Option<String>,
     /// The age of the target's last complete snapshot, or the target's own age if it has none.
+    /// For a source, the longest lag of its targets.
     pub lag_ms: Option<u64>,
     /// When the source took the last completely copied snapshot, as in RFC 3339.
     pub snapshot_time: Option<String>,
@@ -49,6 +52,21 @@ pub struct MirrorReport {
     pub verified_ago_ms: Option<u64>,
     /// Number of differences that the last verification found.
     pub differences: Option<u64>,
+}
+
+/// A target, as its source sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct MirrorTargetReport {
+    /// The user that the target connects as.
+    pub user: String,
+    /// `complete`; `missing` before the first complete round; or `assumed` without reports.
+    pub state: &'static str,
+    /// The age of the target's copy, or how long the source has waited for one.
+    pub lag_ms: u64,
+    /// The time between the starts of two rounds, if the target has reported it.
+    pub interval_ms: Option<u64>,
+    /// True if the lag is a problem.
+    pub is_late: bool,
 }
 
 /// The result of comparing a target with its source.
@@ -123,6 +141,18 @@ impl From<&MirrorStatus> for MirrorReport {
             (_, Some(_)) => "copying",
         };
 
+        let targets = status.copies.iter().map(|(user, copy)| MirrorTargetReport {
+            user: user.clone(),
+            state: match copy.state {
+                MirrorCopyState::Missing => "missing",
+                MirrorCopyState::Assumed => "assumed",
+                MirrorCopyState::Complete => "complete",
+            },
+            lag_ms: whole_milliseconds(status.age(copy.since)),
+            interval_ms: copy.interval.map(whole_milliseconds),
+            is_late: status.is_late(copy),
+        });
+
         let last_verification = target.and_then(|target| target.verified);
         MirrorReport {
             directory: status.directory.as_ref().map(|name| name.or_root().to_string()),
@@ -130,6 +160,7 @@ impl From<&MirrorStatus> for MirrorReport {
             role: if target.is_some() { "target" } else { "source" },
             state,
             users,
+            targets: targets.collect(),
             source_cluster: target.map(|target| target.source.cluster.to_string()),
             lag_ms: status.lag().map(whole_milliseconds),
             snapshot_time: target
@@ -163,17 +194,30 @@ pub fn mirror_progress(
     format!("{files}, {} {verb}", ByteCount(bytes))
 }
 
+/// Describes the age of the copy that `user` has of a source.
+#[must_use]
+pub fn mirror_copy_text(status: &MirrorStatus, user: &str, copy: &MirrorCopy) -> String {
+    let lag = span(status.age(copy.since));
+    match copy.state {
+        MirrorCopyState::Missing => format!("{user} has no complete copy after {lag}"),
+        MirrorCopyState::Assumed => format!("{user} is probably {lag} behind"),
+        MirrorCopyState::Complete => format!("{user} is {lag} behind"),
+    }
+}
+
 /// Describes in one line whether a directory is a mirror's source or target, and its state.
 #[must_use]
 pub fn mirror_line(status: &MirrorStatus) -> String {
     let MirrorReport { state, users, .. } = status.into();
     let Some(target) = status.target() else {
-        return format!("source for {}, {state}", users.join(", "));
+        let mut parts = vec![format!("source for {}, {state}", users.join(", "))];
+        parts.extend(status.copies.iter().map(|(user, copy)| mirror_copy_text(status, user, copy)));
+        return parts.join("; ");
     };
 
     // A target gets its first checkpoint when it has copied a snapshot completely.
     let lag = if target.checkpoint.is_some() {
-        format!("lag {}", span(target.lag(status.now)))
+        format!("lag {}", span(status.lag().unwrap_or_default()))
     } else {
         "no complete round yet".to_owned()
     };

@@ -6,7 +6,7 @@ use crate::meta::cluster::query;
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::past_view::{PastView, Snapshot};
 use crate::meta::inode::{bucket, mark, quota};
-use crate::meta::snapshot::root;
+use crate::meta::snapshot::{mirror_copy, root};
 use crate::meta::state::{ROOTS, SNAPSHOTS};
 use crate::meta::table::{MetadataError, StateReader};
 use crate::meta::tree::object;
@@ -43,13 +43,18 @@ fn status(view: &dyn StateReader, root: InodeId) -> Result<MirrorStatus, Metadat
         && (root == InodeId::ROOT
             || bucket::versioned_among(view, &mark::above(view, root)?)?.is_some());
 
+    let record = ROOTS.get(view, root)?.unwrap_or_default();
+    let copies = mirror_copy::all(view, &record)?;
+
     Ok(MirrorStatus {
         place: MirrorSource { cluster, root },
-        mirror: ROOTS.get(view, root)?.and_then(|record| record.mirror),
+        mirror: record.mirror,
         directory: Some(quota::directory_name(view, root)?),
         has_versions,
         now: counters.time,
         activity: None,
+        wall_time: None.into(),
+        copies: copies.into(),
     })
 }
 

@@ -113,6 +113,9 @@ impl Command {
             Command::PrepareSnapshots(request) => access.may_take_snapshots(&request.directory),
             Command::CreateSnapshot(request) => access.may_take_snapshots(&request.directory),
             Command::ChangeSnapshot(request) => access.may_change_snapshot(request),
+            Command::RecordMirrorCopy(request) => {
+                access.require(&request.directory, Right::List | Right::Read)
+            }
             Command::TakeMirrorSnapshot(request) => {
                 access.require(&request.directory, Right::List | Right::Read)
             }

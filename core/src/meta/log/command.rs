@@ -56,7 +56,7 @@ use crate::meta::replica::surplus::{UncountCopies, UncountSpreadCopies};
 use crate::meta::replica::{coding, receipt, surplus};
 use crate::meta::session::{claim, expired, lifetime};
 use crate::meta::snapshot::schedule::RunSchedule;
-use crate::meta::snapshot::{catalog, role, root, round, schedule};
+use crate::meta::snapshot::{catalog, mirror_copy, role, root, round, schedule};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{attribute, deleted, directory, link, quota, removal, rename, replication};
@@ -78,7 +78,9 @@ use crate::model::{
     SetClaim, SetIssuer, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota,
     SetReferenceCopies, SetReplication, SkipRevocationLists, StoredObject,
 };
-use crate::model::{AdvanceMirror, ChangeMirror, MirrorGoal, SetMirroredFacts, TakeMirrorSnapshot};
+use crate::model::{
+    AdvanceMirror, ChangeMirror, MirrorGoal, RecordMirrorCopy, SetMirroredFacts, TakeMirrorSnapshot,
+};
 use crate::model::{BatchResult, DelegationStep, ReportStoppedQueue};
 use crate::model::{
     CacheClaim, ChangeUser, ChangedUser, DescribeHost, DropUnusedClaims, ExpireSession,
@@ -296,6 +298,7 @@ commands! {
     once       ReportStoppedQueue => (),           delegation::lifetime::report_stopped_queue;
     repeatable RecordScan      => (),              scan::record;
     repeatable AdvanceCensus   => (),              census::advance;
+    once       RecordMirrorCopy => (),             mirror_copy::record;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -493,6 +496,9 @@ impl fmt::Display for Command {
             }
             Command::ChangeMirror(ChangeMirror { directory, change }) => {
                 write!(f, "change the mirror of {directory}: {change:?}")
+            }
+            Command::RecordMirrorCopy(request) => {
+                write!(f, "record a mirror's copy of {}", request.directory)
             }
             Command::TakeMirrorSnapshot(request) => {
                 write!(f, "take a snapshot of {} for a mirror", request.directory)

@@ -146,6 +146,7 @@ impl Command {
             | Command::ExpireSession(_)
             | Command::PrepareSnapshots(_)
             | Command::RunSchedule(_)
+            | Command::RecordMirrorCopy(_)
             | Command::TakeMirrorSnapshot(_)
             | Command::AdvanceMirror(_)
             | Command::SetMirroredFacts(_)

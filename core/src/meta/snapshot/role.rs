@@ -2,7 +2,7 @@
 //!
 //! [`round`](super::round) has the commands that the mirror itself sends.
 
-use super::{catalog, root, schedule};
+use super::{catalog, mirror_copy, root, schedule};
 use crate::id::InodeId;
 use crate::limit::MIRROR_USERS_MAX;
 use crate::meta::cluster::privilege;
@@ -146,7 +146,9 @@ fn allow(
         }
     }
 
-    Ok(MirrorRole::Source(SourceRole { users, ..source }))
+    let mut source = SourceRole { users, ..source };
+    mirror_copy::expect(tx, &mut source, user);
+    Ok(MirrorRole::Source(source))
 }
 
 /// Makes a mirror target's next sync a full comparison instead of an incremental one.

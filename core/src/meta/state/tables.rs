@@ -419,7 +419,7 @@ versions! {
     RequestRecord: 2, 3 at SECOND;
     Revoked: 1;
     Rights: 1;
-    RootRecord: 1;
+    RootRecord: 1, 2 at THIRD;
     ScanRecord: 1;
     SecretRecord: 3;
     SessionRecord: 2;

@@ -712,6 +712,79 @@ fn a_target_is_late_unless_a_process_fills_it_for_the_first_time() {
     assert_eq!(faults, [Some(Late), None, Some(Late)]);
 }
 
+/// Returns the mirror's status at `wall_ms` by the leader's clock.
+fn status_at(machine: &Machine, wall_ms: u64) -> MirrorStatus {
+    let status = all_mirrors(&machine.state).unwrap().remove(0);
+    MirrorStatus { wall_time: Some(WallTime(wall_ms)).into(), ..status }
+}
+
+fn lag_hours(status: &MirrorStatus) -> u64 {
+    status.lag().unwrap().as_secs() / 3600
+}
+
+#[test]
+fn the_lag_survives_an_outage_a_rollback_and_a_clock_that_is_set_back() {
+    let mut machine = with_target();
+    let session = machine.begin(goal(2)).unwrap();
+    machine.step(session, RoundStep::Restore).unwrap();
+    machine.step(session, RoundStep::Complete).unwrap();
+
+    let after_outage = status_at(&machine, 72 * HOUR_MS + 1);
+    assert_eq!(lag_hours(&after_outage), 72);
+    assert!(after_outage.fault().is_some());
+
+    machine.wait(HOUR_MS);
+    assert_eq!(lag_hours(&status_at(&machine, 0)), 1);
+}
+
+#[test]
+fn a_goal_is_dated_by_the_clock_of_the_target() {
+    let second = MirrorPace::INTERVAL_MIN;
+    let date = |claim, age: u32| goal(claim).dated(second * age, WallTime(50_000), second).time.0;
+
+    assert_eq!([50_300, 0, u64::MAX].map(|claim| date(claim, 0)), [50_300, 50_000, 51_001]);
+    assert_eq!(date(u64::MAX, 20), 31_001, "a reused snapshot keeps its age");
+}
+
+#[test]
+fn a_source_judges_a_target_by_its_complete_rounds_and_its_interval() {
+    let report = |machine: &mut Machine, checkpoint, hours: u32| {
+        let interval = MirrorPace::INTERVAL_MIN * 3600 * hours;
+        let request = RecordMirrorCopy { directory: by_name("r"), checkpoint, interval };
+        machine.as_user(SITE, |machine| machine.once(request)).unwrap();
+    };
+    let is_late = |machine: &Machine, wall_ms| status_at(machine, wall_ms).fault().is_some();
+
+    // The target never came, and then takes a snapshot without completing it.
+    let mut machine = with_source();
+    assert!(!is_late(&machine, 0));
+    machine.wait(25 * HOUR_MS);
+    assert!(is_late(&machine, 0));
+    report(&mut machine, None, 1);
+    let first = machine.take_for_mirror().unwrap();
+    assert!(is_late(&machine, 0));
+
+    let after = |hours: u64| first.time.0 + hours * HOUR_MS;
+    report(&mut machine, Some(first.id), 1);
+    assert_eq!([2, 3].map(|hours| is_late(&machine, after(hours))), [false, true]);
+    report(&mut machine, Some(first.id), 168);
+    assert!(!is_late(&machine, after(200)));
+    report(&mut machine, Some(first.id), u32::MAX);
+    assert!(is_late(&machine, after(2000)));
+}
+
+#[test]
+fn a_source_estimates_the_lag_of_a_target_that_sends_no_reports() {
+    let mut machine = with_source();
+    let base = machine.take_for_mirror().unwrap();
+    machine.wait(25 * HOUR_MS);
+    machine.take_for_mirror().unwrap();
+
+    let status = status_at(&machine, base.time.0 + 25 * HOUR_MS);
+    assert_eq!(lag_hours(&status), 25);
+    assert!(status.fault().is_some());
+}
+
 #[test]
 fn a_change_needs_the_right_role_and_a_source_has_few_users() {
     let mut machine = with_root("list,read,write");

@@ -1,10 +1,12 @@
 //! Mirror requests that do not write to the Raft log.
 
-use super::{Digests, FileTarget, Mirror, MirrorSource};
+use super::{Digests, FileTarget, Mirror, MirrorCopy, MirrorSource};
+use crate::format::Added;
 use crate::id::{CommitNumber, InodeId, Revision};
 use crate::name::NameBytes;
-use crate::time::ClusterTime;
+use crate::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Asks which role a directory has in a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +30,10 @@ pub struct MirrorStatus {
     pub now: ClusterTime,
     /// The latest report from the process that updates this mirror target, if it is recent.
     pub activity: Option<MirrorActivity>,
+    /// The time of this status by the leader's clock.
+    pub wall_time: Added<3, Option<WallTime>>,
+    /// For a source, the copy of each user's target.
+    pub copies: Added<3, BTreeMap<String, MirrorCopy>>,
 }
 
 /// Reports the activity of a *runner*, a process that updates a mirror target.

@@ -13,7 +13,7 @@ use crate::view::table::count;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::rate_limit::RateLimit;
-use dfs_client::report::moment::{parse_span, utc};
+use dfs_client::report::moment::{parse_span, span, utc};
 use dfs_client::report::{DifferenceReport, MirrorVerifyReport, mirror_name, mirror_progress};
 use dfs_client::{
     Client, ComparedBytes, FileName, MirrorError, Mirrors, RoundLimits, RoundProgress,
@@ -363,6 +363,16 @@ impl PromoteArgs {
                     "nothing is missing"
                 };
                 note(format_args!("it has the state of {} UTC; {loss_note}", utc(snapshot.time)));
+
+                if self.force {
+                    // A round may have completed since the status was read.
+                    let checkpoint_time = status.target().and_then(|role| role.checkpoint_time());
+                    let age = match checkpoint_time {
+                        Some(time) if time.wall == snapshot.time => status.age(time),
+                        _ => status.wall_time.unwrap_or_default().since(snapshot.time),
+                    };
+                    note(format_args!("that state is {} old", span(age)));
+                }
             }
             Ok(())
         };

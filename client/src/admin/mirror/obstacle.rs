@@ -1,0 +1,337 @@
+//! Decides when a mirror abandons a goal that it cannot copy. See ADR 0102.
+//!
+//! A round never skips a file, so only a newer snapshot gets past one that cannot be copied.
+//! Abandoning a goal discards work. It therefore needs a failure that is not an outage, and a
+//! change at the source that can end this failure.
+
+use super::round::{RoundLimits, RoundProgress};
+use super::{MirrorError, Mirrors};
+use crate::files::client::Client;
+use crate::files::error::{ClientError, ErrorKind, TransferFailure};
+use dfs_core::backoff::Backoff;
+use dfs_core::id::{Revision, SnapshotId};
+use dfs_core::name::FileName;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{
+    Difference, DifferenceKind, FilePath, FileTarget, ListEntry, MirrorRefusal, OpenInSnapshot,
+    SnapshotInfo,
+};
+use dfs_transport::exchange::CallError;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The time between two looks at the source during a retry.
+const POLL_INTERVAL: Duration = Duration::from_secs(4);
+/// A retry that copies no byte for this long counts as failed.
+const RETRY_PATIENCE: Duration = Duration::from_secs(12);
+/// The pause after abandoning a goal, before changes to other files can abandon the next one.
+const ABANDON_BACKOFF: Backoff = Backoff::new(5000, 3_600_000);
+/// The memory limit for the source's changes since the goal. Beyond it, they are assumed to help.
+const DIFFERENCES_BYTES_MAX: usize = 256 << 10;
+
+/// What keeps a round from completing.
+#[derive(Debug, PartialEq, Eq)]
+struct Obstacle {
+    /// The path below the mirrored directory at which the round failed, if any.
+    name: Option<FileName>,
+    kind: ObstacleKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ObstacleKind {
+    /// The source has no intact replica, so a retry is pointless.
+    LostData,
+    /// The target lacks space or quota, so deleting other files can help too.
+    NoSpace,
+    /// Any other failure. It may be temporary.
+    Other,
+}
+
+/// How a run ended, unless it failed.
+pub(super) enum RoundEnd {
+    Completed,
+    /// The next run copies a newer snapshot.
+    Abandoned,
+}
+
+/// Tracks the obstacles of a runner since its last complete round.
+#[derive(Default)]
+pub(super) struct ObstacleWatch {
+    /// The cause of the open goal's last failure.
+    obstacle: Option<Obstacle>,
+    /// The goal that has this obstacle.
+    goal: Option<SnapshotId>,
+    /// True between two runs, if the first one failed at an obstacle and left its goal open.
+    waits_for_source: bool,
+    abandoned_goals: u32,
+    /// Until this time, only a change to the failed file itself counts.
+    ignores_others_until: Option<Instant>,
+}
+
+impl Obstacle {
+    /// Classifies a round's error. Returns `None` for an outage, a conflict, or a failure that has
+    /// nothing to do with the goal's contents.
+    fn of(error: &MirrorError) -> Option<Obstacle> {
+        if let MirrorError::Name { name, cause } = error {
+            let name = FileName::new(name.without_slash()).ok();
+            return Some(Obstacle { name, kind: ObstacleKind::of(cause)? });
+        }
+
+        let kind = ObstacleKind::of(error)?;
+        (kind == ObstacleKind::NoSpace).then_some(Obstacle { name: None, kind })
+    }
+}
+
+impl ObstacleKind {
+    fn of(cause: &MirrorError) -> Option<ObstacleKind> {
+        match cause {
+            MirrorError::Source(error) | MirrorError::Local(error) if is_interruption(error) => {
+                None
+            }
+            MirrorError::Source(ClientError::ChunkUnreadable { attempts, .. })
+                if !attempts.is_empty()
+                    && attempts.iter().all(|(_, failure)| is_damage(failure)) =>
+            {
+                Some(ObstacleKind::LostData)
+            }
+            MirrorError::Local(error) if is_lack_of_space(error) => Some(ObstacleKind::NoSpace),
+            _ => Some(ObstacleKind::Other),
+        }
+    }
+}
+
+impl ObstacleWatch {
+    /// Runs a round, and abandons its goal if it fails at something that the source has removed.
+    pub async fn run_round(
+        &mut self,
+        mirrors: &Mirrors,
+        source: &Client,
+        limits: RoundLimits,
+        progress: &RoundProgress,
+    ) -> Result<RoundEnd, MirrorError> {
+        self.waits_for_source = false;
+        // An obstacle says nothing about a later goal.
+        if self.obstacle.is_some()
+            && mirrors.open_goal(source).await?.map(|goal| goal.id) != self.goal
+        {
+            self.obstacle = None;
+        }
+
+        let outcome = tokio::select! {
+            biased;
+            outcome = Box::pin(mirrors.run_round(source, limits, progress)) => Some(outcome),
+            () = self.until_retry_is_pointless(mirrors, source, progress) => None,
+        };
+
+        match outcome {
+            Some(Ok(_)) => {
+                *self = ObstacleWatch::default();
+                return Ok(RoundEnd::Completed);
+            }
+            Some(Err(error)) => {
+                let is_lasting = self.record_failure(&error);
+                if self.obstacle.is_some() {
+                    self.goal = mirrors.open_goal(source).await?.map(|goal| goal.id);
+                }
+
+                if !is_lasting || !self.is_removed(mirrors, source).await {
+                    self.waits_for_source = self.obstacle.is_some() && self.goal.is_some();
+                    return Err(error);
+                }
+            }
+            None => {}
+        }
+
+        mirrors.abandon_goal(source).await?;
+        self.obstacle = None;
+        self.abandoned_goals += 1;
+        let pause =
+            ABANDON_BACKOFF.after(self.abandoned_goals, source.context.world.entropy.number());
+        self.ignores_others_until = Some(Instant::now() + pause);
+        Ok(RoundEnd::Abandoned)
+    }
+
+    /// Returns true if a change at the source should end the pause before the next retry.
+    pub fn waits_for_source(&self) -> bool {
+        self.waits_for_source
+    }
+
+    /// Records a round's error, and returns true if another retry is unlikely to help.
+    fn record_failure(&mut self, error: &MirrorError) -> bool {
+        let is_repeated = self.obstacle.is_some();
+        self.obstacle = Obstacle::of(error);
+        self.has_lost_data() || (is_repeated && self.obstacle.is_some())
+    }
+
+    fn has_lost_data(&self) -> bool {
+        self.obstacle.as_ref().is_some_and(|obstacle| obstacle.kind == ObstacleKind::LostData)
+    }
+
+    /// Returns once the source has removed the last obstacle, unless the retry is getting past it.
+    ///
+    /// A retry can take minutes to fail again: it compares names first, and waits for nodes.
+    async fn until_retry_is_pointless(
+        &self,
+        mirrors: &Mirrors,
+        source: &Client,
+        progress: &RoundProgress,
+    ) {
+        let start = Instant::now();
+        loop {
+            sleep(POLL_INTERVAL).await;
+
+            let is_verification = false;
+            let is_stuck =
+                start.elapsed() >= RETRY_PATIENCE && progress.work(is_verification).bytes == 0;
+            if (is_stuck || self.has_lost_data()) && self.is_removed(mirrors, source).await {
+                return;
+            }
+        }
+    }
+
+    /// Returns true if the source confirms a change since the goal that can end the last failure.
+    pub async fn is_removed(&self, mirrors: &Mirrors, source: &Client) -> bool {
+        let Some(obstacle) = &self.obstacle else { return false };
+        match mirrors.open_goal(source).await {
+            Ok(Some(goal)) if Some(goal.id) == self.goal => {
+                self.has_helpful_change(obstacle, &goal, source).await.unwrap_or(false)
+            }
+            // The goal is gone. That ends a pause, but interrupts no run.
+            Ok(_) => self.waits_for_source(),
+            Err(_) => false,
+        }
+    }
+
+    async fn has_helpful_change(
+        &self,
+        obstacle: &Obstacle,
+        goal: &SnapshotInfo,
+        source: &Client,
+    ) -> Result<bool, ClientError> {
+        let tree = source.tree();
+
+        if let Some(name) = &obstacle.name {
+            let start = Revision { inode: goal.root.in_snapshots(), commit: goal.number };
+            let request = OpenInSnapshot { start, name: Some(name.clone()) };
+            let goal_entry = tree.open_in_snapshot(&request).await?.entry;
+            let path = FilePath::in_directory(goal.root, name.clone());
+
+            match (goal_entry, tree.find(FileTarget::Path(path)).await?) {
+                (Some(ListEntry::File(old)), Some(ListEntry::File(new))) => {
+                    let has_changed =
+                        old.inode.original() != new.inode || old.changed != new.changed;
+                    if has_changed || obstacle.kind != ObstacleKind::NoSpace {
+                        return Ok(has_changed);
+                    }
+                }
+                // The cause can be anywhere below a directory, or in what the round must remove.
+                (Some(ListEntry::Directory(_)), Some(ListEntry::Directory(_))) | (None, None) => {}
+                _ => return Ok(true),
+            }
+        }
+
+        if self.ignores_others_until.is_some_and(|end| Instant::now() < end) {
+            return Ok(false);
+        }
+        let directory = FileTarget::Inode(goal.root);
+        let changes = tree.differences(&directory, &goal.name, None, DIFFERENCES_BYTES_MAX).await?;
+        Ok(changes.is_none_or(|changes| changes.iter().any(may_help)))
+    }
+}
+
+/// Returns false for a new name, and for the change that it makes to its directory.
+fn may_help(change: &Difference) -> bool {
+    match change.kind {
+        DifferenceKind::Added => false,
+        DifferenceKind::Modified => !change.name.is_empty() && !change.name.ends_with(b"/"),
+        DifferenceKind::Removed | DifferenceKind::Renamed(_) => true,
+    }
+}
+
+/// Returns true for an outage or a takeover, which would have stopped the round at any file.
+fn is_interruption(error: &ClientError) -> bool {
+    use MirrorRefusal::{Paused, ReadOnly, Superseded, Unconfirmed};
+
+    // Clients retry an internal error as they do an outage, but one file can cause it.
+    if let ClientError::Refused(Refusal::Internal)
+    | ClientError::Unavailable { cause: CallError::Refused(Refusal::Internal), .. } = error
+    {
+        return false;
+    }
+
+    error.kind() == ErrorKind::Unavailable
+        || matches!(
+            error,
+            ClientError::TooFewNodes { .. }
+                | ClientError::TooFewDomains(_)
+                | ClientError::ChunkUnwritable { .. }
+                | ClientError::Refused(Refusal::Mirror(
+                    Paused | ReadOnly | Superseded | Unconfirmed
+                ))
+        )
+}
+
+fn is_damage(failure: &TransferFailure) -> bool {
+    matches!(
+        failure,
+        TransferFailure::WrongBytes
+            | TransferFailure::Call(CallError::Refused(
+                Refusal::ChunkMissing | Refusal::ChunkDamaged
+            ))
+    )
+}
+
+fn is_lack_of_space(error: &ClientError) -> bool {
+    matches!(
+        (error, error.kind()),
+        (_, ErrorKind::Quota) | (ClientError::Refused(_), ErrorKind::Storage)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, NodeId};
+
+    fn at_file(cause: MirrorError) -> MirrorError {
+        MirrorError::Name { name: "d/file".into(), cause: Box::new(cause) }
+    }
+
+    fn unreadable(failure: TransferFailure) -> MirrorError {
+        let blob = BlobId { number: BlobNumber(7), random: 1 };
+        let chunk = ChunkId { blob, index: ChunkIndex(0) };
+        let attempts = vec![(NodeId(1), failure)];
+        at_file(MirrorError::Source(ClientError::ChunkUnreadable { chunk, attempts }))
+    }
+
+    /// Returns after how many failures with `error` the goal may be abandoned.
+    fn failures_needed(error: &MirrorError) -> Option<u32> {
+        let mut watch = ObstacleWatch::default();
+        (1..10).find(|_| watch.record_failure(error))
+    }
+
+    #[test]
+    fn lost_data_is_an_obstacle_at_once_and_any_other_error_when_it_repeats() {
+        let refused = |refusal| MirrorError::Local(ClientError::Refused(refusal));
+
+        assert_eq!(failures_needed(&unreadable(TransferFailure::WrongBytes)), Some(1));
+        assert_eq!(failures_needed(&unreadable(TransferFailure::Stalled)), Some(2));
+        assert_eq!(failures_needed(&at_file(refused(Refusal::Malformed))), Some(2));
+        assert_eq!(failures_needed(&refused(Refusal::TrashFull)), Some(2));
+    }
+
+    #[test]
+    fn an_outage_or_a_takeover_is_no_obstacle() {
+        let outage =
+            || ClientError::Unavailable { waited: Duration::ZERO, cause: CallError::Broken };
+
+        for cause in [
+            MirrorError::Source(outage()),
+            MirrorError::Local(outage()),
+            MirrorError::Local(ClientError::TooFewNodes { needed: 2, available: 1 }),
+            MirrorRefusal::ReadOnly.into(),
+        ] {
+            assert_eq!(failures_needed(&at_file(cause)), None);
+        }
+    }
+}

@@ -27,6 +27,7 @@ pub(crate) mod removal;
 pub(crate) mod session;
 pub(crate) mod settings;
 pub(crate) mod snapshot;
+pub(crate) mod snapshot_pin;
 pub(crate) mod snapshot_usage;
 pub(crate) mod source;
 pub(crate) mod sparse;

@@ -71,6 +71,7 @@ impl Cost {
                 OpenFileCheck,
                 CachedFileCheck,
                 CacheTrim,
+                SnapshotKeepAlive,
                 FileRelease,
                 MachineFile,
                 ClusterLink,

@@ -307,6 +307,16 @@ pub const SNAPSHOT_NAME_BYTES_MAX: usize = 64;
 pub const MIRROR_USERS_MAX: usize = 4;
 /// Maximum number of snapshots that one mirror keeps at its source.
 pub const MIRROR_SNAPSHOTS_MAX: usize = 3;
+/// Maximum number of replaced checkpoints that a mirror's target keeps for their readers.
+pub const REPLACED_CHECKPOINTS_MAX: usize = 8;
+/// How long readers can keep a checkpoint after its replacement, in milliseconds.
+pub const REPLACED_CHECKPOINT_KEPT_MS_MAX: u64 = 24 * 60 * 60 * 1000;
+/// A checkpoint counts as being read for this long after a read, in milliseconds.
+pub const CHECKPOINT_IDLE_MS: u64 = 5 * 60 * 1000;
+/// How often the leader records that a checkpoint is being read, in milliseconds.
+pub const CHECKPOINT_READ_INTERVAL_MS: u64 = 30_000;
+/// How often a client tells the leader that it still reads a snapshot, in milliseconds.
+pub const SNAPSHOT_KEEP_ALIVE_MS: u64 = 5000;
 /// Maximum number of mirrors in the summary of a cluster.
 pub const LISTED_MIRRORS_MAX: usize = 64;
 /// Maximum length of each text in the report of a mirror, in bytes.

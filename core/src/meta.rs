@@ -128,6 +128,7 @@ pub use replica::surplus::{OtherCopies, UncountCopies, UncountSpreadCopies};
 pub use session::cached::{CachedClaim, cached_claim};
 pub use session::expired::abandoned_sessions;
 pub use session::lifetime::all_sessions;
+pub use snapshot::checkpoint::RecordCheckpointRead;
 pub use snapshot::schedule::{RunSchedule, due_schedules, late_schedules};
 pub use synthetic::SyntheticState;
 pub use table::{

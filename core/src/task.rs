@@ -192,6 +192,8 @@ task_names! {
     PageInvalidation = "page-invalidation",
     /// Frees the memory of the mount's caches.
     CacheTrim = "cache-trim",
+    /// Tells the leader which snapshots a mount still reads.
+    SnapshotKeepAlive = "snapshot-keep-alive",
     /// Starts to write back the modified files that are due.
     WriteBack = "write-back",
     /// Merges the extents of files.

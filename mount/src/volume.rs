@@ -28,6 +28,7 @@ mod queued_change;
 mod read;
 mod session;
 mod sibling;
+mod snapshot;
 mod space;
 mod store;
 mod substitution;

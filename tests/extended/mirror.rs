@@ -387,6 +387,29 @@ async fn each_checkpoint_equals_its_source_however_rounds_are_interrupted() {
 
     // Each site keeps only the latest mirror snapshot.
     assert_eq!((source.snapshots().await.len(), target.snapshots().await.len()), (1, 1));
+
+    check_reader_outlasts_round(&source, &target).await;
+}
+
+/// Checks that a reader of `latest` keeps its state and its paths while a round moves a file.
+async fn check_reader_outlasts_round(source: &Site, target: &Site) {
+    source.put("books/z", bytes(10, 1)).await.unwrap();
+    target.mirror_and_check(source, LIMITS).await;
+
+    let reader = target.admin.pinning_snapshots();
+    let old_name = name(".snapshots/latest/books/z");
+    reader.tree().stat(old_name.clone()).await.unwrap();
+
+    source.admin.tree().move_name(name("books/z"), name("books/a")).await.unwrap();
+    target.mirror_and_check(source, LIMITS).await;
+
+    assert!(reader.tree().find(name(".snapshots/latest/books/a")).await.unwrap().is_none());
+    assert_eq!(reader.get(&old_name.to_string()).await.unwrap(), bytes(10, 1));
+    let mut listing = reader.tree().list(name(".snapshots/latest/books").prefix());
+    assert_eq!(listing.next().await.unwrap().unwrap().name, old_name);
+
+    let snapshots = reader.snapshots(FileName::new(ROOT).ok());
+    assert!(!snapshots.diff(LATEST_SNAPSHOT, None).await.unwrap().is_empty());
 }
 
 #[tokio::test]
@@ -619,7 +642,9 @@ async fn a_verification_finds_what_a_round_has_missed_and_a_resync_sends_only_th
     target.mirror().change(MirrorChange::Resync(target.role().await.source)).await.unwrap();
     assert_eq!(target.mirror_and_check(&source, LIMITS).await, 3000 + 10 + 7 + 7);
     assert!(!target.admin.admin().status().await.unwrap().has(ProblemKind::MirrorDiffers));
-    assert!(target.snapshots().await[0].is_held && verify().await.differences == 0);
+    assert!(
+        target.snapshots().await.iter().any(|info| info.is_held) && verify().await.differences == 0
+    );
 }
 
 /// Sends a request directly to the leader as `user`, bypassing the client library's checks.

@@ -1,6 +1,6 @@
 //! Tests restores that race with other users.
 
-use dfs_client::{Client, RollbackRequest};
+use dfs_client::{Client, ClientError, FileName, RollbackRequest};
 use dfs_tests::cluster::Cluster;
 use std::sync::Once;
 
@@ -28,4 +28,38 @@ async fn a_directory_that_is_swapped_in_during_a_restore_gets_no_files() {
 
     assert_ne!(cluster.run(&["stat", "swapped/own/pay"]).code, 0);
     assert_eq!(cluster.get("swapped/aside/pay"), b"secret");
+}
+
+#[tokio::test]
+async fn readers_fail_if_their_snapshot_is_taken_again_under_its_name() {
+    let cluster = Cluster::shared();
+    let run = |line: &str| cluster.run(&line.split(' ').collect::<Vec<_>>()).succeeds();
+    cluster.put("retaken/z/ledger", b"1");
+    run("snapshot create retaken nightly");
+
+    let client = Client::connect(cluster.path()).await.unwrap();
+    let reader = client.pinning_snapshots();
+    reader.get("retaken/.snapshots/nightly/z/ledger").await.unwrap();
+
+    let retake = Once::new();
+    let progress = || {
+        retake.call_once(|| {
+            run("mv retaken/z retaken/a");
+            run("snapshot delete retaken nightly");
+            run("snapshot create retaken nightly");
+        });
+    };
+    let directory = "retaken".parse::<FileName>().ok();
+    let request =
+        RollbackRequest { snapshot: "nightly".into(), part: None, to: "retaken-copy".parse().ok() };
+
+    let errors = [
+        client.snapshots(directory.clone()).roll_back(&request, &progress).await.unwrap_err(),
+        reader.get("retaken/.snapshots/nightly/a/ledger").await.unwrap_err(),
+        reader.tree().list("retaken/.snapshots/nightly/z/").next().await.unwrap_err(),
+        reader.snapshots(directory).diff("nightly", None).await.unwrap_err(),
+    ];
+    for error in errors {
+        assert!(matches!(error, ClientError::SnapshotGone { .. }), "{error}");
+    }
 }

@@ -36,6 +36,7 @@ mod reference;
 mod revocation;
 mod session;
 mod small_file;
+mod snapshot;
 mod survival;
 mod upgrade;
 mod upload;

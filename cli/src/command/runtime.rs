@@ -112,6 +112,28 @@ pub fn run_with_client<T>(
     })
 }
 
+/// Like [`run_with_client`], for a command that reads files, which may be in snapshots.
+///
+/// Each snapshot's name is resolved once, and a mirror keeps the snapshot while the command runs.
+pub fn run_reader<T>(
+    connect: impl FnOnce(&World) -> Result<Client, Failure>,
+    command: impl AsyncFnOnce(&World, &Client) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    run_with_client(
+        |world| Ok(connect(world)?.pinning_snapshots()),
+        async |world, client| keeping_snapshots(client, Box::pin(command(world, client))).await,
+    )
+}
+
+/// Runs `work`, and meanwhile sends keep-alives for the snapshots that `client` has pinned.
+pub async fn keeping_snapshots<T>(client: &Client, work: impl Future<Output = T>) -> T {
+    tokio::select! {
+        biased;
+        outcome = work => outcome,
+        never = client.tree().keep_pinned_snapshots() => match never {},
+    }
+}
+
 /// Reports the progress whenever a command has to read the records of many chunks.
 async fn show_assessments(client: &Client) -> std::convert::Infallible {
     const INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);

@@ -176,7 +176,8 @@ impl Snapshots {
     ///
     /// # Errors
     /// The snapshot or the part does not exist, `to` exists, the part's parents cannot be restored,
-    /// or the cluster does not respond. A refused change does not stop the others.
+    /// the snapshot is deleted meanwhile, or the cluster does not respond. A refused change does
+    /// not stop the others.
     pub async fn roll_back(
         &self,
         request: &RollbackRequest,
@@ -187,8 +188,9 @@ impl Snapshots {
             Some(destination) => destination.as_bytes().to_vec(),
             None => join(self.prefix(), part),
         };
+        let snapshots = self.pinning();
         let mut run = RollbackRun {
-            tree: self.tree.in_operation(self.tree.operation()),
+            tree: snapshots.tree.in_operation(self.tree.operation()),
             past_root: self.past_name(request),
             live_root,
             part: part.to_vec(),
@@ -208,7 +210,7 @@ impl Snapshots {
             // Copy the root with everything below it.
             PendingNames::from([(Vec::new(), true)])
         } else {
-            let mut differences = self.plan_rollback(request).await?;
+            let mut differences = snapshots.plan_rollback(request).await?;
             Box::pin(run.restore_parents(b"")).await?;
 
             // Move renamed directories back first, so that their entries need not be restored one
@@ -217,7 +219,7 @@ impl Snapshots {
                 if !run.move_back(&differences, part).await? {
                     break;
                 }
-                differences = self.plan_rollback(request).await?;
+                differences = snapshots.plan_rollback(request).await?;
             }
 
             // Pin only the part's own parents again: the moves have changed other paths.
@@ -656,6 +658,7 @@ impl RollbackRun {
         result: Result<T, ClientError>,
     ) -> Result<Option<T>, ClientError> {
         match result {
+            Err(error @ ClientError::SnapshotGone { .. }) => Err(error),
             Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Storage) => {
                 Err(error)
             }

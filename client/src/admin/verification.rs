@@ -172,6 +172,9 @@ impl<'a> VerificationRun<'a> {
                 Some(file.inode),
                 problems,
             ),
+            Err(ClientError::NotFound { .. }) if file.inode.is_in_snapshots() => {
+                return Err(ClientError::SnapshotGone { path: file.name.clone() });
+            }
             // The file was deleted after it was listed, and cannot be restored any more.
             Err(ClientError::NotFound { .. }) => self.results.add_gone(),
             Err(error) => return Err(error),

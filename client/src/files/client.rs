@@ -166,6 +166,17 @@ impl Client {
         (client, holder)
     }
 
+    /// Returns a client that resolves the name in `DIRECTORY/.snapshots/NAME` only once.
+    ///
+    /// Use it for one job, such as copying a tree. Its reads stay in the same snapshot, or fail
+    /// with [`ClientError::SnapshotGone`]. A job that reads a mirror's `latest` for minutes should
+    /// also run [`Tree::keep_pinned_snapshots`].
+    #[must_use]
+    pub fn pinning_snapshots(&self) -> Client {
+        let tree = self.tree.pinning_snapshots();
+        Client { context: Arc::clone(&tree.client), tree }
+    }
+
     /// Returns a client whose requests have the rights of `signer`.
     ///
     /// This client must have a gateway's certificate. The call is cheap: both clients share their

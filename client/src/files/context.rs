@@ -9,6 +9,7 @@ use crate::files::peer_health::PeerHealth;
 use crate::files::prepared::PreparedStock;
 use crate::files::session::OwnSessions;
 use crate::files::settings::{ClientSettings, PARALLEL_DEFAULT, PARALLEL_MAX};
+use crate::files::snapshot_pin::SnapshotPins;
 use crate::files::threads::TransferThreads;
 use crate::files::upkeep::Upkeep;
 use crate::files::waiter::Waiter;
@@ -55,6 +56,8 @@ pub(crate) struct ClientContext {
     pub(crate) assessment_progress: Arc<Mutex<Option<AssessmentProgress>>>,
     pub(crate) upkeep: Option<Arc<Upkeep>>,
     pub(crate) sessions: Arc<OwnSessions>,
+    /// Present if the client resolves each snapshot's name only once.
+    pub(crate) snapshot_pins: Option<Arc<SnapshotPins>>,
     /// The space of the storage nodes, as a leader last reported it.
     pub(crate) known_space: Arc<Mutex<Option<NodesSpace>>>,
     /// Number of written files that had more holes than the cluster's format level can keep.
@@ -83,6 +86,7 @@ impl ClientContext {
             hedging: Arc::default(),
             known_space: Arc::default(),
             sessions: Arc::default(),
+            snapshot_pins: None,
             files_with_filled_holes: Arc::default(),
             sending: Arc::new(TransferWindow::new(settings.bytes_per_second_max)),
             receiving: Arc::new(TransferWindow::new(settings.bytes_per_second_max)),

@@ -92,6 +92,12 @@ pub enum ClientError {
         /// The path that the directory had.
         directory: FileName,
     },
+    /// A snapshot was deleted, or its directory was moved, after the client began to read it.
+    #[error("{path}: the snapshot was deleted, replaced or moved while it was being read")]
+    SnapshotGone {
+        /// The path of the snapshot, or of an entry in it.
+        path: FileName,
+    },
     /// Too few storage nodes are available for a durable write.
     #[error("a durable write needs {needed} storage nodes, and {available} can take work now")]
     TooFewNodes {
@@ -340,6 +346,7 @@ impl ClientError {
             ClientError::NoSeeds
             | ClientError::Name(_)
             | ClientError::UploadGone { .. }
+            | ClientError::SnapshotGone { .. }
             | ClientError::NodeIndispensable { .. }
             | ClientError::Settings(_)
             | ClientError::Refused(_)

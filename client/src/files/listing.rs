@@ -2,11 +2,13 @@
 
 use crate::files::context::ClientContext;
 use crate::files::error::{ClientError, Subject};
+use crate::files::snapshot_pin::{PathReply, PathRequest};
+use dfs_core::id::CommitNumber;
 use dfs_core::limit::LIST_PAGE_MAX;
-use dfs_core::name::NameBytes;
+use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
-use dfs_core::wire::metadata::{EntryPage, FileInfo, ListEntry, ListFiles, PassedName};
+use dfs_core::wire::metadata::{EntryPage, FileInfo, FindEntry, ListEntry, ListFiles, PassedName};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -25,6 +27,15 @@ pub struct Listing {
     more: bool,
     /// True if the listing skipped a name in a snapshot because it was too long.
     has_omitted: bool,
+    /// The last entry of the previous pages, if it is in a snapshot.
+    last_in_snapshot: Option<SnapshotEntry>,
+}
+
+/// An entry's path, and the snapshot that the listing found it in.
+#[derive(Debug)]
+struct SnapshotEntry {
+    path: FileName,
+    snapshot: CommitNumber,
 }
 
 impl Listing {
@@ -36,6 +47,7 @@ impl Listing {
             page: VecDeque::new(),
             more: true,
             has_omitted: false,
+            last_in_snapshot: None,
         }
     }
 
@@ -82,7 +94,8 @@ impl Listing {
             let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
             let request =
                 ListFiles { prefix: self.prefix.clone(), after: self.after.clone(), limit };
-            let page = self.client.leader.ask(&request, Subject::Cluster).await?;
+            let page = self.client.ask_by_path(&request, Subject::Cluster).await?;
+            self.check_same_snapshot(&page).await?;
 
             // Continue after the page's last entry or, if the page is empty, after the name that
             // the leader skipped.
@@ -108,6 +121,29 @@ impl Listing {
 
         Ok(self.page.pop_front().map(ListedName::Entry))
     }
+
+    /// Fails if the snapshot in which the previous page ended has lost its name since then.
+    ///
+    /// No pin covers a listing of several snapshots, such as that of `.snapshots/` itself.
+    async fn check_same_snapshot(&mut self, page: &EntryPage) -> Result<(), ClientError> {
+        if let Some(SnapshotEntry { path, snapshot }) = &self.last_in_snapshot
+            && page.snapshot() != Some(*snapshot)
+        {
+            let request = FindEntry { target: path.clone().into() };
+            let reply = self.client.ask_by_path(&request, Subject::Cluster).await?;
+            if reply.snapshot() != Some(*snapshot) {
+                return Err(ClientError::SnapshotGone { path: path.clone() });
+            }
+        }
+
+        if let Some(entry) = page.entries.last()
+            && let Some(revision) = entry.in_snapshot()
+        {
+            let path = FileName::new(entry.text().without_slash())?;
+            self.last_in_snapshot = Some(SnapshotEntry { path, snapshot: revision.commit });
+        }
+        Ok(())
+    }
 }
 
 /// One result of [`Listing::next_name`].
@@ -125,13 +161,13 @@ pub enum ListedName {
 ///
 /// In a snapshot, the leader may return an empty page after skipping many absent names. This
 /// function then advances the request's cursor, which `after` selects, and asks again.
-pub(crate) async fn page<R: Request<Reply = EntryPage>>(
+pub(crate) async fn page<R: PathRequest<Reply = EntryPage>>(
     client: &ClientContext,
     mut request: R,
     after: fn(&mut R) -> &mut Option<NameBytes>,
 ) -> Result<EntryPage, ClientError> {
     loop {
-        let page = client.leader.ask(&request, Subject::Cluster).await?;
+        let page = client.ask_by_path(&request, Subject::Cluster).await?;
         // `passed` is the name at which the leader stopped without returning an entry, if any.
         match page.passed.0 {
             None => return Ok(page),

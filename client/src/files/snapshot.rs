@@ -2,8 +2,9 @@
 //!
 //! A snapshot's files are read like any others, below `DIRECTORY/.snapshots/NAME`.
 
-use crate::files::error::{ClientError, Subject};
+use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::listing;
+use crate::files::snapshot_pin::{PINNED_TRIES_MAX, SnapshotPin};
 use crate::files::tree::Tree;
 use dfs_core::id::InodeId;
 use dfs_core::name::{FileName, NameBytes};
@@ -279,7 +280,52 @@ impl Snapshots {
 
     /// Returns the changes from snapshot `from` to snapshot `to` or the present, sorted by name.
     pub async fn diff(&self, from: &str, to: Option<&str>) -> Result<Vec<Difference>, ClientError> {
-        Ok(self.tree.differences(&self.target(), from, to, usize::MAX).await?.unwrap_or_default())
+        let snapshots = self.pinning();
+        let mut earlier = snapshots.pin(from).await?;
+        let mut later = match to {
+            Some(name) => snapshots.pin(name).await?,
+            None => None,
+        };
+
+        for _ in 0..PINNED_TRIES_MAX {
+            let earlier_name = earlier.as_ref().map(SnapshotPin::name);
+            let later_name = later.as_ref().map(SnapshotPin::name);
+            let from = earlier_name.as_deref().unwrap_or(from);
+            let to = later_name.as_deref().or(to);
+            let result = match self.tree.differences(&self.target(), from, to, usize::MAX).await {
+                Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                result => result,
+            };
+
+            // The result counts only if both snapshots have kept their names.
+            let mut was_renamed = false;
+            for pin in earlier.iter_mut().chain(later.iter_mut()) {
+                was_renamed |= snapshots.tree.client.follow_rename(pin).await?;
+            }
+            if !was_renamed {
+                return Ok(result?.unwrap_or_default());
+            }
+        }
+        Err(ClientError::Refused(SnapshotRefusal::DeletedMeanwhile.into()))
+    }
+
+    /// Returns a handle that resolves each snapshot's name only once.
+    pub(crate) fn pinning(&self) -> Snapshots {
+        // A mirror's round is no reader: it owns the checkpoint for as long as it can write.
+        let is_round = self.tree.session.is_some();
+        let tree = if is_round { self.tree.clone() } else { self.tree.pinning_snapshots() };
+        Snapshots { tree, directory: self.directory.clone() }
+    }
+
+    /// Returns the pin of the snapshot with this name, or `None` if there is no such snapshot.
+    async fn pin(&self, name: &str) -> Result<Option<SnapshotPin>, ClientError> {
+        let directory = self.directory.as_ref().map(FileName::prefix).unwrap_or_default();
+        let suffix = format!("{SNAPSHOTS_DIRECTORY}/{name}");
+
+        match FileName::new(NameBytes::concat(&[&directory, suffix.as_bytes()])) {
+            Ok(path) if !name.contains('/') => Box::pin(self.tree.client.pin_snapshot(path)).await,
+            _ => Ok(None),
+        }
     }
 }
 

@@ -134,7 +134,7 @@ impl Tree {
     /// The file does not exist.
     pub async fn stat(&self, target: impl Into<FileTarget>) -> Result<FileInfo, ClientError> {
         let request = StatFile { target: target.into() };
-        self.client.leader.ask(&request, Subject::File(&request.target)).await
+        self.client.ask_by_path(&request, Subject::File(&request.target)).await
     }
 
     /// Lists the files whose names begin with `prefix`, sorted by name.
@@ -401,7 +401,7 @@ impl Tree {
         target: impl Into<FileTarget>,
     ) -> Result<FoundEntry, ClientError> {
         let request = FindEntry { target: target.into() };
-        self.client.leader.ask(&request, Subject::File(&request.target)).await
+        self.client.ask_by_path(&request, Subject::File(&request.target)).await
     }
 
     /// Looks up a file or directory, and also returns a small file's chunk locations.
@@ -409,7 +409,7 @@ impl Tree {
     /// Passing them to [`Client::read_located`](crate::Client::read_located) saves a request.
     pub async fn open(&self, target: impl Into<FileTarget>) -> Result<OpenedEntry, ClientError> {
         let request = OpenEntry { target: target.into() };
-        self.client.leader.ask(&request, Subject::File(&request.target)).await
+        self.client.ask_by_path(&request, Subject::File(&request.target)).await
     }
 
     /// Changes the attributes of a file or directory, and returns the updated entry.

@@ -95,6 +95,8 @@ pub enum Behaviour {
     SkipsReplacedBase,
     /// One undo snapshot of each directory may exceed the limits. Snapshots record their data size.
     UndoSnapshots,
+    /// A mirror's checkpoint outlasts an empty round, and a replaced one stays while it is read.
+    KeepsCheckpoints,
     /// A mirror source records since when it waits for each target's first copy.
     TracksMirrorCopies,
     /// Mounts can get read leases, and the state records their holders.
@@ -124,6 +126,7 @@ impl Behaviour {
             | Behaviour::DisablesAdministrators
             | Behaviour::GroupReadTokens
             | Behaviour::KeepsCensus
+            | Behaviour::KeepsCheckpoints
             | Behaviour::GuardsNamesInUse
             | Behaviour::HomesBelowGrants
             | Behaviour::HomesKeepTheirQuota

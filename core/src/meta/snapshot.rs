@@ -3,6 +3,7 @@
 //! [`past`](super::inode::past) saves the rows that snapshots need.
 
 pub mod catalog;
+pub mod checkpoint;
 pub mod deletion;
 pub mod diff;
 pub mod mirror_copy;

@@ -8,7 +8,7 @@ use crate::limit::{
     SNAPSHOT_ROOTS_MAX, SNAPSHOTS_MAX, USER_SNAPSHOT_ROOTS_MAX, USER_SNAPSHOTS_MAX,
 };
 use crate::name::FileName;
-use crate::time::{DAY_MS, WallTime};
+use crate::time::{ClusterTime, DAY_MS, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -21,6 +21,8 @@ pub const SNAPSHOTS_DIRECTORY: &str = ".snapshots";
 pub const SNAPSHOTTERS: &str = "snapshotters";
 /// The beginning of the name of an undo snapshot, which a restore takes before it changes anything.
 pub const UNDO_PREFIX: &str = "before-restore-";
+/// The beginning of the name of a mirror's snapshot. The snapshot's number follows.
+pub const MIRROR_PREFIX: &str = "mirror-";
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
@@ -52,6 +54,17 @@ pub struct SnapshotInfo {
     pub data_bytes: Added<3, Option<u64>>,
     /// True for the directory's one undo snapshot that was taken although a limit was reached.
     pub exceeds_limits: Added<3, bool>,
+    /// Present if the snapshot was read while it was a mirror's checkpoint.
+    pub reads: Added<3, Option<CheckpointReads>>,
+}
+
+/// The times that decide how long a mirror's checkpoint stays for its readers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckpointReads {
+    /// When the leader last recorded a read.
+    pub read_at: ClusterTime,
+    /// When a round replaced the checkpoint. Absent unless it stays only for its readers.
+    pub replaced_at: Option<ClusterTime>,
 }
 
 /// Who took a snapshot.
@@ -246,6 +259,12 @@ pub enum SnapshotRefusal {
 }
 
 impl SnapshotInfo {
+    /// Returns true if this is a mirror's former checkpoint, which stays only while it is read.
+    #[must_use]
+    pub fn is_replaced_checkpoint(&self) -> bool {
+        self.reads.is_some_and(|reads| reads.replaced_at.is_some())
+    }
+
     /// Returns the name of a scheduled snapshot, such as `2026-12-29_07.00.00`.
     #[must_use]
     pub fn name_at(time: WallTime) -> String {
@@ -263,7 +282,7 @@ impl SnapshotInfo {
     /// Returns the name of a mirror's snapshot with this number.
     #[must_use]
     pub fn name_for_mirror(number: CommitNumber) -> String {
-        format!("mirror-{}", number.0)
+        format!("{MIRROR_PREFIX}{}", number.0)
     }
 
     /// Checks a name that a user has chosen.
@@ -279,7 +298,7 @@ impl SnapshotInfo {
         let is_scheduled = name.replace(|character: char| character.is_ascii_digit(), "0")
             == "0000-00-00_00.00.00";
         let is_mirrored =
-            name.strip_prefix("mirror-").is_some_and(|number| number.parse::<u64>().is_ok());
+            name.strip_prefix(MIRROR_PREFIX).is_some_and(|number| number.parse::<u64>().is_ok());
 
         if is_plain && !is_scheduled && !is_mirrored && name.len() <= SNAPSHOT_NAME_BYTES_MAX {
             Ok(())

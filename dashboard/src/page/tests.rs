@@ -206,6 +206,7 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
         bytes: 1,
         data_bytes: None.into(),
         exceeds_limits: false.into(),
+        reads: None.into(),
     };
 
     let file_pages = [

@@ -27,7 +27,7 @@ use tokio::time::Instant;
 pub struct OpenDirectory {
     /// The number that the kernel opened. `inode` has another one if it is a successor.
     number: InodeNumber,
-    inode: Arc<Inode>,
+    pub(super) inode: Arc<Inode>,
     walk: Option<Arc<Walk>>,
     /// The sorted names of the files that were not yet committed when the listing began.
     new_files: Vec<OsString>,

@@ -36,6 +36,7 @@ impl Volume {
 
         vec![
             self.start_loop(TaskName::CacheTrim, Volume::trim),
+            self.start_loop(TaskName::SnapshotKeepAlive, Volume::keep_snapshots),
             self.start_loop(TaskName::FileMerges, Volume::run_merges),
             self.start_loop(TaskName::PageInvalidation, Volume::invalidate_pages),
             self.start_loop(TaskName::CachedFileCheck, Volume::watch_read_files),

@@ -120,8 +120,8 @@ impl NamespaceServer {
             ListRoots => self.read(client, move |access| access.list_roots(&request)),
             ListSnapshots => self.read(client, move |access| access.list_snapshots(&request)),
             DiffSnapshots => self.read(client, move |access| access.diff_snapshots(&request)),
-            OpenInSnapshot => self.open(client, move |access| access.open_in_snapshot(&request)),
-            ListInSnapshot => self.read(client, move |access| access.list_in_snapshot(&request)),
+            OpenInSnapshot => self.open_in_snapshot(request, client),
+            ListInSnapshot => self.list_in_snapshot(request, client),
 
             // Mirrors.
             Once<ChangeMirror> => raft.write_for(client, request),

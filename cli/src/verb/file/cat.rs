@@ -3,7 +3,7 @@
 use crate::command::bandwidth::TransferArgs;
 use crate::command::operands::for_each;
 use crate::command::remote_path::NameArgs;
-use crate::command::runtime::run_with_client;
+use crate::command::runtime::run_reader;
 use crate::local::standard_stream::StandardOutput;
 use clap::Args;
 use dfs_client::failure::Failure;
@@ -35,7 +35,7 @@ impl CatArgs {
         let request =
             DownloadRequest { range: self.range, starts_early: true, ..DownloadRequest::default() };
 
-        run_with_client(
+        run_reader(
             |world| self.cluster.of(&paths)?.client(world),
             async |world, client| {
                 for_each(&paths, async |path| {

@@ -11,7 +11,7 @@ use crate::command::bandwidth::TransferArgs;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::preservation::PreservationArgs;
-use crate::command::runtime::{run_with_client, warn_of_filled_holes};
+use crate::command::runtime::{run_reader, warn_of_filled_holes};
 use crate::view::output::note;
 use crate::view::progress::{ProgressDisplay, SharedProgress};
 use crate::view::transfer::{TransferTotals, TreeView};
@@ -165,7 +165,7 @@ impl CopyArgs {
 
         let source_cluster = self.cluster.of(sources)?;
         let target_cluster = self.cluster.of([target])?;
-        run_with_client(
+        run_reader(
             |world| source_cluster.client(world),
             async |world, client| {
                 if sources.iter().all(|source| source.cluster == target.cluster) {

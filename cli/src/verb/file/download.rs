@@ -4,7 +4,7 @@ use crate::command::bandwidth::TransferArgs;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::preservation::PreservationArgs;
-use crate::command::runtime::run_with_client;
+use crate::command::runtime::run_reader;
 use crate::local::standard_stream::StandardOutput;
 use crate::view::omission::note_omissions;
 use crate::view::output::{JsonLines, note};
@@ -173,7 +173,7 @@ impl DownloadArgs {
         // `kept` counts the bytes of partial downloads that are kept on disk for resuming. An error
         // message mentions them.
         let kept = Kept::default();
-        let outcome = run_with_client(
+        let outcome = run_reader(
             |world| self.cluster.of(&operands.sources)?.client(world),
             async |world, client| {
                 let direction = Direction::Download(self.saving.into());

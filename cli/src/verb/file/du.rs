@@ -9,7 +9,7 @@ use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::directory_name;
 use crate::command::operands::for_each;
 use crate::command::remote_path::remote_path;
-use crate::command::runtime::run_with_client;
+use crate::command::runtime::run_reader;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{ArgAction, Args};
@@ -89,7 +89,7 @@ impl DuArgs {
         }
 
         let mut lines = UsageLines { as_json: self.json, has_heading: false, buffer: Vec::new() };
-        let outcome = run_with_client(
+        let outcome = run_reader(
             |world| self.cluster.of(&paths)?.client(world),
             async |_, client| {
                 for_each(&paths, async |path| {

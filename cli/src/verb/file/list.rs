@@ -4,7 +4,7 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::remote_path::remote_path;
-use crate::command::runtime::run_with_client;
+use crate::command::runtime::run_reader;
 use crate::view::json;
 use crate::view::output::print;
 use crate::view::table::Table;
@@ -155,7 +155,7 @@ impl CommonArgs {
             paths => paths.iter().flat_map(RemotePath::selections).collect(),
         };
 
-        run_with_client(
+        run_reader(
             |world| self.cluster.of(&self.paths)?.client(world),
             async |_, client| {
                 if self.deleted {

@@ -5,7 +5,7 @@ use crate::command::connect::ClusterArgs;
 use crate::command::deletion::DeletionArgs;
 use crate::command::name_argument::directory_name;
 use crate::command::remote_path::remote_path;
-use crate::command::runtime::run_with_client;
+use crate::command::runtime::run_reader;
 use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
@@ -191,7 +191,7 @@ impl SnapshotArgs {
             List(arguments) => (arguments.directory.as_ref(), &arguments.cluster),
         };
 
-        run_with_client(
+        run_reader(
             |world| cluster.of(directory)?.client(world),
             async |world, client| {
                 let snapshots = client.snapshots(directory.and_then(|path| path.name.clone()));

@@ -8,7 +8,7 @@ pub mod directory;
 use crate::command::connect::ClusterArgs;
 use crate::command::operands::for_each;
 use crate::command::remote_path::NameArgs;
-use crate::command::runtime::run_with_client;
+use crate::command::runtime::run_reader;
 use crate::view::json;
 use crate::view::output::print;
 use crate::view::table::labelled;
@@ -52,7 +52,7 @@ pub struct StatArgs {
 impl StatArgs {
     pub fn run(self) -> Result<(), Failure> {
         let paths = self.names.paths();
-        run_with_client(
+        run_reader(
             |world| self.cluster.of(&paths)?.client(world),
             async |_, client| for_each(&paths, async |path| self.show(client, path).await).await,
         )

@@ -4,7 +4,7 @@ pub mod report;
 
 use crate::command::bandwidth::TransferArgs;
 use crate::command::preservation::PreservationArgs;
-use crate::command::runtime::{run_interruptible, warn_of_filled_holes};
+use crate::command::runtime::{keeping_snapshots, run_interruptible, warn_of_filled_holes};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::location::Location;
@@ -130,7 +130,7 @@ pub async fn synchronise(
         Location::Local(root) => Ok::<_, Failure>(Side::local(root)),
         Location::Cluster(root) => Ok(Side::cluster(
             world,
-            cluster.of([root])?.client(world)?,
+            cluster.of([root])?.client(world)?.pinning_snapshots(),
             root.name.clone(),
             location.to_string(),
         )),
@@ -148,7 +148,11 @@ pub async fn synchronise(
         observer: &view,
         kept,
     };
-    let outcome = transfer.run().await;
+    let work = Box::pin(transfer.run());
+    let outcome = match &source {
+        Side::Cluster(side) => keeping_snapshots(&side.client, work).await,
+        Side::Local(_) => work.await,
+    };
 
     if let Side::Cluster(side) = &target {
         warn_of_filled_holes(&side.client);

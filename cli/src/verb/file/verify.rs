@@ -4,7 +4,7 @@
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::{file_name, name_prefix};
 use crate::command::remote_path::remote_path;
-use crate::command::runtime::run_with_client;
+use crate::command::runtime::run_reader;
 use crate::view::output::show;
 use crate::view::progress::ProgressDisplay;
 use crate::view::table::{Table, count};
@@ -81,7 +81,7 @@ impl VerifyArgs {
     pub fn run(self) -> Result<(), Failure> {
         let results = Verification::default();
         let start_time = Instant::now();
-        let outcome = run_with_client(
+        let outcome = run_reader(
             |world| self.cluster.of(&self.target.path)?.client(world),
             async |_, client| self.verify(client, &results).await,
         );

@@ -118,6 +118,10 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::PrivateDirectoryGone { .. } => {
             "restore the file into another private directory with --to"
         }
+        ClientError::SnapshotGone { .. } => {
+            "the result is incomplete; choose a snapshot from `dfs-cli snapshot list`, keep it \
+             with `dfs-cli snapshot hold`, and start again"
+        }
         ClientError::OtherDirectory { .. } => {
             "rename that directory and try again, or restore to another name with --to"
         }

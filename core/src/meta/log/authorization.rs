@@ -46,6 +46,7 @@ impl Command {
             | Command::TakeClaims(_)
             | Command::ExpireSession(_)
             | Command::SetSnapshotSchedule(_)
+            | Command::RecordCheckpointRead(_)
             | Command::RunSchedule(_)
             | Command::ChangeMirror(_)
             | Command::ExpireObjects(_)

@@ -55,6 +55,7 @@ use crate::meta::replica::receipt::RecordReceipts;
 use crate::meta::replica::surplus::{UncountCopies, UncountSpreadCopies};
 use crate::meta::replica::{coding, receipt, surplus};
 use crate::meta::session::{claim, expired, lifetime};
+use crate::meta::snapshot::checkpoint::{self, RecordCheckpointRead};
 use crate::meta::snapshot::schedule::RunSchedule;
 use crate::meta::snapshot::{catalog, mirror_copy, role, root, round, schedule};
 use crate::meta::state::Transaction;
@@ -299,6 +300,7 @@ commands! {
     repeatable RecordScan      => (),              scan::record;
     repeatable AdvanceCensus   => (),              census::advance;
     once       RecordMirrorCopy => (),             mirror_copy::record;
+    repeatable RecordCheckpointRead => (),         checkpoint::record_read;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -490,6 +492,9 @@ impl fmt::Display for Command {
             }
             Command::SetSnapshotSchedule(SetSnapshotSchedule { directory, schedule }) => {
                 write!(f, "set the schedule of {directory} to {schedule}")
+            }
+            Command::RecordCheckpointRead(RecordCheckpointRead { number }) => {
+                write!(f, "record a read of the checkpoint {}", number.0)
             }
             Command::RunSchedule(RunSchedule { root }) => {
                 write!(f, "run the schedule of directory {root}")

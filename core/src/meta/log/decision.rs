@@ -145,6 +145,7 @@ impl Command {
             | Command::EndSession(_)
             | Command::ExpireSession(_)
             | Command::PrepareSnapshots(_)
+            | Command::RecordCheckpointRead(_)
             | Command::RunSchedule(_)
             | Command::RecordMirrorCopy(_)
             | Command::TakeMirrorSnapshot(_)

@@ -180,6 +180,7 @@ pub fn take(
         bytes,
         data_bytes: data_bytes.into(),
         exceeds_limits: false.into(),
+        reads: None.into(),
     };
     tx.put(SNAPSHOTS, number, &info);
     record.snapshots.push(number);
@@ -216,11 +217,11 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeSnapshot) -> Result<(), 
             deletion::advance_one(tx, root, info.number)
         }
         SnapshotAction::Hold | SnapshotAction::Release => {
-            tx.put(
-                SNAPSHOTS,
-                info.number,
-                &SnapshotInfo { is_held: request.action == SnapshotAction::Hold, ..info },
-            );
+            // A hold turns a replaced checkpoint into an ordinary snapshot, which never expires.
+            let is_held = request.action == SnapshotAction::Hold;
+            let reads =
+                if is_held && info.is_replaced_checkpoint() { None.into() } else { info.reads };
+            tx.put(SNAPSHOTS, info.number, &SnapshotInfo { is_held, reads, ..info });
             Ok(())
         }
     }

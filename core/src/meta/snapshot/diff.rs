@@ -27,8 +27,19 @@ pub fn page(
     };
     let from = number_of(&request.from)?;
     let to = request.to.as_deref().map_or(Ok(CommitNumber::NOW), number_of)?;
-    let deletions = ROOTS.referred(view, root)?.deletions;
+    let record = ROOTS.referred(view, root)?;
+    let deletions = record.deletions;
+
+    // `PAST_BY` indexes the saved rows by snapshot. This builds the lowest key of one snapshot.
+    let first_key_of = |number| (root, number, PastKey::Entry(InodeId(0), NameBytes::default()));
     if from > to {
+        // A mirror's checkpoint outlasts empty rounds, and equals the snapshots taken meanwhile.
+        let checkpoint = record.target().and_then(|target| target.checkpoint);
+        if checkpoint.is_some_and(|checkpoint| checkpoint.number == to)
+            && PAST_BY.range(first_key_of(to)..first_key_of(from)).keys(view, 1)?.is_empty()
+        {
+            return Ok(DiffPage::default());
+        }
         return Err(SnapshotRefusal::WrongOrder.into());
     }
 
@@ -52,8 +63,6 @@ pub fn page(
         earlier: Snapshot { root, number: from },
         later: Snapshot { root, number: to },
     };
-    // `PAST_BY` indexes the saved rows by snapshot. This builds the lowest key of one snapshot.
-    let first_key_of = |number| (root, number, PastKey::Entry(InodeId(0), NameBytes::default()));
     let mut cursor = request.after.as_ref().map(|after| after.row.clone());
     let mut rows =
         PAST_BY.range(first_key_of(from)..first_key_of(to)).after(cursor.as_deref()).scan();

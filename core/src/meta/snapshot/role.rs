@@ -137,7 +137,7 @@ fn allow(
     for info in catalog::all(&tx.state, &ROOTS.referred(&tx.state, root)?)? {
         let is_orphaned =
             matches!(&info.author, SnapshotAuthor::Mirror(author) if !users.contains(author));
-        if is_orphaned && !info.is_held {
+        if is_orphaned && !info.is_held && !info.is_replaced_checkpoint() {
             tx.put(
                 SNAPSHOTS,
                 info.number,
@@ -262,14 +262,23 @@ fn add(
     }
 
     // Delete the other mirror snapshots unless they are held, because no mirror would ever clean
-    // them up.
-    for info in mirror_snapshots.iter().filter(|info| !info.is_held) {
+    // them up. Replaced checkpoints expire by themselves.
+    for info in
+        mirror_snapshots.iter().filter(|info| !info.is_held && !info.is_replaced_checkpoint())
+    {
         catalog::delete(tx, info)?;
     }
 
     let now = tx.counters.time;
     let mut checkpoint = None;
-    if let Some(SnapshotInfo { id, time, number, .. }) = common_snapshot {
+    if let Some(mut info) = common_snapshot {
+        let SnapshotInfo { id, time, number, .. } = info;
+        // A replaced checkpoint must no longer expire.
+        if info.is_replaced_checkpoint() {
+            *info.reads = None;
+            tx.put(SNAPSHOTS, number, &info);
+        }
+
         catalog::rename(tx, number, LATEST_SNAPSHOT.to_owned())?;
         let goal = MirrorGoal { id, time, is_last: false };
         checkpoint = Some(MirrorCheckpoint { goal, began: now, number, is_common: true });

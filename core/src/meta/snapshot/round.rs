@@ -6,18 +6,18 @@
 //! back to the checkpoint.
 
 use super::schedule::{self, RunSchedule};
-use super::{catalog, deletion, role, root};
+use super::{catalog, checkpoint, role, root};
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::MIRROR_SNAPSHOTS_MAX;
 use crate::meta::inode::{facts, fence, inodes, quota};
 use crate::meta::record::InodeBody;
-use crate::meta::state::{ENTRIES, ROOTS, SNAPSHOTS, Transaction};
+use crate::meta::state::{ENTRIES, ROOTS, Transaction};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::path;
 use crate::model::{
-    AdvanceMirror, Digests, FileTarget, LATEST_SNAPSHOT, Mirror, MirrorCheckpoint, MirrorGoal,
-    MirrorRefusal, MirrorRole, MirrorRound, MirrorVerdict, RoundStep, SetMirroredFacts,
-    SnapshotAuthor, SnapshotInfo, TakeMirrorSnapshot, TargetRole,
+    AdvanceMirror, Digests, FileTarget, Mirror, MirrorCheckpoint, MirrorGoal, MirrorRefusal,
+    MirrorRole, MirrorRound, MirrorVerdict, RoundStep, SetMirroredFacts, SnapshotAuthor,
+    SnapshotInfo, TakeMirrorSnapshot, TargetRole,
 };
 use crate::refusal::Refusal;
 use std::collections::BTreeSet;
@@ -142,9 +142,7 @@ pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), 
     schedule::run(tx, &RunSchedule { root })
 }
 
-/// Takes a new [`LATEST_SNAPSHOT`] at the end of a mirror's sync round, and returns its number.
-///
-/// The previous one is deleted, or renamed if it is held.
+/// Checks that a mirror's sync round may end, and returns the number of its checkpoint.
 fn complete(
     tx: &mut Transaction<'_>,
     root: InodeId,
@@ -170,23 +168,7 @@ fn complete(
         }
     }
 
-    if let Some(checkpoint) = target.checkpoint {
-        let old_snapshot = SNAPSHOTS.referred(&tx.state, checkpoint.number)?;
-        if old_snapshot.is_held {
-            catalog::retire(tx, old_snapshot.number)?;
-        } else {
-            catalog::delete(tx, &old_snapshot)?;
-            deletion::advance_one(tx, root, old_snapshot.number)?;
-        }
-    }
-
-    // The new snapshot gets the id and the time of the source snapshot that it mirrors.
-    let mut record = ROOTS.referred(&tx.state, root)?;
-    let author = SnapshotAuthor::Mirror(target.user.clone());
-    let snapshot = catalog::take(tx, root, &mut record, LATEST_SNAPSHOT.to_owned(), author)?;
-    let number = snapshot.number;
-    tx.put(SNAPSHOTS, number, &SnapshotInfo { id: goal.id, time: goal.time, ..snapshot });
-    Ok(number)
+    checkpoint::advance(tx, root, target, goal)
 }
 
 /// Sets an inode's attributes to exactly those that it has at the mirror's source.

@@ -4,7 +4,7 @@
 //! must also have passed in cluster time, so a clock that jumps back and forth cannot push out
 //! older snapshots.
 
-use super::{catalog, root};
+use super::{catalog, checkpoint, root};
 use crate::id::InodeId;
 use crate::limit::{SCHEDULED_SNAPSHOTS_MAX, SNAPSHOTS_MAX};
 use crate::meta::cluster::query;
@@ -53,7 +53,8 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetSnapshotSchedule) -> Result<()
 
 /// Takes a directory's scheduled snapshot if one is due, and deletes the expired ones.
 ///
-/// Also turns a snapshot root that has been unused for too long back into an ordinary directory.
+/// Also deletes a mirror's expired checkpoints, and turns a snapshot root that has been unused for
+/// too long back into an ordinary directory.
 pub fn run(
     tx: &mut Transaction<'_>,
     &RunSchedule { root }: &RunSchedule,
@@ -83,6 +84,9 @@ pub fn run(
     for info in expired(&tx.state, &record)? {
         catalog::delete(tx, &info)?;
     }
+    for info in checkpoint::expired(&tx.state, root, now)? {
+        catalog::delete(tx, &info)?;
+    }
 
     if now.since(record.since) >= UNUSED_ROOT_KEPT {
         root::release_if_unused(tx, root)?;
@@ -105,7 +109,9 @@ pub fn due_schedules(
     while let Some((root, record)) = roots.next(view)? {
         let is_abandoned =
             now.since(record.since) >= UNUSED_ROOT_KEPT && root::is_unused(view, root, &record)?;
-        if is_abandoned || is_due(&record, now, wall_time) || !expired(view, &record)?.is_empty() {
+        let has_expired_snapshots = !expired(view, &record)?.is_empty()
+            || !checkpoint::expired(view, root, now)?.is_empty();
+        if is_abandoned || is_due(&record, now, wall_time) || has_expired_snapshots {
             commands.push(RunSchedule { root });
         }
     }

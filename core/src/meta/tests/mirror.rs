@@ -2,6 +2,8 @@
 //!
 //! The mirrored directory is `r`.
 
+mod checkpoint;
+
 use super::access::user;
 use super::quota::{assert_over_quota, bytes};
 use super::recovery::recover;

@@ -23,6 +23,7 @@ pub const MOUNT_TASKS: &[TaskName] = &[
     TaskName::CachedFileCheck,
     TaskName::PageInvalidation,
     TaskName::CacheTrim,
+    TaskName::SnapshotKeepAlive,
     TaskName::WriteBack,
     TaskName::FileMerges,
     TaskName::FileStore,

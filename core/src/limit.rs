@@ -325,6 +325,10 @@ pub const MIRROR_TEXT_BYTES_MAX: usize = 512;
 pub const MIRROR_REPORT_INTERVAL_MS: u64 = 2000;
 /// Another process takes a mirror over after this time without a report, in milliseconds.
 pub const MIRROR_SILENCE_MS: u64 = 15_000;
+/// Maximum number of directories whose originals one log entry records.
+pub const DIRECTORY_PAIRS_MAX: usize = 64;
+/// Maximum number of deleted directories whose grants and quotas a mirror's target remembers.
+pub const DELETED_SETTINGS_MAX: usize = 256;
 /// Maximum number of quotas that a mirror round may exceed temporarily.
 pub const OVERDRAWN_QUOTAS_MAX: usize = 64;
 

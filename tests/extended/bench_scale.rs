@@ -49,3 +49,15 @@ fn a_disk_is_checked_after_a_crash_but_not_after_a_clean_stop() {
     let output = command.arg(directory.path()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
+
+/// The benchmark itself checks the result of each round.
+#[test]
+#[ignore = "starts two clusters; runs each night"]
+fn the_rounds_of_a_generated_mirror_are_measured() {
+    let directory = TempDir::new().unwrap();
+    let mut command = executable();
+    command.args("bench mirror --files 2100 --dir".split(' '));
+
+    let output = command.arg(directory.path()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}

@@ -184,6 +184,7 @@ fn sections() -> Vec<Section> {
         Section::new("bench mount").prints::<MountBenchReport>("One object."),
         Section::new("bench s3").prints::<S3BenchReport>("One object."),
         Section::new("bench disk").prints::<ScaleBenchReport>("One object."),
+        Section::new("bench mirror").prints::<ScaleBenchReport>("One object."),
         Section::new("bench scale").prints::<ScaleBenchReport>("One object."),
         Section::new("cluster env").prints::<LocalS3Report>("One object."),
         Section::new("cluster status").prints::<LocalClusterReport>("One object."),

@@ -15,6 +15,7 @@
 //! the result.
 
 mod content;
+mod directories;
 mod equality;
 mod leftovers;
 mod obstacle;

@@ -67,6 +67,10 @@ pub enum Behaviour {
     DisablesAdministrators,
     /// An administrator's grant above a new user's home does not prevent that home.
     HomesBelowGrants,
+    /// A mirror's rounds move and delete marked directories, and record what they delete.
+    ///
+    /// Homes, bucket policies and bucket ACLs can also be set in mirrored trees.
+    MirrorsMarkedDirectories,
     /// Resuming a session needs the rights for its open files, not only for its locks.
     ChecksHeldFiles,
     /// Erasure coding no longer waits for the 0.1.0 clients that a 0.2.0 leader recorded.
@@ -134,6 +138,7 @@ impl Behaviour {
             | Behaviour::KeepsDamagedReplicas
             | Behaviour::KeepsFilesPrivate
             | Behaviour::ListsPrivileges
+            | Behaviour::MirrorsMarkedDirectories
             | Behaviour::PoliciesFollowPaths
             | Behaviour::ReadLeases
             | Behaviour::ReportsQuotaPurges

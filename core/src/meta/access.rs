@@ -21,6 +21,7 @@ mod listing;
 mod lock;
 pub mod lost_claim;
 pub mod mirror;
+pub mod mirrored_directory;
 mod object;
 mod past;
 mod permit;

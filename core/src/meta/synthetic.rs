@@ -3,6 +3,8 @@
 //! The entries have no request keys, so the state is that of a cluster whose stored results have
 //! all expired.
 
+mod mirror;
+
 use crate::build::Build;
 use crate::format::FormatLevel;
 use crate::id::{BootId, ClusterId, Incarnation, InodeId, NodeId, OperationId, RequestId};
@@ -66,15 +68,7 @@ impl SyntheticCluster {
             self.register(&mut state, node)?;
         }
 
-        // The types of these commands need a key, which `apply` then omits.
-        let key = RequestKey {
-            id: RequestId(0),
-            first_tried: NOW,
-            time: MODIFIED.into(),
-            operation: OperationId::default(),
-            session: None,
-        };
-
+        let key = request_key();
         let mut directory = InodeId::ROOT;
         for file in 0..self.files {
             if file.is_multiple_of(RESERVED_IDS) {
@@ -137,18 +131,30 @@ impl SyntheticCluster {
     }
 }
 
+/// Returns a key for the commands whose types need one.
+fn request_key() -> RequestKey {
+    RequestKey {
+        id: RequestId(0),
+        first_tried: NOW,
+        time: MODIFIED.into(),
+        operation: OperationId::default(),
+        session: None,
+    }
+}
+
 fn valid_name(name: String) -> FileName {
     FileName::new(name).expect("generated names are valid")
 }
 
 impl SyntheticState {
-    /// Applies a command as an administrator, without storing its result.
+    /// Applies a command as an administrator. Stores its result only if it runs in a session.
     ///
     /// # Errors
     /// The command was refused.
     pub fn apply<C: LogCommand>(&mut self, command: C) -> Result<C::Outcome, MetadataError> {
-        let mut entry = Entry::new(NOW, LeadershipId(1), Caller::Admin("bench".into()), command);
-        entry.request = None;
+        let mut entry =
+            Entry::new(NOW, LeadershipId(1), Caller::Admin(synthetic::USER.into()), command);
+        entry.request = entry.request.filter(|key| key.session.is_some());
 
         let result = apply(&*self, &entry)?;
         self.write(result.changes);

@@ -2,6 +2,7 @@
 
 pub mod attribute;
 pub mod deleted;
+pub mod deleted_settings;
 pub mod directory;
 pub mod entries;
 pub mod former_name;

@@ -193,6 +193,9 @@ crate::requests! {
         162 drop_unused_claims DropUnusedClaims      => ()                [Client, Metadata] User;
         163 assess_copies   AssessCopies             => AssessedCopies    [Client, Metadata, Host] Observer;
         164 record_mirror_copy Once<RecordMirrorCopy> => ()               [Client, Metadata] Read;
+        165 record_originals Once<RecordOriginals>   => ()                [Client, Metadata] Write;
+        166 list_marked_copies ListMarkedCopies      => MarkedCopies      [Client, Metadata] List;
+        167 list_deleted_settings ListDeletedSettings => Vec<DeletedSettings> [Admin, Metadata] Admin;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

@@ -8,6 +8,7 @@ calls! {
     Once<SetReplication>, ShowReplication, ListEvents, FindReceipts, ExplainChunks, FindEntry, Once<SetAttributes>,
     DiscardUnknown, Once<Purge>, Once<ExchangeNames>, Once<OpenSession>, RenewSession, EndSession, SetClaim,
     CacheClaim, DropUnusedClaims,
+    Once<RecordOriginals>, ListMarkedCopies, ListDeletedSettings,
     FindConflict, FindUnlinked, ListSessions, ListClaims, Register, Heartbeat, ExtendedHeartbeat, CheckInventory, DropCopies,
     Once<SetQuota>, ShowUsage, ListUsage, ListQuotas, ShowSpace, AbortUpload, CheckUsage,
     Once<RevokeKey>, ListRevocations, FetchRevocations, ReturnRevocations,

@@ -9,6 +9,7 @@
 
 pub mod disk;
 mod load;
+pub mod mirror;
 mod phase;
 mod probe;
 pub mod report;

@@ -8,6 +8,7 @@ pub mod abandoned_goal;
 pub mod held_snapshots;
 pub mod late_run;
 pub mod lost_base;
+mod marks;
 mod operator;
 pub mod panics;
 mod site;

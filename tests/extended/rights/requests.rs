@@ -541,6 +541,8 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
         case(By::Id, OpenInSnapshot { start: snapshot_root, name: Some(name("secret-file")) }),
         case(By::Id, ListInSnapshot { directory: snapshot_root, after: None, limit: 9 }),
         case(By::Id, TraceInode { revision: snapshot_root }),
+        case(By::Id, ListMarkedCopies { root: fixture.directory, after: None, limit: 9 }),
+        case(By::Id, fixture.once(RecordOriginals { root: fixture.directory, pairs: vec![] })),
         case(
             By::Id,
             ReportMirror {

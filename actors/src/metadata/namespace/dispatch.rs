@@ -135,6 +135,9 @@ impl NamespaceServer {
             Once<AdvanceMirror> => async move { raft.write_for(client, request).await.inspect(|()| self.freed.wake()) },
             Once<SetMirroredFacts> => raft.write_for(client, request),
             TraceInode => self.read(client, move |access| access.trace_inode(request)),
+            Once<RecordOriginals> => raft.write_for(client, request),
+            ListMarkedCopies => self.read(client, move |access| access.list_marked_copies(request)),
+            ListDeletedSettings => self.read(client, move |access| access.list_deleted_settings(&request)),
 
             // Sessions and locks.
             Once<OpenSession> => raft.write_for(client, request),

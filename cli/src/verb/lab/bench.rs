@@ -1,6 +1,7 @@
 //! `bench`: measures the speed and the resource usage of a running cluster.
 
 mod disk;
+mod mirror;
 mod mount;
 mod scale;
 
@@ -90,6 +91,8 @@ enum BenchVerb {
     Scale(scale::ScaleBenchArgs),
     /// Measure one storage node with many small chunks
     Disk(disk::DiskBenchArgs),
+    /// Measure the rounds of a mirror between two made-up clusters
+    Mirror(mirror::MirrorBenchArgs),
 }
 
 const S3_EXAMPLES: &str = "\
@@ -162,6 +165,7 @@ impl BenchArgs {
             Some(BenchVerb::S3(arguments)) => return arguments.run(),
             Some(BenchVerb::Mount(arguments)) => return arguments.run(),
             Some(BenchVerb::Disk(arguments)) => return arguments.run(),
+            Some(BenchVerb::Mirror(arguments)) => return arguments.run(),
             Some(BenchVerb::Scale(arguments)) => return arguments.run(),
             None => {}
         }

@@ -459,6 +459,8 @@ impl Mirrors {
         let request =
             RollbackRequest { snapshot: LATEST_SNAPSHOT.to_owned(), part: None, to: None };
         let restore = async |target: Snapshots| {
+            Box::pin(super::directories::put_back(&target)).await?;
+
             let ignore_progress = || ();
             let report = target.roll_back(&request, &ignore_progress).await?;
 

@@ -15,6 +15,7 @@
 
 use super::MirrorError;
 use super::content::GoalFile;
+use super::directories::{Originals, current_path};
 use super::round::{RoundLimits, RoundProgress};
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::Tree;
@@ -24,9 +25,9 @@ use dfs_core::mirror::ChangedNames;
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    DeleteFile, DirectoryInfo, FileAttributes, FileInfo, FilePath, FileTarget, ListEntry,
-    ListInSnapshot, ListLevel, MirrorGoal, MoveName, OpenInSnapshot, SetMirroredFacts, TraceInode,
-    TracedInode,
+    DeleteFile, DirectoryInfo, DirectoryPair, FileAttributes, FileInfo, FilePath, FileTarget,
+    ListEntry, ListInSnapshot, ListLevel, MirrorGoal, MoveName, OpenInSnapshot, SetMirroredFacts,
+    TraceInode, TracedInode,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::sync::Arc;
@@ -73,6 +74,7 @@ pub(super) struct Walk<'p> {
     /// The target's tree, in the session that owns the round.
     pub target: Tree,
     plan: RoundPlan,
+    originals: Originals,
     pub limits: RoundLimits,
     pub progress: &'p RoundProgress,
     /// The work directory, which is created on first use.
@@ -153,6 +155,7 @@ impl<'p> Walk<'p> {
         progress: &'p RoundProgress,
     ) -> Self {
         Walk {
+            originals: Originals::new(target.clone(), plan.target_root),
             source,
             target,
             plan,
@@ -166,7 +169,9 @@ impl<'p> Walk<'p> {
     }
 
     /// Changes the target until it equals the source snapshot. Stops at the first error.
-    pub async fn run(self) -> Result<(), MirrorError> {
+    pub async fn run(mut self) -> Result<(), MirrorError> {
+        self.originals.load(self.plan.common.is_some()).await?;
+
         let Some(ListEntry::Directory(original)) =
             self.find_at_source(self.plan.goal_root, None).await?
         else {
@@ -196,6 +201,7 @@ impl<'p> Walk<'p> {
         }
 
         self.remove_work_directory().await?;
+        self.originals.finish(&self.source, self.plan.goal_root).await?;
         self.finish_directory(&root).await
     }
 
@@ -406,6 +412,11 @@ impl<'p> Walk<'p> {
             return Ok(is_from_this_round || self.adopt(live_file, GoalFile { info, trace }).await?);
         }
 
+        let pair = DirectoryPair { original: goal_entry.inode(), copy: live_entry.inode() };
+        if !self.originals.may_pair(pair) {
+            return Ok(false);
+        }
+
         // Keep an entry of the right type that is newer than the previous round: an interrupted
         // attempt at this round created it.
         let has_same_type = is_directory(live_entry) == is_directory(goal_entry);
@@ -425,16 +436,20 @@ impl<'p> Walk<'p> {
         live_entry: Option<ListEntry>,
     ) -> Result<Vec<WalkStep>, MirrorError> {
         let path_below_root = NameBytes::concat(&[&parent.path, &path.name.prefix()]);
-        let is_new = live_entry.is_none() && known_entry.is_none();
+        let mut is_new = false;
 
         let live_inode = if let Some(entry) = live_entry {
             entry.inode()
         } else if let Some(known_entry) = known_entry {
             self.move_directory(known_entry.live_inode(), path).await?;
             known_entry.live_inode()
+        } else if let Some(copy) = self.move_marked_copy(original.inode, &path).await? {
+            copy
         } else {
+            is_new = true;
             self.target.make_new_directory(path, original.attributes).await?.inode
         };
+        self.originals.record(original.inode, live_inode).await?;
 
         let in_goal = Revision { inode: original.inode, ..parent.in_goal };
         let directory = Arc::new(PlacedDirectory {
@@ -450,6 +465,25 @@ impl<'p> Walk<'p> {
             self.finish_directory(&directory).await?;
         }
         Ok(steps)
+    }
+
+    /// In a resync, moves the copy of `original` to `path` if it has grants or a quota.
+    async fn move_marked_copy(
+        &self,
+        original: InodeId,
+        path: &FilePath,
+    ) -> Result<Option<InodeId>, MirrorError> {
+        let Some(copy) = self.originals.marked_copy_of(original) else { return Ok(None) };
+
+        match self.move_directory(copy, path.clone()).await {
+            Ok(()) => Ok(Some(copy)),
+            // Copy a directory again if its paths are too long to move it.
+            Err(
+                MirrorError::Differs
+                | MirrorError::Local(ClientError::Refused(Refusal::TooDeep | Refusal::NameTooLong)),
+            ) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Looks up `name` below `start` in a source snapshot. `None` looks up `start` itself.
@@ -526,11 +560,13 @@ impl<'p> Walk<'p> {
         drop(guard);
 
         // The move fails if it makes the paths below a directory too long. If the source has
-        // deleted that directory, move its entries instead: only they may still be needed.
+        // deleted that directory, move its entries instead: only they may still be needed. A resync
+        // can copy any directory again.
         let Err(error) = result else { return Ok(()) };
         let is_too_long =
             matches!(error, ClientError::Refused(Refusal::TooDeep | Refusal::NameTooLong));
-        if is_too_long && self.is_deleted_at_source(inode).await? {
+        let is_resync = self.plan.common.is_none();
+        if is_too_long && (is_resync || self.is_deleted_at_source(inode).await?) {
             return self.dismantle_directory(from, inode).await;
         }
         Err(error.into())
@@ -592,14 +628,7 @@ impl<'p> Walk<'p> {
     /// paths.
     async fn move_directory(&self, inode: InodeId, to: FilePath) -> Result<(), MirrorError> {
         let _guard = self.move_lock.lock().await;
-        let Some(ListEntry::Directory(directory)) =
-            self.target.find(FileTarget::Inode(inode)).await?
-        else {
-            return Err(MirrorError::Differs);
-        };
-
-        let name = FileName::new(directory.name.base()).map_err(ClientError::from)?;
-        let from = FilePath::in_directory(directory.parent, name);
+        let from = current_path(&self.target, inode).await?.ok_or(MirrorError::Differs)?;
         self.target.rename(MoveName { from, to, replaces: false, expected: Some(inode) }).await?;
         Ok(())
     }

@@ -7,7 +7,7 @@ use crate::limit::{FREED_PARTS_PER_ENTRY_MAX, LIST_PAGE_MAX};
 use crate::meta::cluster::{allotment, privilege};
 use crate::meta::commit::multipart;
 use crate::meta::inode::requester::NOBODY;
-use crate::meta::inode::{account, bucket, grants, inodes, mark, retention};
+use crate::meta::inode::{account, bucket, fence, grants, inodes, mark, retention};
 use crate::meta::record::{EntryTarget, Resource};
 use crate::meta::state::{
     BUCKET_SETTINGS, BUCKETS, KEPT_VERSIONS, LOCK_LIMITS, MULTIPARTS, OWNED_BUCKETS, Transaction,
@@ -163,8 +163,10 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
         return Err(BucketRefusal::WrongState.into());
     }
     // Only an administrator may keep the files, because they would no longer count against the
-    // owner's quota.
-    if request.keeps_files && account.is_some() && !tx.request.is_privileged {
+    // owner's quota. A mirror's round must follow its source.
+    let is_round = tx.has(Behaviour::MirrorsMarkedDirectories)
+        && fence::is_round_in(tx, InodeId::ROOT, InodeId::ROOT)?;
+    if request.keeps_files && account.is_some() && !tx.request.is_privileged && !is_round {
         return Err(Refusal::NotPermitted.into());
     }
 

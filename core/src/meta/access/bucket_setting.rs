@@ -52,6 +52,7 @@ pub fn change(
             } else {
                 acl.insert(Principal::User(bucket.owner.clone()), Rights::ALL);
             }
+            keep_mirror_grants(tx, id, &record, &mut acl)?;
             editor.replace(tx, id, acl)?;
 
             // Replacing the ACL also dropped the policy's rights on the bucket's directory. Grant
@@ -71,7 +72,7 @@ pub fn change(
             record.detached.clear();
             let (text, policy_grants) = policy.map(|policy| (policy.text, policy.grants)).unzip();
             record.settings.policy = text;
-            record.granted = editor.grant_policy(tx, id, policy_grants.unwrap_or_default())?;
+            editor.grant_policy(tx, id, policy_grants.unwrap_or_default(), &mut record)?;
         }
     }
 
@@ -89,6 +90,23 @@ pub fn change(
     }
 
     Ok(editor.changes.into_iter().filter(|(_, change)| change.before != change.after).collect())
+}
+
+/// Adds the present grants of a bucket's mirrors to its new ACL, which would otherwise stop them.
+fn keep_mirror_grants(
+    tx: &Transaction<'_>,
+    bucket: InodeId,
+    record: &SettingsRecord,
+    new_acl: &mut BucketAcl,
+) -> Result<(), MetadataError> {
+    if tx.has(Behaviour::MirrorsMarkedDirectories) {
+        for (principal, rights) in acl(&tx.state, bucket, record)? {
+            if fence::is_mirror_grant(&tx.state, bucket, &principal)? {
+                new_acl.insert(principal, rights);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Enables object lock, or changes its default retention. The caller must store `bucket`.
@@ -264,18 +282,18 @@ impl GrantEditor {
         Ok(())
     }
 
-    /// Applies a policy's grants. Returns the records that are needed to withdraw them.
+    /// Applies a policy's grants, and lists them in `settings` so that they can be withdrawn.
     fn grant_policy(
         &mut self,
         tx: &mut Transaction<'_>,
         bucket: InodeId,
         policy_grants: Vec<PolicyGrant>,
-    ) -> Result<Vec<PolicyRights>, MetadataError> {
+        settings: &mut SettingsRecord,
+    ) -> Result<(), MetadataError> {
         if policy_grants.len() > POLICY_GRANTS_MAX {
             return Err(Refusal::TooManyGrants.into());
         }
 
-        let mut records = Vec::new();
         for PolicyGrant { below, principal, rights } in policy_grants {
             if let Principal::User(name) = &principal {
                 user::existing(&tx.state, name)?;
@@ -290,7 +308,16 @@ impl GrantEditor {
                         attributes: tx.request.time.into(),
                         is_exclusive: false,
                     };
-                    directory::make(tx, &request)?.inode
+                    let Some(directory) = directory::make_for_grant(tx, &request)? else {
+                        settings.detached.push(policy::new_detached(
+                            tx,
+                            &request.path,
+                            principal,
+                            rights,
+                        )?);
+                        continue;
+                    };
+                    directory
                 }
                 None => bucket,
             };
@@ -298,9 +325,9 @@ impl GrantEditor {
             let mut record =
                 PolicyRights { directory, principal, wanted: rights, added: Rights::NONE };
             self.grant(tx, &mut record)?;
-            records.push(record);
+            settings.granted.push(record);
         }
-        Ok(records)
+        Ok(())
     }
 
     /// Withdraws the rights that a policy added.

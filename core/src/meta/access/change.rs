@@ -2,7 +2,7 @@
 //!
 //! A marked directory's grants and quota move with it. So removing or replacing one needs `manage`
 //! on its parent, and moving a tree that contains one needs `manage` on both the old and the new
-//! parent.
+//! parent. A mirror's rounds are exempt within their target.
 
 use super::{Access, Permit, directory_of};
 use crate::id::InodeId;
@@ -80,7 +80,7 @@ impl Access<'_> {
         self.require(&source, Right::Read | Right::Write)?;
 
         // A directory tree with buckets, grants, quotas or snapshots also needs `manage`.
-        if self.has_marks(request.inode)? {
+        if self.has_marks(request.inode)? && !self.restores_checkpoint(request)? {
             self.require(&source, Right::Manage)?;
             self.require_above(&request.path, Right::Manage)?;
         }
@@ -100,7 +100,9 @@ impl Access<'_> {
             && self.has_marks(id)?
         {
             for path in paths {
-                self.require_above(path, Right::Manage)?;
+                if self.own_target_above(path)?.is_none() {
+                    self.require_above(path, Right::Manage)?;
+                }
             }
         }
         Ok(Permit::ALL)

@@ -6,7 +6,7 @@ use crate::meta::inode::{description, grants, inodes, mark};
 use crate::meta::record::IndexedGrant;
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, PageBudget};
-use crate::meta::tree::path;
+use crate::meta::tree::{deleted_settings, path};
 use crate::model::{ChangeGrant, ChangedGrant, EventPlace, FileTarget, Principal, Right, Rights};
 use crate::refusal::Refusal;
 use crate::wire::metadata::{Grant, ListGrants, ShowGrants};
@@ -38,6 +38,9 @@ pub fn change(
     }
     // Granting a right that already exists makes the caller its granter.
     grants::record_granter(tx, id, principal, added & before & after)?;
+    deleted_settings::supersede(tx, id, |record| {
+        record.grants.remove(principal);
+    })?;
 
     Ok(ChangedGrant {
         place: EventPlace::new(id, &description::path_bytes_of(&tx.state, id, &record)?),

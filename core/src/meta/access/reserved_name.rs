@@ -8,7 +8,7 @@
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::cluster::revocation;
-use crate::meta::inode::{description, grants, inodes, mark};
+use crate::meta::inode::{description, fence, grants, inodes, mark};
 use crate::meta::record::EntryTarget;
 use crate::meta::state::{GRANTED_TO, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -61,6 +61,11 @@ pub(super) fn check_home(
 
         for principal in grants::on(view, id)?.0.into_keys() {
             if trusts_administrators && is_by_administrator(view, id, &principal)? {
+                continue;
+            }
+            if tx.has(Behaviour::MirrorsMarkedDirectories)
+                && fence::is_mirror_grant(view, id, &principal)?
+            {
                 continue;
             }
             if is_foreign(view, id, &principal, name)? {

@@ -12,8 +12,8 @@ use crate::meta::tree::path::{self, NameLookup};
 use crate::meta::tree::{directory, quota};
 use crate::model::{
     ANONYMOUS, AddUser, ChangeUser, ChangedUser, CredentialId, EVERYONE, EventPlace, FileTarget,
-    GroupMembership, Home, MakeDirectory, Principal, Privilege, Quota, RemoveUser, Revoked, Rights,
-    SetBucketLimit, SetMembership, SetNote, SetQuota, SetUpUser, UserSettings,
+    GroupMembership, Home, MakeDirectory, MirrorRefusal, Principal, Privilege, Quota, RemoveUser,
+    Revoked, Rights, SetBucketLimit, SetMembership, SetNote, SetQuota, SetUpUser, UserSettings,
 };
 use crate::refusal::Refusal;
 use crate::wire::metadata::{CallerInfo, ListUsers, UserInfo};
@@ -60,7 +60,7 @@ pub fn set_up(
         make_home.attributes.owner = settings.owner;
         make_home.attributes.mode = Some(HOME_MODE.into());
     }
-    let home = directory::make(tx, &make_home)?.inode;
+    let home = directory::make_for_grant(tx, &make_home)?.ok_or(MirrorRefusal::ReadOnly)?;
 
     if quota != Quota::default() {
         quota::set(tx, &SetQuota { target: FileTarget::Inode(home), change: quota.into() })?;

@@ -35,14 +35,19 @@ pub fn set_to_caller(tx: &mut Transaction<'_>, id: CredentialId) -> Result<(), S
         return Ok(());
     }
 
-    let maker = match tx.request.credential.clone() {
+    let maker = caller(tx)?;
+    set(tx, id, maker, tx.request.received)
+}
+
+/// Returns the key that counts as the maker of the caller's new credentials.
+pub fn caller(tx: &Transaction<'_>) -> Result<Maker, StateError> {
+    Ok(match tx.request.credential.clone() {
         Some(CredentialId::Key(key)) => Maker::Key { key, name: tx.request.user.clone() },
         Some(other) => {
             ORIGINS.get(&tx.state, other)?.map(|origin| origin.maker).unwrap_or_default()
         }
         None => Maker::Unknown,
-    };
-    set(tx, id, maker, tx.request.received)
+    })
 }
 
 /// Deletes the origin of a credential. Call it when the credential itself is deleted.

@@ -9,7 +9,7 @@ use crate::limit::OVERDRAWN_QUOTAS_MAX;
 use crate::meta::record::{InodeRecord, MarkedDirectories, RootRecord};
 use crate::meta::state::{COUNTERS, ROOTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{Mirror, MirrorRefusal, MirrorRole, QuotaKind, TargetRole};
+use crate::model::{Mirror, MirrorRefusal, MirrorRole, Principal, QuotaKind, TargetRole};
 
 /// Returns true if a write of an inode changes anything that a mirror copies.
 ///
@@ -119,6 +119,30 @@ pub fn mirrors_above(
         }
     }
     Ok(mirrors)
+}
+
+/// Returns the mirror target at or above a directory, if there is one.
+pub fn target_above(
+    view: &dyn StateReader,
+    directory: InodeId,
+) -> Result<Option<(InodeId, TargetRole)>, StateError> {
+    let mirrors = mirrors_above(view, directory)?;
+    Ok(mirrors.into_iter().find_map(|(root, mirror)| Some((root, mirror.target()?.clone()))))
+}
+
+/// Returns true if a mirror of `directory` itself runs as `principal`, and so needs its grant.
+pub fn is_mirror_grant(
+    view: &dyn StateReader,
+    directory: InodeId,
+    principal: &Principal,
+) -> Result<bool, StateError> {
+    let Principal::User(user) = principal else { return Ok(false) };
+
+    let mirror = ROOTS.get(view, directory)?.and_then(|root| root.mirror);
+    Ok(mirror.is_some_and(|mirror| match mirror.role {
+        MirrorRole::Source(source) => source.users.contains(user),
+        MirrorRole::Target(target) => target.user == *user,
+    }))
 }
 
 /// Returns true if one of these directories is read-only because of its mirror.

@@ -4,7 +4,7 @@ use super::{grants, hold, kept_index, past, reclaimable, usage};
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::record::{Counters, DirectoryState, InodeBody, InodePlace, InodeRecord, NameTime};
-use crate::meta::state::{INODES, Transaction};
+use crate::meta::state::{INODES, ORIGINALS, Transaction};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{ExtendedAttributes, FileAttributes, FileType};
 use crate::time::{ClusterTime, FileTime};
@@ -110,8 +110,14 @@ pub fn put(tx: &mut Transaction<'_>, id: InodeId, record: &InodeRecord) -> Resul
 
 /// Deletes an inode. The caller has removed its names and its extents.
 pub fn delete(tx: &mut Transaction<'_>, id: InodeId) -> Result<(), StateError> {
+    let record = INODES.get(&tx.state, id)?;
+    let is_directory = record.as_ref().is_some_and(|record| record.directory().is_some());
+    if is_directory && ORIGINALS.contains(&tx.state, id)? {
+        tx.delete(ORIGINALS, id);
+    }
+
     // Only a marked directory (one with settings of its own) can have grants.
-    if INODES.get(&tx.state, id)?.is_some_and(|record| record.is_marked()) {
+    if record.is_some_and(|record| record.is_marked()) {
         grants::delete_all(tx, id)?;
     }
 

@@ -3,12 +3,11 @@
 //! A *marked* directory is a bucket, or has grants, a quota or snapshots. Each walk towards the
 //! root reads one inode per level.
 
-use super::inodes;
-use super::past;
+use super::{fence, inodes, past};
 use crate::id::InodeId;
 use crate::limit::DEPTH_MAX;
 use crate::meta::record::{InodeBody, InodePlace, InodeRecord, MarkedDirectories, Marks};
-use crate::meta::state::{INODES, TRASH, Transaction, USAGE};
+use crate::meta::state::{INODES, ORIGINALS, TRASH, Transaction, USAGE};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::refusal::Refusal;
 
@@ -24,6 +23,17 @@ pub fn change(
     let (record, mut state) = inodes::referred_directory(&tx.state, directory)?;
     change(&mut state.marks);
     state.is_kept |= state.marks.any();
+
+    // Without the root's original, a mirror's next round looks for all missing originals.
+    let is_newly_marked = state.marks.any() && !record.is_marked() && record.links() > 0;
+    if is_newly_marked
+        && *tx.counters.mirrors > 0
+        && let Some((root, target)) = fence::target_above(&tx.state, directory)?
+        && ORIGINALS.get(&tx.state, directory)?.is_none_or(|original| !original.belongs_to(&target))
+    {
+        tx.delete(ORIGINALS, root);
+    }
+
     inodes::put(tx, directory, &InodeRecord { body: InodeBody::Directory(state), ..record })
 }
 

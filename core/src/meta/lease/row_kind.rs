@@ -102,6 +102,8 @@ impl RowKind {
             | TableId::Reclaimable
             | TableId::Recount
             | TableId::FreedOffset
+            | TableId::Original
+            | TableId::DeletedSettings
             | TableId::Overdraft
             | TableId::PurgeEvent => None,
             // Leases cover no uploads, blobs or replicas.

@@ -124,6 +124,9 @@ impl Command {
             Command::SetMirroredFacts(request) => {
                 access.require(&FileTarget::Inode(request.inode), Right::Write)
             }
+            Command::RecordOriginals(request) => {
+                access.require(&FileTarget::Inode(request.root), Right::Write)
+            }
             Command::ChangeGrant(change) => access.require(&change.directory, Right::Manage),
             Command::SetQuota(set) => access.require_on_parent(&set.target, Right::Manage),
             Command::AddAccessKey(add) => access.may_add_key(&add.record.info),

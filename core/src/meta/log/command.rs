@@ -18,6 +18,7 @@ use crate::id::{Incarnation, InodeId, KeyId, NodeId, SessionId};
 use crate::limit::{CLAIMED_FILES_MAX, FREED_PARTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
 use crate::limit::{DELEGATED_DIRECTORIES_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX};
 use crate::meta::access::lost_claim::TakeClaims;
+use crate::meta::access::mirrored_directory;
 use crate::meta::access::{bucket, bucket_setting, credential, grant, key, lost_claim, user};
 use crate::meta::blob::allocation::{Allocation, PlaceGroup};
 use crate::meta::blob::report;
@@ -82,7 +83,7 @@ use crate::model::{
 use crate::model::{
     AdvanceMirror, ChangeMirror, MirrorGoal, RecordMirrorCopy, SetMirroredFacts, TakeMirrorSnapshot,
 };
-use crate::model::{BatchResult, DelegationStep, ReportStoppedQueue};
+use crate::model::{BatchResult, DelegationStep, RecordOriginals, ReportStoppedQueue};
 use crate::model::{
     CacheClaim, ChangeUser, ChangedUser, DescribeHost, DropUnusedClaims, ExpireSession,
     ForgetLocks, ForgetSessions, ResumeSession, SetBucketOwner, SetUpUser,
@@ -301,6 +302,7 @@ commands! {
     repeatable AdvanceCensus   => (),              census::advance;
     once       RecordMirrorCopy => (),             mirror_copy::record;
     repeatable RecordCheckpointRead => (),         checkpoint::record_read;
+    once       RecordOriginals => (),              mirrored_directory::record_originals;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -513,6 +515,9 @@ impl fmt::Display for Command {
             }
             Command::SetMirroredFacts(request) => {
                 write!(f, "set the mirrored facts of inode {}", request.inode)
+            }
+            Command::RecordOriginals(RecordOriginals { root, pairs }) => {
+                write!(f, "record {} originals in the mirror of inode {root}", pairs.len())
             }
             Command::SetQuota(SetQuota { target, change }) => {
                 write!(f, "set the quota of {target} to {change:?}")

@@ -151,6 +151,7 @@ impl Command {
             | Command::TakeMirrorSnapshot(_)
             | Command::AdvanceMirror(_)
             | Command::SetMirroredFacts(_)
+            | Command::RecordOriginals(_)
             | Command::SetClaim(_)
             | Command::CacheClaim(_)
             | Command::DropUnusedClaims(_)

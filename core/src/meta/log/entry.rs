@@ -6,7 +6,7 @@ use crate::encoding;
 use crate::format::{Added, Behaviour, FormatLevel};
 use crate::id::MountId;
 use crate::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, COMMAND_BYTES_MAX};
-use crate::meta::access::{self, Access};
+use crate::meta::access::{self, Access, mirrored_directory};
 use crate::meta::blob::allocation::PlaceGroup;
 use crate::meta::cluster::{event, history, request, revocation};
 use crate::meta::commit::upload::CreateUpload;
@@ -19,7 +19,8 @@ use crate::meta::state::Transaction;
 use crate::meta::table::{Changes, MetadataError, StateError, StateOverlay, StateReader};
 use crate::meta::tree::policy;
 use crate::model::{
-    CAPABILITY_ATTRIBUTE, CredentialId, RequestKey, Revoked, SetAttributes, Signer,
+    CAPABILITY_ATTRIBUTE, CredentialId, MoveName, RemoveDirectory, RequestKey, Revoked,
+    SetAttributes, Signer,
 };
 use crate::position::LeadershipId;
 use crate::refusal::Refusal;
@@ -240,6 +241,12 @@ impl Entry {
         } else {
             None
         };
+
+        if let Command::MoveName(MoveName { from: path, .. })
+        | Command::RemoveDirectory(RemoveDirectory { path, .. }) = &self.command
+        {
+            mirrored_directory::release_bucket(tx, path)?;
+        }
 
         let outcome = self.command.run(tx, self)?;
         policy::attach_all(tx)?;

@@ -5,11 +5,29 @@
 
 use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::meta::table::Key;
-use crate::model::{Mirror, SnapshotSchedule, TargetRole};
+use crate::model::{Mirror, MirrorSource, SnapshotSchedule, TargetRole};
 use crate::name::NameBytes;
 use crate::time::{ClusterTime, FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
+
+/// The source directory that a directory of a mirror's target is a copy of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OriginalRecord {
+    /// The mirror's source at that time.
+    pub source: MirrorSource,
+    /// When that mirror was added.
+    pub added: ClusterTime,
+    /// The directory's id at the source.
+    pub inode: InodeId,
+}
+
+impl OriginalRecord {
+    /// Returns false if the record is from an earlier mirror, or from another source.
+    pub(crate) fn belongs_to(&self, target: &TargetRole) -> bool {
+        self.source == target.source && self.added == target.added
+    }
+}
 
 /// A snapshot root: a directory with snapshots, a snapshot schedule or a mirror.
 ///

@@ -11,6 +11,7 @@ use crate::meta::inode::{description, fence, inodes, mark, past, usage};
 use crate::meta::record::{Link, RootRecord};
 use crate::meta::state::{DELETED_SNAPSHOTS, ENTRIES, LINKS, ROOTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::meta::tree::deleted_settings;
 use crate::meta::tree::path;
 use crate::model::{
     FileTarget, MirrorRefusal, PrepareSnapshots, RootReadiness, SNAPSHOTS_DIRECTORY,
@@ -243,6 +244,7 @@ pub fn release_if_unused(tx: &mut Transaction<'_>, root: InodeId) -> Result<(), 
     if is_unused(&tx.state, root, &ROOTS.referred(&tx.state, root)?)? {
         mark::change(tx, root, |marks| *marks.has_snapshots = false)?;
         tx.delete(ROOTS, root);
+        deleted_settings::forget_all(tx, root)?;
         *tx.counters.snapshot_roots -= 1;
     }
     Ok(())

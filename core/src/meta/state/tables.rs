@@ -14,9 +14,9 @@ use crate::meta::record::{
     ClusterRecord, Counters, DirectoryGrants, EntryTarget, ExcusedMembers, ExtentRecord,
     FileClaims, FormerName, FreedBlob, GroupRecord, HostRecord, IndexProgress, IndexedGrant,
     InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion, MultipartRecord, NodeRecord,
-    OldVersion, OriginRecord, ReceiptRecord, RecoveryRecord, ReplacedSigners, RequestRecord,
-    Resource, SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord, TreeUsage,
-    UploadRecord, UserRecord,
+    OldVersion, OriginRecord, OriginalRecord, ReceiptRecord, RecoveryRecord, ReplacedSigners,
+    RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord,
+    TreeUsage, UploadRecord, UserRecord,
 };
 use crate::meta::record::{
     CensusRecord, DelegationRecord, ExpiredLocks, ExpiredSession, LeaseHolderRecord, OldClients,
@@ -25,8 +25,8 @@ use crate::meta::record::{
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{
-    BucketInfo, BucketName, CredentialId, Event, InvitationInfo, KeyHolder, MultipartId, PartInfo,
-    Principal, Quota, Revoked, Rights,
+    BucketInfo, BucketName, CredentialId, DeletedSettings, Event, InvitationInfo, KeyHolder,
+    MultipartId, PartInfo, Principal, Quota, Revoked, Rights,
 };
 use crate::model::{HostDescription, SnapshotInfo};
 use crate::name::NameBytes;
@@ -325,6 +325,10 @@ tables! {
     0x5B OVERDRAFTS: Table<InodeId, Overdraft> => Overdraft;
     /// The number of the latest event about trash that each directory's present quota purged.
     0x5C PURGE_EVENTS: Table<InodeId, u64> => PurgeEvent;
+    /// The originals of the directories in mirror targets.
+    0xC0 ORIGINALS: Table<InodeId, OriginalRecord> => Original;
+    /// The grants and quotas of the directories that mirror rounds deleted, by target and path.
+    0xC1 DELETED_SETTINGS: Table<(InodeId, NameBytes), DeletedSettings> => DeletedSettings;
     /// The extent maps that no commit will use, by version. Their rows await removal.
     0xA4 DROPPED_MAPS: Table<CommitNumber, ()> => DroppedMap;
     /// The delegations that their mounts have not returned.
@@ -378,6 +382,7 @@ versions! {
     Counters: 5, 6 at SECOND, 7 at THIRD;
     DelegationId: 1;
     DelegationRecord: 1;
+    DeletedSettings: 1;
     DirectoryGrants: 1;
     EntryTarget: 1;
     Event: 1;
@@ -407,6 +412,7 @@ versions! {
     NodeRecord: 2;
     OldVersion: 2, 3 at SECOND;
     OriginRecord: 1;
+    OriginalRecord: 1;
     Overdraft: 1;
     PartInfo: 1;
     PastNumbers: 1;

@@ -3,6 +3,7 @@
 //! The mirrored directory is `r`.
 
 mod checkpoint;
+mod marks;
 
 use super::access::user;
 use super::quota::{assert_over_quota, bytes};

@@ -2,9 +2,10 @@
 
 use super::path::NameLookup;
 use super::{entries, path, removal};
+use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::inode::facts::{self, NewAttributes, Origin};
-use crate::meta::inode::{description, inodes, reservation};
+use crate::meta::inode::{description, fence, inodes, mark, reservation};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord};
 use crate::meta::state::{CLAIMS, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
@@ -69,6 +70,25 @@ pub fn make(
 
     inodes::put(tx, id, &record)?;
     Ok(description::directory(&tx.state, id, path.name.clone(), record)?)
+}
+
+/// Returns the directory for a new grant, and [makes](make) it unless its tree is read-only.
+///
+/// Returns `None` if the directory is missing in a mirror's read-only tree.
+pub fn make_for_grant(
+    tx: &mut Transaction<'_>,
+    request: &MakeDirectory,
+) -> Result<Option<InodeId>, MetadataError> {
+    if tx.has(Behaviour::MirrorsMarkedDirectories) && *tx.counters.mirrors > 0 {
+        let path = &request.path;
+        let directory = path::directory_at(&tx.state, path.start, &path.name.prefix())?;
+        let nearest_directory = directory.unwrap_or(path::last_directory(&tx.state, path)?);
+        if fence::has_read_only(&tx.state, &mark::above(&tx.state, nearest_directory)?)? {
+            return Ok(directory);
+        }
+    }
+
+    Ok(Some(make(tx, request)?.inode))
 }
 
 /// Returns the id for a new directory: the reserved one that the request names, or a fresh one.

@@ -8,12 +8,13 @@ use super::path;
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::cluster::{origin, revocation};
-use crate::meta::inode::{description, grants, inodes, mark};
+use crate::meta::inode::{description, grants, inodes, mark, past_file};
 use crate::meta::record::{DetachedGrant, EntryTarget, PolicyRights};
 use crate::meta::state::{BUCKET_SETTINGS, GRANTED_TO, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{CredentialId, Principal, Revoked};
+use crate::model::{CredentialId, FilePath, Principal, Revoked, Rights};
 use crate::name::NameBytes;
+use crate::refusal::Refusal;
 use std::collections::BTreeSet;
 
 /// The directories of a tree on which the policy of its bucket has grants.
@@ -101,6 +102,29 @@ fn detached_form(
         maker,
         made,
     }))
+}
+
+/// Returns the caller's grant for a path that has no directory yet.
+pub fn new_detached(
+    tx: &Transaction<'_>,
+    path: &FilePath,
+    principal: Principal,
+    rights: Rights,
+) -> Result<DetachedGrant, MetadataError> {
+    if !Principal::is_name(principal.name()) || !rights.without(Rights::ALL).is_empty() {
+        return Err(Refusal::Malformed.into());
+    }
+
+    let start = past_file::prefix_of(&tx.state, path.start)?;
+    Ok(DetachedGrant {
+        path: NameBytes::concat(&[&start, &path.name.prefix()]),
+        principal,
+        rights,
+        author: if tx.request.is_privileged { String::new() } else { tx.request.user.clone() },
+        maker: origin::caller(tx)?,
+        made: tx.request.received,
+        outlives_maker: false,
+    })
 }
 
 /// Notes that a directory gets a name in `parent`, for [`attach_all`].

@@ -1,6 +1,6 @@
 //! Sets the quotas of directories.
 
-use super::path;
+use super::{deleted_settings, path};
 use crate::meta::inode::{description, mark, usage};
 use crate::meta::state::{QUOTAS, Transaction};
 use crate::meta::table::MetadataError;
@@ -16,6 +16,7 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetQuota) -> Result<ChangedQuota,
     let after = before.changed(request.change);
     usage::set_quota(tx, id, after);
     mark::change(tx, id, |marks| marks.has_quota = after != Quota::default())?;
+    deleted_settings::supersede(tx, id, |record| record.quota = Quota::default())?;
 
     let place = EventPlace::new(id, &description::path_bytes_of(&tx.state, id, &record)?);
     Ok(ChangedQuota { place, before, after })

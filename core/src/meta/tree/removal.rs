@@ -3,7 +3,7 @@
 //! A removed name goes to the trash, and the inode follows when it loses its last name. In a bucket
 //! with versioning, the file becomes an older version instead, whichever request removes its name.
 
-use super::{entries, path, policy, versioning};
+use super::{deleted_settings, entries, path, policy, versioning};
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::DELETED_FILES_MAX;
@@ -133,6 +133,7 @@ pub fn discard(
     // Keep a policy's grants out of the trash, from where they could return to any path.
     if record.is_marked() {
         policy::detach(tx, target)?;
+        deleted_settings::record(tx, target.inode())?;
         record = inodes::referred(&tx.state, target.inode())?;
     }
 

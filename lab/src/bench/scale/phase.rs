@@ -19,9 +19,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const ROWS_READ: &str = "dfs_database_rows_read_total";
+pub const ROWS_READ: &str = "dfs_database_rows_read_total";
 const BYTES_WRITTEN: &str = "dfs_disk_bytes_total{operation=\"write\"}";
-const APPLIED_INDEX: &str = "dfs_raft_applied_index";
+pub const APPLIED_INDEX: &str = "dfs_raft_applied_index";
 const SNAPSHOT_INDEX: &str = "dfs_raft_snapshot_index";
 
 /// The commands to time, each with the command that undoes it.

@@ -24,6 +24,20 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 impl Testbed {
     /// Returns the value of a node's metric. `series` is its name, with its labels if it has any.
     pub async fn metric(&self, node: NodeName, series: &str) -> Result<f64, Failure> {
+        let text = self.metrics_page(node).await?;
+        let value = |line: &str| line.strip_prefix(series)?.strip_prefix(' ')?.parse::<f64>().ok();
+        text.lines().find_map(value).ok_or_else(|| failed(format!("{node} reports no {series}")))
+    }
+
+    /// Returns the sum of a node's series that begin with `prefix`.
+    pub async fn metric_sum(&self, node: NodeName, prefix: &str) -> Result<f64, Failure> {
+        let text = self.metrics_page(node).await?;
+        let value = |line: &str| line.strip_prefix(prefix)?.rsplit(' ').next()?.parse::<f64>().ok();
+        let sum = text.lines().filter_map(value).reduce(|sum, value| sum + value);
+        sum.ok_or_else(|| failed(format!("{node} reports no {prefix}")))
+    }
+
+    async fn metrics_page(&self, node: NodeName) -> Result<String, Failure> {
         let fetch = async {
             let mut stream = TcpStream::connect(self.address(node)).await?;
             stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n").await?;
@@ -31,12 +45,7 @@ impl Testbed {
             stream.read_to_string(&mut text).await?;
             Ok::<_, io::Error>(text)
         };
-        let text = fetch
-            .await
-            .map_err(|error| failed(format!("cannot read {node}'s metrics: {error}")))?;
-
-        let value = |line: &str| line.strip_prefix(series)?.strip_prefix(' ')?.parse::<f64>().ok();
-        text.lines().find_map(value).ok_or_else(|| failed(format!("{node} reports no {series}")))
+        fetch.await.map_err(|error| failed(format!("cannot read {node}'s metrics: {error}")))
     }
 
     /// Returns the CPU time that a process has used, or zero if it is not running.

@@ -8,6 +8,7 @@ use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientSettings, local_file};
 use dfs_core::build::Build;
 use dfs_core::id::{ClusterId, NodeId, NodeName, Role};
+use dfs_core::meta::SyntheticState;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::synthetic::SyntheticCluster;
 use dfs_core::token::TokenSecret;
@@ -71,8 +72,19 @@ impl Testbed {
         size: SyntheticCluster,
         program: Program,
     ) -> Result<Testbed, Failure> {
+        Testbed::prepare_with(world, directory, size, program, |_| Ok(())).await
+    }
+
+    /// Like [`Testbed::prepare`], but `finish` changes newly generated metadata before it is saved.
+    pub async fn prepare_with(
+        world: &World,
+        directory: &Path,
+        size: SyntheticCluster,
+        program: Program,
+        finish: impl FnOnce(&mut SyntheticState) -> Result<(), Failure> + Send + 'static,
+    ) -> Result<Testbed, Failure> {
         let workspace = Workspace::open(directory)?;
-        let id = ensure_state(world, &workspace.state(size), size, program).await?;
+        let id = ensure_state(world, &workspace.state(size), size, program, finish).await?;
         remove_tree(&workspace.logs())?;
         create_private(&workspace.logs())?;
 
@@ -95,6 +107,23 @@ impl Testbed {
         testbed.create_members(program.build).await?;
         program.notes.tell(format_args!("loaded the metadata in {:.1?}", start.elapsed()));
         Ok(testbed)
+    }
+
+    /// Returns a client with a new key of an ordinary user.
+    pub fn user_client(
+        &self,
+        world: &World,
+        user: &str,
+        program: Program,
+    ) -> Result<Client, Failure> {
+        CertificateDirectory::new(&self.workspace.run().join("certs"), program.notes)
+            .complete(world, [(Role::Client, user.to_owned())])?;
+
+        let owner = format!("{}-{user}", Role::Client);
+        let client_file = self.workspace.run().join(format!("{owner}.toml"));
+        let text = format!("addresses = {}\n{}", member_list(self.id), identity_settings(&owner));
+        local_file::replace(&client_file, text.as_bytes(), 0o600)?;
+        Ok(Client::from_file(world, &client_file, ClientSettings::default())?)
     }
 
     fn write_settings(&self, name: NodeName) -> Result<(), Failure> {
@@ -316,6 +345,7 @@ async fn ensure_state(
     directory: &Path,
     size: SyntheticCluster,
     program: Program,
+    finish: impl FnOnce(&mut SyntheticState) -> Result<(), Failure> + Send + 'static,
 ) -> Result<ClusterId, Failure> {
     let id_path = directory.join("cluster-id");
     if let Some(id) = fs::read_to_string(&id_path).ok().and_then(|text| text.parse().ok()) {
@@ -330,7 +360,8 @@ async fn ensure_state(
     let disk = DirectoryDisk::open(directory).map_err(failed)?;
 
     let generate = move || {
-        let state = size.generate(id, secret, ClusterSettings::default()).map_err(failed)?;
+        let mut state = size.generate(id, secret, ClusterSettings::default()).map_err(failed)?;
+        finish(&mut state)?;
         seed::write_snapshot(&disk, state, &voters).map_err(failed)
     };
     world.scope.blocking(generate).await.map_err(failed)??;

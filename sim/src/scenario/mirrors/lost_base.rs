@@ -1,6 +1,7 @@
 //! Deletes the source snapshot that a mirror's next round would start from.
 //!
 //! The round must fail, even though the source has a newer snapshot.
+//! The same sites then run the steps of `marks`.
 
 use super::site::{self, Direction, Site};
 use super::{SHOWS_FAULTS, run_round, tree};
@@ -55,5 +56,6 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     round().await?;
     world.tally().checked(SHOWS_FAULTS, 1);
 
+    Box::pin(super::marks::check(&direction)).await?;
     site::end(source, target, source_cluster, target_cluster, tasks_before).await
 }

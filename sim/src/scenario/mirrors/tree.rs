@@ -113,7 +113,7 @@ impl Contents {
 }
 
 /// Returns the full name of a path that is relative to [`ROOT`].
-fn name(relative_path: &str) -> FileName {
+pub fn name(relative_path: &str) -> FileName {
     FileName::new(format!("{ROOT}/{relative_path}")).expect("the name is valid")
 }
 

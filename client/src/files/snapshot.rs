@@ -12,14 +12,19 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     ChangeSnapshot, CreateSnapshot, DiffSnapshots, Difference, EntryPage, FileTarget, ListEntry,
-    ListInSnapshot, ListRoots, ListSnapshots, Once, OpenInSnapshot, OpenedEntry, PrepareSnapshots,
-    RootInfo, RootReadiness, SNAPSHOTS_DIRECTORY, SetSnapshotSchedule, SnapshotAction,
-    SnapshotInfo, SnapshotRefusal, SnapshotSchedule, UNDO_PREFIX,
+    ListInSnapshot, ListRoots, ListSnapshots, MirrorRefusal, Once, OpenInSnapshot, OpenedEntry,
+    PrepareSnapshots, RootInfo, RootReadiness, SNAPSHOTS_DIRECTORY, SetSnapshotSchedule,
+    SnapshotAction, SnapshotInfo, SnapshotRefusal, SnapshotSchedule, UNDO_PREFIX,
 };
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Maximum number of tries for a comparison, which restarts if snapshots are deleted meanwhile.
 const DIFF_TRIES_MAX: u32 = 5;
+/// The first pause while a mirror's round prevents a snapshot. Each further one is twice as long.
+const ROUND_PAUSE_MIN: Duration = Duration::from_millis(100);
+/// The longest of these pauses.
+const ROUND_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The operations on the snapshots of one directory. See
 /// [`Client::snapshots`](crate::Client::snapshots).
@@ -218,9 +223,17 @@ impl Snapshots {
     {
         let directory = self.target();
         let client = &self.tree.client;
+        let mut pause = ROUND_PAUSE_MIN;
 
         loop {
             match client.ask_once(&request, Subject::File(&directory)).await {
+                // A mirror's target takes snapshots only between rounds, and most rounds are short.
+                Err(ClientError::Refused(Refusal::Mirror(MirrorRefusal::RoundOpen)))
+                    if pause <= ROUND_PAUSE_MAX =>
+                {
+                    tokio::time::sleep(pause).await;
+                    pause *= 2;
+                }
                 Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::LinksUnchecked))) => {
                     self.prepare().await?
                 }

@@ -23,7 +23,9 @@ use dfs_core::descent::Ancestor;
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::ChangeUser;
-use dfs_core::wire::metadata::{Credential, CredentialState, HOMES, InvitedRole, Maker, Quota};
+use dfs_core::wire::metadata::{
+    Credential, CredentialState, HOMES, InvitedRole, Maker, MirrorRefusal, Quota,
+};
 use dfs_lab::client_file::IssuedClientFile;
 use setting::{SettingArgs, allow_buckets};
 
@@ -279,7 +281,14 @@ impl AddArgs {
             Some(file.prepare(world, cluster, client, Role::Client, name).await?)
         };
 
-        client.users().set_up(name, home.clone(), settings).await?;
+        match client.users().set_up(name, home.clone(), settings).await {
+            Err(error @ ClientError::Refused(Refusal::Mirror(MirrorRefusal::ReadOnly))) => {
+                return Err(Failure::from(error).hint(
+                    "create the home at the mirror's source first, or use --home or --no-home",
+                ));
+            }
+            result => result?,
+        }
 
         let quota = if settings.quota == Quota::default() {
             String::new()

@@ -2,6 +2,8 @@
 //!
 //! `tests/integration/mirror/commands.rs` tests the command line and the service.
 
+mod history;
+
 use dfs_client::{
     Client, ClientError, ComparedBytes, FileInfo, FileName, FileTarget, InodeId, MirrorError,
     Mirrors, Replace, RoundLimits, RoundProgress, TargetOptions, UploadRequest,

@@ -20,8 +20,8 @@ use dfs_core::refusal::Refusal;
 use dfs_core::unit::count;
 use dfs_core::wire::metadata::{
     ACCESS_ACL, AttributeChange, Difference, DifferenceKind, DirectoryInfo, DirectorySetting,
-    FileInfo, FileTarget, FileType, ListEntry, ListLevel, MoveName, PosixPermissions,
-    SNAPSHOTS_DIRECTORY, SetMirroredFacts, SnapshotRefusal,
+    FileInfo, FileTarget, FileType, KEPT_ROOTS_DIRECTORY, ListEntry, ListLevel, MoveName,
+    PosixPermissions, SNAPSHOTS_DIRECTORY, SetMirroredFacts, SnapshotRefusal,
 };
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -813,6 +813,15 @@ impl RollbackRun {
     ///
     /// The entry may already be gone, together with a directory above it.
     async fn remove(&mut self, entry: ListEntry) -> Result<(), ClientError> {
+        // A mirror leaves the directories alone that it has kept for their snapshots.
+        let is_kept_name = |name: &[u8]| name == KEPT_ROOTS_DIRECTORY.as_bytes();
+        if self.is_exact()
+            && let ListEntry::Directory(directory) = &entry
+            && directory.name.components().any(is_kept_name)
+        {
+            return Ok(());
+        }
+
         let result = match entry {
             ListEntry::File(file) => self.tree.delete(file.name, Some(file.inode)).await.map(drop),
             ListEntry::Directory(DirectoryInfo { name, inode, .. }) => {

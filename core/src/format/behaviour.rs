@@ -97,6 +97,8 @@ pub enum Behaviour {
     ///
     /// At lower levels, it is refused if the base has too many.
     SkipsReplacedBase,
+    /// A mirror's target can have versioning, and directories with snapshots of their own.
+    TargetsKeepHistory,
     /// One undo snapshot of each directory may exceed the limits. Snapshots record their data size.
     UndoSnapshots,
     /// A mirror's checkpoint outlasts an empty round, and a replaced one stays while it is read.
@@ -144,6 +146,7 @@ impl Behaviour {
             | Behaviour::ReportsQuotaPurges
             | Behaviour::SkipsReplacedBase
             | Behaviour::TracksMirrorCopies
+            | Behaviour::TargetsKeepHistory
             | Behaviour::UndoSnapshots => FormatLevel::THIRD,
         }
     }

@@ -22,6 +22,7 @@ mod lock;
 pub mod lost_claim;
 pub mod mirror;
 pub mod mirrored_directory;
+mod mirrored_object;
 mod object;
 mod past;
 mod permit;

@@ -6,6 +6,7 @@ pub mod deleted_settings;
 pub mod directory;
 pub mod entries;
 pub mod former_name;
+pub mod kept_root;
 pub mod level;
 pub mod link;
 pub mod listing;

@@ -16,6 +16,14 @@ use std::time::Duration;
 
 /// The name of the snapshot that a target takes when it completes a round.
 pub const LATEST_SNAPSHOT: &str = "latest";
+/// The directory in which a target keeps deleted directories that have snapshots.
+///
+/// It belongs to one site. Mirrors neither copy nor compare entries with this name.
+pub const KEPT_ROOTS_DIRECTORY: &str = ".mirror-kept";
+/// The start of a work directory's name. The goal's id follows.
+pub const WORK_DIRECTORY_PREFIX: &str = ".mirror-";
+/// A random snapshot id has fewer decimal digits than this with a probability below 10^-10.
+const SNAPSHOT_ID_DIGITS_MIN: usize = 10;
 
 /// The mirroring state of a directory that is the source or the target of a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -352,9 +360,9 @@ pub enum MirrorRefusal {
         "the directory was changed since the last snapshot that it has in common with the source"
     )]
     Diverged,
-    #[error("no directory below the target of a mirror can have snapshots of its own")]
+    #[error("a directory below the target of a mirror cannot get snapshots or a mirror of its own")]
     NestedRoot,
-    #[error("the target of a mirror cannot have versioning")]
+    #[error("the target of a mirror cannot have versioning until the upgrade is finalized")]
     Versioning,
     #[error("the mirror needs this snapshot for its next round")]
     IsCheckpoint,
@@ -467,6 +475,19 @@ impl TargetRole {
         }
     }
 
+    /// Returns true if a directory with this name has the open round's temporary files.
+    #[must_use]
+    pub fn is_work_directory(&self, name: &[u8]) -> bool {
+        let Some(round) = &self.round else { return false };
+        let Some(id) = name.strip_prefix(WORK_DIRECTORY_PREFIX.as_bytes()) else { return false };
+
+        // A rollback and a full comparison also delete the work directories of abandoned goals.
+        let may_have_leftovers = self.is_restoring() || self.base().is_none();
+        let is_snapshot_id =
+            id.len() >= SNAPSHOT_ID_DIGITS_MIN && id.iter().all(u8::is_ascii_digit);
+        name == round.goal.work_directory().as_bytes() || (may_have_leftovers && is_snapshot_id)
+    }
+
     /// Returns true if the open round rolls the tree back to the last completely copied snapshot.
     #[must_use]
     pub fn is_restoring(&self) -> bool {
@@ -495,7 +516,7 @@ impl MirrorGoal {
     /// when it was taken.
     #[must_use]
     pub fn work_directory(&self) -> String {
-        format!(".mirror-{}", self.id)
+        format!("{WORK_DIRECTORY_PREFIX}{}", self.id)
     }
 }
 

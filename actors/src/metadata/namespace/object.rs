@@ -30,6 +30,11 @@ impl NamespaceServer {
             0 | 1 => self.look_up(client, move |access| access.open_object(&request)).await?,
             _ => self.read(client, move |access| access.open_object(&request)).await?,
         };
+
+        // A mirror's target can answer from its checkpoint, which must then stay for the download.
+        if let Some(file) = object.file.as_ref().filter(|file| file.inode.is_in_snapshots()) {
+            self.record_read(file.revision(), client).await;
+        }
         Ok(OpenedObject { locations: self.with_tokens(groups, client)?, ..object })
     }
 

@@ -48,7 +48,7 @@ impl NamespaceServer {
     /// Records a read of an inode in a checkpoint if due. Returns false if its snapshot is gone.
     ///
     /// Ignores other failures: reading must also work while the metadata disks are full.
-    async fn record_read(&self, inode: Revision, client: &Caller) -> bool {
+    pub(super) async fn record_read(&self, inode: Revision, client: &Caller) -> bool {
         // `NOW` stands for the directory that lists the snapshots.
         if inode.commit == CommitNumber::NOW {
             return true;

@@ -4,26 +4,29 @@
 //! written last, so matching attributes tell a resumed run that the file is complete.
 //!
 //! A new file that needs several commits or has hard links is built in the work directory, and then
-//! linked into place.
+//! linked into place. In a bucket with versioning it is copied there, which makes one new version.
 
 use super::MirrorError;
 use super::equality::FilePair;
+use super::region::{Region, has_same_headers};
 use super::sides::Sides;
 use super::walk::{KnownFile, TRANSFERS_BYTES_MAX, Walk};
 use crate::files::download::{DownloadRequest, FileReader, FileRevision};
 use crate::files::error::ClientError;
 use crate::files::source::ReaderSource;
 use crate::files::upload::{self, StageRequest, StagedUpload};
-use crate::files::writer::{FileChange, FileMerge, FileWriter};
+use crate::files::writer::{FileChange, FileCopy, FileMerge, FileWriter, Replace};
 use dfs_core::id::InodeId;
 use dfs_core::limit::CLIENT_IN_FLIGHT_BYTES;
 use dfs_core::merge::uploaded_bytes;
 use dfs_core::mirror::{changed_ranges, cut_ranges};
 use dfs_core::range::FileSpan;
+use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
-    Commit, CommitMode, CommitTarget, EditedRange, Expect, FileAttributes, FileInfo, FilePath,
-    FileTarget, GroupPage, SetMirroredFacts, TracedInode, UploadTarget,
+    AttributeChange, Commit, CommitMode, CommitTarget, EditedRange, Expect, FileAttributes,
+    FileInfo, FilePath, FileTarget, GroupPage, ListEntry, SetMirroredFacts, TracedInode,
+    UploadTarget,
 };
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,6 +37,19 @@ pub(super) struct GoalFile<'f> {
     pub info: &'f FileInfo,
     /// The file's last commit and its digests.
     pub trace: Option<&'f TracedInode>,
+    /// The region of the target that gets the copy.
+    pub region: &'f Region,
+}
+
+/// What the target already has of a source file.
+pub(super) enum FileStart {
+    /// The previous round's copy, which is updated. `has_name` is true if it is at the right path.
+    Previous { file: KnownFile, has_name: bool },
+    /// A file with the right bytes at the right path: `adopt` compared them, or an interrupted
+    /// attempt at this round wrote them.
+    Placed(FileInfo),
+    /// No usable inode. The previous round's copy, if any, supplies the unchanged bytes.
+    New(Option<KnownFile>),
 }
 
 /// The part of a file that one commit copies.
@@ -43,46 +59,36 @@ struct Piece {
     end: u64,
 }
 
-/// A complete copy of a file at the target.
-struct CopiedFile {
-    inode: InodeId,
-    /// False if the file must still be linked to its path.
-    has_name: bool,
-}
-
 impl Walk<'_> {
     /// Makes `path` at the target a copy of the source file `goal`.
     ///
-    /// `known_file` describes the copy from the previous round, if there is one. `live_file` is the
-    /// file now at `path`, if any; the caller has already moved an unrelated file away.
+    /// An unrelated file at `path` is replaced in one step, once all bytes have arrived.
     pub(super) async fn place_file(
         &self,
         path: &FilePath,
         goal: GoalFile<'_>,
-        known_file: Option<KnownFile>,
-        live_file: Option<FileInfo>,
+        start: FileStart,
     ) -> Result<(), MirrorError> {
+        if goal.region.has_versioning && goal.info.links > 1 {
+            return Err(MirrorError::ForbiddenLink);
+        }
+
         // Handle the names of a hard-linked file one at a time, because they share one copy.
         let lock = &self.link_locks[goal.info.inode.0 as usize % self.link_locks.len()];
         let _guard = if goal.info.links > 1 { Some(lock.lock().await) } else { None };
 
-        let copy = if let Some(known_file) = known_file {
-            let inode = self.update_file(goal, &known_file).await?;
-            CopiedFile { inode, has_name: live_file.is_some() }
-        } else if let Some(live_file) = live_file {
-            // The file already has the right bytes: `adopt` compared them, or an interrupted
-            // attempt at this round wrote them.
-            if !has_equal_attributes(&live_file, goal.info) {
-                self.write_attributes(live_file.inode, goal).await?;
+        match start {
+            FileStart::Previous { file, has_name } => {
+                let inode = self.update_file(goal, &file).await?;
+                if !has_name {
+                    let may_replace = true;
+                    self.target.link(inode, path.clone(), may_replace).await?;
+                }
             }
-            CopiedFile { inode: live_file.inode, has_name: true }
-        } else {
-            self.create_file(path, goal).await?
-        };
-
-        if !copy.has_name {
-            let may_replace = false;
-            self.target.link(copy.inode, path.clone(), may_replace).await?;
+            FileStart::Placed(file) if has_equal_attributes(&file, goal.info) => {}
+            FileStart::Placed(file) => self.write_attributes(file.inode, goal).await?,
+            FileStart::New(None) => self.create_file(path, goal).await?,
+            FileStart::New(Some(file)) => Box::pin(self.recreate_file(path, goal, &file)).await?,
         }
         Ok(())
     }
@@ -98,7 +104,8 @@ impl Walk<'_> {
         let may_be_equal = live_file.links == goal.info.links
             && live_file.size == goal.info.size
             && live_file.attributes.file_type == goal.info.attributes.file_type;
-        if !may_be_equal || live_file.links > 1 {
+        let needs_version = goal.region.has_versioning && !has_same_headers(live_file, goal.info);
+        if !may_be_equal || needs_version || live_file.links > 1 {
             return Ok(false);
         }
 
@@ -135,7 +142,7 @@ impl Walk<'_> {
         }
 
         if has_new_bytes {
-            self.write_pieces(live_file.inode, goal.info, Some(known_file), 0).await?;
+            self.write_pieces(live_file.inode, goal, Some(known_file), 0).await?;
         }
         self.write_attributes(live_file.inode, goal).await?;
         Ok(live_file.inode)
@@ -144,35 +151,33 @@ impl Walk<'_> {
     /// Copies the new source file `goal`, or finishes an interrupted copy of it.
     ///
     /// The file is copied in pieces, with one commit each.
-    async fn create_file(
-        &self,
-        path: &FilePath,
-        goal: GoalFile<'_>,
-    ) -> Result<CopiedFile, MirrorError> {
+    async fn create_file(&self, path: &FilePath, goal: GoalFile<'_>) -> Result<(), MirrorError> {
         let first_piece = self.next_piece(goal.info, None, 0).await?;
 
         // A file with one piece and one name goes directly to `path`. Other files start in the work
         // directory, where a later run or another hard link can find them.
         let is_direct = goal.info.links == 1 && first_piece.end == goal.info.size;
-        let work_name = format!("new-{}", goal.info.inode.0);
-        let earlier_copy = if is_direct { None } else { self.find_work_file(&work_name).await? };
+        let work_name = work_name_of(goal.info);
+        let earlier_copy =
+            if is_direct { None } else { self.find_work_file(goal.region, &work_name).await? };
 
         let file = match earlier_copy {
             Some(file) => file,
             None => {
-                let path =
-                    if is_direct { path.clone() } else { self.make_work_path(work_name).await? };
+                let path = if is_direct {
+                    path.clone()
+                } else {
+                    self.make_work_path(goal.region, work_name).await?
+                };
 
-                // Set a slightly wrong mtime for now, because matching attributes mean that a copy
-                // is complete.
-                let modified = FileTime(goal.info.attributes.modified.0 ^ 1);
+                let modified = interim_mtime(goal.info);
                 let target = CommitTarget::Path(
                     path,
                     FileAttributes { modified, ..goal.info.attributes }.into(),
                 );
                 let commit = Commit {
                     ranges: first_piece.ranges,
-                    ..Commit::whole(target, Expect::Absent, goal.info.size)
+                    ..Commit::whole(target, Expect::Any, goal.info.size)
                 };
                 self.commit(goal.info, commit).await?
             }
@@ -182,12 +187,94 @@ impl Walk<'_> {
         // attributes.
         if !has_equal_attributes(&file, goal.info) {
             if first_piece.end < goal.info.size {
-                self.write_pieces(file.inode, goal.info, None, first_piece.end).await?;
+                self.write_pieces(file.inode, goal, None, first_piece.end).await?;
             }
             self.write_attributes(file.inode, goal).await?;
         }
 
-        Ok(CopiedFile { inode: file.inode, has_name: is_direct })
+        if is_direct { Ok(()) } else { Box::pin(self.publish(file.inode, path, goal)).await }
+    }
+
+    /// Makes a new copy of `goal` from the checkpoint's, and sends only the changed ranges.
+    async fn recreate_file(
+        &self,
+        path: &FilePath,
+        goal: GoalFile<'_>,
+        known_file: &KnownFile,
+    ) -> Result<(), MirrorError> {
+        let has_new_bytes = goal.trace.and_then(|trace| trace.commit) != known_file.commit;
+        if !has_new_bytes && goal.info.links == 1 {
+            let file = self.copy_locally(&known_file.copy, path.clone(), goal).await?;
+            return self.write_attributes(file.inode, goal).await;
+        }
+
+        let work_name = work_name_of(goal.info);
+        let file = match self.find_work_file(goal.region, &work_name).await? {
+            Some(file) => file,
+            None => {
+                let work_path = self.make_work_path(goal.region, work_name).await?;
+                self.copy_locally(&known_file.copy, work_path, goal).await?
+            }
+        };
+
+        if !has_equal_attributes(&file, goal.info) {
+            if has_new_bytes {
+                self.write_pieces(file.inode, goal, Some(known_file), 0).await?;
+            }
+            self.write_attributes(file.inode, goal).await?;
+        }
+        self.publish(file.inode, path, goal).await
+    }
+
+    /// Puts a complete file from the work directory at `path`, and replaces any file there.
+    async fn publish(
+        &self,
+        work_file: InodeId,
+        path: &FilePath,
+        goal: GoalFile<'_>,
+    ) -> Result<(), MirrorError> {
+        if goal.region.has_versioning {
+            let file = self.target.stat(FileTarget::Inode(work_file)).await?;
+            let version = self.copy_locally(&file, path.clone(), goal).await?;
+            self.write_attributes(version.inode, goal).await?;
+
+            // Delete the work file at once, because quotas count both.
+            let work_path = self.make_work_path(goal.region, work_name_of(goal.info)).await?;
+            self.target.delete(work_path, Some(work_file)).await?;
+            return Ok(());
+        }
+
+        let may_replace = true;
+        let entry = self.target.link(work_file, path.clone(), may_replace).await?;
+
+        // The file has inherited the work directory's replication, and its own may ask for more.
+        let copies = self.target.replication(FileTarget::Inode(path.start)).await?.copies;
+        if matches!(entry, ListEntry::File(file) if file.replication < copies) {
+            match self.target.set_replication(FileTarget::Path(path.clone()), None).await {
+                Ok(_) => {}
+                Err(error @ ClientError::Refused(Refusal::TooLarge)) => {
+                    tracing::warn!(name = %path.name, %error, "the copy has fewer replicas than its directory");
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies a file within the target, as an incomplete copy of `goal`. Shares blobs if possible.
+    async fn copy_locally(
+        &self,
+        file: &FileInfo,
+        to: FilePath,
+        goal: GoalFile<'_>,
+    ) -> Result<FileInfo, ClientError> {
+        let _permit = self.memory.acquire_many(buffer_bytes(file.data_bytes)).await;
+
+        let change = AttributeChange {
+            modified: Some(interim_mtime(goal.info)),
+            ..AttributeChange::default()
+        };
+        Box::pin(FileCopy::to_name(&self.target, file, to, Replace::Any, change).run()).await
     }
 
     /// Copies the changed ranges from offset `start` on into `copy`, and sets its size.
@@ -197,13 +284,16 @@ impl Walk<'_> {
     async fn write_pieces(
         &self,
         copy: InodeId,
-        original: &FileInfo,
+        goal: GoalFile<'_>,
         known_file: Option<&KnownFile>,
         start: u64,
     ) -> Result<(), MirrorError> {
-        let marker_name = format!("done-{}", original.inode.0);
-        let mut offset =
-            self.find_work_file(&marker_name).await?.map_or(start, |marker| marker.size);
+        let original = goal.info;
+        let marker_name = format!("done-{}-{copy}", original.inode.0);
+        let mut offset = self
+            .find_work_file(goal.region, &marker_name)
+            .await?
+            .map_or(start, |marker| marker.size);
 
         loop {
             let Piece { ranges, end } = self.next_piece(original, known_file, offset).await?;
@@ -223,7 +313,7 @@ impl Walk<'_> {
                 self.commit(original, commit).await?;
 
                 // Record the progress. The marker is one large hole, so no bytes are uploaded.
-                let path = self.make_work_path(marker_name.clone()).await?;
+                let path = self.make_work_path(goal.region, marker_name.clone()).await?;
                 let target =
                     CommitTarget::Path(path, FileAttributes::from(FileTime::default()).into());
                 let marker =
@@ -297,11 +387,8 @@ impl Walk<'_> {
         original: &FileInfo,
         commit: Commit<()>,
     ) -> Result<FileInfo, MirrorError> {
-        // Reserve memory for both the download and the upload.
         let bytes = uploaded_bytes(&commit.ranges);
-        let buffer_bytes =
-            (2 * bytes.min(CLIENT_IN_FLIGHT_BYTES as u64)).min(TRANSFERS_BYTES_MAX as u64);
-        let _permit = self.memory.acquire_many(buffer_bytes as u32).await;
+        let _permit = self.memory.acquire_many(buffer_bytes(bytes)).await;
 
         let client = &self.target.client;
         let writer = FileWriter::new(client)
@@ -342,6 +429,21 @@ impl Walk<'_> {
     }
 }
 
+/// Returns the memory that the download and the upload of `bytes` need together, in bytes.
+fn buffer_bytes(bytes: u64) -> u32 {
+    (2 * bytes.min(CLIENT_IN_FLIGHT_BYTES as u64)).min(TRANSFERS_BYTES_MAX as u64) as u32
+}
+
+/// Returns the name under which a source file's copy is built in the work directory.
+fn work_name_of(original: &FileInfo) -> String {
+    format!("new-{}", original.inode.0)
+}
+
+/// Returns a slightly wrong mtime, because matching attributes mean that a copy is complete.
+fn interim_mtime(original: &FileInfo) -> FileTime {
+    FileTime(original.attributes.modified.0 ^ 1)
+}
+
 fn has_equal_attributes(copy: &FileInfo, original: &FileInfo) -> bool {
     copy.attributes == original.attributes && copy.extended == original.extended
 }
@@ -374,7 +476,7 @@ impl FileChange for RemoteCopy<'_> {
             .map(|range| range.span)
             .collect();
         let target = match &commit.target {
-            CommitTarget::Path(path, _) if !spans.is_empty() => UploadTarget::Create(path.clone()),
+            CommitTarget::Path(path, _) if !spans.is_empty() => UploadTarget::Replace(path.clone()),
             CommitTarget::Inode(inode) if !spans.is_empty() => UploadTarget::Inode(*inode),
             // The commit has no data to upload.
             _ => return Ok(StagedUpload::default()),

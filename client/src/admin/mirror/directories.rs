@@ -4,6 +4,7 @@
 //! has none, so each round also records the *originals* of the directories that it visits. A
 //! rollback puts the checkpoint's own directories back. See ADR 0101.
 
+use super::region::is_kept_roots;
 use super::{MirrorError, Mirrors};
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::snapshot::Snapshots;
@@ -73,8 +74,11 @@ impl Originals {
             if page.root_original.is_some() { Coverage::Complete } else { Coverage::Partial };
 
         loop {
-            for MarkedCopy { inode, original, .. } in page.copies {
-                if let Some(original) = original {
+            for MarkedCopy { inode, original, path } in page.copies {
+                let is_deleted = path.split(|byte| *byte == b'/').any(is_kept_roots);
+                if let Some(original) = original
+                    && !is_deleted
+                {
                     self.marked_copies.insert(original, inode);
                     self.reserved_copies.insert(inode);
                 }

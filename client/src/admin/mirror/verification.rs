@@ -3,6 +3,7 @@
 //! Both snapshots are listed in full, so a verification also detects bugs in snapshot diffs.
 
 use super::equality::FilePair;
+use super::region::is_kept_roots;
 use super::round::{RoundProgress, find_snapshot, source_snapshots};
 use super::sides::{Sides, at_both};
 use super::walk::TRANSFERS_BYTES_MAX;
@@ -361,6 +362,7 @@ impl Comparison<'_> {
             let pair = pairs.entry(entry.text()).or_default();
             pair.target = Some(entry);
         }
+        pairs.retain(|name, _| !is_kept_roots(name.without_slash()));
         if let Some(last_name) = &last_name {
             pairs.retain(|name, _| name <= last_name);
         }

@@ -9,27 +9,31 @@
 //! live tree.
 //!
 //! An entry that is in the way moves to the *work directory*, which is deleted at the end. So a
-//! renamed file or directory still exists when the walk reaches its new name.
+//! renamed file or directory still exists when the walk reaches its new name. A file that
+//! another file replaces also keeps its name until then. [`region`](super::region) has the limits
+//! that versioning and nested snapshots set.
 //!
 //! Without a base, a file from before the round is kept only if it has the right bytes.
 
 use super::MirrorError;
-use super::content::GoalFile;
+use super::content::{FileStart, GoalFile};
 use super::directories::{Originals, current_path};
+use super::region::{PendingLinks, Region, is_kept_roots};
 use super::round::{RoundLimits, RoundProgress};
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::Tree;
 use dfs_core::id::{CommitNumber, InodeId, Revision};
-use dfs_core::limit::LIST_PAGE_MAX;
+use dfs_core::limit::{LINKS_MAX, LIST_PAGE_MAX};
 use dfs_core::mirror::ChangedNames;
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    DeleteFile, DirectoryInfo, DirectoryPair, FileAttributes, FileInfo, FilePath, FileTarget,
-    ListEntry, ListInSnapshot, ListLevel, MirrorGoal, MoveName, OpenInSnapshot, SetMirroredFacts,
-    TraceInode, TracedInode,
+    BucketRefusal, DeleteFile, DirectoryInfo, DirectoryPair, FileAttributes, FileInfo, FilePath,
+    FileTarget, ListEntry, ListInSnapshot, ListLevel, MirrorGoal, MoveName, OpenInSnapshot,
+    SetMirroredFacts, TraceInode, TracedInode,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::{Mutex, OnceCell, Semaphore};
@@ -73,12 +77,15 @@ pub(super) struct Walk<'p> {
     pub source: Tree,
     /// The target's tree, in the session that owns the round.
     pub target: Tree,
-    plan: RoundPlan,
+    pub plan: RoundPlan,
     originals: Originals,
     pub limits: RoundLimits,
     pub progress: &'p RoundProgress,
-    /// The work directory, which is created on first use.
-    work_directory: OnceCell<InodeId>,
+    /// The directories with snapshots below the target's root, which are listed on first use.
+    pub nested_roots: OnceCell<BTreeSet<InodeId>>,
+    /// The top directories of the regions that the walk has entered. They are finished last.
+    region_roots: Mutex<Vec<Arc<PlacedDirectory>>>,
+    pending_links: Mutex<PendingLinks>,
     /// Serializes moves, so that a directory keeps its name between its lookup and its move.
     move_lock: Mutex<()>,
     /// Locks that let only one name of a hard-linked file be copied at a time. Indexed by inode id.
@@ -97,8 +104,20 @@ struct PlacedDirectory {
     path: NameBytes,
     /// The directory's inode at the target.
     live_inode: InodeId,
-    /// True if this run created the directory, so it has no old entries.
-    is_new: bool,
+    /// The region that contains the directory's entries.
+    region: Arc<Region>,
+    origin: DirectoryOrigin,
+}
+
+/// Where a target directory comes from, which decides the names to compare in it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DirectoryOrigin {
+    /// It is the previous round's copy, so only the changed names can differ.
+    Previous,
+    /// This run created it, so it has no old entries.
+    Created,
+    /// It was found at its path, and can have any entries.
+    Found,
 }
 
 /// A unit of work in one directory.
@@ -130,19 +149,26 @@ pub(super) struct Known<T> {
     pub commit: Option<CommitNumber>,
     /// The copy, as the previous round left it.
     pub copy: T,
+    /// The copy's path below the root, as of the previous round.
+    pub path: FileName,
 }
 
-type KnownEntry = Known<ListEntry>;
+pub(super) type KnownEntry = Known<ListEntry>;
 pub(super) type KnownFile = Known<FileInfo>;
 
 impl KnownEntry {
     /// Returns the copy's inode in the live tree.
-    fn live_inode(&self) -> InodeId {
+    pub fn live_inode(&self) -> InodeId {
         self.copy.inode().original()
     }
 
     fn into_file(self) -> Option<KnownFile> {
-        Some(KnownFile { in_base: self.in_base, commit: self.commit, copy: file_of(self.copy)? })
+        Some(KnownFile {
+            in_base: self.in_base,
+            commit: self.commit,
+            copy: file_of(self.copy)?,
+            path: self.path,
+        })
     }
 }
 
@@ -161,7 +187,9 @@ impl<'p> Walk<'p> {
             plan,
             limits,
             progress,
-            work_directory: OnceCell::new(),
+            nested_roots: OnceCell::new(),
+            region_roots: Mutex::default(),
+            pending_links: Mutex::default(),
             move_lock: Mutex::default(),
             link_locks: std::array::from_fn(|_| Mutex::default()),
             memory: Semaphore::new(TRANSFERS_BYTES_MAX),
@@ -182,8 +210,10 @@ impl<'p> Walk<'p> {
             in_goal: self.plan.goal_root,
             path: NameBytes::default(),
             live_inode: self.plan.target_root,
-            is_new: false,
+            region: Arc::new(self.open_region(self.plan.target_root).await?),
+            origin: DirectoryOrigin::Previous,
         });
+        self.region_roots.lock().await.push(Arc::clone(&root));
 
         // Use a stack, so that the walk is depth-first and only a few pages wait at each level.
         let mut pending = self.first_steps(&root);
@@ -200,21 +230,27 @@ impl<'p> Walk<'p> {
             pending.extend(next_steps?);
         }
 
-        self.remove_work_directory().await?;
-        self.originals.finish(&self.source, self.plan.goal_root).await?;
-        self.finish_directory(&root).await
+        self.pending_links.lock().await.check()?;
+
+        // Finish inner regions first, because a deletion there can change the enclosing one.
+        let region_roots = std::mem::take(&mut *self.region_roots.lock().await);
+        for directory in region_roots.into_iter().rev() {
+            self.remove_work_directory(&directory.region).await?;
+            self.finish_directory(&directory).await?;
+        }
+        self.originals.finish(&self.source, self.plan.goal_root).await
     }
 
     /// Returns a step for each changed name in a directory, or else the steps that list it.
     fn first_steps(&self, directory: &Arc<PlacedDirectory>) -> Vec<WalkStep> {
-        let actions = match &self.plan.changed_names {
-            Some(names) => {
+        let actions = match (&self.plan.changed_names, directory.origin) {
+            (Some(names), DirectoryOrigin::Previous) => {
                 names.within(&directory.path).cloned().map(StepAction::SyncName).collect()
             }
-            // Without a diff, list the source (`ListGoal`). Unless the directory is new, also list
+            // Otherwise list the source (`ListGoal`). Unless the directory is new, also list
             // the target (`ListLive`) to find surplus names.
-            None if directory.is_new => vec![StepAction::ListGoal { after: None }],
-            None => {
+            (_, DirectoryOrigin::Created) => vec![StepAction::ListGoal { after: None }],
+            _ => {
                 vec![StepAction::ListGoal { after: None }, StepAction::ListLive { after: None }]
             }
         };
@@ -270,6 +306,10 @@ impl<'p> Walk<'p> {
             }
         };
 
+        if is_kept_roots(name.as_bytes()) {
+            return Ok(Vec::new());
+        }
+
         let is_file = matches!(goal_entry, Some(ListEntry::File(_)));
         let next_steps = self.sync_name(directory, name, goal_entry).await?;
 
@@ -315,7 +355,7 @@ impl<'p> Walk<'p> {
             limit: LIST_PAGE_MAX as u32,
         };
         let page = self.target.list_level_page(&request).await?;
-        let work_path = self.work_directory_path()?;
+        let work_path = self.work_directory_path(&directory.region)?;
 
         // Push the next page first, so that it leaves the stack after this page's entries.
         let mut actions = Vec::new();
@@ -346,7 +386,8 @@ impl<'p> Walk<'p> {
         goal_entry: Option<ListEntry>,
     ) -> Result<Vec<WalkStep>, MirrorError> {
         let path = FilePath::in_directory(parent.live_inode, name);
-        let mut live_entry = if parent.is_new {
+        let region = &*parent.region;
+        let mut live_entry = if parent.origin == DirectoryOrigin::Created {
             None
         } else {
             self.target.find(FileTarget::Path(path.clone())).await?
@@ -354,36 +395,57 @@ impl<'p> Walk<'p> {
 
         let Some(goal_entry) = goal_entry else {
             if let Some(entry) = live_entry {
-                self.move_aside(&path, entry.inode()).await?;
+                self.remove_name(region, &path, &entry).await?;
             }
             return Ok(Vec::new());
         };
 
         // `known_entry` is the previous round's copy of the source inode. `trace` has a source
         // file's last commit and digests.
-        let (known_entry, trace) = tokio::try_join!(
+        let (mut known_entry, trace) = tokio::try_join!(
             biased;
             self.find_previous_copy(&goal_entry),
             self.trace_file(&goal_entry),
         )?;
 
+        // A copy that cannot follow its original only supplies the bytes for a new one.
+        let mut template = None;
+        if let Some(entry) = &known_entry
+            && !self
+                .can_follow(region, entry, live_entry.as_ref(), &goal_entry, trace.as_ref())
+                .await?
+        {
+            template = known_entry.take().and_then(KnownEntry::into_file);
+        }
+
         // Free the name if the wrong inode has it.
         if let Some(entry) = &live_entry {
             let is_copy = match &known_entry {
                 Some(known_entry) => entry.inode() == known_entry.live_inode(),
-                None => self.try_reuse(entry, &goal_entry, trace.as_ref()).await?,
+                None => self.try_reuse(region, entry, &goal_entry, trace.as_ref()).await?,
             };
             if !is_copy {
-                self.move_aside(&path, entry.inode()).await?;
+                self.make_way(region, &path, entry, &goal_entry).await?;
                 live_entry = None;
             }
         }
 
         match goal_entry {
             ListEntry::File(info) => {
-                let goal = GoalFile { info: &info, trace: trace.as_ref() };
+                if info.links > 1 && known_entry.is_none() && !self.nested_roots().await?.is_empty()
+                {
+                    let name = NameBytes::concat(&[&parent.path, path.name.as_bytes()]);
+                    self.pending_links.lock().await.add(region, &info, name);
+                }
+
                 let known_file = known_entry.and_then(KnownEntry::into_file);
-                self.place_file(&path, goal, known_file, live_entry.and_then(file_of)).await?;
+                let start = match (known_file, live_entry.and_then(file_of)) {
+                    (Some(file), live) => FileStart::Previous { file, has_name: live.is_some() },
+                    (None, Some(file)) => FileStart::Placed(file),
+                    (None, None) => FileStart::New(template),
+                };
+                let goal = GoalFile { info: &info, trace: trace.as_ref(), region };
+                self.place_file(&path, goal, start).await?;
                 Ok(Vec::new())
             }
             ListEntry::Directory(original) => {
@@ -398,6 +460,7 @@ impl<'p> Walk<'p> {
     /// Called only for source inodes that have no copy from the previous round.
     async fn try_reuse(
         &self,
+        region: &Region,
         live_entry: &ListEntry,
         goal_entry: &ListEntry,
         trace: Option<&TracedInode>,
@@ -409,7 +472,8 @@ impl<'p> Walk<'p> {
             && let ListEntry::File(info) = goal_entry
         {
             let is_from_this_round = live_file.commit >= self.plan.first_commit;
-            return Ok(is_from_this_round || self.adopt(live_file, GoalFile { info, trace }).await?);
+            return Ok(is_from_this_round
+                || self.adopt(live_file, GoalFile { info, trace, region }).await?);
         }
 
         let pair = DirectoryPair { original: goal_entry.inode(), copy: live_entry.inode() };
@@ -436,20 +500,31 @@ impl<'p> Walk<'p> {
         live_entry: Option<ListEntry>,
     ) -> Result<Vec<WalkStep>, MirrorError> {
         let path_below_root = NameBytes::concat(&[&parent.path, &path.name.prefix()]);
-        let mut is_new = false;
+        let mut origin =
+            if known_entry.is_some() { DirectoryOrigin::Previous } else { DirectoryOrigin::Found };
 
         let live_inode = if let Some(entry) = live_entry {
             entry.inode()
         } else if let Some(known_entry) = known_entry {
             self.move_directory(known_entry.live_inode(), path).await?;
             known_entry.live_inode()
-        } else if let Some(copy) = self.move_marked_copy(original.inode, &path).await? {
+        } else if !parent.region.has_versioning
+            && let Some(copy) = self.move_marked_copy(original.inode, &path).await?
+        {
             copy
         } else {
-            is_new = true;
+            origin = DirectoryOrigin::Created;
             self.target.make_new_directory(path, original.attributes).await?.inode
         };
         self.originals.record(original.inode, live_inode).await?;
+
+        let begins_region = origin != DirectoryOrigin::Created
+            && self.begins_region(parent.live_inode, live_inode).await?;
+        let region = if begins_region {
+            Arc::new(self.open_region(live_inode).await?)
+        } else {
+            Arc::clone(&parent.region)
+        };
 
         let in_goal = Revision { inode: original.inode, ..parent.in_goal };
         let directory = Arc::new(PlacedDirectory {
@@ -457,8 +532,13 @@ impl<'p> Walk<'p> {
             in_goal,
             path: path_below_root,
             live_inode,
-            is_new,
+            region,
+            origin,
         });
+        if begins_region {
+            self.region_roots.lock().await.push(Arc::clone(&directory));
+        }
+
         let steps = self.first_steps(&directory);
         // The directory's last step normally sets its attributes. Without steps, do that now.
         if steps.is_empty() {
@@ -477,10 +557,16 @@ impl<'p> Walk<'p> {
 
         match self.move_directory(copy, path.clone()).await {
             Ok(()) => Ok(Some(copy)),
-            // Copy a directory again if its paths are too long to move it.
+            // Copy a directory again if its paths are too long to move it, or if it is in another
+            // region.
             Err(
                 MirrorError::Differs
-                | MirrorError::Local(ClientError::Refused(Refusal::TooDeep | Refusal::NameTooLong)),
+                | MirrorError::Local(ClientError::Refused(
+                    Refusal::TooDeep
+                    | Refusal::NameTooLong
+                    | Refusal::CrossesMark
+                    | Refusal::Bucket(BucketRefusal::Sealed),
+                )),
             ) => Ok(None),
             Err(error) => Err(error),
         }
@@ -517,14 +603,17 @@ impl<'p> Walk<'p> {
             return Ok(None);
         };
         let name = FileName::new(trace.name.without_slash()).map_err(ClientError::from)?;
+        if name.components().any(is_kept_roots) {
+            return Ok(None);
+        }
 
         // The target's snapshot of the previous round must have the copy at the same path.
         let start =
             Revision { inode: self.plan.target_root.in_snapshots(), commit: common.checkpoint };
-        let request = OpenInSnapshot { start, name: Some(name) };
+        let request = OpenInSnapshot { start, name: Some(name.clone()) };
         match self.target.open_in_snapshot(&request).await?.entry {
             Some(copy) if is_directory(&copy) == is_directory(goal_entry) => {
-                Ok(Some(KnownEntry { in_base, commit: trace.commit, copy }))
+                Ok(Some(KnownEntry { in_base, commit: trace.commit, copy, path: name }))
             }
             _ => Err(MirrorError::Differs),
         }
@@ -540,10 +629,63 @@ impl<'p> Walk<'p> {
         Ok(self.target.trace(revision).await?.is_some())
     }
 
+    /// Prepares `path`, where the target has the unrelated `live_entry`, for `goal_entry`.
+    async fn make_way(
+        &self,
+        region: &Region,
+        path: &FilePath,
+        live_entry: &ListEntry,
+        goal_entry: &ListEntry,
+    ) -> Result<(), MirrorError> {
+        let (ListEntry::File(old_file), ListEntry::File(new_file)) = (live_entry, goal_entry)
+        else {
+            return self.remove_name(region, path, live_entry).await;
+        };
+
+        // An object that gives way to a symbolic link needs a delete marker.
+        let changes_type = old_file.attributes.file_type != new_file.attributes.file_type;
+        if changes_type || old_file.links >= LINKS_MAX {
+            return self.remove_name(region, path, live_entry).await;
+        }
+
+        // The old file stays until it is replaced. A second name keeps it out of the trash then, in
+        // case the source has renamed it.
+        if !region.has_versioning && self.plan.common.is_some() {
+            let work_path = self.make_work_path(region, format!("old-{}", old_file.inode)).await?;
+            let may_replace = true;
+            self.target.link(old_file.inode, work_path, may_replace).await?;
+        }
+        Ok(())
+    }
+
+    /// Frees `path`, where the target has `entry`.
+    ///
+    /// With versioning, files are deleted where they are, so that their keys keep them as versions.
+    async fn remove_name(
+        &self,
+        region: &Region,
+        path: &FilePath,
+        entry: &ListEntry,
+    ) -> Result<(), MirrorError> {
+        if !region.has_versioning {
+            self.move_aside(region, path, entry.inode()).await?;
+        } else if is_directory(entry) {
+            self.remove_recursively(path.clone(), entry.inode()).await?;
+        } else {
+            self.target.delete(path.clone(), Some(entry.inode())).await?;
+        }
+        Ok(())
+    }
+
     /// Moves `inode` from `from` to the work directory, which is deleted at the end of the round.
-    async fn move_aside(&self, from: &FilePath, inode: InodeId) -> Result<(), MirrorError> {
+    async fn move_aside(
+        &self,
+        region: &Region,
+        from: &FilePath,
+        inode: InodeId,
+    ) -> Result<(), MirrorError> {
         let work_name = format!("old-{:032x}", self.target.client.world.entropy.wide_number());
-        let to = self.make_work_path(work_name).await?;
+        let to = self.make_work_path(region, work_name).await?;
 
         // Look the name up again under the lock: another step may have just moved this directory to
         // its final path.
@@ -567,7 +709,11 @@ impl<'p> Walk<'p> {
             matches!(error, ClientError::Refused(Refusal::TooDeep | Refusal::NameTooLong));
         let is_resync = self.plan.common.is_none();
         if is_too_long && (is_resync || self.is_deleted_at_source(inode).await?) {
-            return self.dismantle_directory(from, inode).await;
+            // No other region needs the inodes below a directory with snapshots.
+            if self.nested_roots().await?.contains(&inode) {
+                return Ok(self.remove_recursively(from.clone(), inode).await?);
+            }
+            return self.dismantle_directory(region, from, inode).await;
         }
         Err(error.into())
     }
@@ -575,6 +721,7 @@ impl<'p> Walk<'p> {
     /// Moves a directory's entries to the work directory one by one, and then removes it.
     async fn dismantle_directory(
         &self,
+        region: &Region,
         path: &FilePath,
         inode: InodeId,
     ) -> Result<(), MirrorError> {
@@ -598,7 +745,7 @@ impl<'p> Walk<'p> {
 
             for entry in entries {
                 let entry_path = FilePath::in_directory(inode, name_of(&entry));
-                Box::pin(self.move_aside(&entry_path, entry.inode())).await?;
+                Box::pin(self.move_aside(region, &entry_path, entry.inode())).await?;
             }
         }
     }
@@ -658,36 +805,44 @@ impl<'p> Walk<'p> {
         Ok(self.target.set_mirrored_attributes(request).await?)
     }
 
-    fn work_directory_path(&self) -> Result<FilePath, ClientError> {
+    fn work_directory_path(&self, region: &Region) -> Result<FilePath, ClientError> {
         let name = FileName::new(self.plan.goal.work_directory())?;
-        Ok(FilePath::in_directory(self.plan.target_root, name))
+        Ok(FilePath::in_directory(region.root, name))
     }
 
     /// Creates the work directory if necessary, and returns the path of `name` in it.
-    pub async fn make_work_path(&self, name: String) -> Result<FilePath, ClientError> {
+    pub async fn make_work_path(
+        &self,
+        region: &Region,
+        name: String,
+    ) -> Result<FilePath, ClientError> {
         let create = async || {
             let attributes =
                 FileAttributes { mode: Some(0o700.into()), ..self.plan.goal.time.into() };
             self.target
-                .make_directory(self.work_directory_path()?, attributes)
+                .make_directory(self.work_directory_path(region)?, attributes)
                 .await
                 .map(|directory| directory.inode)
         };
-        let directory = *self.work_directory.get_or_try_init(create).await?;
+        let directory = *region.work_directory.get_or_try_init(create).await?;
 
         Ok(FilePath::in_directory(directory, FileName::new(name)?))
     }
 
     /// Looks up a file in the work directory, without creating that directory.
-    pub async fn find_work_file(&self, name: &str) -> Result<Option<FileInfo>, ClientError> {
+    pub async fn find_work_file(
+        &self,
+        region: &Region,
+        name: &str,
+    ) -> Result<Option<FileInfo>, ClientError> {
         let name = FileName::new(format!("{}/{name}", self.plan.goal.work_directory()))?;
-        let path = FilePath::in_directory(self.plan.target_root, name);
+        let path = FilePath::in_directory(region.root, name);
         Ok(self.target.find(FileTarget::Path(path)).await?.and_then(file_of))
     }
 
     /// Removes the work directory, if this run or an earlier one created it.
-    async fn remove_work_directory(&self) -> Result<(), ClientError> {
-        let path = self.work_directory_path()?;
+    async fn remove_work_directory(&self, region: &Region) -> Result<(), ClientError> {
+        let path = self.work_directory_path(region)?;
         if let Some(directory) = self.target.find(FileTarget::Path(path.clone())).await? {
             self.remove_recursively(path, directory.inode()).await?;
         }
@@ -695,6 +850,8 @@ impl<'p> Walk<'p> {
     }
 
     /// Moves a directory and everything below it to the trash.
+    ///
+    /// The cluster keeps a directory that has snapshots, under another name.
     async fn remove_recursively(&self, path: FilePath, inode: InodeId) -> Result<(), ClientError> {
         let request = ListLevel {
             start: inode,
@@ -705,7 +862,9 @@ impl<'p> Walk<'p> {
 
         // Always list the first page, because each pass removes the listed entries.
         loop {
-            let entries = self.target.list_level_page(&request).await?.entries;
+            let mut entries = self.target.list_level_page(&request).await?.entries;
+            entries
+                .retain(|entry| !(is_directory(entry) && is_kept_roots(name_of(entry).as_bytes())));
             if entries.is_empty() {
                 let when_empty = false;
                 return self.target.remove_directory(path, when_empty, Some(inode)).await;

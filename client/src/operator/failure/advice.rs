@@ -250,9 +250,12 @@ fn mirror_hint(refusal: &MirrorRefusal) -> Option<&'static str> {
         MirrorRefusal::TooManySnapshots => {
             "release those that are held; see `dfs-cli snapshot list`"
         }
-        MirrorRefusal::NestedRoot => "see `dfs-cli snapshot list`",
+        MirrorRefusal::NestedRoot => {
+            "see `dfs-cli snapshot list`; existing snapshots can stay after `dfs-cli upgrade finalize`"
+        }
+        MirrorRefusal::Versioning => "see `dfs-cli upgrade finalize --help`",
         MirrorRefusal::Superseded => "run the same command again",
-        MirrorRefusal::OtherUser | MirrorRefusal::Versioning | MirrorRefusal::IsCheckpoint => {
+        MirrorRefusal::OtherUser | MirrorRefusal::IsCheckpoint => {
             return None;
         }
     })

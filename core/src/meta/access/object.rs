@@ -5,7 +5,8 @@
 use super::{Access, Permit, directory_of};
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::commit::multipart;
-use crate::meta::inode::description;
+use crate::meta::inode::past_view::PastView;
+use crate::meta::inode::{bucket, description};
 use crate::meta::object::listing;
 use crate::meta::state::{PARTS, VERSION_PARTS};
 use crate::meta::table::MetadataError;
@@ -71,8 +72,19 @@ impl Access<'_> {
         request: &OpenObject,
     ) -> Result<(OpenedObject, Vec<GroupLocations>), MetadataError> {
         let OpenObject { key, version, parts, locates } = request;
-        let bucket = self.require_object(key, Right::Read)?;
-        let object_version = object::existing(self.view, &bucket, key, *version)?;
+        let checkpoint = match version {
+            None => self.serving_checkpoint(key.bucket, &key.text(), Right::Read)?,
+            Some(_) => None,
+        };
+        let bucket = match checkpoint {
+            Some(_) => bucket::existing(self.view, key.bucket)?,
+            None => self.require_object(key, Right::Read)?,
+        };
+        let object_version = match checkpoint {
+            Some(checkpoint) => self.object_in_checkpoint(checkpoint, &bucket, key)?,
+            None => object::existing(self.view, &bucket, key, *version)?,
+        };
+
         let summary =
             object_version.summary(&bucket, String::from_utf8_lossy(&key.text()).into_owned());
         let (lock, upload) =
@@ -101,6 +113,12 @@ impl Access<'_> {
             }
         }
 
+        if let (Some(file), Some(checkpoint)) = (&mut file, checkpoint) {
+            let revision = self.readable_revision(checkpoint, file.revision())?;
+            file.inode = revision.inode;
+            file.commit = revision.commit;
+        }
+
         let groups = match &file {
             Some(file) if *locates => self.locate_single_group(file)?,
             _ => Vec::new(),
@@ -121,6 +139,17 @@ impl Access<'_> {
         &self,
         ListObjects { keys }: &ListObjects,
     ) -> Result<KeyPage<ObjectSummary>, MetadataError> {
+        if let Some(checkpoint) =
+            self.serving_checkpoint(keys.bucket, keys.prefix.as_bytes(), Right::List)?
+        {
+            let bucket = bucket::existing(self.view, keys.bucket)?;
+            return Ok(listing::objects(
+                &PastView::for_listing(self.view, checkpoint),
+                &bucket,
+                keys,
+            )?);
+        }
+
         Ok(listing::objects(self.view, &self.require_keys(keys)?, keys)?)
     }
 

@@ -9,7 +9,7 @@ use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::version::FoundVersion;
 use crate::meta::inode::{
-    bucket, description, inodes, mark, quota, reservation, retention, trash, version,
+    bucket, description, fence, inodes, mark, quota, reservation, retention, trash, version,
 };
 use crate::meta::record::{
     Amount, EntryTarget, InodePlace, InodeRecord, Link, ObjectRecord, Retention, TrashItem,
@@ -261,6 +261,15 @@ impl<'c> NewFile<'c> {
             // A versioned bucket refuses (as `Sealed`) any file that has no valid S3 key.
             let key =
                 versioning::key_of(bucket, &description::whole_name(&tx.state, link)?, file_type);
+
+            // A mirror also stores files that are no objects: its temporary files, and the source's
+            // symbolic links, for example.
+            if fence::is_round_in(tx, link.directory, link.directory)?
+                && (key.is_none() || bucket::is_in_work_directory(tx, link.directory)?)
+            {
+                return Ok(());
+            }
+
             let key = key.ok_or(BucketRefusal::Sealed)?;
             if let Some(version) = content.mapped_version() {
                 versioning::check_newest(&tx.state, &key, version)?;

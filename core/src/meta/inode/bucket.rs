@@ -3,12 +3,12 @@
 //! In a bucket with versioning, files are *sealed*: they cannot be edited, linked or moved. So each
 //! has one name, and keeps it until it is deleted or replaced.
 
-use super::mark;
+use super::{description, fence, inodes, mark};
 use crate::id::InodeId;
 use crate::meta::record::{InodePlace, InodeRecord, MarkedDirectories};
 use crate::meta::state::{BUCKETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{BucketInfo, BucketRefusal, Versioning};
+use crate::model::{BucketInfo, BucketRefusal, ObjectLock, Versioning};
 
 /// Returns the bucket with this directory.
 pub fn existing(view: &dyn StateReader, directory: InodeId) -> Result<BucketInfo, MetadataError> {
@@ -39,6 +39,36 @@ pub fn versioned_above(
     }
 }
 
+/// Returns true if the request is from a mirror round, and `directory` is in its work directory.
+pub fn is_in_work_directory(tx: &Transaction<'_>, directory: InodeId) -> Result<bool, StateError> {
+    if !fence::is_round_in(tx, directory, directory)? {
+        return Ok(false);
+    }
+    let Some((_, target)) = fence::target_above(&tx.state, directory)? else { return Ok(false) };
+
+    let record = inodes::referred(&tx.state, directory)?;
+    let path = description::path_bytes_of(&tx.state, directory, &record)?;
+    Ok(path.split(|byte| *byte == b'/').any(|component| target.is_work_directory(component)))
+}
+
+/// Returns the bucket that keeps the versions of `file`, which has a name in `directory`.
+///
+/// A mirror round's temporary files have none. A file with a version id or a lock is never
+/// temporary, because the source chooses the work directory's name.
+pub fn versioning_of(
+    tx: &Transaction<'_>,
+    directory: InodeId,
+    file: &InodeRecord,
+) -> Result<Option<BucketInfo>, StateError> {
+    let Some(bucket) = versioned_above(tx, directory)? else { return Ok(None) };
+
+    let object = file.version().and_then(|version| version.object.as_deref());
+    let is_version =
+        object.is_some_and(|object| object.has_id || object.lock != ObjectLock::default());
+    let is_temporary = !is_version && is_in_work_directory(tx, directory)?;
+    Ok(if is_temporary { None } else { Some(bucket) })
+}
+
 /// Checks that a directory is open to edits, links and moves of its files.
 ///
 /// In a bucket with versioning it is not, and the check fails with [`BucketRefusal::Sealed`].
@@ -56,7 +86,10 @@ pub fn check_unsealed(tx: &Transaction<'_>, file: &InodeRecord) -> Result<(), Me
         // `Kept` files are older object versions and multipart parts, which never change.
         InodePlace::Kept(_) => Err(BucketRefusal::Sealed.into()),
         // A file with a name is sealed if its directory is in a bucket with versioning.
-        InodePlace::Linked { first, .. } => check_open(tx, first.directory),
+        InodePlace::Linked { first, .. } => match versioning_of(tx, first.directory, file)? {
+            Some(_) => Err(BucketRefusal::Sealed.into()),
+            None => Ok(()),
+        },
         // The root and deleted files are never sealed.
         InodePlace::Root | InodePlace::Trash(_) | InodePlace::Held(_) => Ok(()),
     }

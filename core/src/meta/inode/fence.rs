@@ -4,6 +4,7 @@
 //! transaction. These roots are checked after the command, so no command can forget the check.
 
 use super::{past, quota, usage};
+use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::OVERDRAWN_QUOTAS_MAX;
 use crate::meta::record::{InodeRecord, MarkedDirectories, RootRecord};
@@ -161,7 +162,8 @@ pub fn has_read_only(
 
 /// Returns true if the request is from a mirror round whose target contains both directories.
 ///
-/// Such a request may move and link files across directories with quotas, grants or snapshots.
+/// Such a request may move and link files across directories with quotas or grants. It gets no
+/// exemption at the boundary of a nested snapshot root, whose snapshots rely on that boundary.
 pub fn is_round_in(
     tx: &Transaction<'_>,
     first: InodeId,
@@ -171,14 +173,24 @@ pub fn is_round_in(
         return Ok(false);
     }
 
-    let own_mirror =
-        mirrors_above(&tx.state, first)?.into_iter().find(|(_, mirror)| is_own(tx, mirror));
-    let Some((root, _)) = own_mirror else { return Ok(false) };
-    Ok(past::find_roots(&tx.state, second)?.contains(&root))
+    let is_own_target =
+        mirrors_above(&tx.state, first)?.iter().any(|(_, mirror)| is_own(tx, mirror));
+    Ok(is_own_target && past::find_roots(&tx.state, first)? == past::find_roots(&tx.state, second)?)
+}
+
+/// Returns true if a directory is in a mirror target that may show half a round.
+pub fn is_incomplete(view: &dyn StateReader, directory: InodeId) -> Result<bool, StateError> {
+    Ok(target_above(view, directory)?.is_some_and(|(_, target)| target.check_complete().is_err()))
 }
 
 /// Refuses versioning for a bucket that is inside a mirror's target, or contains one.
+///
+/// This applies only below the level of [`Behaviour::TargetsKeepHistory`].
 pub fn check_versioning(tx: &Transaction<'_>, bucket: InodeId) -> Result<(), MetadataError> {
+    if tx.has(Behaviour::TargetsKeepHistory) {
+        return Ok(());
+    }
+
     let mut roots = ROOTS.range(..).scan();
     while *tx.counters.mirrors > 0
         && let Some((root, RootRecord { mirror, .. })) = roots.next(&tx.state)?

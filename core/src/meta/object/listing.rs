@@ -4,13 +4,16 @@
 
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{NAME_BYTES_MAX, PASSED_KEYS_MAX};
-use crate::meta::inode::inodes;
+use crate::meta::inode::past_view::ABSENT;
+use crate::meta::inode::{inodes, mark};
 use crate::meta::record::{KeptVersion, MultipartRecord, NameTime};
-use crate::meta::state::{KEPT_VERSIONS, MULTIPARTS, NULL_VERSIONS};
+use crate::meta::state::{KEPT_VERSIONS, MULTIPARTS, NULL_VERSIONS, ROOTS};
 use crate::meta::table::{MetadataError, PageBudget, RowScan, StateError, StateReader};
 use crate::meta::tree::listing::TreeWalk;
 use crate::meta::tree::object::{self, FoundObject};
-use crate::model::{BucketInfo, MultipartId, ObjectKey, ObjectVersion};
+use crate::model::{
+    BucketInfo, KEPT_ROOTS_DIRECTORY, MultipartId, ObjectKey, ObjectVersion, WORK_DIRECTORY_PREFIX,
+};
 use crate::name::NameBytes;
 use crate::wire::metadata::{
     KeyItem, KeyPage, KeySelection, ListMultiparts, ListVersions, MultipartInfo, ObjectSummary,
@@ -26,6 +29,14 @@ type VersionKey = (InodeId, NameBytes, Reverse<CommitNumber>);
 /// The next name of a walk and its item, or `None` at the end. A name that is not an object has no
 /// item.
 type Listed<T> = Option<(NameBytes, Option<T>)>;
+
+/// A name that a listing visits.
+enum VisitedName<T> {
+    /// An existing name, with its item if it is an object.
+    Present(NameBytes, Option<T>),
+    /// A name that the listed snapshot lacks. It only counts towards the work for one page.
+    Absent(NameBytes),
+}
 
 /// Iterates over a bucket's versions, ordered by key and then newest first.
 ///
@@ -127,6 +138,25 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
         Ok(Some((name, version)))
     }
 
+    /// Returns the next name for a client's listing, which omits a mirror's own directories.
+    fn next_for_page(&mut self) -> Result<Option<VisitedName<FoundObject>>, StateError> {
+        while self.next_name.is_none()
+            && let Some((name, id)) = self.tree.next()?
+        {
+            if id == ABSENT {
+                return Ok(Some(VisitedName::Absent(name)));
+            }
+
+            if is_mirror_directory(self.view, &name, id)? {
+                self.tree.skip_directory();
+            } else {
+                self.next_name = Some((name, id));
+            }
+        }
+
+        Ok(self.next()?.map(|(name, version)| VisitedName::Present(name, version)))
+    }
+
     /// Returns when a directory above `name` was last moved. Caches the result for siblings.
     fn parent_path_time(&mut self, name: &[u8]) -> Result<Option<NameTime>, StateError> {
         let directory_end =
@@ -141,6 +171,29 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
     }
 }
 
+/// Returns true if `path` is a directory that a mirror target has for its own purposes.
+fn is_mirror_directory(
+    view: &dyn StateReader,
+    path: &[u8],
+    id: InodeId,
+) -> Result<bool, StateError> {
+    let Some(path) = path.strip_suffix(b"/") else { return Ok(false) };
+    let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    let has_kept_roots = name == KEPT_ROOTS_DIRECTORY.as_bytes();
+    if !has_kept_roots && !name.starts_with(WORK_DIRECTORY_PREFIX.as_bytes()) {
+        return Ok(false);
+    }
+
+    for directory in mark::above(view, id)?.0 {
+        if let Some(root) = ROOTS.get(view, directory)?
+            && let Some(target) = root.target()
+        {
+            return Ok(has_kept_roots || target.is_work_directory(name));
+        }
+    }
+    Ok(false)
+}
+
 /// Returns one page of the current objects.
 pub fn objects(
     view: &dyn StateReader,
@@ -149,7 +202,9 @@ pub fn objects(
 ) -> Result<KeyPage<ObjectSummary>, StateError> {
     let start =
         |after: &[u8]| VersionWalk::start(view, keys.bucket, keys.prefix.as_bytes(), after, None);
-    page(bucket, keys, start, VersionWalk::next, |key, version| version.summary(bucket, key))
+    page(bucket, keys, start, VersionWalk::next_for_page, |key, version| {
+        version.summary(bucket, key)
+    })
 }
 
 /// Returns one page of all versions and delete markers.
@@ -181,7 +236,9 @@ pub fn versions(
         let older_than = older_than.take().unwrap_or(CommitNumber(0));
         VersionWalk::start(view, keys.bucket, keys.prefix.as_bytes(), after, Some(older_than))
     };
-    Ok(page(bucket, keys, start, VersionWalk::next, |key, version| version.summary(bucket, key))?)
+    Ok(page(bucket, keys, start, VersionWalk::next_for_page, |key, version| {
+        version.summary(bucket, key)
+    })?)
 }
 
 /// Returns one page of the open multipart uploads.
@@ -205,7 +262,7 @@ pub fn multiparts(
     // `next` reads one upload, and ends the scan at the first key outside the prefix.
     let next = |rows: &mut RowScan<(InodeId, NameBytes, MultipartId), MultipartRecord>| {
         let row = rows.next(view)?.filter(|((_, name, _), _)| name.starts_with(prefix));
-        Ok(row.map(|((_, name, id), record)| (name, Some((id, record)))))
+        Ok(row.map(|((_, name, id), record)| VisitedName::Present(name, Some((id, record)))))
     };
 
     page(bucket, keys, start, next, |key, (id, record)| describe_multipart(key, id, record))
@@ -224,7 +281,7 @@ fn page<W, F, T>(
     bucket: &BucketInfo,
     keys: &KeySelection,
     mut start: impl FnMut(&[u8]) -> Result<W, StateError>,
-    next: impl Fn(&mut W) -> Result<Listed<F>, StateError>,
+    next: impl Fn(&mut W) -> Result<Option<VisitedName<F>>, StateError>,
     describe: impl Fn(String, F) -> T,
 ) -> Result<KeyPage<T>, StateError> {
     let mut page = KeyPage {
@@ -241,7 +298,22 @@ fn page<W, F, T>(
     let mut walk = start(keys.after.as_bytes())?;
     let mut budget = PageBudget::new(keys.limit);
     let mut skipped_keys = 0;
-    while let Some((name, entry)) = next(&mut walk)? {
+    while let Some(visited_name) = next(&mut walk)? {
+        let (name, entry) = match visited_name {
+            VisitedName::Present(name, entry) => (name, entry),
+            VisitedName::Absent(name) => {
+                skipped_keys += 1;
+                if skipped_keys >= PASSED_KEYS_MAX
+                    && let Ok(key) = String::from_utf8(name.to_vec())
+                    && common_prefix(&key, keys)
+                        .is_none_or(|common| common == key && key.ends_with('/'))
+                {
+                    return Ok(KeyPage { more: true, passed: Some(key), ..page });
+                }
+                continue;
+            }
+        };
+
         // Report the first name that S3 cannot list.
         let key = String::from_utf8(name.to_vec());
         if key.is_err() || (entry.is_none() && !name.ends_with(b"/")) {

@@ -7,7 +7,7 @@ use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId, SnapshotId};
 use crate::limit::{SNAPSHOT_QUOTAS_MAX, SNAPSHOTS_MAX, USER_SNAPSHOTS_MAX};
 use crate::meta::cluster::{event, query};
-use crate::meta::inode::{mark, quota, usage};
+use crate::meta::inode::{fence, mark, quota, usage};
 use crate::meta::record::{RootRecord, saturated};
 use crate::meta::state::{
     DELETED_SNAPSHOTS, PAST_BYTES, ROOTS, SNAPSHOT_NAMES, SNAPSHOTS, Transaction,
@@ -29,8 +29,8 @@ pub fn create(
     if find(&tx.state, root, &request.name)?.is_some() {
         return Err(SnapshotRefusal::NameTaken.into());
     }
-    // Refuse if the directory is a mirror target that is only partly synced.
-    if let Some(target) = record.target() {
+    // Refuse if the directory is in a mirror target that is only partly synced.
+    if let Some((_, target)) = fence::target_above(&tx.state, root)? {
         target.check_complete()?;
     }
 

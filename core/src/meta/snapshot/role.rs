@@ -3,10 +3,11 @@
 //! [`round`](super::round) has the commands that the mirror itself sends.
 
 use super::{catalog, mirror_copy, root, schedule};
+use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::MIRROR_USERS_MAX;
 use crate::meta::cluster::privilege;
-use crate::meta::inode::{bucket, inodes};
+use crate::meta::inode::{bucket, fence, inodes};
 use crate::meta::record::RootRecord;
 use crate::meta::state::{ROOTS, SNAPSHOTS, Transaction, USERS};
 use crate::meta::table::{MetadataError, StateError};
@@ -33,6 +34,12 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
         Allow(_) | Add(_) => root::ready(tx, &request.directory)?.0,
         _ => root::directory(&tx.state, &request.directory)?,
     };
+
+    let is_below_target =
+        fence::target_above(&tx.state, root)?.is_some_and(|(target_root, _)| target_root != root);
+    if is_below_target && matches!(request.change, Allow(_) | Add(_)) {
+        return Err(MirrorRefusal::NestedRoot.into());
+    }
 
     let old_mirror = tx.get(ROOTS, root)?.and_then(|record| record.mirror);
     // After a recovery, a role stays unconfirmed until an administrator adds, promotes or confirms
@@ -219,14 +226,7 @@ fn add(
     root: InodeId,
     request: &NewTarget,
 ) -> Result<TargetRole, MetadataError> {
-    if !root::below(tx, root)?.is_empty() {
-        return Err(MirrorRefusal::NestedRoot.into());
-    }
-    let has_versioning = bucket::versioned_above(tx, root)?.is_some()
-        || (root == InodeId::ROOT && tx.counters.versioned_buckets > 0);
-    if has_versioning {
-        return Err(MirrorRefusal::Versioning.into());
-    }
+    check_history(tx, root)?;
     if catalog::find(&tx.state, root, LATEST_SNAPSHOT)?.is_some() {
         return Err(SnapshotRefusal::NameTaken.into());
     }
@@ -300,6 +300,24 @@ fn add(
         checkpoint,
         round,
     })
+}
+
+/// Checks that a new target can keep the older versions and the nested snapshots that it has.
+fn check_history(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataError> {
+    let keeps_history = tx.has(Behaviour::TargetsKeepHistory);
+
+    for inner_root in root::below(tx, root)? {
+        if !keeps_history || ROOTS.referred(&tx.state, inner_root)?.mirror.is_some() {
+            return Err(MirrorRefusal::NestedRoot.into());
+        }
+    }
+
+    let has_versioning = bucket::versioned_above(tx, root)?.is_some()
+        || (root == InodeId::ROOT && tx.counters.versioned_buckets > 0);
+    if has_versioning && !keeps_history {
+        return Err(MirrorRefusal::Versioning.into());
+    }
+    Ok(())
 }
 
 /// Stores a directory's mirror role, and updates the mirror count.

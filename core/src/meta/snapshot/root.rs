@@ -215,6 +215,8 @@ fn check_links(
 }
 
 /// Returns true if a directory has no snapshots, schedule, mirror role or pending snapshot cleanup.
+///
+/// An open mirror round uses all roots in its target, because it relies on their boundaries.
 pub fn is_unused(
     view: &dyn StateReader,
     root: InodeId,
@@ -223,7 +225,8 @@ pub fn is_unused(
     Ok(record.snapshots.is_empty()
         && record.mirror.is_none()
         && record.schedule == SnapshotSchedule::default()
-        && first_deleted(view, root, CommitNumber(0))?.is_none())
+        && first_deleted(view, root, CommitNumber(0))?.is_none()
+        && !fence::is_incomplete(view, root)?)
 }
 
 /// Returns a directory's first deleted snapshot that still awaits cleanup, starting at `first`.

@@ -139,6 +139,9 @@ pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), 
 
     // Run the schedule now: it takes no snapshot during a round, and rounds can follow each other
     // without a pause.
+    if request.step == RoundStep::Complete {
+        schedule::run_below(tx, root)?;
+    }
     schedule::run(tx, &RunSchedule { root })
 }
 

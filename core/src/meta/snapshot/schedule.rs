@@ -5,9 +5,11 @@
 //! older snapshots.
 
 use super::{catalog, checkpoint, root};
+use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::{SCHEDULED_SNAPSHOTS_MAX, SNAPSHOTS_MAX};
 use crate::meta::cluster::query;
+use crate::meta::inode::{fence, past, usage};
 use crate::meta::record::RootRecord;
 use crate::meta::state::{ROOTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -22,6 +24,8 @@ use std::time::Duration;
 const LATE_AFTER: Duration = Duration::from_secs(10 * 60);
 /// How long an unused directory stays prepared for snapshots, after its last hard link check.
 const UNUSED_ROOT_KEPT: Duration = Duration::from_secs(10 * 60);
+/// The number of nested roots that the end of a mirror round attends to.
+const NESTED_RUNS_MAX: usize = 16;
 
 /// Takes a root's snapshot if one is due, and deletes the snapshots that the schedule has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,7 +67,7 @@ pub fn run(
     let now = tx.counters.time;
     let wall_time = tx.request.received;
 
-    if is_due(&record, now, wall_time) {
+    if is_due(&record, now, wall_time) && !fence::is_incomplete(&tx.state, root)? {
         let mut name_time = wall_time;
         // If the name is taken, the clock has gone back. Use the next free second.
         while catalog::find(&tx.state, root, &SnapshotInfo::name_at(name_time))?.is_some() {
@@ -94,6 +98,36 @@ pub fn run(
     Ok(())
 }
 
+/// Runs the due schedules below a mirror target, and releases the unused roots there.
+///
+/// Both wait while a round is open. Roots beyond [`NESTED_RUNS_MAX`] wait for the leader's next
+/// check, or for the end of the next round.
+pub fn run_below(tx: &mut Transaction<'_>, target: InodeId) -> Result<(), MetadataError> {
+    if !tx.has(Behaviour::TargetsKeepHistory) || usage::of_tree(&tx.state, target)?.marked == 0 {
+        return Ok(());
+    }
+
+    let mut roots = ROOTS.range(..).scan();
+    let mut run_count = 0;
+    while run_count < NESTED_RUNS_MAX
+        && let Some((root, record)) = roots.next(&tx.state)?
+    {
+        let is_unused = root::is_unused(&tx.state, root, &record)?;
+        let has_work = is_unused || is_due(&record, tx.counters.time, tx.request.received);
+        if !has_work || root == target || !past::find_roots(&tx.state, root)?.contains(&target) {
+            continue;
+        }
+
+        if is_unused {
+            root::release_if_unused(tx, root)?;
+        } else {
+            run(tx, &RunSchedule { root })?;
+        }
+        run_count += 1;
+    }
+    Ok(())
+}
+
 /// Returns a [`RunSchedule`] for each root that has work due.
 ///
 /// # Errors
@@ -111,7 +145,8 @@ pub fn due_schedules(
             now.since(record.since) >= UNUSED_ROOT_KEPT && root::is_unused(view, root, &record)?;
         let has_expired_snapshots = !expired(view, &record)?.is_empty()
             || !checkpoint::expired(view, root, now)?.is_empty();
-        if is_abandoned || is_due(&record, now, wall_time) || has_expired_snapshots {
+        let needs_snapshot = is_due(&record, now, wall_time) && !fence::is_incomplete(view, root)?;
+        if is_abandoned || needs_snapshot || has_expired_snapshots {
             commands.push(RunSchedule { root });
         }
     }
@@ -127,13 +162,12 @@ pub fn late_schedules(view: &dyn StateReader) -> Result<u64, StateError> {
     let mut roots = ROOTS.range(..).scan();
     let mut late_count = 0;
 
-    while let Some((_, record)) = roots.next(view)? {
+    while let Some((root, record)) = roots.next(view)? {
         // Count a mirror target only while it is fully synced. During a sync round it takes no
         // snapshots, and its lag is reported separately.
-        let is_complete = record.target().is_none_or(|target| target.check_complete().is_ok());
-        if is_complete
-            && let Some((shortest_tier, _)) = record.schedule.tiers().next()
+        if let Some((shortest_tier, _)) = record.schedule.tiers().next()
             && now.since(record.since) > shortest_tier.length() + LATE_AFTER
+            && !fence::is_incomplete(view, root)?
         {
             late_count += 1;
         }
@@ -144,8 +178,7 @@ pub fn late_schedules(view: &dyn StateReader) -> Result<u64, StateError> {
 /// Returns true if a directory's schedule should take a snapshot now.
 ///
 /// A snapshot is due once per period of the most frequent tier, such as each hour. Half a period
-/// must also have passed in cluster time, in case the wall clock jumps. A partly synced mirror
-/// target takes none.
+/// must also have passed in cluster time, in case the wall clock jumps.
 fn is_due(record: &RootRecord, now: ClusterTime, wall_time: WallTime) -> bool {
     let Some((shortest_tier, _)) = record.schedule.tiers().next() else { return false };
 
@@ -153,10 +186,7 @@ fn is_due(record: &RootRecord, now: ClusterTime, wall_time: WallTime) -> bool {
         shortest_tier.period(last_time) != shortest_tier.period(wall_time)
             && now.since(record.since) >= shortest_tier.length() / 2
     };
-    let is_complete = record.target().is_none_or(|target| target.check_complete().is_ok());
-    is_complete
-        && record.snapshots.len() < SNAPSHOTS_MAX
-        && record.scheduled_at.is_none_or(is_new_period)
+    record.snapshots.len() < SNAPSHOTS_MAX && record.scheduled_at.is_none_or(is_new_period)
 }
 
 /// Returns the scheduled snapshots that the schedule no longer keeps, except held ones.

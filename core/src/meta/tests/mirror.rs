@@ -3,6 +3,7 @@
 //! The mirrored directory is `r`.
 
 mod checkpoint;
+mod history;
 mod marks;
 
 use super::access::user;
@@ -537,10 +538,14 @@ fn after_a_recovery_a_root_with_a_role_waits_for_an_administrator() {
     assert_eq!(results(&mut source, &mut target), [Ok(()), Ok(()), Ok(())]);
 }
 
-/// A mirror target cannot contain a directory with its own snapshots, or be in a versioned bucket.
 #[test]
-fn a_target_has_no_nested_root_and_no_versioning() {
-    let mut machine = with_target();
+fn at_level_2_a_target_has_no_nested_root_and_no_versioning() {
+    let mut machine = Machine::at_level(FormatLevel::SECOND, 3);
+    machine.once(AddUser { name: SITE.to_owned(), home: None }).unwrap();
+    machine.make_directory(1, "r").unwrap();
+    machine.grant("/", user(SITE), "list,read,write").unwrap();
+    machine.change_role(add(None, None)).unwrap();
+    machine.run_round(goal(1), fill).unwrap();
     assert_eq!(machine.take_snapshot("r/d", "s"), refused(NestedRoot));
 
     let owner = Some(SITE.to_owned());

@@ -2,6 +2,7 @@
 //!
 //! The records outlast a promotion, and end with the last snapshot of the mirrored directory.
 
+use super::kept_root;
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::DELETED_SETTINGS_MAX;
@@ -58,7 +59,9 @@ pub fn record(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateE
 pub fn all(view: &dyn StateReader, root: InodeId) -> Result<Vec<DeletedSettings>, StateError> {
     let mut records = Vec::new();
     for record in stored(view, root)? {
-        if !account::is_linked(view, record.directory)? {
+        if !account::is_linked(view, record.directory)?
+            || kept_root::is_kept(view, record.directory)?
+        {
             records.push(record);
         }
     }

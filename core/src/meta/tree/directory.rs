@@ -1,7 +1,7 @@
 //! Creates and removes explicit directories, which stay even when they are empty.
 
 use super::path::NameLookup;
-use super::{entries, path, removal};
+use super::{entries, kept_root, path, removal};
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::meta::inode::facts::{self, NewAttributes, Origin};
@@ -120,6 +120,10 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveDirectory) -> Result<(),
     if state.entries > 0 && request.when_empty {
         let body = InodeBody::Directory(DirectoryState { is_kept: state.marks.any(), ..state });
         return Ok(inodes::put(tx, id, &InodeRecord { body, ..record })?);
+    }
+
+    if kept_root::keep(tx, &link, id)? {
+        return Ok(());
     }
 
     removal::unlink(tx, &link, target, RemovalReason::Deleted, request.path.parents)?;

@@ -124,6 +124,11 @@ impl<'v, 'p> TreeWalk<'v, 'p> {
         self.frames.push(OpenDirectory { entries, path_bytes: self.path.len() });
     }
 
+    /// Skips the entries of the directory that [`TreeWalk::next`] has just returned.
+    pub fn skip_directory(&mut self) {
+        self.frames.pop();
+    }
+
     /// Returns the next entry's path and inode. A directory's path ends with a slash.
     pub fn next(&mut self) -> Result<Option<(NameBytes, InodeId)>, StateError> {
         if let Some(first) = self.first.take() {

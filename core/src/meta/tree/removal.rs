@@ -76,7 +76,7 @@ pub fn unlink(
     let record = inodes::referred(&tx.state, target.inode())?;
     // Only files can become older versions in a bucket.
     let bucket = if record.version().is_some() {
-        bucket::versioned_above(tx, link.directory)?
+        bucket::versioning_of(tx, link.directory, &record)?
     } else {
         None
     };

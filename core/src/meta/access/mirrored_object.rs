@@ -1,0 +1,112 @@
+//! Serves a mirror target's objects from its checkpoint while a round is open. See ADR 0105.
+//!
+//! A round needs many log entries to change a large file or to swap two directories. S3 clients
+//! see all its changes at once, when it completes.
+
+use super::{Access, directory_of};
+use crate::id::{InodeId, Revision};
+use crate::meta::cluster::query;
+use crate::meta::inode::past_view::{PastView, Snapshot};
+use crate::meta::inode::{fence, inodes, version};
+use crate::meta::record::InodeBody;
+use crate::meta::state::BUCKETS;
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::meta::tree::object::{self, FoundObject};
+use crate::meta::tree::path;
+use crate::model::{BucketInfo, FileTarget, ObjectKey, Right};
+use crate::refusal::Refusal;
+
+impl Access<'_> {
+    /// Returns the checkpoint that answers for a key or prefix, if the caller has `right` there.
+    ///
+    /// With `None`, the live tree answers, and the caller's rights must still be checked.
+    pub(super) fn serving_checkpoint(
+        &self,
+        bucket: InodeId,
+        key: &[u8],
+        right: Right,
+    ) -> Result<Option<Snapshot>, MetadataError> {
+        if *query::counters(self.view)?.mirrors == 0 || !BUCKETS.contains(self.view, bucket)? {
+            return Ok(None);
+        }
+
+        let directory = directories_above(self.view, bucket, key)?.pop().unwrap_or(bucket);
+        let Some((root, target)) = fence::target_above(self.view, directory)? else {
+            return Ok(None);
+        };
+        let (Some(_), Some(checkpoint)) = (&target.round, target.checkpoint) else {
+            return Ok(None);
+        };
+        let snapshot = Snapshot { root, number: checkpoint.number };
+        let past = PastView::new(self.view, snapshot);
+        if inodes::get(&past, bucket)?.is_none() {
+            return Ok(None);
+        }
+
+        // Use the present grants of the checkpoint's directories. The round may have given their
+        // paths to other users' directories.
+        let mut rights = self.rights_at(bucket, b"")?;
+        for directory in directories_above(&past, bucket, key)? {
+            if inodes::get(self.view, directory)?.is_some_and(|record| record.links() > 0) {
+                rights = rights | self.requester.granted_on(self.view, directory)?;
+            }
+        }
+        Ok(rights.has(right).then_some(snapshot))
+    }
+
+    /// Returns the latest version of a key in a checkpoint, or the delete marker that hides it.
+    pub(super) fn object_in_checkpoint(
+        &self,
+        checkpoint: Snapshot,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+    ) -> Result<FoundObject, MetadataError> {
+        let Some(mut object) = object::current(&PastView::new(self.view, checkpoint), key)? else {
+            let latest = object::find(self.view, bucket, key, None)?;
+            return Ok(latest.filter(|object| object.inode.is_none()).ok_or(Refusal::NotFound)?);
+        };
+
+        // The lock belongs to this site, and may have changed since the checkpoint.
+        if let Some((id, record)) = &mut object.inode
+            && let InodeBody::File(past_version, _) = &mut record.body
+            && let Some(live_file) = inodes::get(self.view, *id)?
+            && let Some(live_object) = live_file.version().and_then(|live| live.object.as_ref())
+        {
+            past_version.object.get_or_insert_default().lock = live_object.lock;
+        }
+        Ok(object)
+    }
+
+    /// Returns the revision under which the caller can read a file of a checkpoint.
+    ///
+    /// Prefers the file's own `revision`, which stays readable when the checkpoint is replaced.
+    pub(super) fn readable_revision(
+        &self,
+        checkpoint: Snapshot,
+        revision: Revision,
+    ) -> Result<Revision, StateError> {
+        let is_readable = version::find(self.view, None, revision)?.is_some()
+            && self.require(&FileTarget::Revision(revision), Right::Read).is_ok();
+        if is_readable {
+            return Ok(revision);
+        }
+        Ok(Revision { inode: revision.inode.in_snapshots(), commit: checkpoint.number })
+    }
+}
+
+/// Returns the existing directories between a bucket and a key, the outermost first.
+fn directories_above(
+    view: &dyn StateReader,
+    bucket: InodeId,
+    key: &[u8],
+) -> Result<Vec<InodeId>, StateError> {
+    let mut directories = Vec::new();
+    let mut parent = bucket;
+
+    for component in directory_of(key).split(|byte| *byte == b'/') {
+        let Some(directory) = path::directory_in(view, parent, component)? else { break };
+        directories.push(directory);
+        parent = directory;
+    }
+    Ok(directories)
+}

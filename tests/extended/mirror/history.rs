@@ -1,0 +1,118 @@
+//! A failback to a site that has older versions and nested snapshots.
+
+use super::*;
+
+impl Site {
+    async fn rename(&self, from: &str, to: &str) {
+        self.admin.tree().move_name(name(from), name(to)).await.unwrap();
+    }
+
+    async fn read(&self, path: &str) -> Vec<u8> {
+        self.admin.get(format!("{ROOT}/{path}").as_str()).await.unwrap()
+    }
+
+    /// Runs a round, and verifies all bytes. Returns the number of bytes copied.
+    async fn mirror_and_verify(&self, source: &Site) -> u64 {
+        let progress = RoundProgress::default();
+        self.run(source, LIMITS, &progress).await.unwrap();
+
+        let verification = self
+            .mirror()
+            .verify(&source.user, ComparedBytes::All, &RoundProgress::default())
+            .await
+            .unwrap();
+        assert_eq!(verification.differences, 0, "{:?}", verification.named);
+        progress.bytes.into_inner()
+    }
+
+    /// Makes [`ROOT`] a bucket that retains each new version for a day.
+    async fn lock_bucket(&self) -> InodeId {
+        let request = CreateBucket {
+            name: ROOT.parse().unwrap(),
+            owner: None,
+            adopts: true,
+            has_locking: true,
+            acl: BucketAcl::new(),
+        };
+        let bucket = self.admin.buckets().create(&request).await.unwrap().directory;
+
+        let locking =
+            Locking { default: Some((RetentionMode::Compliance, RetentionPeriod::Days(1))) };
+        self.admin.buckets().change(bucket, BucketChange::Locking(locking)).await.unwrap();
+        bucket
+    }
+
+    /// Returns the key and size of each version of a file. A delete marker has the size 0.
+    async fn versions(&self, bucket: InodeId) -> Vec<String> {
+        let keys = KeySelection {
+            bucket,
+            prefix: String::new(),
+            delimiter: String::new(),
+            after: String::new(),
+            limit: 100,
+        };
+        let peer = TestPeer::new(&self.cluster, Role::Admin, "root");
+        let leader = destination(&self.cluster, "metadata-1");
+        let page = peer.call(&leader, &ListVersions { keys, after: None }).await.unwrap();
+
+        let mut versions = Vec::new();
+        for item in page.items {
+            if let KeyItem::One(version) = item
+                && !version.key.ends_with('/')
+            {
+                versions.push(format!("{} {}", version.key, version.size));
+            }
+        }
+        versions
+    }
+}
+
+#[tokio::test]
+async fn an_old_source_keeps_its_snapshots_and_versions() {
+    let (mut first, mut second) = Site::pair().await;
+    first.put("alice/in/f", bytes(1000, 1)).await.unwrap();
+    first.put("bob/g", bytes(2000, 2)).await.unwrap();
+    for directory in ["alice", "bob"] {
+        first.admin.snapshots(Some(name(directory))).create("monday").await.unwrap();
+    }
+    let bob = first.admin.tree().find(name("bob")).await.unwrap().unwrap().inode();
+
+    first.mirror().change(MirrorChange::Demote).await.unwrap();
+    second.mirror_and_check(&first, LIMITS).await;
+    second.mirror().change(MirrorChange::Promote { is_forced: false }).await.unwrap();
+    first.add(&mut second, None).await.unwrap();
+
+    // One root is renamed and the other deleted, while names cross their boundaries.
+    second.rename("bob/g", "alice/g").await;
+    second.rename("alice/in", "out").await;
+    second.rename("alice", "carol").await;
+    assert_eq!(first.mirror_and_verify(&second).await, 0);
+    assert!(first.read("carol/.snapshots/monday/in/f").await == bytes(1000, 1));
+    let kept_file = format!("{KEPT_ROOTS_DIRECTORY}/bob-{bob}/.snapshots/monday/g");
+    assert!(first.read(&kept_file).await == bytes(2000, 2));
+
+    // With versioning, a file of several pieces makes one version, and a rename a delete marker.
+    let bucket = first.lock_bucket().await;
+    second.put("out/f", bytes(250_000, 3)).await.unwrap();
+    first.mirror_and_verify(&second).await;
+    second.rename("out", "moved").await;
+    let append = UploadRequest {
+        replace: Replace::Append,
+        ..UploadRequest::new(name("carol/g"), FileTime(8))
+    };
+    second.admin.upload(bytes::Bytes::from(bytes(5, 4)), append).await.unwrap();
+    first.mirror_and_verify(&second).await;
+
+    let versions =
+        ["carol/g 2005", "carol/g 2000", "moved/f 250000", "out/f 0", "out/f 250000", "out/f 1000"];
+    assert_eq!(first.versions(bucket).await, versions);
+
+    // A replaced file stays readable during its round, and a rollback leaves no version behind.
+    second.put("carol/g", bytes(3_000_000, 5)).await.unwrap();
+    assert!(first.interrupt(&second, LIMITS, |_, bytes| bytes > 200_000).await);
+    assert_eq!(first.read("carol/g").await.len(), 2005);
+    let is_forced = true;
+    first.mirror().promote(is_forced).await.unwrap();
+    assert_eq!(first.versions(bucket).await, versions);
+    assert!(first.read(&kept_file).await == bytes(2000, 2));
+}

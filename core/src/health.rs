@@ -41,7 +41,7 @@ use crate::repair::WaitReason;
 use crate::survival::Exposure;
 use crate::time::WallTime;
 use crate::unit::ByteCount;
-use crate::wire::metadata::{ClusterSummary, EventPlace, MemberFault};
+use crate::wire::metadata::{ClusterSummary, EventPlace, ExpiringKeys, MemberFault};
 use serde::{Deserialize, Serialize};
 
 /// One thing that is wrong with the cluster.
@@ -181,6 +181,10 @@ pub enum Problem {
     GatewayOverloaded(String, GatewayLimit),
     /// The disks of these metadata nodes will be nearly full if the metadata grows by a fifth.
     MetadataDisksLow(Vec<NodeId>),
+    /// Keys of administrators or mirrors are within [`EXPIRY_WARNING`] of their expiry.
+    KeysExpire(Box<ExpiringKeys>),
+    /// Keys of other users are near their expiry, or keys of the above expired long ago.
+    IdleKeys(Box<ExpiringKeys>),
 }
 
 impl Problem {
@@ -215,6 +219,8 @@ impl Problem {
             Problem::KeysUnknown(_) => ProblemKind::KeysUnknown,
             Problem::RevocationsAwaited(_) => ProblemKind::RevocationsAwaited,
             Problem::KeysWaiting(_) => ProblemKind::KeysWaiting,
+            Problem::KeysExpire(_) => ProblemKind::KeysExpire,
+            Problem::IdleKeys(_) => ProblemKind::IdleKeys,
             Problem::HostDown(_) => ProblemKind::HostDown,
             Problem::DiskFailed(_) => ProblemKind::DiskFailed,
             Problem::GatewaysDown(_) => ProblemKind::GatewaysDown,
@@ -299,6 +305,12 @@ impl Problem {
             Problem::NoSpaceForRepair(..) => None,
             Problem::GatewayOverloaded(..) => None,
             Problem::MetadataDisksLow(_) => None,
+            Problem::KeysExpire(keys) => {
+                // The released problem can name only a node, so the number is a placeholder.
+                let owner = NodeName { role: keys.holder.role, id: NodeId(0) };
+                Some(Problem::CertificateExpires(owner, keys.expiry.time))
+            }
+            Problem::IdleKeys(_) => None,
             Problem::UploadsRefused(Refusal::DisksFullOfTrash { full, nodes }) => {
                 Some(Problem::UploadsRefused(Refusal::DisksFull { full, nodes }))
             }

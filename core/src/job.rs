@@ -69,6 +69,7 @@ impl Cost {
                 LeaseRenewal,
                 ClaimRetry,
                 OpenFileCheck,
+                WriteReport,
                 CachedFileCheck,
                 CacheTrim,
                 SnapshotKeepAlive,

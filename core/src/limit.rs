@@ -329,6 +329,10 @@ pub const MIRROR_SILENCE_MS: u64 = 15_000;
 pub const DIRECTORY_PAIRS_MAX: usize = 64;
 /// Maximum number of deleted directories whose grants and quotas a mirror's target remembers.
 pub const DELETED_SETTINGS_MAX: usize = 256;
+/// How often a mount checks which files its programs are writing, in milliseconds.
+pub const WRITE_REPORT_INTERVAL_MS: u64 = 500;
+/// Maximum number of writers that are named for a mirror's source.
+pub const NAMED_WRITERS_MAX: usize = 32;
 /// Maximum number of quotas that a mirror round may exceed temporarily.
 pub const OVERDRAWN_QUOTAS_MAX: usize = 64;
 

@@ -64,6 +64,7 @@ pub use crate::model::{ExpireSession, ForgetLocks, ForgetSessions};
 pub use access::Access;
 pub use access::lost_claim::{ClaimPass, TakeClaims};
 pub use access::mirror::all_mirrors;
+pub use access::mirror_key::{check_mirror_key, is_open_to_mirrors};
 pub use access::user::check_enabled;
 pub use blob::allocation::{Allocation, PlaceGroup, PlacementNeed};
 pub use blob::freed::{freed_blobs, listed_bytes};
@@ -76,6 +77,7 @@ pub use cluster::admission::{
     judge_key,
 };
 pub use cluster::event::RecordEvents;
+pub use cluster::expiry::{ExpiryScan, RecordExpiry, is_expiry_new, scan_expiries};
 pub use cluster::history::{ConfirmPosition, has_position};
 pub use cluster::host::{
     Enrol, Enrolment, RecordHolder, host_description, host_names, host_of, lacks_enrolment,

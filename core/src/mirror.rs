@@ -1,5 +1,8 @@
 //! Decides which names a mirror round compares, and which bytes it sends.
 
+pub mod runners;
+pub mod writers;
+
 use crate::name::NameBytes;
 use crate::range::FileSpan;
 use crate::wire::metadata::{Difference, DifferenceKind, EditedRange, Extent};

@@ -186,6 +186,8 @@ task_names! {
     ClaimRetry = "claim-retry",
     /// Keeps files alive that were unlinked while they are open.
     OpenFileCheck = "open-file-check",
+    /// Reports where a mount's programs are writing.
+    WriteReport = "write-report",
     /// Asks whether other machines have changed the files that the kernel has cached.
     CachedFileCheck = "cached-file-check",
     /// Makes the kernel drop outdated pages.

@@ -35,6 +35,7 @@ mod substitution;
 mod supervision;
 mod write;
 mod write_back;
+mod write_report;
 
 pub use deferral::{Durability, Requester};
 pub use handle::OpenFile;
@@ -104,6 +105,8 @@ pub struct Volume {
     ownership: Ownership,
     claims: Claims,
     session: MountSession,
+    /// True if the leader may list this mount as a writer of a mirror's source.
+    is_listed_as_writer: AtomicBool,
     walks: Mutex<WalkTable>,
     positions: Mutex<RecentPositions>,
     read_cache: Arc<ReadCache>,
@@ -198,6 +201,7 @@ impl Volume {
             processes: OnceLock::new(),
             claims: Claims::new(),
             session: MountSession::default(),
+            is_listed_as_writer: AtomicBool::new(false),
             inodes: Mutex::new(inodes),
             files: HandleTable::new(),
             directories: HandleTable::new(),

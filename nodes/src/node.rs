@@ -310,6 +310,8 @@ impl RoleOpener<'_> {
             entropy: world.entropy.clone(),
             ids: IdPool::default(),
             full_quotas: Default::default(),
+            expiring_keys: Default::default(),
+            writers: Default::default(),
             ample_space: Default::default(),
             contacts: Default::default(),
             gateway_load: Default::default(),

@@ -6,9 +6,12 @@
 //!
 //! The gate also checks metadata nodes that send Raft requests, forward a client's request, or
 //! signed returned revocations. See ADR 0081.
+//!
+//! It records when the certificates of accepted keys expire. See ADR 0108.
 
+use dfs_core::format::FormatLevel;
 use dfs_core::id::{KeyId, NodeId, NodeName, Role};
-use dfs_core::meta::{self, KeyVerdict, MetadataError, PresentedKey, RecordKeyUse};
+use dfs_core::meta::{self, KeyVerdict, MetadataError, PresentedKey, RecordExpiry, RecordKeyUse};
 use dfs_core::model::KeyHolder;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::WallTime;
@@ -23,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Maximum number of accepted keys in the cache. At this limit, the cache is cleared.
 const PASSED_KEYS_MAX: usize = 20_000;
@@ -31,6 +34,8 @@ const PASSED_KEYS_MAX: usize = 20_000;
 const OWN_KEY_PAUSE: Duration = Duration::from_secs(2);
 /// Timeout for connecting to a member, to learn its key.
 const MEMBER_KEY_WITHIN: Duration = Duration::from_secs(3);
+/// How long a request waits for the log entry with its certificate's expiry.
+const RECORD_EXPIRY_WITHIN: Duration = Duration::from_millis(500);
 
 /// Decides whether the leader serves a key that is not revoked. Clones share one cache.
 #[derive(Clone)]
@@ -41,6 +46,8 @@ pub struct KeyGate {
     passed: Arc<Mutex<BTreeMap<KeyId, PeerIdentity>>>,
     /// The keys from which this node accepted Raft requests.
     raft_peers: Arc<Mutex<BTreeSet<KeyId>>>,
+    /// The cache of the expiries that need no further log entry.
+    expiries: Arc<Mutex<BTreeMap<KeyId, WallTime>>>,
 }
 
 /// Why the [`KeyGate`] let a request through.
@@ -57,6 +64,7 @@ pub(crate) struct Sender {
     peer: PeerIdentity,
     key: KeyId,
     signed_after: Option<WallTime>,
+    expires: Option<WallTime>,
     service: Service,
     method: u8,
     forwarder: Option<Box<PeerKey>>,
@@ -69,6 +77,7 @@ impl Sender {
             peer: peer.clone(),
             key,
             signed_after,
+            expires: inbound.expires,
             service,
             method,
             forwarder: inbound.forwarder.clone(),
@@ -101,7 +110,13 @@ impl KeyGate {
     pub fn new(raft: RaftHandle, endpoint: Endpoint) -> KeyGate {
         // Acknowledgements of recalls pass this gate, so it must not wait for them.
         let raft = raft.without_barriers();
-        KeyGate { raft, endpoint, passed: Arc::default(), raft_peers: Arc::default() }
+        KeyGate {
+            raft,
+            endpoint,
+            passed: Arc::default(),
+            raft_peers: Arc::default(),
+            expiries: Arc::default(),
+        }
     }
 
     /// Describes this node's own key for the state machine.
@@ -189,6 +204,7 @@ impl KeyGate {
         let bypasses_cache = matches!(sender.peer.role, Role::Metadata | Role::Host)
             && waits_for_revocation_lists(sender);
         if is_cached && !bypasses_cache {
+            self.note_expiry(sender).await;
             return Ok(KeyCheckOutcome::Listed);
         }
         if self.raft.state().cluster.is_none() {
@@ -205,8 +221,47 @@ impl KeyGate {
 
         if outcome == KeyCheckOutcome::Listed {
             self.cache(sender.key, &sender.peer);
+            self.note_expiry(sender).await;
         }
         Ok(outcome)
+    }
+
+    /// Records when a sender's certificate expires, unless that is known.
+    async fn note_expiry(&self, sender: &Sender) {
+        let Some(expires) = sender.expires else { return };
+        let is_known = self.expiries.lock().get(&sender.key) >= Some(&expires);
+        if !is_known {
+            Box::pin(self.record_expiry(vec![sender.key], expires)).await;
+        }
+    }
+
+    /// Records that `keys` have certificates until `expires`, if this node leads.
+    ///
+    /// A failure must not block a request or a renewal. A key's next request tries again.
+    pub(crate) async fn record_expiry(&self, keys: Vec<KeyId>, expires: WallTime) {
+        let Some(&key) = keys.first() else { return };
+        if !self.raft.is_leader() || self.raft.state().level < FormatLevel::THIRD {
+            return;
+        }
+
+        // Fill the cache first, so that concurrent requests cause only one log entry.
+        {
+            let mut expiries = self.expiries.lock();
+            if expiries.len() >= PASSED_KEYS_MAX {
+                expiries.clear();
+            }
+            expiries.insert(key, expires);
+        }
+
+        let record = async {
+            if self.raft.look_up_local(move |view| meta::is_expiry_new(view, key, expires)).await? {
+                self.raft.write(RecordExpiry { keys, expires }).await?;
+            }
+            Ok::<(), Refusal>(())
+        };
+        if !matches!(timeout(RECORD_EXPIRY_WITHIN, record).await, Ok(Ok(()))) {
+            self.expiries.lock().remove(&key);
+        }
     }
 
     fn cache(&self, key: KeyId, peer: &PeerIdentity) {
@@ -363,13 +418,13 @@ impl KeyGate {
         }
     }
 
-    /// Keeps this metadata node's own key in the cluster's list. Never returns.
+    /// Keeps this metadata node's own key and its expiry in the cluster's list. Never returns.
     ///
     /// Raft messages list no key, so a follower sends the leader an ordinary request to get its
     /// key listed.
     pub(crate) async fn list_own_key(self) -> Infallible {
         let mut states = self.raft.states();
-        let mut listed_key = None;
+        let mut last_listing = None;
 
         loop {
             let ready = states.wait_for(|state| state.cluster.is_some() && state.leader.is_some());
@@ -379,8 +434,11 @@ impl KeyGate {
             };
 
             let key = self.endpoint.key_id();
+            let expires = self.endpoint.certificate_expires();
+            // Repeat the listing after a renewal, and after an upgrade.
+            let listing = (key, expires, self.raft.state().level);
             if let Some(leader) = leader
-                && listed_key != Some(key)
+                && last_listing != Some(listing)
             {
                 let own_key = self.describe_own_key(key);
                 let destination = Destination {
@@ -390,16 +448,18 @@ impl KeyGate {
                 };
                 let candidate = own_key.clone();
 
-                let is_listed = match self
-                    .raft
-                    .read_local(move |view| meta::judge_key(view, &candidate))
-                    .await
-                {
-                    Ok(KeyVerdict::Listed) => true,
+                let is_up_to_date = self.raft.read_local(move |view| {
+                    let is_listed = meta::judge_key(view, &candidate)? == KeyVerdict::Listed;
+                    Ok::<_, MetadataError>(is_listed && !meta::is_expiry_new(view, key, expires)?)
+                });
+                let is_listed = match is_up_to_date.await {
+                    Ok(true) => true,
                     _ if self.raft.is_leader() => {
                         let needs_lists = false;
                         let may_stay_unlisted = false;
-                        self.judge(own_key, needs_lists, may_stay_unlisted).await.is_ok()
+                        let outcome = self.judge(own_key, needs_lists, may_stay_unlisted).await;
+                        self.record_expiry(vec![key], expires).await;
+                        outcome.is_ok()
                     }
                     // Any request makes the leader list the sender's key, and `ShowTime` is a cheap
                     // one.
@@ -412,7 +472,7 @@ impl KeyGate {
                             .is_ok()
                     }
                 };
-                listed_key = is_listed.then_some(key);
+                last_listing = is_listed.then_some(listing);
             }
 
             sleep(OWN_KEY_PAUSE).await;

@@ -41,6 +41,7 @@ mod survival;
 mod upgrade;
 mod upload;
 mod usage;
+mod writer;
 
 pub use problem::QuotaScanCache;
 pub use small_file::IdPool;
@@ -62,9 +63,9 @@ use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     ClusterStatus, EndLeases, ExplainChunks, FindReferences, ForwardRequest, ListClaims,
     ListDegradedFiles, ListDelegations, ListEvents, ListInSnapshot, ListNodes, ListQuotas,
-    ListRoots, ListSessions, LocateBlobs, LocateGroups, NodeHistory, OpenInSnapshot, RenewLeases,
-    RenewSession, ReportHost, ReportMirror, ShowMirror, ShowSettings, ShowSpace, ShowTime,
-    StartLeases, SurveyCoding, WhoLeads,
+    ListRoots, ListSessions, ListWriters, LocateBlobs, LocateGroups, NodeHistory, OpenInSnapshot,
+    RenewLeases, RenewSession, ReportHost, ReportMirror, ReportWrites, ShowMirror, ShowSettings,
+    ShowSpace, ShowTime, StartLeases, SurveyCoding, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
@@ -99,6 +100,8 @@ const STORED_STATE_METHODS: &[u8] = &[
     ListRoots::METHOD,
     ShowMirror::METHOD,
     ReportMirror::METHOD,
+    ReportWrites::METHOD,
+    ListWriters::METHOD,
     ShowSpace::METHOD,
     ListQuotas::METHOD,
     ListSessions::METHOD,
@@ -184,6 +187,10 @@ pub struct NamespaceServer {
     pub gateway_load: Arc<gateway::GatewayLoad>,
     /// The latest report from each process that runs a mirror.
     pub mirrors: mirror::MirrorReports,
+    /// Tracks who writes to the sources of mirrors.
+    pub writers: writer::SharedWriters,
+    /// The cached result of the last scan for keys that expire.
+    pub expiring_keys: problem::KeyScanCache,
     /// Records decisions for operators.
     pub events: EventLog,
 }
@@ -280,7 +287,8 @@ impl NamespaceServer {
                 ForwardRequest::METHOD => KeyCheckOutcome::Unchecked,
                 _ => self.keys.check(&sender, is_diagnostic).await?,
             };
-            self.check_observer(inbound.method, client).await.map(|()| key_check)
+            self.check_observer(inbound.method, client).await?;
+            self.check_mirror_key(inbound.method, client).await.map(|()| key_check)
         };
 
         let client = &match inbound.exchange.keep_alive_while(admission).await {

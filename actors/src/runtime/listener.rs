@@ -342,6 +342,7 @@ fn unwrap_forwarded(inbound: &mut InboundRequest) -> Result<(), Refusal> {
     inbound.peer = client.map_err(|_| Refusal::Malformed)?;
     inbound.key = key;
     inbound.signed_after = None;
+    inbound.expires = None;
     inbound.build = build;
     inbound.exchange.limit_level(build.levels.newest);
 

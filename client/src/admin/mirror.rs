@@ -25,6 +25,7 @@ mod runner;
 mod sides;
 mod verification;
 mod walk;
+mod writers;
 
 pub use round::{RoundLimits, RoundProgress};
 pub use runner::{DescribeMirrorError, MirrorRunner};
@@ -36,6 +37,7 @@ use crate::admin::rollback::IncompleteRollback;
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::snapshot::{SnapshotError, Snapshots};
 use crate::files::tree::Tree;
+use dfs_core::model::TARGET_USER_PREFIX;
 use dfs_core::name::NameBytes;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
@@ -44,9 +46,6 @@ use dfs_core::wire::metadata::{
     MirrorRole, MirrorSource, MirrorStatus, NewTarget, Principal, Right, ShowMirror,
     SnapshotAction, SnapshotAuthor, SnapshotRefusal, SourceRole, TargetRole, UserSettings,
 };
-
-/// The name prefix of the users that are created for mirror targets.
-const TARGET_USER_PREFIX: &str = "mirror-";
 
 /// The operations on the mirror of one directory. See [`Client::mirrors`](crate::Client::mirrors).
 #[derive(Clone, Debug)]

@@ -19,7 +19,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     CacheClaim, ClaimInfo, ClaimOutcome, DelegationInfo, DropUnusedClaims, EndSession,
     FindConflict, FindUnchanged, FindUnlinked, ListClaims, ListDelegations, ListSessions, Lock,
-    OpenSession, RenewSession, ResumeSession, SessionInfo, SetClaim,
+    OpenSession, RenewSession, ReportWrites, ResumeSession, SessionInfo, SetClaim,
 };
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -199,6 +199,19 @@ impl Sessions<'_> {
             unchanged.extend(self.0.leader.ask(&request, Subject::Cluster).await?);
         }
         Ok(unchanged)
+    }
+
+    /// Reports where the mount `label` is writing. Returns true if the cluster has mirrors.
+    ///
+    /// Files beyond the limit of one request are left out.
+    pub async fn report_writes(
+        self,
+        label: &str,
+        mut inodes: Vec<InodeId>,
+    ) -> Result<bool, ClientError> {
+        let label = label[..label.floor_char_boundary(SESSION_LABEL_BYTES_MAX)].to_owned();
+        inodes.truncate(CHECKED_INODES_MAX);
+        self.0.leader.ask(&ReportWrites { label, inodes }, Subject::Cluster).await
     }
 
     /// Returns all sessions, sorted by id.

@@ -66,6 +66,7 @@ problem_kinds! {
     WriteDomainsLowered    "write_domains_lowered"     Degraded    Leader;
     SessionsNearlyFull     "sessions_nearly_full"      Degraded    Leader;
     CertificateExpires     "certificate_expires"       Degraded    Leader;
+    KeysExpire             "keys_expire"               Degraded    Leader;
     AuthorityExpires       "authority_expires"         Degraded    Leader;
     IssuerExposed          "issuer_exposed"            Degraded    Leader;
     IssuerLost             "issuer_lost"               Degraded    Leader;
@@ -87,6 +88,7 @@ problem_kinds! {
     SpaceLow               "space_low"                 Notice      Leader;
     NoSpaceForRepair       "no_space_for_repair"       Notice      Leader;
     MetadataDisksLow       "metadata_disks_low"        Notice      Leader;
+    IdleKeys               "idle_keys"                 Notice      Leader;
     QuotasNearlyFull       "quotas_nearly_full"        Notice      Leader;
     WastefulFiles          "wasteful_files"            Notice      Leader;
     UnknownChunks          "unknown_chunks"            Notice      Leader;

@@ -21,6 +21,7 @@ mod listing;
 mod lock;
 pub mod lost_claim;
 pub mod mirror;
+pub mod mirror_key;
 pub mod mirrored_directory;
 mod mirrored_object;
 mod object;
@@ -35,6 +36,7 @@ mod usage;
 pub mod user;
 mod way;
 mod withdrawal;
+mod writer;
 
 pub use permit::Permit;
 pub use way::GrantPaths;

@@ -4,6 +4,7 @@ pub mod access_key;
 pub mod admission;
 pub mod allotment;
 pub mod event;
+pub mod expiry;
 pub mod history;
 pub mod host;
 pub mod invitation;

@@ -14,6 +14,9 @@ use std::fmt;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
+/// The name prefix of the users that run mirrors at their targets. No user of a source has it.
+pub const TARGET_USER_PREFIX: &str = "mirror-";
+
 /// The name of the snapshot that a target takes when it completes a round.
 pub const LATEST_SNAPSHOT: &str = "latest";
 /// The directory in which a target keeps deleted directories that have snapshots.

@@ -31,6 +31,7 @@ mod session;
 mod snapshot;
 mod upload;
 mod usage;
+mod writer;
 
 pub use access::*;
 pub use assessment::*;
@@ -58,6 +59,7 @@ pub use session::*;
 pub use snapshot::*;
 pub use upload::*;
 pub use usage::*;
+pub use writer::*;
 
 pub use crate::model::delegation::*;
 pub use crate::model::mirror::*;

@@ -196,6 +196,8 @@ crate::requests! {
         165 record_originals Once<RecordOriginals>   => ()                [Client, Metadata] Write;
         166 list_marked_copies ListMarkedCopies      => MarkedCopies      [Client, Metadata] List;
         167 list_deleted_settings ListDeletedSettings => Vec<DeletedSettings> [Admin, Metadata] Admin;
+        168 report_writes   ReportWrites             => bool              [Client, Metadata] User;
+        169 list_writers    ListWriters              => SourceWriters     [Client, Metadata] List;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

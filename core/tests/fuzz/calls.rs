@@ -26,6 +26,7 @@ calls! {
     ListHolders, Once<RemoveHost>, RevokeIssuers,
     ListCredentials, ShowAdmission, Once<AdmitKey>, SkipRevocationLists, SetKeyHost, ReportRevocations,
     FindUnchanged, Once<ChangeOwner>, ExcuseMembers, ReportHost, ReportOverload, ResumeSession,
+    ReportWrites, ListWriters,
     PrepareSnapshots, Once<CreateSnapshot>, Once<ChangeSnapshot>, Once<SetSnapshotSchedule>, ListRoots, ListSnapshots, DiffSnapshots, OpenInSnapshot, ListInSnapshot,
     StartLeases, RenewLeases, EndLeases, ReadLeased, ServeHolder, ChangeBatch, ListDelegations, Once<ReportStoppedQueue>,
     Once<ChangeMirror>, ShowMirror, Once<TakeMirrorSnapshot>, Once<AdvanceMirror>, Once<SetMirroredFacts>, TraceInode, ReportMirror, Once<RecordMirrorCopy>,

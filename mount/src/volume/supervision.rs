@@ -48,6 +48,7 @@ impl Volume {
             self.start_loop(TaskName::DirectoryExpiry, Volume::expire_recalled_directories),
             self.start_loop(TaskName::ClaimRetry, Volume::settle_regularly),
             self.start_loop(TaskName::OpenFileCheck, Volume::check_open_files),
+            self.start_loop(TaskName::WriteReport, Volume::report_writes),
         ]
     }
 
@@ -139,6 +140,7 @@ impl Volume {
         self.log_unstored_files();
 
         tokio::join!(biased; self.leases.end(), self.session.end(&self.client));
+        self.withdraw_write_report().await;
         self.finish_merges().await;
 
         let changes = self.queue_losses.lock().dropped_count();

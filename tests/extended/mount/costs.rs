@@ -40,7 +40,9 @@ fn cost(mount: &Mounted, work: impl FnOnce()) -> Cost {
             lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
         };
         Counters {
-            requests: count("\"namespace") + count("\"chunks") - count("\"renew_leases"),
+            requests: count("\"namespace") + count("\"chunks")
+                - count("\"renew_leases")
+                - count("\"report_writes"),
             refreshes: count("\"find_entry"),
             entries: value(&pages, "dfs_raft_last_index") as u64,
         }

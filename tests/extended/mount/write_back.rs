@@ -1,5 +1,6 @@
 //! Guarantees 102 and 105: when a mount writes data back, and what programs see if it cannot.
 
+use dfs_client::{Client, FileName};
 use dfs_nodes::fault::NodeFault;
 use dfs_tests::cluster::{Cluster, wait_until};
 use dfs_tests::mount::{Mounted, wait_for_exit};
@@ -104,4 +105,22 @@ fn stalled_writes_do_not_hold_up_other_files() {
         "for name in {1..12}; do cmp $name <(printf a; head -c 1000000 /dev/zero | tr '\\0' b); \
          done",
     );
+}
+
+#[test]
+fn a_demotion_names_the_mount_whose_new_file_is_open() {
+    needs!();
+    let mount = Mounted::new(Cluster::start(1, 1), &[]);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let client = Client::connect(mount.cluster.path()).await.unwrap();
+        client.mirrors(FileName::new(&mount.prefix).ok()).allow("site-b").await.unwrap();
+    });
+
+    let mut writer = mount.writer("new", b"not synced");
+    wait_until("the mount is named", || {
+        let demotion = mount.cluster.run(&["mirror", "demote", &mount.prefix, "--yes"]).succeeds();
+        demotion.stderr.contains("is writing files; the other site will lack")
+    });
+    writer.kill().and_then(|()| writer.wait()).unwrap();
 }

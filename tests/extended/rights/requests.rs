@@ -316,6 +316,7 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
                 }),
             ),
             case(by, ShowMirror { directory: directory.clone() }),
+            case(by, ListWriters { directory: directory.clone() }),
             case(
                 by,
                 fixture.once(RecordMirrorCopy {
@@ -620,6 +621,7 @@ fn delegation_cases(fixture: &Fixture, user: &str) -> Vec<Case> {
     vec![
         batch_case(ChangeBatch { changes: vec![change], delegation: DelegationStep::Keep }),
         case(By::Nothing, ListDelegations { after: None }),
+        case(By::Nothing, ReportWrites { label: String::new(), inodes: Vec::new() }),
         case(By::Nothing, fixture.once(report)),
     ]
 }

@@ -35,6 +35,8 @@ pub struct InboundRequest {
     /// Absent for a forwarded request, and if the cluster's intermediate authority signed the
     /// certificate, because that date is not trusted.
     pub signed_after: Option<WallTime>,
+    /// When the sender's certificate expires. Absent for a forwarded request.
+    pub expires: Option<WallTime>,
     /// The node that forwarded the request, and vouches for `peer` and `key`.
     ///
     /// The [`Dispatch`] sets it when it unwraps the request.

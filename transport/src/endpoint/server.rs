@@ -120,6 +120,7 @@ struct Session {
     peer: PeerIdentity,
     key: KeyId,
     signed_after: Option<WallTime>,
+    expires: WallTime,
     address: SocketAddr,
     hello: Hello,
 }
@@ -243,7 +244,7 @@ async fn serve_connection(
         .timeout(HELLO_WAIT.saturating_sub(stopwatch.elapsed()), greet(&shared, &connection))
         .await;
     drop(stopwatch);
-    let (PeerCertificate { peer, key, signed_after, .. }, hello) =
+    let (PeerCertificate { peer, key, signed_after, expires, .. }, hello) =
         match greeting.unwrap_or(Err(UnreachableReason::Hello(Refusal::DeadlineExceeded))) {
             Ok(introduction) => introduction,
             Err(reason) => {
@@ -289,8 +290,17 @@ async fn serve_connection(
         scope.spawn_request(close_when_unfit).owned()
     });
 
-    let session =
-        Arc::new(Session { shared, limits, dispatch, peer, key, signed_after, address, hello });
+    let session = Arc::new(Session {
+        shared,
+        limits,
+        dispatch,
+        peer,
+        key,
+        signed_after,
+        expires,
+        address,
+        hello,
+    });
     let close_reason = accept_streams(&session, &connection).await;
 
     // Forget this connection, unless a newer one from the same address has replaced it.
@@ -411,6 +421,7 @@ async fn serve_stream(session: Arc<Session>, mut exchange: Exchange) {
         peer: session.peer.clone(),
         key: session.key,
         signed_after: session.signed_after,
+        expires: Some(session.expires),
         forwarder: None,
         envelope: None,
         // The dispatcher fills in the next three fields if the request comes from an S3 gateway.

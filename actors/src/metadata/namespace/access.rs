@@ -3,7 +3,7 @@
 //! The state machine decides what is allowed, and which events a command causes.
 
 use super::NamespaceServer;
-use dfs_core::meta::{Access, Caller, MetadataError, RecordEvents, StateReader};
+use dfs_core::meta::{self, Access, Caller, MetadataError, RecordEvents, StateReader};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Requirement;
 use dfs_core::wire::metadata::{Decision, Event};
@@ -41,6 +41,21 @@ impl NamespaceServer {
             return Ok(());
         }
         self.look_up(caller, |access| Ok(access.require_observer()?)).await
+    }
+
+    /// If the caller is a mirror's user, checks that a mirror needs `method`.
+    pub(super) async fn check_mirror_key(
+        &self,
+        method: u8,
+        caller: &Caller,
+    ) -> Result<(), Refusal> {
+        let is_signed = matches!(caller, Caller::Signed { .. });
+        if caller.is_privileged() || (!is_signed && meta::is_open_to_mirrors(method)) {
+            return Ok(());
+        }
+
+        let caller = caller.clone();
+        self.raft.look_up_local(move |view| meta::check_mirror_key(view, &caller, method)).await
     }
 
     /// Writes an event that does not belong to a command, and waits until it is committed.

@@ -124,7 +124,9 @@ impl NamespaceServer {
             ListInSnapshot => self.list_in_snapshot(request, client),
 
             // Mirrors.
-            Once<ChangeMirror> => raft.write_for(client, request),
+            ReportWrites => self.report_writes(request, client),
+            ListWriters => self.list_writers(request, client),
+            Once<ChangeMirror> => self.change_mirror(request, client),
             ShowMirror => self.show_mirror(request, client),
             ReportMirror => self.report_mirror(request, client),
             Once<RecordMirrorCopy> => raft.write_for(client, request),

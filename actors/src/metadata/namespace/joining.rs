@@ -201,6 +201,9 @@ impl NamespaceServer {
             certificates.push((holder, chain));
         }
 
+        let ids = keys().map(|key| key.key.id()).collect();
+        self.keys.record_expiry(ids, WallTime(now.0 + CERTIFICATE_VALIDITY_MS)).await;
+
         let leadership = self.raft.leadership();
         let cluster = leadership.cluster.ok_or(Refusal::Unavailable)?.id;
         Ok(Joined { cluster, members: leadership.members, certificates })
@@ -321,7 +324,10 @@ impl NamespaceServer {
 
         let chain =
             Issuer::new(issuer).and_then(|issuer| issuer.certify(peer.role, &peer.name, key, now));
-        chain.map_err(|_| Refusal::Internal)
+        let chain = chain.map_err(|_| Refusal::Internal)?;
+
+        self.keys.record_expiry(vec![sender.key], WallTime(now.0 + CERTIFICATE_VALIDITY_MS)).await;
+        Ok(chain)
     }
 
     /// Adds a key to the cluster's list, for a certificate that the root authority signed directly.

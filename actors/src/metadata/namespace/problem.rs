@@ -22,6 +22,13 @@ const QUOTA_COUNT_KEPT: Duration = Duration::from_secs(10);
 /// Timeout for a quota scan. After a timeout, the result covers only the quotas read so far.
 const QUOTA_COUNT_WITHIN: Duration = Duration::from_millis(300);
 
+/// How long a scan for expiring keys is cached for each key that it read, which bounds its load.
+const KEY_SCAN_KEPT_PER_KEY: Duration = Duration::from_millis(2);
+
+/// The last scan for expiring keys, and when it finished. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct KeyScanCache(Arc<Mutex<Option<(meta::ExpiryScan, Instant)>>>);
+
 /// The cached result of the last quota scan. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct QuotaScanCache(Arc<Mutex<Option<QuotaScan>>>);
@@ -103,6 +110,7 @@ impl NamespaceServer {
         problems.extend(self.gateway_load.problems());
         let is_recovered = cluster.history.is_recovered();
         problems.extend(self.key_problems(nodes, is_recovered).await?);
+        problems.extend(self.expiry_problems().await?);
         Ok(problems)
     }
 
@@ -212,6 +220,21 @@ impl NamespaceServer {
         ));
 
         Ok(problems)
+    }
+
+    /// Reports users' keys that expire because nobody uses them. The result is cached.
+    async fn expiry_problems(&self) -> Result<Vec<Problem>, Refusal> {
+        let last_scan = self.expiring_keys.0.lock().clone();
+        if let Some((scan, finished_at)) = last_scan
+            && finished_at.elapsed() < KEY_SCAN_KEPT_PER_KEY * scan.key_count
+        {
+            return Ok(scan.problems);
+        }
+
+        let now = self.now();
+        let scan = self.raft.read_local(move |view| meta::scan_expiries(view, now)).await?;
+        *self.expiring_keys.0.lock() = Some((scan.clone(), Instant::now()));
+        Ok(scan.problems)
     }
 
     /// Reports quotas that are nearly full or that waste space. The result is cached.

@@ -16,7 +16,9 @@ use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::span;
 use dfs_client::report::{MirrorReport, mirror_details};
 use dfs_client::{Client, ClientError, MirrorError, Mirrors, World};
-use dfs_core::wire::metadata::{InvitedRole, JoinRefusal, MirrorChange, MirrorRefusal};
+use dfs_core::wire::metadata::{
+    InvitedRole, JoinRefusal, MirrorChange, MirrorRefusal, SourceWriter,
+};
 use std::time::Duration;
 use target::{AddArgs, PaceArgs, PromoteArgs, ResyncArgs, VerifyArgs};
 
@@ -277,8 +279,13 @@ impl ConfirmedArgs {
             return Err(MirrorError::from(MirrorRefusal::NotSource).into());
         }
 
-        // Ask for confirmation only if a mount has a lock or an open deleted file in the directory.
-        let mut is_used = false;
+        let writers = mirrors.writers().await?;
+        for writer in &writers {
+            note(writer);
+        }
+
+        // Ask only if somebody writes, locks or holds a file. A demotion waits for queued changes.
+        let mut is_used = writers.iter().any(|writer| !matches!(writer, SourceWriter::Queue(_)));
         for session in client.sessions().list().await? {
             let claims = client.sessions().claims(session.id).await?;
             if let Some(claim) =
@@ -295,12 +302,15 @@ impl ConfirmedArgs {
         if is_used {
             self.confirm(
                 world,
-                "its programs will get EROFS, also for writes that they have not synced; demote",
+                "these programs will get errors, and lose what they have not synced; demote",
             )
             .await?;
         }
 
         mirrors.change(MirrorChange::Demote).await?;
+        for writer in mirrors.writers().await? {
+            note(format_args!("{writer}; the other site will lack what was not stored"));
+        }
         note(format_args!(
             "{directory} is read-only; now run at the other site: dfs-cli mirror promote DIRECTORY"
         ));

@@ -2,6 +2,8 @@
 //!
 //! Several hosts can have the keys of a target. The target's leader chooses one of them as the
 //! *runner*. An administrator's command can take over from it.
+//!
+//! A process that runs no rounds keeps its clients of both sites, which renew their certificates.
 
 use super::obstacle::{ObstacleWatch, RoundEnd};
 use super::round::{RoundLimits, RoundProgress};
@@ -17,7 +19,7 @@ use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     FileTarget, MirrorActivity, MirrorFailure, MirrorRefusal, MirrorStatus, MirrorWork,
-    ReportMirror, RunnerClaim, TargetRole,
+    ReportMirror, RunnerClaim, ShowTime, TargetRole,
 };
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -29,6 +31,8 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(MIRROR_REPORT_INTERVAL_M
 const SLEEP_MIN: Duration = Duration::from_micros(MIRROR_REPORT_INTERVAL_MS * 1000 / 20);
 /// The pause after a failed round or verification.
 const RETRY_BACKOFF: Backoff = Backoff::new(1000, 60_000);
+/// How often a process that runs no rounds contacts the source.
+const IDLE_CONTACT_INTERVAL: Duration = Duration::from_secs(3600);
 /// The usual time between two verifications.
 const VERIFICATION_INTERVAL: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The time between a failed verification and its retry. Rounds continue meanwhile.
@@ -61,6 +65,8 @@ pub struct MirrorRunner<'r, C> {
     activity: MirrorActivity,
     /// The cached client of the source, with the settings that it was created with.
     source: Option<(Client, ClientSettings)>,
+    /// When this process last contacted the source while idle. Absent while it runs the mirror.
+    idle_contact: Option<Instant>,
 }
 
 /// The retry schedule for rounds and verifications.
@@ -93,6 +99,7 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
             verification_interval: VERIFICATION_INTERVAL,
             activity,
             source: None,
+            idle_contact: None,
         }
     }
 
@@ -135,14 +142,25 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
                         tracing::warn!(%error, "the mirror waits for its own cluster");
                         last_warning = warning;
                     }
-                    sleep(REPORT_INTERVAL).await;
+                    self.wait_idle().await;
                     continue;
                 }
             };
             let Some(target) = self.runnable(&status) else {
-                sleep(REPORT_INTERVAL).await;
+                // Adopt the runner's error, so that it stays reported if this process takes over.
+                if let Some(activity) = status.activity {
+                    self.activity.failure = activity.failure;
+                }
+                self.wait_idle().await;
                 continue;
             };
+
+            // After an idle time, read the key again, and retry a failure at once.
+            if self.idle_contact.take().is_some() {
+                self.close_source().await;
+                retry.round_due = Instant::now();
+                has_run &= self.activity.failure.is_none();
+            }
             last_warning = None;
 
             // A mirror that is caught up waits for its interval. Otherwise the round starts as soon
@@ -200,6 +218,38 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
     /// Returns the operations on the target, under its current name.
     fn mirrors(&self, status: &MirrorStatus) -> Mirrors {
         self.target.mirrors(status.directory.as_ref().and_then(|name| FileName::new(name).ok()))
+    }
+
+    /// Waits for the next report, and keeps the key for the source valid meanwhile.
+    ///
+    /// A client renews its certificate by itself, but needs a request to learn of a new issuer or
+    /// of new metadata nodes.
+    async fn wait_idle(&mut self) {
+        if self.idle_contact.is_none_or(|time| time.elapsed() >= IDLE_CONTACT_INTERVAL) {
+            self.idle_contact = Some(Instant::now());
+            if let Err(error) = self.contact_source().await {
+                tracing::warn!(%error, "this machine cannot use its key for the source");
+            }
+        }
+
+        sleep(REPORT_INTERVAL).await;
+    }
+
+    /// Replaces the client of the source, and sends one request. A silent source is no error.
+    async fn contact_source(&mut self) -> Result<(), ClientError> {
+        self.close_source().await;
+        let settings = ClientSettings::default();
+        let source = (self.connect)(settings.clone())?;
+        self.source = Some((source.clone(), settings));
+
+        let request = source.context.leader.ask(&ShowTime {}, Subject::Cluster);
+        timeout(REPORT_INTERVAL, request).await.map_or(Ok(()), |reply| reply.map(drop))
+    }
+
+    async fn close_source(&mut self) {
+        if let Some((source, _)) = self.source.take() {
+            source.close().await;
+        }
     }
 
     /// Runs a round, and returns true if it completes. Otherwise schedules a retry.
@@ -306,9 +356,7 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         // If the release fails, the service takes over once this runner's reports have stopped for
         // a while.
         let _ = self.report(RunnerClaim::Release, None).await;
-        if let Some((source, _)) = self.source {
-            source.close().await;
-        }
+        self.close_source().await;
 
         outcome
     }

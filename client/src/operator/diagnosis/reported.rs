@@ -15,7 +15,8 @@ use dfs_core::settings::write_quorum;
 use dfs_core::survival::Exposure;
 use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{
-    ClusterSummary, Health, MemberFault, MetadataNodeInfo, MirrorStatus, UnhealthyNode,
+    ClusterSummary, ExpiringKeys, Health, MemberFault, MetadataNodeInfo, MirrorStatus,
+    UnhealthyNode,
 };
 
 /// A message names at most this many nodes.
@@ -276,6 +277,9 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             advise("renew the certificates; running nodes load them by themselves")
                 .run("certs renew --help"),
         ),
+        Reported::KeysExpire(keys) | Reported::IdleKeys(keys) => {
+            (key_expiry_message(keys), advise(key_expiry_advice(keys)).run("certs list"))
+        }
         Reported::AuthorityExpires(expires) => (
             format!("the certificate of the authority is valid only until {}", rfc3339(*expires)),
             advise("create a new authority, issue all certificates again and restart all nodes")
@@ -824,4 +828,34 @@ fn list(mut items: Vec<String>) -> String {
         items.push(format!("and {more} more"));
     }
     items.join(", ")
+}
+
+/// Says which key expires, and when.
+fn key_expiry_message(keys: &ExpiringKeys) -> String {
+    let ExpiringKeys { key, holder, expiry, .. } = keys;
+    let verb = match (expiry.has_passed, expiry.is_estimate) {
+        (false, false) => "expires",
+        (false, true) => "may expire",
+        (true, false) => "expired",
+        (true, true) => "may have expired",
+    };
+
+    let message = format!("the key {key} of {holder} {verb} at {}", rfc3339(expiry.time));
+    if keys.count > 1 { format!("{message} (one of {} such keys)", keys.count) } else { message }
+}
+
+/// Says how to renew or replace a key.
+fn key_expiry_advice(keys: &ExpiringKeys) -> &'static str {
+    let has_expired = keys.expiry.has_passed && !keys.expiry.is_estimate;
+    match (keys.is_mirror, has_expired) {
+        (false, false) => {
+            "run any command with that key to renew it, or revoke it if it is obsolete"
+        }
+        (false, true) => "invite its owner again, or revoke it if it is obsolete",
+        (true, false) => {
+            "start or upgrade the machine that has this key of a mirror, or revoke it if it is \
+             obsolete"
+        }
+        (true, true) => "run `mirror allow` and `mirror add` again, or revoke it if it is obsolete",
+    }
 }

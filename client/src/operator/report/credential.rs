@@ -19,7 +19,7 @@ pub struct CredentialReport {
     /// The rights of a grant, such as `list,read`.
     pub rights: Option<String>,
     /// `valid`, `waiting` (for `certs admit`), `replaced` (and valid until it is revoked),
-    /// `disabled` (until `users enable`), `revoked` or `used` (an invitation).
+    /// `disabled` (until `users enable`), `expired`, `revoked` or `used` (an invitation).
     pub state: &'static str,
     /// The name of the credential's creator, or `recovery key` or `signing key`.
     pub maker: Option<String>,
@@ -29,6 +29,10 @@ pub struct CredentialReport {
     pub made: Option<String>,
     /// The host on which the credential was created.
     pub host: Option<String>,
+    /// When the key's newest certificate, or the invitation, expires, as in RFC 3339.
+    pub expires: Option<String>,
+    /// True if the key may expire later, because it was not used since `upgrade finalize`.
+    pub is_expiry_estimated: bool,
 }
 
 impl From<&CredentialInfo> for CredentialReport {
@@ -61,16 +65,22 @@ impl From<&CredentialInfo> for CredentialReport {
             Maker::Key { name, .. } => Some(name.clone()),
         };
 
+        let expiry = info.expiry.0;
+        let has_expired = !info.state.has_ended()
+            && expiry.is_some_and(|expiry| expiry.has_passed && !expiry.is_estimate);
+
         CredentialReport {
             kind,
             owner,
             id,
             rights,
-            state: info.state.word(),
+            state: if has_expired { "expired" } else { info.state.word() },
             maker,
             maker_key: info.maker.key().map(|key| key.to_string()),
             made: info.made.map(rfc3339),
             host: info.host.clone(),
+            expires: expiry.map(|expiry| rfc3339(expiry.time)),
+            is_expiry_estimated: expiry.is_some_and(|expiry| expiry.is_estimate),
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Lists all credentials, and applies the revocations that storage nodes return after a recovery.
 
 use super::{Access, grant, user, withdrawal};
-use crate::format::{Behaviour, FormatLevel};
+use crate::format::{Added, Behaviour, FormatLevel};
 use crate::id::{InodeId, KeyId};
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::cluster::revocation::{self, RecordRevocations};
-use crate::meta::cluster::{access_key, admission, invitation, issuer, privilege};
+use crate::meta::cluster::{access_key, admission, expiry, invitation, issuer, privilege};
 use crate::meta::inode::{description, grants, inodes};
 use crate::meta::record::OriginRecord;
 use crate::meta::state::{
@@ -18,7 +18,9 @@ use crate::model::{
 };
 use crate::refusal::Refusal;
 use crate::time::WallTime;
-use crate::wire::metadata::{Credential, CredentialInfo, CredentialState, Grant, ListCredentials};
+use crate::wire::metadata::{
+    Credential, CredentialInfo, CredentialState, Grant, KeyExpiry, ListCredentials,
+};
 use std::collections::BTreeMap;
 use std::ops::BitOr;
 
@@ -164,6 +166,7 @@ impl Access<'_> {
             page.mark_disabled()?;
         }
 
+        page.add_expiries(now)?;
         Ok(page.credentials)
     }
 }
@@ -194,10 +197,16 @@ impl CredentialPage<'_> {
                 maker: origin.maker,
                 made: Some(origin.made),
                 host: origin.host,
+                expiry: Added(None),
             },
-            None => {
-                CredentialInfo { credential, state, maker: Maker::Unknown, made: None, host: None }
-            }
+            None => CredentialInfo {
+                credential,
+                state,
+                maker: Maker::Unknown,
+                made: None,
+                host: None,
+                expiry: Added(None),
+            },
         };
 
         // Some kinds record their own host or creator. A grant's path counts towards the page size.
@@ -290,7 +299,8 @@ impl CredentialPage<'_> {
         while !self.is_full
             && let Some((_, key)) = rows.next(self.view)?
         {
-            let has_ended = access_key::has_ended(self.view, &key.info.id)?;
+            let has_ended = access_key::has_ended(self.view, &key.info.id)?
+                || access_key::is_mirror_user(self.view, &key.info.user)?;
             let state = if has_ended { CredentialState::Revoked } else { CredentialState::Valid };
             self.add(Credential::AccessKey(key.info), state)?;
         }
@@ -306,6 +316,19 @@ impl CredentialPage<'_> {
             for group in record.groups {
                 let membership = GroupMembership { user: user.clone(), group };
                 self.add(Credential::Membership(membership), CredentialState::Valid)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks up when the keys and invitations on the page expire.
+    fn add_expiries(&mut self, now: WallTime) -> Result<(), StateError> {
+        for info in &mut self.credentials {
+            if let Some((key, _)) = info.credential.held_key() {
+                info.expiry.0 = expiry::of_key(self.view, key, now)?;
+            } else if let Credential::Invitation(invitation) = &info.credential {
+                let time = invitation.expires;
+                info.expiry.0 = Some(KeyExpiry { time, is_estimate: false, has_passed: false });
             }
         }
         Ok(())

@@ -7,7 +7,7 @@
 use super::origin;
 use crate::limit::{ACCESS_KEYS_PER_USER_MAX, LIST_PAGE_MAX};
 use crate::meta::record::{AccessKeyRecord, SecretRecord};
-use crate::meta::state::{ACCESS_KEYS, SECRETS, Transaction, USER_KEYS};
+use crate::meta::state::{ACCESS_KEYS, SECRETS, Transaction, USER_KEYS, USERS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{
     AccessKeyId, AccessKeyInfo, AccessSecret, BucketRefusal, CredentialId, ImportKeySecret,
@@ -95,12 +95,21 @@ pub fn cluster_secret(view: &dyn StateReader) -> Result<KeySecret, MetadataError
     Ok(SECRETS.get(view, ())?.ok_or(Refusal::Unavailable)?.keys)
 }
 
+/// Returns true if a user belongs to a mirror. Such a user has no working access keys.
+pub fn is_mirror_user(view: &dyn StateReader, user: &str) -> Result<bool, StateError> {
+    Ok(USERS.get(view, user.to_owned())?.is_some_and(|record| record.settings.is_mirror))
+}
+
 /// Builds the command that adds an access key, and encrypts the secret if it is imported.
 pub fn seal(
     view: &dyn StateReader,
     info: AccessKeyInfo,
     imported: Option<&AccessSecret>,
 ) -> Result<AddAccessKey, MetadataError> {
+    if is_mirror_user(view, &info.user)? {
+        return Err(Refusal::NotPermitted.into());
+    }
+
     let secret = cluster_secret(view)?;
     let encrypted =
         secret.apply_stream(&info, imported.map_or("", AccessSecret::reveal).as_bytes());

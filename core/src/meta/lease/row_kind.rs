@@ -156,6 +156,7 @@ impl RowKind {
             | TableId::Origin
             | TableId::MadeOn
             | TableId::UsedKey
+            | TableId::KeyExpiry
             | TableId::WaitingKey
             | TableId::Recovery
             | TableId::ReplacedSigners

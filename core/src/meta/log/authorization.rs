@@ -30,6 +30,7 @@ impl Command {
             | Command::UncountSpreadCopies(_)
             | Command::AdvanceCoding(_)
             | Command::RecordOldClient(_)
+            | Command::RecordExpiry(_)
             | Command::ReserveIds(_)
             | Command::SetNodeMode(_)
             | Command::ExcuseMembers(_)

@@ -26,6 +26,7 @@ use crate::meta::blob::report::RecordCopies;
 use crate::meta::cluster::access_key::{self, AddAccessKey};
 use crate::meta::cluster::admission::{self as key_admission, RecordKeyUse, RecordRootKey};
 use crate::meta::cluster::event::RecordEvents;
+use crate::meta::cluster::expiry::{self as key_expiry, RecordExpiry};
 use crate::meta::cluster::history::ConfirmPosition;
 use crate::meta::cluster::host::{self, Enrol, Enrolment, RecordHolder};
 use crate::meta::cluster::invitation::{self, AddInvitation};
@@ -303,6 +304,7 @@ commands! {
     once       RecordMirrorCopy => (),             mirror_copy::record;
     repeatable RecordCheckpointRead => (),         checkpoint::record_read;
     once       RecordOriginals => (),              mirrored_directory::record_originals;
+    repeatable RecordExpiry    => (),              key_expiry::record;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -750,6 +752,9 @@ impl fmt::Display for Command {
             Command::AdvanceCensus(AdvanceCensus) => f.write_str("advance the census"),
             Command::SetOverdraftLimit(SetOverdraftLimit { bytes }) => {
                 write!(f, "limit the overdrafts of all quotas to {bytes} bytes")
+            }
+            Command::RecordExpiry(RecordExpiry { keys, .. }) => {
+                write!(f, "record the expiry of {} keys", keys.len())
             }
             Command::RecordOldClient(RecordOldClient { name }) => {
                 write!(f, "record the old client {name}")

@@ -129,6 +129,7 @@ impl Command {
             | Command::UncountSpreadCopies(_)
             | Command::AdvanceCoding(_)
             | Command::RecordOldClient(_)
+            | Command::RecordExpiry(_)
             | Command::DeleteFiles(_)
             | Command::ReserveIds(_)
             | Command::ReserveInodes(_)

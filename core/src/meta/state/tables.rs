@@ -341,6 +341,8 @@ tables! {
     0x4A DELEGATED_TREES: Table<InodeId, TreeDelegations> => DelegatedTree;
     /// An index of `DELEGATED_TREES`, by delegation.
     0x4B DELEGATION_INDEX: Table<(DelegationId, InodeId), ()> => DelegationIndex;
+    /// When each key's newest certificate expires, in milliseconds since 1970.
+    0xCB KEY_EXPIRIES: Table<KeyId, u64> => KeyExpiry;
     /// The mounts that may have read leases.
     0x46 LEASE_HOLDERS: Table<HolderId, LeaseHolderRecord> => LeaseHolder;
     /// The claims that may have more locks than programs hold, with the receivers of their recalls.

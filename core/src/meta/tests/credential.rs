@@ -1,5 +1,7 @@
 //! Tests the list of credentials: who made each one, and which ones are revoked with their maker.
 
+mod expiry;
+mod mirror_key;
 mod privilege;
 mod recovery;
 

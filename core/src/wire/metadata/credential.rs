@@ -1,6 +1,7 @@
 //! The list of all credentials: everything that gives access to the cluster. See ADR 0054.
 
 use super::Grant;
+use crate::format::Added;
 use crate::id::{KeyId, NodeId, Role};
 use crate::model::{
     AccessKeyInfo, CredentialId, GroupMembership, InvitationInfo, KeyHolder, Maker, Principal,
@@ -178,6 +179,34 @@ pub struct CredentialInfo {
     pub made: Option<WallTime>,
     /// The host on which the credential was created, if known.
     pub host: Option<String>,
+    /// When a key's certificate or an invitation expires, if known.
+    pub expiry: Added<3, Option<KeyExpiry>>,
+}
+
+/// When the newest known certificate of a key expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyExpiry {
+    /// The end of the certificate's validity.
+    pub time: WallTime,
+    /// True if the key may have a later certificate, from before format level 3.
+    pub is_estimate: bool,
+    /// True if `time` has passed, by the leader's clock.
+    pub has_passed: bool,
+}
+
+/// Users' keys that expire soon or have expired, with the details of the most urgent one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpiringKeys {
+    /// Number of keys.
+    pub count: u64,
+    /// The most urgent key.
+    pub key: KeyId,
+    /// Its user.
+    pub holder: KeyHolder,
+    /// True if that user belongs to a mirror.
+    pub is_mirror: bool,
+    /// When that key expires.
+    pub expiry: KeyExpiry,
 }
 
 /// Lists a page of the credentials. An empty page is the last.

@@ -20,6 +20,7 @@ pub const MOUNT_TASKS: &[TaskName] = &[
     TaskName::DirectoryExpiry,
     TaskName::ClaimRetry,
     TaskName::OpenFileCheck,
+    TaskName::WriteReport,
     TaskName::CachedFileCheck,
     TaskName::PageInvalidation,
     TaskName::CacheTrim,

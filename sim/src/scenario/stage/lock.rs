@@ -155,7 +155,8 @@ impl<'s> Stage<'s> {
     /// periodically.
     async fn client_requests(&self, node: NodeName) -> Result<u64, AnyError> {
         self.count_requests(node, |line| {
-            let periodic_methods = ["renew_session", "renew_leases", "find_unchanged"];
+            let periodic_methods =
+                ["renew_session", "renew_leases", "find_unchanged", "report_writes"];
             !periodic_methods.into_iter().any(|method| line.contains(method))
         })
         .await

@@ -51,12 +51,14 @@ The copy becomes what the source is now, even if that is empty or older. Its las
 
 const PROMOTE_HELP: &str = "\
 Examples:
-  dfs-cli mirror promote projects            after `dfs-cli mirror demote` at the source; nothing \
-                            is lost
+  dfs-cli mirror promote projects            after `dfs-cli mirror demote` at the source
   dfs-cli mirror promote projects --force    if the source is gone; its latest changes are missing
 
 With --force, a demoted source also becomes writable again. Never write at both sites: only one \
                             side of such changes can become the tree.";
+
+/// What a target lacks after a forced promotion.
+const FORCED_LOSS: &str = "any later changes at the source are missing";
 
 /// The things that a mirror does not copy, as text for the user.
 const LEFT_OUT: &str = "users, keys, grants, quotas, redundancy, trash, locks, bucket settings, \
@@ -153,6 +155,20 @@ fn interval(text: &str) -> Result<Duration, String> {
         Ok(time)
     } else {
         Err("it must be at least a second".to_owned())
+    }
+}
+
+/// Says what a target lacks after a planned switch, as far as the source knows.
+fn planned_loss(has_interrupted_writes: Option<bool>) -> &'static str {
+    match has_interrupted_writes {
+        Some(false) => "nothing is missing",
+        Some(true) => {
+            "programs were still writing at the source, and what they had not synced is missing; \
+             `dfs-cli mirror demote` there names them"
+        }
+        None => {
+            "that is all that the source stored, but it cannot say whether programs were writing"
+        }
     }
 }
 
@@ -348,7 +364,7 @@ impl PromoteArgs {
 
         // The final step of all three cases below: make the directory writable, and report which
         // snapshot it contains.
-        let promote = async |mirrors: &Mirrors| {
+        let promote = async |mirrors: &Mirrors, loss_note: &str| {
             let status = mirrors.show().await?;
             if status.mirror.is_none() {
                 return Err(super::no_role(&place.directory));
@@ -357,11 +373,6 @@ impl PromoteArgs {
             let snapshot = mirrors.promote(self.force).await?;
             note(format_args!("{} is writable", place.directory));
             if let Some(snapshot) = snapshot {
-                let loss_note = if self.force {
-                    "any later changes at the source are missing"
-                } else {
-                    "nothing is missing"
-                };
                 note(format_args!("it has the state of {} UTC; {loss_note}", utc(snapshot.time)));
 
                 if self.force {
@@ -379,13 +390,13 @@ impl PromoteArgs {
 
         // With `--force`, promote at once, without contacting the source cluster.
         if self.force {
-            return place.run(async |_, _, mirrors| promote(mirrors).await);
+            return place.run(async |_, _, mirrors| promote(mirrors, FORCED_LOSS).await);
         }
 
         self.target.run(async |_, machine_mirror, mirrors| {
             // If this directory is not a mirror's target, it has no source to copy from.
             if mirrors.show().await?.target().is_none() {
-                return promote(mirrors).await;
+                return promote(mirrors, FORCED_LOSS).await;
             }
 
             // Otherwise stop the background service's copying (`take_over`), copy the source's last
@@ -393,7 +404,8 @@ impl PromoteArgs {
             let copy_and_promote =
                 async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
                     mirrors.run_last_round(source, RoundLimits::default(), progress).await?;
-                    promote(mirrors)
+                    let loss_note = planned_loss(mirrors.has_interrupted_writes(source).await?);
+                    promote(mirrors, loss_note)
                         .await
                         .map_err(|failure: Failure| MirrorError::Caller(failure.into()))
                 };

@@ -100,8 +100,17 @@ impl ListArgs {
 /// digits of its key.
 pub(super) fn credential_table<'c>(
     credentials: impl IntoIterator<Item = &'c CredentialInfo>,
-) -> Table<7> {
-    let mut table = Table::new(["OWNER", "HOST", "KEY", "STATE", "KIND", "MADE (UTC)", "MADE BY"]);
+) -> Table<8> {
+    let mut table = Table::new([
+        "OWNER",
+        "HOST",
+        "KEY",
+        "STATE",
+        "KIND",
+        "EXPIRES (UTC)",
+        "MADE (UTC)",
+        "MADE BY",
+    ]);
     for info in credentials {
         let CredentialReport { kind, owner, id, rights, state, maker, maker_key, host, .. } =
             info.into();
@@ -113,6 +122,11 @@ pub(super) fn credential_table<'c>(
             (None, _) => "maker unknown".to_owned(),
         };
         let creation_time = info.made.map_or_else(|| "-".to_owned(), utc);
+        let expiry = match info.expiry.0 {
+            Some(expiry) if expiry.is_estimate => format!("{} or later", utc(expiry.time)),
+            Some(expiry) => utc(expiry.time),
+            None => "-".to_owned(),
+        };
 
         table.row([
             &owner,
@@ -120,6 +134,7 @@ pub(super) fn credential_table<'c>(
             &id,
             &state,
             &kind,
+            &expiry,
             &creation_time,
             &maker,
         ]);

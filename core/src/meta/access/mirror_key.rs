@@ -1,0 +1,88 @@
+//! The requests that a mirror's key may send. See ADR 0108.
+//!
+//! The leader checks this list before it serves a request, so it holds at every format level.
+//! Grants apply in addition.
+
+use super::user_of;
+use crate::meta::cluster::access_key::is_mirror_user;
+use crate::meta::record::Caller;
+use crate::meta::table::{MetadataError, StateReader};
+use crate::refusal::Refusal;
+use crate::wire::metadata::*;
+use crate::wire::request::NAMESPACE;
+use crate::wire::{Request, Requirement};
+
+/// The requests that a mirror needs at both sites, although its grants do not cover them.
+const AT_BOTH_SITES: &[u8] = &[
+    WhoLeads::METHOD,
+    ForwardRequest::METHOD,
+    ProbePorts::METHOD,
+    SetKeyHost::METHOD,
+    ShowTime::METHOD,
+    ShowSettings::METHOD,
+    WhoAmI::METHOD,
+    ListRoots::METHOD,
+    Once::<ChangeSnapshot>::METHOD,
+];
+
+/// The further requests that a mirror needs to write its target.
+const AT_TARGET: &[u8] = &[
+    Once::<OpenSession>::METHOD,
+    RenewSession::METHOD,
+    ResumeSession::METHOD,
+    EndSession::METHOD,
+    SetClaim::METHOD,
+    Once::<ReserveInodes>::METHOD,
+    Once::<SetReplication>::METHOD,
+    ShowSpace::METHOD,
+    ListGrants::METHOD,
+    ListQuotas::METHOD,
+];
+
+/// The requests that a mirror's grants cover, but that can delay other users.
+const LOCKS_AND_LEASES: &[u8] = &[
+    SetClaim::METHOD,
+    CacheClaim::METHOD,
+    FindConflict::METHOD,
+    ReadLeased::METHOD,
+    ChangeBatch::METHOD,
+];
+
+/// Returns true if a mirror's key may send this namespace request at either site.
+#[must_use]
+pub fn is_open_to_mirrors(method: u8) -> bool {
+    use Requirement::{Admin, List, Lookup, Manage, Observer, Read, Role, Token, User, Write};
+
+    match NAMESPACE.requirement(method) {
+        Some(Lookup | List | Read | Write) => !LOCKS_AND_LEASES.contains(&method),
+        Some(Role | Token | User | Manage | Observer | Admin) => AT_BOTH_SITES.contains(&method),
+        // A target of a later release must learn that the request is unknown here.
+        None => true,
+    }
+}
+
+/// Refuses a request that no mirror needs, if the caller is a mirror's user.
+///
+/// # Errors
+/// [`Refusal::NotPermitted`], or [`BucketRefusal::NoSuchAccessKey`] for any request through S3.
+pub fn check_mirror_key(
+    view: &dyn StateReader,
+    caller: &Caller,
+    method: u8,
+) -> Result<(), MetadataError> {
+    let user = match user_of(view, caller) {
+        // Leave an unknown access key to the request's handler, because this state may be stale.
+        Err(MetadataError::Refused(_)) => return Ok(()),
+        user => user?,
+    };
+    if !is_mirror_user(view, &user)? {
+        return Ok(());
+    }
+    if matches!(caller, Caller::Signed { .. }) {
+        return Err(BucketRefusal::NoSuchAccessKey.into());
+    }
+
+    let is_needed = is_open_to_mirrors(method)
+        || (user.starts_with(TARGET_USER_PREFIX) && AT_TARGET.contains(&method));
+    if is_needed { Ok(()) } else { Err(Refusal::NotPermitted.into()) }
+}

@@ -84,7 +84,7 @@ pub use files::leader_share::LeaderShare;
 pub use files::lease::{
     ChangeObserver, ChangeQueue, DeferredChange, LeaseHolder, LostChange, QueueSlot,
 };
-pub use files::listing::{ListedName, Listing};
+pub use files::listing::{ListedName, Listing, SnapshotCheck};
 pub use files::memory::TransferMemory;
 pub use files::object::Objects;
 pub use files::progress::{AlreadyStored, Progress};

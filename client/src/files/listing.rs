@@ -3,14 +3,14 @@
 use crate::files::context::ClientContext;
 use crate::files::error::{ClientError, Subject};
 use crate::files::snapshot_pin::{PathReply, PathRequest};
+use crate::files::tree::Tree;
 use dfs_core::id::CommitNumber;
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
-use dfs_core::wire::metadata::{EntryPage, FileInfo, FindEntry, ListEntry, ListFiles, PassedName};
+use dfs_core::wire::metadata::{EntryPage, FileInfo, ListEntry, ListFiles, PassedName};
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 /// Lists files and directories, sorted by name. Holds only one page of the list in memory.
 ///
@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// be included.
 #[derive(Debug)]
 pub struct Listing {
-    client: Arc<ClientContext>,
+    tree: Tree,
     prefix: NameBytes,
     /// The name after which the next page begins.
     after: Option<NameBytes>,
@@ -27,6 +27,14 @@ pub struct Listing {
     more: bool,
     /// True if the listing skipped a name in a snapshot because it was too long.
     has_omitted: bool,
+    snapshot_check: SnapshotCheck,
+}
+
+/// Detects that a snapshot lost its name between two pages of a recursive listing.
+///
+/// No pin covers a listing of several snapshots, such as that of `.snapshots/` itself.
+#[derive(Debug, Default)]
+pub struct SnapshotCheck {
     /// The last entry of the previous pages, if it is in a snapshot.
     last_in_snapshot: Option<SnapshotEntry>,
 }
@@ -39,15 +47,15 @@ struct SnapshotEntry {
 }
 
 impl Listing {
-    pub(crate) fn new(client: Arc<ClientContext>, prefix: NameBytes) -> Listing {
+    pub(crate) fn new(tree: Tree, prefix: NameBytes) -> Listing {
         Listing {
-            client,
+            tree,
             prefix,
             after: None,
             page: VecDeque::new(),
             more: true,
             has_omitted: false,
-            last_in_snapshot: None,
+            snapshot_check: SnapshotCheck::default(),
         }
     }
 
@@ -94,8 +102,8 @@ impl Listing {
             let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
             let request =
                 ListFiles { prefix: self.prefix.clone(), after: self.after.clone(), limit };
-            let page = self.client.ask_by_path(&request, Subject::Cluster).await?;
-            self.check_same_snapshot(&page).await?;
+            let page = self.tree.client.ask_by_path(&request, Subject::Cluster).await?;
+            self.snapshot_check.check_page(&self.tree, &page).await?;
 
             // Continue after the page's last entry or, if the page is empty, after the name that
             // the leader skipped.
@@ -121,16 +129,18 @@ impl Listing {
 
         Ok(self.page.pop_front().map(ListedName::Entry))
     }
+}
 
-    /// Fails if the snapshot in which the previous page ended has lost its name since then.
+impl SnapshotCheck {
+    /// Checks the listing's next page.
     ///
-    /// No pin covers a listing of several snapshots, such as that of `.snapshots/` itself.
-    async fn check_same_snapshot(&mut self, page: &EntryPage) -> Result<(), ClientError> {
+    /// # Errors
+    /// [`ClientError::SnapshotGone`] if the previous page's last snapshot lost its name.
+    pub async fn check_page(&mut self, tree: &Tree, page: &EntryPage) -> Result<(), ClientError> {
         if let Some(SnapshotEntry { path, snapshot }) = &self.last_in_snapshot
             && page.snapshot() != Some(*snapshot)
         {
-            let request = FindEntry { target: path.clone().into() };
-            let reply = self.client.ask_by_path(&request, Subject::Cluster).await?;
+            let reply = tree.find_with_rights(path.clone()).await?;
             if reply.snapshot() != Some(*snapshot) {
                 return Err(ClientError::SnapshotGone { path: path.clone() });
             }

@@ -140,7 +140,7 @@ impl Tree {
     /// Lists the files whose names begin with `prefix`, sorted by name.
     #[must_use]
     pub fn list(&self, prefix: impl Into<NameBytes>) -> Listing {
-        Listing::new(self.client.clone(), prefix.into())
+        Listing::new(self.clone(), prefix.into())
     }
 
     /// Returns one page of a list of files. [`Tree::list`] requests all pages in turn.

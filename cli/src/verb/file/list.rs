@@ -17,7 +17,7 @@ use dfs_client::report::{
     DeletedFileReport, DeletedListReport, EntryReport, ListReport, OpenUploadReport,
     UploadListReport, chunk_count,
 };
-use dfs_client::{Client, ClientError, NameBytes, Selection};
+use dfs_client::{Client, ClientError, NameBytes, Selection, SnapshotCheck};
 use dfs_core::id::{BlobNumber, InodeId};
 use dfs_core::limit::{LIST_PAGE_MAX, NAME_BYTES_MAX};
 use dfs_core::name::FileName;
@@ -210,6 +210,7 @@ impl CommonArgs {
         let selections =
             if checked_selections.is_empty() { selections } else { &checked_selections[..] };
 
+        let mut snapshot_check = SnapshotCheck::default();
         // Returns one page of entries, and the position of the next page.
         let fetch_page = async |selection: &Selection, after: Option<&NameBytes>, limit| {
             let prefix = selection.text();
@@ -224,7 +225,9 @@ impl CommonArgs {
                     EntryPage { entries: file.into_iter().collect(), ..EntryPage::default() }
                 }
                 _ if self.recursive => {
-                    client.tree().list_page(&ListFiles { prefix, after, limit }).await?
+                    let page = client.tree().list_page(&ListFiles { prefix, after, limit }).await?;
+                    snapshot_check.check_page(client.tree(), &page).await?;
+                    page
                 }
                 _ => {
                     client

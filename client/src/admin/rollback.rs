@@ -19,9 +19,9 @@ use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::count;
 use dfs_core::wire::metadata::{
-    ACCESS_ACL, AttributeChange, Difference, DifferenceKind, DirectoryInfo, DirectorySetting,
-    FileInfo, FileTarget, FileType, KEPT_ROOTS_DIRECTORY, ListEntry, ListLevel, MoveName,
-    PosixPermissions, SNAPSHOTS_DIRECTORY, SetMirroredFacts, SnapshotRefusal,
+    ACCESS_ACL, AttributeChange, BucketRefusal, Difference, DifferenceKind, DirectoryInfo,
+    DirectorySetting, FileInfo, FileTarget, FileType, KEPT_ROOTS_DIRECTORY, ListEntry, ListLevel,
+    MoveName, PosixPermissions, SNAPSHOTS_DIRECTORY, SetMirroredFacts, SnapshotRefusal,
 };
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -845,6 +845,9 @@ impl RollbackRun {
         match result {
             Ok(()) => self.report.removed += 1,
             Err(ClientError::NotFound { .. }) => {}
+            // A bucket with versioning stays at a mirror's target, with its older versions.
+            Err(ClientError::Refused(Refusal::Bucket(BucketRefusal::WrongState)))
+                if self.is_exact() => {}
             // The directory stays, because a directory below it has grants, a quota or snapshots.
             Err(ClientError::Refused(Refusal::DirectoryNotEmpty)) if !self.is_exact() => {}
             Err(error) => return Err(error),

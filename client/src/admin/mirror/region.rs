@@ -10,6 +10,7 @@
 use super::MirrorError;
 use super::walk::{KnownEntry, Walk};
 use crate::files::error::ClientError;
+use crate::files::tree::Tree;
 use dfs_core::id::{InodeId, Revision};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
@@ -71,6 +72,22 @@ pub(super) fn is_kept_roots(name: &[u8]) -> bool {
     name == KEPT_ROOTS_DIRECTORY.as_bytes()
 }
 
+impl Tree {
+    /// Returns true if `entry`, in the directory `parent`, is a bucket with versioning.
+    ///
+    /// Its versions tie it to its name. If the source deletes it, it stays as an empty bucket.
+    pub(super) async fn is_versioned_bucket(
+        &self,
+        parent: InodeId,
+        entry: &ListEntry,
+    ) -> Result<bool, ClientError> {
+        if parent != InodeId::ROOT || matches!(entry, ListEntry::File(_)) {
+            return Ok(false);
+        }
+        Ok(self.find_with_rights(FileTarget::Inode(entry.inode().original())).await?.is_sealed)
+    }
+}
+
 impl Walk<'_> {
     /// Returns the region that begins at the target directory `root`.
     pub(super) async fn open_region(&self, root: InodeId) -> Result<Region, ClientError> {
@@ -117,6 +134,13 @@ impl Walk<'_> {
         trace: Option<&TracedInode>,
     ) -> Result<bool, MirrorError> {
         let is_in_place = live_entry.is_some_and(|entry| entry.inode() == known_entry.live_inode());
+        if !is_in_place
+            && let ListEntry::Directory(copy) = &known_entry.copy
+            && self.target.is_versioned_bucket(copy.parent.original(), &known_entry.copy).await?
+        {
+            return Ok(false);
+        }
+
         if !region.has_versioning {
             return Ok(
                 is_in_place || self.region_in_checkpoint(&known_entry.path).await? == region.root

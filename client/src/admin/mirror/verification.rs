@@ -219,6 +219,10 @@ impl Comparison<'_> {
                 Finding::Entries { directories, path, pairs, next_page } => {
                     pending.extend(next_page);
                     for (name, pair) in pairs {
+                        if self.is_deleted_bucket(directories, &pair).await? {
+                            continue;
+                        }
+
                         let path = NameBytes::concat(&[&path, &name]);
                         let verdict =
                             self.compare_entries(directories, path.clone(), pair, &mut links);
@@ -233,6 +237,31 @@ impl Comparison<'_> {
 
         verification.named.sort();
         Ok(verification)
+    }
+
+    /// Returns true for an empty bucket that only one site has, and keeps for its older versions.
+    async fn is_deleted_bucket(
+        &self,
+        parents: Sides<Revision>,
+        pair: &EntryPair,
+    ) -> Result<bool, MirrorError> {
+        let is_empty = |entry: &ListEntry| matches!(entry, ListEntry::Directory(directory) if directory.entries == 0);
+
+        match (&pair.source, &pair.target) {
+            (Some(entry), None) if is_empty(entry) => {
+                let parent = parents.source.inode.original();
+                self.trees
+                    .source
+                    .is_versioned_bucket(parent, entry)
+                    .await
+                    .map_err(MirrorError::Source)
+            }
+            (None, Some(entry)) if is_empty(entry) => {
+                let parent = parents.target.inode.original();
+                Ok(self.trees.target.is_versioned_bucket(parent, entry).await?)
+            }
+            _ => Ok(false),
+        }
     }
 
     /// Compares the attributes of the root directories, which appear in no listing.

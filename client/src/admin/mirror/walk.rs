@@ -420,10 +420,18 @@ impl<'p> Walk<'p> {
 
         // Free the name if the wrong inode has it.
         if let Some(entry) = &live_entry {
-            let is_copy = match &known_entry {
-                Some(known_entry) => entry.inode() == known_entry.live_inode(),
-                None => self.try_reuse(region, entry, &goal_entry, trace.as_ref()).await?,
-            };
+            // A bucket with versioning cannot give way, so it serves any directory with its name.
+            let must_stay = is_directory(&goal_entry)
+                && self.target.is_versioned_bucket(path.start, entry).await?;
+            if must_stay {
+                known_entry = known_entry.filter(|known| known.live_inode() == entry.inode());
+            }
+
+            let is_copy = must_stay
+                || match &known_entry {
+                    Some(known_entry) => entry.inode() == known_entry.live_inode(),
+                    None => self.try_reuse(region, entry, &goal_entry, trace.as_ref()).await?,
+                };
             if !is_copy {
                 self.make_way(region, &path, entry, &goal_entry).await?;
                 live_entry = None;
@@ -565,7 +573,7 @@ impl<'p> Walk<'p> {
                     Refusal::TooDeep
                     | Refusal::NameTooLong
                     | Refusal::CrossesMark
-                    | Refusal::Bucket(BucketRefusal::Sealed),
+                    | Refusal::Bucket(BucketRefusal::Sealed | BucketRefusal::WrongState),
                 )),
             ) => Ok(None),
             Err(error) => Err(error),
@@ -614,6 +622,12 @@ impl<'p> Walk<'p> {
         match self.target.open_in_snapshot(&request).await?.entry {
             Some(copy) if is_directory(&copy) == is_directory(goal_entry) => {
                 Ok(Some(KnownEntry { in_base, commit: trace.commit, copy, path: name }))
+            }
+            // While the source was a target, it may have kept a bucket that this site had deleted.
+            None if is_directory(goal_entry)
+                && self.plan.goal_root.inode.original() == InodeId::ROOT =>
+            {
+                Ok(None)
             }
             _ => Err(MirrorError::Differs),
         }
@@ -667,7 +681,9 @@ impl<'p> Walk<'p> {
         path: &FilePath,
         entry: &ListEntry,
     ) -> Result<(), MirrorError> {
-        if !region.has_versioning {
+        if self.target.is_versioned_bucket(path.start, entry).await? {
+            self.remove_entries(entry.inode()).await?;
+        } else if !region.has_versioning {
             self.move_aside(region, path, entry.inode()).await?;
         } else if is_directory(entry) {
             self.remove_recursively(path.clone(), entry.inode()).await?;
@@ -853,6 +869,14 @@ impl<'p> Walk<'p> {
     ///
     /// The cluster keeps a directory that has snapshots, under another name.
     async fn remove_recursively(&self, path: FilePath, inode: InodeId) -> Result<(), ClientError> {
+        self.remove_entries(inode).await?;
+
+        let when_empty = false;
+        self.target.remove_directory(path, when_empty, Some(inode)).await
+    }
+
+    /// Deletes everything below a directory, except what is kept for its snapshots.
+    async fn remove_entries(&self, inode: InodeId) -> Result<(), ClientError> {
         let request = ListLevel {
             start: inode,
             prefix: NameBytes::default(),
@@ -866,8 +890,7 @@ impl<'p> Walk<'p> {
             entries
                 .retain(|entry| !(is_directory(entry) && is_kept_roots(name_of(entry).as_bytes())));
             if entries.is_empty() {
-                let when_empty = false;
-                return self.target.remove_directory(path, when_empty, Some(inode)).await;
+                return Ok(());
             }
 
             let mut files = Vec::new();

@@ -155,9 +155,11 @@ impl BackupSource {
             Some(until) if (first..=last).contains(&until) => {
                 Ok(BackupContent { last: until, ..content })
             }
-            _ if !is_whole => Err(damage),
-            Some(_) => Err(BackupDefect::OutOfRange { first, last }),
-            None => Ok(BackupContent { last, ..content }),
+            Some(until) if is_whole || until < first => {
+                Err(BackupDefect::OutOfRange { first, last })
+            }
+            None if is_whole => Ok(BackupContent { last, ..content }),
+            _ => Err(damage),
         })
     }
 

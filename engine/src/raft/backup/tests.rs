@@ -186,6 +186,8 @@ fn a_damaged_chain_restores_an_earlier_point_only_on_request() {
         assert_eq!(check(&holder.read(), named_last, None), Err(defect));
         assert_eq!(check(&holder.read(), named_last, Some(11)), Err(defect));
         assert_eq!(check(&holder.read(), named_last, Some(10)), Ok(10));
+        let too_early = check(&holder.read(), named_last, Some(0));
+        assert!(matches!(too_early, Err(BackupDefect::OutOfRange { last: 10, .. })));
     }
 }
 

@@ -66,7 +66,7 @@ pub use admin::invitation::{InvalidInvitation, Invitation};
 pub use admin::joining::Joining;
 pub use admin::mirror::{
     ComparedBytes, DescribeMirrorError, MirrorDifference, MirrorError, MirrorRunner,
-    MirrorVerification, Mirrors, RoundLimits, RoundProgress, TargetOptions,
+    MirrorVerification, Mirrors, Preparation, RoundLimits, RoundProgress, TargetOptions,
 };
 pub use admin::references::{AppliedReplication, KeptCopies, ReferenceListing};
 pub use admin::restoring::{EarlierOperation, Restoration, RestoreScope};

@@ -157,6 +157,7 @@ impl Cost {
                 "meta remove",
                 "upgrade status",
                 "mirror allow",
+                "mirror prepare",
                 "mirror status",
                 "mirror set",
                 "mirror pause",

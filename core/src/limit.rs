@@ -305,6 +305,21 @@ pub const SNAPSHOT_NAME_BYTES_MAX: usize = 64;
 
 /// Maximum number of users whose mirrors copy one directory.
 pub const MIRROR_USERS_MAX: usize = 4;
+
+/// Maximum size of a target's record of its source's setup. A user with a home takes about 1 KiB.
+pub const SETUP_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// Maximum size of one entry of a setup, and of the entries in one message.
+pub const SETUP_ENTRY_BYTES_MAX: usize = 512 * 1024;
+
+/// What each entry of a setup counts in addition to its encoded size. This bounds their number.
+pub const SETUP_ENTRY_OVERHEAD_BYTES: usize = 160;
+
+/// Maximum number of a setup's entries that one log entry changes.
+pub const SETUP_CHANGES_MAX: usize = 256;
+
+/// Maximum number of pages that a mirror reads of its source's setup.
+pub const SETUP_PAGES_MAX: usize = 2000;
 /// Maximum number of snapshots that one mirror keeps at its source.
 pub const MIRROR_SNAPSHOTS_MAX: usize = 3;
 /// Maximum number of replaced checkpoints that a mirror's target keeps for their readers.

@@ -140,6 +140,12 @@ impl<'m> MachineMirror<'m> {
         Ok(MachineMirror { world, machine, host: file.name, admin, directory })
     }
 
+    /// Returns the administrator's client of this machine's cluster.
+    #[must_use]
+    pub fn admin(&self) -> &Client {
+        self.admin
+    }
+
     /// Returns the client API for mirror operations on the target directory.
     fn mirrors(&self) -> Mirrors {
         self.admin.mirrors(self.directory.clone())

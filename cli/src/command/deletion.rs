@@ -24,7 +24,7 @@ pub struct DeletionArgs {
 impl DeletionArgs {
     /// Prints `deletions`, and fails unless there are none or the user accepts them.
     pub async fn confirm(&self, world: &World, deletions: &[Deletion]) -> Result<(), Failure> {
-        deletions.iter().flat_map(lines).for_each(note);
+        print_deletions(deletions);
         if deletions.is_empty() || self.yes {
             return Ok(());
         }
@@ -39,6 +39,11 @@ impl DeletionArgs {
             Err(Failure::new(FailureKind::Other, "nothing was changed"))
         }
     }
+}
+
+/// Lists the data that a change would delete, on standard error.
+pub fn print_deletions(deletions: &[Deletion]) {
+    deletions.iter().flat_map(lines).for_each(note);
 }
 
 /// Formats a deletion as a heading, and one indented line for each item.

@@ -19,8 +19,8 @@ use dfs_client::report::{
     UserRightsReport, VerifyReport, WhoamiReport, WhyReport,
 };
 use dfs_client::report::{
-    DifferenceReport, ErasureReport, MirrorReport, MirrorVerifyReport, RollbackReport, ScansReport,
-    SnapshotRootReport,
+    DifferenceReport, ErasureReport, MirrorReport, MirrorVerifyReport, PreparationReport,
+    RollbackReport, ScansReport, SnapshotRootReport,
 };
 use dfs_client::sample::{directory_info, file_info};
 use dfs_core::time::{FileTime, WallTime};
@@ -125,6 +125,7 @@ fn sections() -> Vec<Section> {
             .prints::<RollbackReport>("One line. `--dry-run` prints the lines of `snapshot diff`."),
         Section::new("erasure status").prints::<ErasureReport>("One object."),
         Section::new("mirror status").prints::<MirrorReport>("One line per directory."),
+        Section::new("mirror prepare").prints::<PreparationReport>("One object."),
         Section::new("mirror verify").prints::<MirrorVerifyReport>("One object."),
         Section::new("purge").prints::<PurgeReport>("One line."),
         Section::new("stat FILE").prints::<StatReport>("One object."),

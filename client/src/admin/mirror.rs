@@ -19,14 +19,17 @@ mod directories;
 mod equality;
 mod leftovers;
 mod obstacle;
+mod preparation;
 mod region;
 mod round;
 mod runner;
+mod setup;
 mod sides;
 mod verification;
 mod walk;
 mod writers;
 
+pub use preparation::Preparation;
 pub use round::{RoundLimits, RoundProgress};
 pub use runner::{DescribeMirrorError, MirrorRunner};
 pub use verification::{ComparedBytes, MirrorDifference, MirrorVerification};

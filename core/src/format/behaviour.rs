@@ -99,6 +99,8 @@ pub enum Behaviour {
     SkipsReplacedBase,
     /// A mirror's target can have versioning, and directories with snapshots of their own.
     TargetsKeepHistory,
+    /// A mirror's target records the setup of its source, and a source notes when that changes.
+    MirrorSetups,
     /// One undo snapshot of each directory may exceed the limits. Snapshots record their data size.
     UndoSnapshots,
     /// A mirror's checkpoint outlasts an empty round, and a replaced one stays while it is read.
@@ -141,6 +143,7 @@ impl Behaviour {
             | Behaviour::KeepsFilesPrivate
             | Behaviour::ListsPrivileges
             | Behaviour::MirrorsMarkedDirectories
+            | Behaviour::MirrorSetups
             | Behaviour::PoliciesFollowPaths
             | Behaviour::ReadLeases
             | Behaviour::ReportsQuotaPurges

@@ -22,6 +22,7 @@ mod lock;
 pub mod lost_claim;
 pub mod mirror;
 pub mod mirror_key;
+mod mirror_setup;
 pub mod mirrored_directory;
 mod mirrored_object;
 mod object;

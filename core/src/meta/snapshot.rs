@@ -11,3 +11,4 @@ pub mod role;
 pub mod root;
 pub mod round;
 pub mod schedule;
+pub mod setup;

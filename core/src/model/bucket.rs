@@ -305,6 +305,20 @@ pub enum BucketChange {
     Policy(Option<BucketPolicy>),
 }
 
+impl BucketChange {
+    /// Returns the change that removes this setting, or `None` if it cannot be removed.
+    #[must_use]
+    pub fn cleared(&self) -> Option<BucketChange> {
+        match self {
+            BucketChange::Lifecycle(_) => Some(BucketChange::Lifecycle(Vec::new())),
+            BucketChange::Cors(_) => Some(BucketChange::Cors(Vec::new())),
+            BucketChange::Tags(_) => Some(BucketChange::Tags(BTreeMap::new())),
+            BucketChange::Policy(_) => Some(BucketChange::Policy(None)),
+            BucketChange::Versioning(_) | BucketChange::Locking(_) | BucketChange::Acl(_) => None,
+        }
+    }
+}
+
 impl fmt::Display for BucketChange {
     /// Shows the name of the setting.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -19,6 +19,7 @@ mod forward;
 mod joining;
 mod listing;
 mod mirror;
+mod mirror_setup;
 mod mirrored_directory;
 mod object;
 mod once;
@@ -47,6 +48,7 @@ pub use forward::*;
 pub use joining::*;
 pub use listing::*;
 pub use mirror::*;
+pub use mirror_setup::*;
 pub use mirrored_directory::*;
 pub use object::*;
 pub use once::Once;
@@ -63,6 +65,7 @@ pub use writer::*;
 
 pub use crate::model::delegation::*;
 pub use crate::model::mirror::*;
+pub use crate::model::mirror_setup::*;
 pub use crate::model::session::{
     CacheClaim, DropUnusedClaims, EndSession, Lock, LockKind, LockMode, OpenSession, ResumeSession,
     SetClaim,

@@ -198,6 +198,10 @@ crate::requests! {
         167 list_deleted_settings ListDeletedSettings => Vec<DeletedSettings> [Admin, Metadata] Admin;
         168 report_writes   ReportWrites             => bool              [Client, Metadata] User;
         169 list_writers    ListWriters              => SourceWriters     [Client, Metadata] List;
+        170 describe_setup  DescribeSetup            => SetupPage         [Client, Metadata] Read;
+        171 show_recorded_setup ShowRecordedSetup    => RecordedPage      [Client, Metadata] Write;
+        172 record_setup    Once<RecordSetup>        => ()                [Client, Metadata] Write;
+        173 record_prepared Once<RecordPrepared>     => ()                [Admin, Metadata]  Admin;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

@@ -27,6 +27,7 @@ calls! {
     ListCredentials, ShowAdmission, Once<AdmitKey>, SkipRevocationLists, SetKeyHost, ReportRevocations,
     FindUnchanged, Once<ChangeOwner>, ExcuseMembers, ReportHost, ReportOverload, ResumeSession,
     ReportWrites, ListWriters,
+    DescribeSetup, ShowRecordedSetup, Once<RecordSetup>, Once<RecordPrepared>,
     PrepareSnapshots, Once<CreateSnapshot>, Once<ChangeSnapshot>, Once<SetSnapshotSchedule>, ListRoots, ListSnapshots, DiffSnapshots, OpenInSnapshot, ListInSnapshot,
     StartLeases, RenewLeases, EndLeases, ReadLeased, ServeHolder, ChangeBatch, ListDelegations, Once<ReportStoppedQueue>,
     Once<ChangeMirror>, ShowMirror, Once<TakeMirrorSnapshot>, Once<AdvanceMirror>, Once<SetMirroredFacts>, TraceInode, ReportMirror, Once<RecordMirrorCopy>,

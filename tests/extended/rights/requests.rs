@@ -9,8 +9,8 @@ mod gateway;
 use crate::permissions::all_calls;
 use dfs_core::id::Revision;
 use dfs_core::id::{
-    ChunkId, ChunkIndex, Epoch, GroupIndex, HolderId, InodeId, MountId, OperationId, RequestId,
-    Role, SessionId, UploadNonce,
+    ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex, HolderId, InodeId, MountId, OperationId,
+    RequestId, Role, SessionId, SnapshotId, UploadNonce,
 };
 use dfs_core::limit::READ_TOKEN_MS;
 use dfs_core::name::FileName;
@@ -541,6 +541,33 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
         case(By::Id, CheckCopies { blob: chunk.blob, copies: vec![], token }),
         case(By::Id, OpenInSnapshot { start: snapshot_root, name: Some(name("secret-file")) }),
         case(By::Id, ListInSnapshot { directory: snapshot_root, after: None, limit: 9 }),
+        case(
+            By::Id,
+            DescribeSetup {
+                root: fixture.directory,
+                snapshot: None,
+                known_stamp: None,
+                cursor: SetupCursor::Start,
+            },
+        ),
+        case(
+            By::Id,
+            ShowRecordedSetup { root: fixture.directory, part: RecordedPart::AsSent, after: None },
+        ),
+        case(
+            By::Id,
+            fixture.once(RecordSetup {
+                root: fixture.directory,
+                snapshot: SnapshotId(1),
+                removed: vec![],
+                entries: vec![],
+                version: SetupVersion {
+                    source: MirrorSource { cluster: ClusterId(1), root: InodeId::ROOT },
+                    stamp: None,
+                    is_complete: true,
+                },
+            }),
+        ),
         case(By::Id, TraceInode { revision: snapshot_root }),
         case(By::Id, ListMarkedCopies { root: fixture.directory, after: None, limit: 9 }),
         case(By::Id, fixture.once(RecordOriginals { root: fixture.directory, pairs: vec![] })),

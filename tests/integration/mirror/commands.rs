@@ -33,6 +33,36 @@ fn wait_for_failure(cluster: &Cluster, advice: &str) {
     });
 }
 
+/// Checks that `mirror prepare` adds and withdraws the source's users and grants, once confirmed.
+fn prepare_follows_the_source(source: &Cluster, target: &Cluster) {
+    let wait_for_plan = |line: &str| {
+        wait_until(line, || run(target, "mirror prepare projects --dry-run").stdout.contains(line));
+    };
+    for line in [
+        "users add ann --uid 2001 --home projects/ann --no-file",
+        "users add outsider --no-file",
+        "groups add lab ann",
+        "grant / --group lab --allow list",
+        "quota projects/ann --files 50",
+    ] {
+        run(source, line).succeeds();
+    }
+
+    wait_for_plan("quota of 50 files on projects/ann");
+    run(target, "mirror prepare projects").fails(2, "--yes");
+    assert_eq!(status(target)["setup_differences"], 6);
+
+    let plan = run(target, "mirror prepare projects --yes").succeeds().stdout;
+    assert!(plan.contains("list to group lab on projects") && !plan.contains("outsider"), "{plan}");
+    assert_eq!(status(target)["setup_differences"], 0);
+
+    run(source, "users remove ann --yes").succeeds();
+    wait_for_plan("disable    user ann");
+    let plan = run(target, "mirror prepare projects --yes").succeeds().stdout;
+    assert!(plan.contains("withdraw   grant of list,read,write,manage to user ann"), "{plan}");
+    assert_eq!(status(target)["setup_differences"], 0);
+}
+
 #[test]
 fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     let [first, second] = two_clusters();
@@ -61,6 +91,8 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     run(&second, &format!("mirror add twin --from {invitation}"))
         .fails(6, "projects is a mirror of that source already");
     run(&second, "stat twin").fails(3, "no such");
+
+    prepare_follows_the_source(&first, &second);
 
     // The mirror catches up after the target was offline.
     second.launcher(&["down"]).succeeds();

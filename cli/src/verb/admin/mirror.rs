@@ -1,5 +1,6 @@
 //! `mirror`: keeps a copy of a directory in another cluster, and switches between the sites.
 
+mod prepare;
 mod target;
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
@@ -19,6 +20,7 @@ use dfs_client::{Client, ClientError, MirrorError, Mirrors, World};
 use dfs_core::wire::metadata::{
     InvitedRole, JoinRefusal, MirrorChange, MirrorRefusal, SourceWriter,
 };
+use prepare::{PrepareArgs, SetupSummary};
 use std::time::Duration;
 use target::{AddArgs, PaceArgs, PromoteArgs, ResyncArgs, VerifyArgs};
 
@@ -26,6 +28,7 @@ const EXAMPLES: &str = "\
 Examples:
   dfs-cli mirror allow projects site-b             at the source; prints an invitation
   dfs-cli mirror add projects --from INVITATION    on a machine of the target, which pulls
+  dfs-cli mirror prepare projects                  at the target: users, grants, quotas and buckets
   dfs-cli mirror status
   dfs-cli mirror demote projects                   a planned switch: at the source, and then
   dfs-cli mirror promote projects                  at the target; --force if the source is gone
@@ -55,6 +58,8 @@ enum MirrorVerb {
     Allow(AllowArgs),
     /// Make a directory the copy of one at another site
     Add(AddArgs),
+    /// Give a target the users, groups, grants, quotas and buckets of its source
+    Prepare(PrepareArgs),
     /// Show the lag, the progress and the last error
     #[command(after_help = EXAMPLES)]
     Status(StatusArgs),
@@ -146,6 +151,7 @@ impl MirrorArgs {
                 .place
                 .run(async |_, client, mirrors| arguments.allow(client, mirrors).await),
             MirrorVerb::Add(arguments) => arguments.run(),
+            MirrorVerb::Prepare(arguments) => arguments.run(),
             MirrorVerb::Status(arguments) => arguments.run(),
             MirrorVerb::Set(arguments) => {
                 arguments.place.run(async |_, _, mirrors| arguments.pace.apply(mirrors).await)
@@ -222,25 +228,39 @@ impl AllowArgs {
 impl StatusArgs {
     /// Prints the status of the given directory's mirror, or of all mirrors.
     fn run(&self) -> Result<(), Failure> {
-        let fetch = async |_: &World, client: &Client| match &self.directory {
-            Some(path) => Ok(vec![client.mirrors(path.name.clone()).show().await?]),
-            None => Ok(client.tree().mirrors().await?),
-        };
-        let mut statuses =
-            run_with_client(|world| self.cluster.of(&self.directory)?.client(world), fetch)?;
-        statuses.retain(|status| status.mirror.is_some());
+        let fetch = async |_: &World, client: &Client| {
+            let statuses = match &self.directory {
+                Some(path) => vec![client.mirrors(path.name.clone()).show().await?],
+                None => client.tree().mirrors().await?,
+            };
 
-        match (&self.directory, &statuses[..]) {
+            let mut mirrors = Vec::new();
+            for status in statuses.into_iter().filter(|status| status.mirror.is_some()) {
+                let setup = SetupSummary::of(client, &status).await;
+                mirrors.push((status, setup));
+            }
+            Ok(mirrors)
+        };
+        let mirrors =
+            run_with_client(|world| self.cluster.of(&self.directory)?.client(world), fetch)?;
+
+        match (&self.directory, &mirrors[..]) {
             (Some(path), []) => Err(no_role(path)),
-            _ if self.json => print_lines(statuses.iter().map(MirrorReport::from)),
+            _ if self.json => print_lines(mirrors.iter().map(|(status, setup)| MirrorReport {
+                setup_differences: setup.as_ref().and_then(|setup| setup.differences),
+                ..MirrorReport::from(status)
+            })),
             (None, []) => {
                 note("there is no mirror; see `dfs-cli mirror --help`");
                 Ok(())
             }
             _ => {
-                let sections: Vec<String> =
-                    statuses.iter().map(|status| labelled(mirror_details(status))).collect();
-                print(sections.join("\n"))
+                let sections = mirrors.iter().map(|(status, setup)| {
+                    let mut lines = mirror_details(status);
+                    lines.extend(setup.as_ref().map(|setup| ("setup", setup.text.clone())));
+                    labelled(lines)
+                });
+                print(sections.collect::<Vec<_>>().join("\n"))
             }
         }
     }

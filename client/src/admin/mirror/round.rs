@@ -238,11 +238,29 @@ impl Mirrors {
     ///
     /// The *base* is the source snapshot that was copied last, and the *goal* is the one to copy
     /// now. Returns the goal, which the target's [`LATEST_SNAPSHOT`] then equals. The future can be
-    /// dropped at any time; the next call resumes the round.
+    /// dropped at any time; the next call resumes the round. It also records the source's setup.
     ///
     /// # Errors
     /// Any name that cannot be copied fails the round.
     pub async fn run_round(
+        &self,
+        source: &Client,
+        limits: RoundLimits,
+        progress: &RoundProgress,
+    ) -> Result<MirrorGoal, MirrorError> {
+        let outcome = self.copy_snapshot(source, limits, progress).await;
+
+        // The source may have raised a quota that stops the round here. Record the new one, so that
+        // `mirror prepare` can offer it.
+        let local_error = outcome.as_ref().err().and_then(MirrorError::local);
+        if outcome.is_ok() || local_error.is_some_and(|error| error.kind() == ErrorKind::Quota) {
+            Box::pin(self.record_setup(source)).await?;
+        }
+        outcome
+    }
+
+    /// Chooses the goal of a round, and copies it.
+    async fn copy_snapshot(
         &self,
         source: &Client,
         limits: RoundLimits,

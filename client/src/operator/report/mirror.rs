@@ -48,6 +48,9 @@ pub struct MirrorReport {
     pub error: Option<String>,
     /// How to fix the error.
     pub advice: Option<String>,
+    /// Number of changes that `mirror prepare` would make or refuse. Only `mirror status` has it,
+    /// for administrators.
+    pub setup_differences: Option<u64>,
     /// Time since the last verification.
     pub verified_ago_ms: Option<u64>,
     /// Number of differences that the last verification found.
@@ -174,6 +177,7 @@ impl From<&MirrorStatus> for MirrorReport {
             done_bytes: work.map(|work| work.bytes),
             error: failure.map(|failure| failure.message.clone()),
             advice: failure.map(|failure| failure.advice.clone()),
+            setup_differences: None,
             verified_ago_ms: last_verification
                 .map(|verdict| whole_milliseconds(status.now.since(verdict.time))),
             differences: last_verification.map(|verdict| verdict.differences),

@@ -291,7 +291,7 @@ pub(super) fn existing(view: &dyn StateReader, user: &str) -> Result<UserRecord,
 }
 
 /// Converts a user's stored record into the form that replies use.
-fn info(name: String, record: UserRecord) -> UserInfo {
+pub(super) fn info(name: String, record: UserRecord) -> UserInfo {
     let UserRecord { groups, buckets_max, settings, home, .. } = record;
     UserInfo { name, groups: groups.into_iter().collect(), buckets_max, settings, home }
 }

@@ -155,6 +155,10 @@ impl RowKind {
             | TableId::FormerBucketCount
             | TableId::Origin
             | TableId::MadeOn
+            | TableId::Setup
+            | TableId::SetupEntry
+            | TableId::PreparedItem
+            | TableId::SetupStamp
             | TableId::UsedKey
             | TableId::KeyExpiry
             | TableId::WaitingKey

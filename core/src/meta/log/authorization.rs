@@ -69,6 +69,7 @@ impl Command {
             | Command::SetNote(_)
             | Command::AddUser(_)
             | Command::SetUpUser(_)
+            | Command::RecordPrepared(_)
             | Command::ChangeUser(_)
             | Command::SetBucketOwner(_)
             | Command::RemoveUser(_)
@@ -122,6 +123,7 @@ impl Command {
                 access.require(&request.directory, Right::List | Right::Read)
             }
             Command::AdvanceMirror(request) => access.require(&request.directory, Right::Write),
+            Command::RecordSetup(request) => access.may_use_recorded_setup(request.root),
             Command::SetMirroredFacts(request) => {
                 access.require(&FileTarget::Inode(request.inode), Right::Write)
             }

@@ -59,7 +59,7 @@ use crate::meta::replica::{coding, receipt, surplus};
 use crate::meta::session::{claim, expired, lifetime};
 use crate::meta::snapshot::checkpoint::{self, RecordCheckpointRead};
 use crate::meta::snapshot::schedule::RunSchedule;
-use crate::meta::snapshot::{catalog, mirror_copy, role, root, round, schedule};
+use crate::meta::snapshot::{catalog, mirror_copy, role, root, round, schedule, setup};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{attribute, deleted, directory, link, quota, removal, rename, replication};
@@ -76,9 +76,9 @@ use crate::model::{
     DirectoryInfo, EndSession, EventPlace, ExchangeNames, ExcuseMembers, FileInfo, GivenUp, Home,
     ImportKeySecret, KeySecret, ListEntry, MakeDirectory, MakeLink, MapUpload, MoveName, MovedName,
     MultipartId, ObjectVersion, OpenSession, PrivateKey, Purge, Purged, PutDirectory, RaiseLevel,
-    RemoveBucket, RemoveDirectory, RemoveHost, RemoveUser, RequestKey, ReserveInodes,
-    RevokeAccessKey, RevokeInvitation, RevokeIssuers, Revoked, SetAttributes, SetBucketLimit,
-    SetClaim, SetIssuer, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota,
+    RecordPrepared, RecordSetup, RemoveBucket, RemoveDirectory, RemoveHost, RemoveUser, RequestKey,
+    ReserveInodes, RevokeAccessKey, RevokeInvitation, RevokeIssuers, Revoked, SetAttributes,
+    SetBucketLimit, SetClaim, SetIssuer, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota,
     SetReferenceCopies, SetReplication, SkipRevocationLists, StoredObject,
 };
 use crate::model::{
@@ -299,6 +299,8 @@ commands! {
     repeatable RevokeDelegation => (),             delegation::lifetime::revoke;
     repeatable ForgetDelegations => (),            delegation::lifetime::forget;
     once       ReportStoppedQueue => (),           delegation::lifetime::report_stopped_queue;
+    once       RecordSetup     => (),              setup::record;
+    once       RecordPrepared  => (),              setup::record_prepared;
     repeatable RecordScan      => (),              scan::record;
     repeatable AdvanceCensus   => (),              census::advance;
     once       RecordMirrorCopy => (),             mirror_copy::record;
@@ -368,6 +370,7 @@ impl Command {
             | Command::ChangeSnapshot(_)
             | Command::AdvanceMirror(_) => SNAPSHOT_ROWS_PER_ENTRY_MAX,
             Command::SetMembership(SetMembership { users, .. }) => users.len(),
+            Command::RecordSetup(request) => request.removed.len() + request.entries.len(),
             Command::TakeClaims(TakeClaims { claims }) => claims.len(),
             Command::CheckedBatch(batch) => match batch.delegation {
                 DelegationStep::Return(_) => batch.changes.len() + DELEGATED_DIRECTORIES_MAX,
@@ -520,6 +523,13 @@ impl fmt::Display for Command {
             }
             Command::RecordOriginals(RecordOriginals { root, pairs }) => {
                 write!(f, "record {} originals in the mirror of inode {root}", pairs.len())
+            }
+            Command::RecordSetup(RecordSetup { root, entries, .. }) => {
+                write!(f, "record {} entries of the setup of directory {root}", entries.len())
+            }
+            Command::RecordPrepared(RecordPrepared { root, item, is_prepared }) => {
+                let verb = if *is_prepared { "remember" } else { "forget" };
+                write!(f, "{verb} that {:?} was prepared for directory {root}", item.key())
             }
             Command::SetQuota(SetQuota { target, change }) => {
                 write!(f, "set the quota of {target} to {change:?}")

@@ -125,6 +125,8 @@ impl Command {
             | Command::AddLeaseHolder(_)
             | Command::RemoveLeaseHolders(_)
             | Command::RecordScan(_)
+            | Command::RecordSetup(_)
+            | Command::RecordPrepared(_)
             | Command::UncountCopies(_)
             | Command::UncountSpreadCopies(_)
             | Command::AdvanceCoding(_)

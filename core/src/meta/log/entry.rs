@@ -15,6 +15,7 @@ use crate::meta::inode::{fence, reclaimable};
 use crate::meta::record::{Caller, RequestRecord};
 use crate::meta::replica::census;
 use crate::meta::session::lifetime;
+use crate::meta::snapshot::setup;
 use crate::meta::state::Transaction;
 use crate::meta::table::{Changes, MetadataError, StateError, StateOverlay, StateReader};
 use crate::meta::tree::policy;
@@ -219,6 +220,7 @@ impl Entry {
 
         // Refuse changes to read-only mirrors, and enforce the quotas.
         fence::settle(tx)?;
+        setup::update_stamp(tx)?;
         reclaimable::settle(tx)?;
 
         // A result of the wrong type means that a different request used the same id.

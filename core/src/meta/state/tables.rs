@@ -15,8 +15,8 @@ use crate::meta::record::{
     FileClaims, FormerName, FreedBlob, GroupRecord, HostRecord, IndexProgress, IndexedGrant,
     InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion, MultipartRecord, NodeRecord,
     OldVersion, OriginRecord, OriginalRecord, ReceiptRecord, RecoveryRecord, ReplacedSigners,
-    RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord,
-    TreeUsage, UploadRecord, UserRecord,
+    RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, SetupEntryRecord,
+    SetupRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord, UserRecord,
 };
 use crate::meta::record::{
     CensusRecord, DelegationRecord, ExpiredLocks, ExpiredSession, LeaseHolderRecord, OldClients,
@@ -26,7 +26,7 @@ use crate::meta::record::{
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{
     BucketInfo, BucketName, CredentialId, DeletedSettings, Event, InvitationInfo, KeyHolder,
-    MultipartId, PartInfo, Principal, Quota, Revoked, Rights,
+    MultipartId, PartInfo, Principal, Quota, Revoked, Rights, SetupItem,
 };
 use crate::model::{HostDescription, SnapshotInfo};
 use crate::name::NameBytes;
@@ -347,6 +347,14 @@ tables! {
     0x46 LEASE_HOLDERS: Table<HolderId, LeaseHolderRecord> => LeaseHolder;
     /// The claims that may have more locks than programs hold, with the receivers of their recalls.
     0x4F CACHED_CLAIMS: Table<(SessionId, InodeId), HolderId> => CachedClaim;
+    /// The current and former targets that have recorded the setup of their source.
+    0xC6 SETUPS: Table<InodeId, SetupRecord> => Setup;
+    /// The entries of these records, by target and item.
+    0xC7 SETUP_ENTRIES: Table<(InodeId, u128), SetupEntryRecord> => SetupEntry;
+    /// The items that `mirror prepare` made, by target and item.
+    0xC8 PREPARED_ITEMS: Table<(InodeId, u128), SetupItem> => PreparedItem;
+    /// The next commit number at the last change of any setup. Updated only while mirrors exist.
+    0xCF SETUP_STAMP: Table<(), CommitNumber> => SetupStamp;
     /// The numbers of chunks by the failures that they survive.
     0xB2 CENSUS: Table<(), CensusRecord> => Census;
     /// The replicas that the census has counted, by node and store generation.
@@ -432,6 +440,9 @@ versions! {
     SecretRecord: 3;
     SessionRecord: 2;
     SettingsRecord: 1, 2 at THIRD;
+    SetupEntryRecord: 1;
+    SetupItem: 1;
+    SetupRecord: 1;
     SnapshotInfo: 1, 2 at THIRD;
     StoreCensus: 1;
     TrashKey: 1;

@@ -6,6 +6,8 @@ mod checkpoint;
 mod history;
 mod marks;
 
+mod setup;
+
 use super::access::user;
 use super::quota::{assert_over_quota, bytes};
 use super::recovery::recover;

@@ -3,6 +3,7 @@
 //! They need the key for the source cluster, which is stored on that machine.
 
 use super::DirectoryArgs;
+use super::prepare::SetupSummary;
 use crate::command::deletion::DeletionArgs;
 use crate::command::machine_options::MachineArgs;
 use crate::command::name_argument::directory_name;
@@ -283,6 +284,7 @@ impl AddArgs {
                 invitation.cluster
             ));
             note(format_args!("not copied: {LEFT_OUT}"));
+            note("after the first round, `dfs-cli mirror prepare` offers the users, grants, quotas and buckets");
             note("the service of this machine runs the mirror; see `dfs-cli mirror status`");
             Ok(())
         })
@@ -364,7 +366,7 @@ impl PromoteArgs {
 
         // The final step of all three cases below: make the directory writable, and report which
         // snapshot it contains.
-        let promote = async |mirrors: &Mirrors, loss_note: &str| {
+        let promote = async |client: &Client, mirrors: &Mirrors, loss_note: &str| {
             let status = mirrors.show().await?;
             if status.mirror.is_none() {
                 return Err(super::no_role(&place.directory));
@@ -385,18 +387,22 @@ impl PromoteArgs {
                     note(format_args!("that state is {} old", span(age)));
                 }
             }
+            if let Some(setup) = SetupSummary::of(client, &status).await {
+                note(format_args!("setup: {}", setup.text));
+            }
             Ok(())
         };
 
         // With `--force`, promote at once, without contacting the source cluster.
         if self.force {
-            return place.run(async |_, _, mirrors| promote(mirrors, FORCED_LOSS).await);
+            return place
+                .run(async |_, client, mirrors| promote(client, mirrors, FORCED_LOSS).await);
         }
 
         self.target.run(async |_, machine_mirror, mirrors| {
             // If this directory is not a mirror's target, it has no source to copy from.
             if mirrors.show().await?.target().is_none() {
-                return promote(mirrors, FORCED_LOSS).await;
+                return promote(machine_mirror.admin(), mirrors, FORCED_LOSS).await;
             }
 
             // Otherwise stop the background service's copying (`take_over`), copy the source's last
@@ -405,7 +411,7 @@ impl PromoteArgs {
                 async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
                     mirrors.run_last_round(source, RoundLimits::default(), progress).await?;
                     let loss_note = planned_loss(mirrors.has_interrupted_writes(source).await?);
-                    promote(mirrors, loss_note)
+                    promote(machine_mirror.admin(), mirrors, loss_note)
                         .await
                         .map_err(|failure: Failure| MirrorError::Caller(failure.into()))
                 };

@@ -1,0 +1,164 @@
+//! Keeps a target's record of its source's setup up to date. See ADR 0106.
+
+use super::{MirrorError, Mirrors};
+use crate::files::client::Client;
+use crate::files::error::{ClientError, ErrorKind, Subject};
+use crate::files::tree::Tree;
+use dfs_core::id::{CommitNumber, InodeId};
+use dfs_core::limit::{SETUP_BYTES_MAX, SETUP_CHANGES_MAX, SETUP_ENTRY_BYTES_MAX, SETUP_PAGES_MAX};
+use dfs_core::wire::metadata::{
+    DescribeSetup, RecordSetup, RecordedPage, RecordedPart, SetupCursor, SetupEntry, SetupVersion,
+    ShowRecordedSetup,
+};
+use std::collections::BTreeMap;
+
+/// The valid entries that a source sent, within the limits.
+struct SourceSetup {
+    stamp: Option<CommitNumber>,
+    entries: BTreeMap<u128, SetupEntry>,
+    /// False if any entry was left out.
+    is_complete: bool,
+}
+
+impl Tree {
+    /// Reads all pages of one part of a target's record.
+    pub(super) async fn recorded_setup(
+        &self,
+        root: InodeId,
+        part: RecordedPart,
+    ) -> Result<RecordedPage, ClientError> {
+        let mut request = ShowRecordedSetup { root, part, after: None };
+        let mut record = self.client.leader.ask(&request, Subject::Cluster).await?;
+
+        while record.next.is_some() {
+            request.after = record.next;
+            let page = self.client.leader.ask(&request, Subject::Cluster).await?;
+            record.entries.extend(page.entries);
+            record.next = page.next;
+
+            // If the mirror updated the record meanwhile, an entry may have been missed.
+            if let Some(version) = &mut record.version {
+                version.is_complete &= page.version == Some(*version);
+            }
+        }
+        Ok(record)
+    }
+
+    /// Reads the setup from a source, which may send anything.
+    async fn source_setup(&self, mut request: DescribeSetup) -> Result<SourceSetup, ClientError> {
+        let mut setup = SourceSetup { stamp: None, entries: BTreeMap::new(), is_complete: true };
+        let mut bytes = 0;
+
+        for _ in 0..SETUP_PAGES_MAX {
+            let page = self.client.leader.ask(&request, Subject::Cluster).await?;
+            // A change during the listing is later than the snapshot, so it clears the stamp.
+            setup.stamp = page.stamp;
+            setup.is_complete &= !page.is_truncated;
+
+            for entry in page.entries {
+                bytes += entry.bytes();
+                if bytes <= SETUP_BYTES_MAX && entry.is_valid() {
+                    setup.entries.insert(entry.item.id(), entry);
+                } else {
+                    setup.is_complete = false;
+                }
+            }
+
+            match page.next {
+                None => return Ok(setup),
+                Some(_) if bytes > SETUP_BYTES_MAX => break,
+                Some(cursor) => request.cursor = cursor,
+            }
+        }
+        Ok(SourceSetup { is_complete: false, ..setup })
+    }
+}
+
+impl Mirrors {
+    /// Records the source's current setup for the directories of the checkpoint.
+    ///
+    /// Does nothing if the source runs 0.2.0, or the target has not finalized its upgrade.
+    pub(super) async fn record_setup(&self, source: &Client) -> Result<(), MirrorError> {
+        let status = self.show().await?;
+        let root = status.place.root;
+        let Some(role) = status.target() else { return Ok(()) };
+        let Some(base) = role.base() else { return Ok(()) };
+
+        let old_version = match self.0.tree.recorded_setup(root, RecordedPart::Version).await {
+            Err(error) if error.needs_upgrade() => return Ok(()),
+            record => record?.version.filter(|version| version.source == role.source),
+        };
+        let known_stamp = old_version.and_then(|version| version.stamp);
+
+        let request = DescribeSetup {
+            root: role.source.root,
+            snapshot: Some(base.goal.id),
+            known_stamp,
+            cursor: SetupCursor::Start,
+        };
+        let setup = match source.tree().source_setup(request).await {
+            // The snapshot is missing if another run has completed a later round.
+            Err(error) if error.needs_upgrade() || error.kind() == ErrorKind::NotFound => {
+                return Ok(());
+            }
+            setup => setup.map_err(MirrorError::Source)?,
+        };
+        if known_stamp.is_some() && setup.stamp == known_stamp {
+            return Ok(());
+        }
+
+        // Keep only the differences from the record.
+        let SourceSetup { stamp, mut entries, is_complete } = setup;
+        let mut removed = Vec::new();
+        for old_entry in self.0.tree.recorded_setup(root, RecordedPart::AsSent).await?.entries {
+            let id = old_entry.item.id();
+            if !entries.contains_key(&id) {
+                removed.push(id);
+            } else if entries[&id] == old_entry && old_version.is_some() {
+                entries.remove(&id);
+            }
+        }
+
+        let version = SetupVersion { source: role.source, stamp, is_complete };
+        if removed.is_empty() && entries.is_empty() && old_version == Some(version) {
+            return Ok(());
+        }
+
+        let entries = entries.into_values().collect();
+        let update = RecordSetup { root, snapshot: base.goal.id, removed, entries, version };
+        for request in split(update) {
+            self.0.tree.client.ask_once(&request, Subject::Cluster).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Splits an update into requests within the limits. The record is incomplete until the last.
+fn split(
+    RecordSetup { root, snapshot, removed, entries, version }: RecordSetup,
+) -> Vec<RecordSetup> {
+    let new_request = |removed: &[u128]| RecordSetup {
+        root,
+        snapshot,
+        removed: removed.to_vec(),
+        entries: Vec::new(),
+        version: SetupVersion { stamp: None, is_complete: false, ..version },
+    };
+    let mut requests: Vec<_> = removed.chunks(SETUP_CHANGES_MAX).map(new_request).collect();
+    let mut request = requests.pop().unwrap_or_else(|| new_request(&[]));
+    let mut bytes = 0;
+
+    for entry in entries {
+        let is_full = request.removed.len() + request.entries.len() == SETUP_CHANGES_MAX
+            || bytes + entry.bytes() > SETUP_ENTRY_BYTES_MAX;
+        if is_full {
+            requests.push(std::mem::replace(&mut request, new_request(&[])));
+            bytes = 0;
+        }
+        bytes += entry.bytes();
+        request.entries.push(entry);
+    }
+
+    requests.push(RecordSetup { version, ..request });
+    requests
+}

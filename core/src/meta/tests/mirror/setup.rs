@@ -1,0 +1,60 @@
+//! Tests what a source tells its mirror about users and grants, and how a target records that.
+
+use super::*;
+
+fn root(machine: &Machine) -> InodeId {
+    machine.access().show_mirror(&ShowMirror { directory: by_name("r") }).unwrap().place.root
+}
+
+#[test]
+fn a_source_describes_only_its_tree_and_only_after_a_change() {
+    let mut machine = with_source();
+    machine.make_directory(9, "other").unwrap();
+    machine.grant("other", user("outsider"), "all").unwrap();
+    machine.grant("r/d", user("ann"), "read").unwrap();
+    machine.grant("/", user("login"), "all").unwrap();
+
+    let root = root(&machine);
+    let snapshot = Some(machine.take_for_mirror().unwrap().id);
+    let describe = |machine: &mut Machine, name: &'static str, known_stamp| {
+        let request = DescribeSetup { root, snapshot, known_stamp, cursor: SetupCursor::Start };
+        machine.as_user(name, |machine| machine.access().describe_setup(&request).ok())
+    };
+
+    let page = describe(&mut machine, SITE, None).unwrap();
+    let text = format!("{page:?}");
+    assert!(text.contains("ann") && text.contains("login") && !text.contains("outsider"), "{text}");
+    assert_eq!(describe(&mut machine, "login", None), None);
+
+    machine.create_empty("r/new").unwrap();
+    assert_eq!(describe(&mut machine, SITE, page.stamp).unwrap().entries, []);
+    machine.grant("r/d", user("ann"), "write").unwrap();
+    assert_ne!(describe(&mut machine, SITE, page.stamp).unwrap().entries, []);
+}
+
+#[test]
+fn a_record_names_only_directories_of_the_tree_and_outlasts_a_promotion() {
+    let mut machine = with_target();
+    machine.make_directory(9, "other").unwrap();
+    let root = root(&machine);
+    let entry = |directory, path: &str| SetupEntry {
+        item: SetupItem::Grant { directory, principal: user("eve"), rights: Rights::ALL },
+        path: Some(FileName::new(path).unwrap()),
+    };
+    let request = RecordSetup {
+        root,
+        snapshot: goal(1).id,
+        removed: Vec::new(),
+        entries: vec![entry(InodeId::ROOT, "d"), entry(root, "other")],
+        version: SetupVersion { source: machine.target().source, stamp: None, is_complete: true },
+    };
+
+    machine.as_user(SITE, |machine| machine.once(request.clone())).unwrap();
+    machine.change_role(Promote { is_forced: true }).unwrap();
+    assert_eq!(machine.once(request), refused(NotTarget));
+
+    let request = ShowRecordedSetup { root, part: RecordedPart::Resolved, after: None };
+    let entries = machine.access().show_recorded_setup(request).unwrap().entries;
+    assert_eq!(entries.len(), 1);
+    assert_ne!(entries[0].item.directory(), Some(InodeId::ROOT));
+}

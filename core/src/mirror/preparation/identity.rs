@@ -1,0 +1,197 @@
+//! Decides whether a source's user or group is the target's one of the same name.
+//!
+//! An accepted user or group can get grants in the tree. Its settings and members change only if
+//! it has no rights anywhere else.
+
+use super::{Items, PreparationFacts, SetupConflict};
+use crate::model::{
+    ANONYMOUS, EVERYONE, FileOwner, OBSERVERS, Principal, SNAPSHOTTERS, SetupItem, SetupKey,
+    TARGET_USER_PREFIX,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The uid and gid of root, and the value that chown(2) takes for "unchanged".
+const SYSTEM_IDS: [u32; 2] = [0, u32::MAX];
+
+/// The verdicts on the users and groups of a source.
+pub(super) struct Identities<'f> {
+    facts: &'f PreparationFacts,
+    prepared: &'f Items,
+    /// The target's users and groups that have a grant in or above the tree.
+    grantees: BTreeSet<Principal>,
+    /// The verdict on each user of the source.
+    users: BTreeMap<&'f str, Result<(), SetupConflict>>,
+    /// The target's groups with a member that they lack at the source.
+    foreign_groups: BTreeSet<&'f str>,
+}
+
+/// Returns true for the groups whose members have rights in the whole cluster.
+fn is_privileged(group: &str) -> bool {
+    [SNAPSHOTTERS, OBSERVERS].contains(&group)
+}
+
+impl<'f> Identities<'f> {
+    pub fn new(facts: &'f PreparationFacts, source: &'f Items, prepared: &'f Items) -> Self {
+        let directory_items = facts.target.iter().filter(|item| item.directory().is_some());
+        let mut identities = Identities {
+            facts,
+            prepared,
+            grantees: directory_items.flat_map(SetupItem::principals).collect(),
+            users: BTreeMap::new(),
+            foreign_groups: BTreeSet::new(),
+        };
+
+        // A prepared user's uid is the source's to give. All others belong to the target's users.
+        let mut uid_holders = BTreeMap::new();
+        let mut gid_holders = BTreeMap::new();
+        for user in facts.users.values().filter(|user| !identities.is_from_source(&user.name)) {
+            let Some(owner) = user.settings.owner else { continue };
+            uid_holders.insert(owner.user, &user.name);
+            // Users share gids such as 100, but not that of a private group.
+            if owner.group == owner.user {
+                gid_holders.insert(owner.group, &user.name);
+            }
+        }
+
+        for item in source.values() {
+            let SetupItem::User { user, owner } = item else { continue };
+            let mut verdict = identities.check_name(user, *owner);
+
+            let old_owner = facts.users.get(user).and_then(|info| info.settings.owner);
+            if let Some(ids) = owner
+                && *owner != old_owner
+                && verdict.is_ok()
+            {
+                if SYSTEM_IDS.contains(&ids.user) || SYSTEM_IDS.contains(&ids.group) {
+                    verdict = Err(SetupConflict::SystemId);
+                } else if let Some(holder) =
+                    uid_holders.get(&ids.user).or(gid_holders.get(&ids.group))
+                {
+                    verdict = Err(SetupConflict::IdTaken((*holder).clone()));
+                }
+            }
+            identities.users.insert(user.as_str(), verdict);
+        }
+
+        for (user, info) in &facts.users {
+            let is_accepted = identities.users.get(user.as_str()) == Some(&Ok(()));
+            for group in &info.groups {
+                let key = SetupKey::Membership { user: user.clone(), group: group.clone() };
+                let is_expected =
+                    prepared.contains_key(&key) || (is_accepted && source.contains_key(&key));
+                if !is_expected {
+                    identities.foreign_groups.insert(group.as_str());
+                }
+            }
+        }
+        identities
+    }
+
+    /// Returns true if a preparation made the user, for any tree of this source.
+    fn is_from_source(&self, user: &str) -> bool {
+        self.prepared.contains_key(&SetupKey::User(user.to_owned()))
+            || self.facts.related_users.contains(user)
+    }
+
+    /// Checks that a name is free at the target, or belongs to the same user.
+    fn check_name(&self, user: &str, owner: Option<FileOwner>) -> Result<(), SetupConflict> {
+        let principal = Principal::User(user.to_owned());
+        let info = self.facts.users.get(user);
+        let is_mirror = user.starts_with(TARGET_USER_PREFIX)
+            || info.is_some_and(|info| info.settings.is_mirror);
+        if is_mirror || self.facts.reserved_names.contains(user) {
+            return Err(SetupConflict::Reserved(principal));
+        }
+
+        let is_acceptable = match info {
+            Some(_) if self.is_from_source(user) => true,
+            Some(info) => {
+                let uses_tree = info
+                    .principals()
+                    .any(|own| own.name() != EVERYONE && self.grantees.contains(&own));
+                let uid = |owner: Option<FileOwner>| owner.map(|owner| owner.user);
+                uid(info.settings.owner) == uid(owner) && (owner.is_some() || uses_tree)
+            }
+            // A name can have certificates and grants without having been added as a user.
+            None => {
+                let is_used = self.facts.outside.contains(&principal)
+                    || self.facts.certified_names.contains(user);
+                !is_used || self.grantees.contains(&principal)
+            }
+        };
+        if is_acceptable { Ok(()) } else { Err(SetupConflict::NameTaken(user.to_owned())) }
+    }
+
+    /// Checks that a user or group of the source may get rights in the tree.
+    pub fn check(&self, principal: &Principal) -> Result<(), SetupConflict> {
+        match principal {
+            Principal::User(user) => match self.users.get(user.as_str()) {
+                Some(verdict) => verdict.clone(),
+                None => Err(SetupConflict::UnknownUser(user.clone())),
+            },
+            Principal::Group(group) if is_privileged(group) => {
+                Err(SetupConflict::Reserved(principal.clone()))
+            }
+            Principal::Group(group) => {
+                let is_taken = self.foreign_groups.contains(group.as_str())
+                    && !self.grantees.contains(principal);
+                if is_taken { Err(SetupConflict::GroupTaken(group.clone())) } else { Ok(()) }
+            }
+        }
+    }
+
+    /// Checks that adding or withdrawing an item has no effect outside the tree.
+    pub fn check_confined(&self, item: &SetupItem) -> Result<(), SetupConflict> {
+        let subject = match item {
+            SetupItem::Membership { group, .. } => Principal::Group(group.clone()),
+            // A user that was prepared for another tree can get its first home in this one.
+            SetupItem::Home { user, .. }
+                if self.is_from_source(user)
+                    && self.facts.users.get(user).is_some_and(|info| info.home.is_none()) =>
+            {
+                return Ok(());
+            }
+            SetupItem::User { user, .. }
+            | SetupItem::Disabled { user }
+            | SetupItem::UserQuota { user, .. }
+            | SetupItem::Home { user, .. } => Principal::User(user.clone()),
+            _ => return Ok(()),
+        };
+
+        if self.has_rights_elsewhere(&subject) {
+            Err(SetupConflict::RightsElsewhere(subject))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn has_rights_elsewhere(&self, principal: &Principal) -> bool {
+        if self.facts.outside.contains(principal) {
+            return true;
+        }
+
+        match principal {
+            Principal::Group(group) => {
+                is_privileged(group) || [EVERYONE, ANONYMOUS].contains(&group.as_str())
+            }
+            Principal::User(user) if self.facts.reserved_names.contains(user) => true,
+            Principal::User(user) => self.facts.users.get(user).is_some_and(|info| {
+                let everyone = Principal::Group(EVERYONE.to_owned());
+                let mut groups = info.groups.iter().cloned().map(Principal::Group);
+                groups.any(|group| self.has_rights_elsewhere(&group))
+                    || (!self.is_from_source(user) && self.facts.outside.contains(&everyone))
+            }),
+        }
+    }
+
+    /// Returns the users in an item that the target added itself.
+    pub fn own_users_in(&self, item: &SetupItem) -> Vec<String> {
+        let users = item.principals().into_iter().filter_map(|principal| match principal {
+            Principal::User(user) => Some(user),
+            Principal::Group(_) => None,
+        });
+        users
+            .filter(|user| self.facts.users.contains_key(user) && !self.is_from_source(user))
+            .collect()
+    }
+}

@@ -5,7 +5,7 @@
 
 use super::{Items, PreparationFacts, SetupConflict};
 use crate::model::{
-    ANONYMOUS, EVERYONE, FileOwner, OBSERVERS, Principal, SNAPSHOTTERS, SetupItem, SetupKey,
+    ANONYMOUS, EVERYONE, FileOwner, OBSERVERS, Principal, Quota, SNAPSHOTTERS, SetupItem, SetupKey,
     TARGET_USER_PREFIX,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,11 +41,17 @@ impl<'f> Identities<'f> {
             foreign_groups: BTreeSet::new(),
         };
 
-        // A prepared user's uid is the source's to give. All others belong to the target's users.
+        // The source may reuse only the uids of its own users that have no rights elsewhere.
         let mut uid_holders = BTreeMap::new();
         let mut gid_holders = BTreeMap::new();
-        for user in facts.users.values().filter(|user| !identities.is_from_source(&user.name)) {
+        for user in facts.users.values() {
             let Some(owner) = user.settings.owner else { continue };
+            if identities.is_from_source(&user.name)
+                && !identities.has_rights_elsewhere(&Principal::User(user.name.clone()))
+            {
+                continue;
+            }
+
             uid_holders.insert(owner.user, &user.name);
             // Users share gids such as 100, but not that of a private group.
             if owner.group == owner.user {
@@ -89,8 +95,10 @@ impl<'f> Identities<'f> {
 
     /// Returns true if a preparation made the user, for any tree of this source.
     fn is_from_source(&self, user: &str) -> bool {
-        self.prepared.contains_key(&SetupKey::User(user.to_owned()))
-            || self.facts.related_users.contains(user)
+        // Compare the uid too: somebody else may have taken the name after an interruption.
+        let owner = self.facts.users.get(user).and_then(|info| info.settings.owner);
+        let item = SetupItem::User { user: user.to_owned(), owner };
+        self.prepared.get(&item.key()) == Some(&item) || self.facts.related_users.contains(user)
     }
 
     /// Checks that a name is free at the target, or belongs to the same user.
@@ -142,6 +150,10 @@ impl<'f> Identities<'f> {
 
     /// Checks that adding or withdrawing an item has no effect outside the tree.
     pub fn check_confined(&self, item: &SetupItem) -> Result<(), SetupConflict> {
+        let has_quota = |user: &String| {
+            self.facts.users.get(user).is_some_and(|info| info.settings.quota != Quota::default())
+        };
+
         let subject = match item {
             SetupItem::Membership { group, .. } => Principal::Group(group.clone()),
             // A user that was prepared for another tree can get its first home in this one.
@@ -155,6 +167,12 @@ impl<'f> Identities<'f> {
             | SetupItem::Disabled { user }
             | SetupItem::UserQuota { user, .. }
             | SetupItem::Home { user, .. } => Principal::User(user.clone()),
+            // A bucket could use up the quota of its owner's home.
+            SetupItem::Bucket { owner: Some(user), .. }
+                if !self.is_from_source(user) && has_quota(user) =>
+            {
+                Principal::User(user.clone())
+            }
             _ => return Ok(()),
         };
 

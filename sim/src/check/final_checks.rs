@@ -25,7 +25,8 @@ use crate::scenario::machines::{
     CLONES_CHANGE_NOTHING, COMMANDS_CAN_BE_REPEATED, RELEASED_DISKS_ARE_SPARE,
 };
 use crate::scenario::mirrors::{
-    CATCHES_UP, EQUALS_SOURCE, KEEPS_WRITES, ONE_SITE_WRITES, SHOWS_FAULTS,
+    CATCHES_UP, EQUALS_SOURCE, KEEPS_HISTORY, KEEPS_WRITES, LAG_IS_TRUE, ONE_SITE_WRITES,
+    PREPARES_RIGHTS, ROUNDS_KEEP_RIGHTS, SHOWS_FAULTS,
 };
 use crate::scenario::random_run::{
     CONVERSIONS_END, DELEGATIONS_END, GETS_TEMPORARY_REPLICAS, JUDGED_BY_MARGIN, SPACE_RETURNS,
@@ -112,6 +113,13 @@ pub const GUARANTEES: &[(&str, &str)] = &[
     (KEEPS_WRITES, "A switch of sites keeps each acknowledged write in the tree or in a snapshot."),
     (ONE_SITE_WRITES, "A mirrored directory is read-only after a demotion or a recovery."),
     (SHOWS_FAULTS, "`status` reports a mirror that cannot make progress."),
+    (LAG_IS_TRUE, "The reported lag is the true age of the copy, also after an outage."),
+    (
+        PREPARES_RIGHTS,
+        "`mirror prepare` gives a target the users, rights and quotas of its source.",
+    ),
+    (ROUNDS_KEEP_RIGHTS, "No round changes the rights or the quota of a directory."),
+    (KEEPS_HISTORY, "No round removes an object version or a nested snapshot."),
     (LOCKS_END, "After the faults each mount can take every lock."),
     (OPEN_FILES_STAY, "An open file keeps its bytes after its last name was removed."),
     (BYTES_ARE_CORRECT, "Users read exactly the bytes that were written."),

@@ -6,16 +6,23 @@
 
 pub mod abandoned_goal;
 pub mod held_snapshots;
+mod history;
+mod lag;
 pub mod late_run;
 pub mod lost_base;
 mod marks;
 mod operator;
 pub mod panics;
+mod rights;
 mod site;
 pub mod speed;
+mod staff;
 mod tree;
 
+pub use history::KEEPS_HISTORY;
+pub use lag::LAG_IS_TRUE;
 pub use operator::ONE_SITE_WRITES;
+pub use rights::{PREPARES_RIGHTS, ROUNDS_KEEP_RIGHTS};
 pub use site::Site;
 
 use crate::check::verdict::{AnyError, Failure, Verdict};
@@ -24,10 +31,12 @@ use crate::cluster::test_cluster::TestCluster;
 use crate::world::SimWorld;
 use crate::world::network::Link;
 use crate::world::random::Random;
-use dfs_client::{ClientSettings, FileName, RoundLimits, RoundProgress, TargetOptions};
+use dfs_client::{ClientSettings, RoundLimits, RoundProgress, TargetOptions};
 use dfs_core::id::SnapshotId;
 use dfs_core::wire::metadata::{LATEST_SNAPSHOT, MirrorPace, SnapshotAction, SnapshotAuthor};
-use site::{Direction, MirrorKeys, ROOT, SiteClusters};
+use history::TreeHistory;
+use rights::TreeRights;
+use site::{Direction, MirrorKeys, SiteClusters};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -82,6 +91,8 @@ pub struct MirroredSites {
     journal: RefCell<Vec<String>>,
     /// The scheduled snapshots that both sites had at the last check.
     scheduled: BTreeSet<SnapshotId>,
+    /// The rights that the second site had after the last `mirror prepare`.
+    confirmed_rights: TreeRights,
 }
 
 /// An operator who controls both of the [`MirroredSites`], and can switch their roles.
@@ -94,6 +105,7 @@ struct MirrorOperator<'s> {
     random: Random,
     journal: &'s RefCell<Vec<String>>,
     scheduled: &'s mut BTreeSet<SnapshotId>,
+    confirmed_rights: &'s mut TreeRights,
 }
 
 impl MirroredSites {
@@ -124,6 +136,7 @@ impl MirroredSites {
         };
         world.trace().record("plan", format_args!("{link:?}, {limits:?}, {pace:?}"));
 
+        Box::pin(staff::set_up(&first, &mut random)).await?;
         let options = TargetOptions { pace, ..TargetOptions::default() };
         let Direction { keys, .. } =
             Direction::add(&first, &second, first_cluster, &mut second_cluster, &options).await?;
@@ -139,6 +152,7 @@ impl MirroredSites {
             random,
             journal: RefCell::default(),
             scheduled: BTreeSet::new(),
+            confirmed_rights: TreeRights::default(),
         })
     }
 
@@ -151,10 +165,14 @@ impl MirroredSites {
         let direction = &Direction { source: first, target: second, keys: self.keys.clone() };
         let mut write_random = random.fork();
         let mut round_random = random.fork();
+        let history = TreeHistory::of(direction.target).await?;
 
         let writer = async {
             loop {
                 write_once(direction.source, journal, &mut write_random).await;
+                if write_random.chance(100_000) {
+                    staff::administer(direction.source, &mut write_random).await;
+                }
                 sleep(Duration::from_millis(write_random.within(0..=600))).await;
             }
         };
@@ -184,13 +202,15 @@ impl MirroredSites {
             outcome = faults => outcome?,
             failure = Box::pin(serve(direction, *limits)) => failure?,
             failure = Box::pin(compare_checkpoints(direction)) => failure?,
+            failure = Box::pin(lag::watch(direction)) => failure?,
             () = Box::pin(writer) => {}
             () = Box::pin(competitor) => {}
         }
 
         // Wait for abandoned requests that are still in flight.
         sleep(Duration::from_secs(2)).await;
-        second_cluster.until_healthy(&second.users[0]).await.map(drop)
+        second_cluster.until_healthy(&second.users[0]).await?;
+        history.require_kept(second).await
     }
 
     /// Checks the mirror, and runs one random operation. Other users must be idle.
@@ -202,6 +222,8 @@ impl MirroredSites {
         operator.check_checkpoint().await?;
         operator.check_schedules().await?;
         Box::pin(operator.operate(may_recover)).await?;
+        operator.check_rights().await?;
+        operator.maintain().await?;
 
         // A switch of sites replaces the mirror's keys.
         let MirrorOperator { direction: Direction { keys, .. }, .. } = operator;
@@ -247,6 +269,7 @@ impl MirroredSites {
             random: self.random.fork(),
             journal: &self.journal,
             scheduled: &mut self.scheduled,
+            confirmed_rights: &mut self.confirmed_rights,
         }
     }
 }
@@ -317,6 +340,20 @@ impl MirrorOperator<'_> {
         Ok(copy.require(&Contents::of(source, None).await?, EQUALS_SOURCE)?)
     }
 
+    /// Catches up, and then runs one round to its very end.
+    ///
+    /// A round reports its copy and records the source's rights only after its checkpoint.
+    async fn catch_up_fully(&self) -> Verdict {
+        self.catch_up().await?;
+        self.complete_round().await
+    }
+
+    /// Runs one round without the service. It must succeed.
+    async fn complete_round(&self) -> Verdict {
+        let machine = 2;
+        run_round(&self.direction, machine, self.limits).await
+    }
+
     /// Checks that no scheduled snapshot has disappeared. None expires during a run.
     async fn check_schedules(&mut self) -> Verdict {
         let mut snapshots = self.direction.source.snapshots().list().await?;
@@ -362,18 +399,19 @@ impl MirrorOperator<'_> {
 ///
 /// Once acknowledged, that file's name is added to `journal` for the final check.
 async fn write_once(site: &Site, journal: &RefCell<Vec<String>>, random: &mut Random) {
-    let outcome = if random.chance(30_000) {
+    let is_done = if random.chance(30_000) {
         let name = format!("journal/{}", random.number());
         tree::put(site.admin(), &name, name.clone().into())
             .await
             .map(|()| journal.borrow_mut().push(name))
+            .is_ok()
+    } else if random.chance(150_000) {
+        Box::pin(staff::change_directory(site.admin(), random)).await.is_ok()
     } else {
-        Box::pin(tree::change_at_random(site.admin(), random)).await
+        Box::pin(tree::change_at_random(site.admin(), random)).await.is_ok()
     };
 
-    site.shared
-        .tally
-        .operation("mirrored-change", if outcome.is_ok() { "done" } else { "refused" });
+    site.shared.tally.operation("mirrored-change", if is_done { "done" } else { "refused" });
 }
 
 /// Runs the mirror service at the target site. Returns only if the service fails.
@@ -391,7 +429,7 @@ async fn run_round(direction: &Direction<'_>, machine: usize, limits: RoundLimit
     let source = direction.source_client(machine, ClientSettings::default())?;
     let target = direction.target_client(machine)?;
 
-    Box::pin(target.mirrors(FileName::new(ROOT).ok()).run_round(
+    Box::pin(target.mirrors(Some(direction.target.directory.clone())).run_round(
         &source,
         limits,
         &RoundProgress::default(),

@@ -1,5 +1,6 @@
 //! The operations on a mirror between the rounds of a random run, and their checks.
 
+use super::history::TreeHistory;
 use super::site::{self, Direction, ROOT, Site, SiteClusters};
 use super::tree::{self, Contents};
 use super::{
@@ -10,8 +11,8 @@ use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::operator::{read_backup, replace_metadata};
 use crate::workload::checked_user::CheckedUser;
 use dfs_client::{
-    Client, ClientError, ClientSettings, ComparedBytes, FileName, MirrorError, Mirrors,
-    RoundProgress, TargetOptions,
+    Client, ClientError, ComparedBytes, FileName, MirrorError, Mirrors, RoundProgress,
+    TargetOptions,
 };
 use dfs_core::health::ProblemKind;
 use dfs_core::id::Revision;
@@ -38,51 +39,69 @@ impl MirrorOperator<'_> {
     ///
     /// The mirror service is not running when it begins.
     pub(super) async fn operate(&mut self, may_recover: bool) -> Verdict {
-        let shared = &self.direction.source.shared;
-        let record = |operation| {
-            shared.trace.record("operator", format_args!("{operation}"));
-            shared.tally.operation(operation, "done");
-        };
-
         match self.random.index(if may_recover { 11 } else { 8 }) {
             0 => {
-                record("mirror-switch");
+                self.record("mirror-switch");
                 self.reverse().await?;
                 self.reverse().await
             }
             1 | 2 => {
-                record("mirror-disaster");
+                self.record("mirror-disaster");
                 self.survive_disaster().await?;
                 self.reverse().await
             }
             3 => {
-                record("mirror-lost-goal");
+                self.record("mirror-lost-goal");
                 self.lose_goal().await
             }
             4 => {
-                record("mirror-lost-base");
+                self.record("mirror-lost-base");
                 self.lose_base().await
             }
             5 => {
-                record("mirror-unreadable");
+                self.record("mirror-unreadable");
                 self.fail_one_file().await
             }
             6 => {
-                record("mirror-verify");
+                self.record("mirror-verify");
                 self.verify().await
             }
             // Leave an interrupted round to the next faults.
             7 => Ok(()),
             8 | 9 => {
-                record("mirror-recovery");
+                self.record("mirror-recovery");
                 self.recover_site().await
             }
             _ => {
-                record("mirror-old-role");
+                self.record("mirror-old-role");
                 self.recover_old_role().await?;
                 self.reverse().await
             }
         }
+    }
+
+    /// Runs some of the operations that leave the mirror of the common files in its direction.
+    pub(super) async fn maintain(&mut self) -> Verdict {
+        if self.random.chance(600_000) {
+            self.record("mirror-prepare");
+            Box::pin(self.prepare_target()).await?;
+        }
+        if self.random.chance(150_000) {
+            self.record("mirror-outage");
+            Box::pin(self.survive_outage()).await?;
+        }
+        if self.random.chance(150_000) {
+            self.record("mirror-versions");
+            Box::pin(self.switch_versioned_bucket()).await?;
+        }
+        Ok(())
+    }
+
+    /// Counts an operation, and writes it to the trace.
+    fn record(&self, operation: &'static str) {
+        let shared = &self.direction.source.shared;
+        shared.trace.record("operator", format_args!("{operation}"));
+        shared.tally.operation(operation, "done");
     }
 
     /// Confirms the source's role if its metadata was recovered. It must be read-only until then.
@@ -113,33 +132,29 @@ impl MirrorOperator<'_> {
     }
 
     /// Changes the source, and starts a mirror round with a timeout that usually interrupts it.
-    async fn begin_round(&mut self) {
+    pub(super) async fn begin_round(&mut self) {
         self.write_some(self.direction.source).await;
 
-        let time_limit = self.link.delay * self.random.within(12..=50) as u32;
-        let machine = 2;
-        drop(timeout(time_limit, run_round(&self.direction, machine, self.limits)).await);
+        let time_limit = self.draw_round_time();
+        self.direction.interrupt_round(time_limit, self.limits).await;
+    }
 
-        // Wait for the abandoned requests that are still in flight.
-        sleep(Duration::from_secs(2)).await;
+    /// Draws a time that is usually too short for a round.
+    pub(super) fn draw_round_time(&mut self) -> Duration {
+        self.link.delay * self.random.within(12..=50) as u32
     }
 
     /// Demotes the source and promotes the target. Both trees must then be equal.
     async fn switch(&mut self) -> Verdict {
+        let Direction { source, target, .. } = self.direction;
+        let history = TreeHistory::of(target).await?;
         self.begin_round().await;
 
-        let Direction { source, target, .. } = self.direction;
         source.mirrors().change(MirrorChange::Demote).await?;
         require_read_only(source).await?;
 
-        // Copy the remaining changes, so that the promotion needs no force.
-        let admin_machine = 0;
-        let source_client =
-            self.direction.source_client(admin_machine, ClientSettings::default())?;
-        let progress = RoundProgress::default();
-        Box::pin(target.mirrors().run_last_round(&source_client, self.limits, &progress)).await?;
-        let is_forced = false;
-        target.mirrors().promote(is_forced).await?;
+        self.direction.promote(self.limits).await?;
+        history.require_kept(target).await?;
 
         source.shared.tally.checked(KEEPS_WRITES, 1);
         Ok(Contents::of(target, None)

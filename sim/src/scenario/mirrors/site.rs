@@ -6,10 +6,11 @@ use crate::cluster::test_cluster::TestCluster;
 use crate::cluster::{Cluster, ClusterShape, Shutdown, User};
 use crate::workload::checked_user::SharedRecords;
 use crate::world::SimWorld;
+use crate::world::clock::SimWallClock;
 use crate::world::network::Link;
 use dfs_client::{
     Client, ClientError, ClientSettings, FileName, Identity, InodeId, Mirrors, RoundLimits,
-    Snapshots, TargetOptions, World,
+    RoundProgress, Snapshots, TargetOptions, World,
 };
 use dfs_core::id::History;
 use dfs_core::settings::ClusterSettings;
@@ -18,6 +19,8 @@ use dfs_core::wire::metadata::{ListEntry, TargetRole};
 use dfs_machine::mirror::{Connector, SupervisedMirror};
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 pub use crate::workload::common_files::ROOT;
 
@@ -25,16 +28,21 @@ pub use crate::workload::common_files::ROOT;
 const REMOTE_USER: &str = "other-site";
 
 /// One site of a mirror, as its clients see it.
+#[derive(Clone)]
 pub struct Site {
     /// The client machines: first the administrator's, and then two that can run the mirror.
     pub users: Rc<Vec<User>>,
     pub shared: Rc<SharedRecords>,
-    /// The inode of [`ROOT`].
+    /// The mirrored directory, usually [`ROOT`].
+    pub directory: FileName,
+    /// The inode of that directory.
     pub root: InodeId,
     /// The addresses of the metadata nodes.
     seeds: Vec<SocketAddr>,
     /// The addresses of all nodes.
     nodes: Vec<IpAddr>,
+    /// The wall clocks of the metadata nodes.
+    clocks: Vec<SimWallClock>,
 }
 
 /// A mirror from one site to the other.
@@ -99,14 +107,31 @@ impl Site {
         users: Rc<Vec<User>>,
         shared: Rc<SharedRecords>,
     ) -> Result<Site, AnyError> {
-        let entry = users[0].client().tree().find(FileName::new(ROOT)?).await?;
-        let Some(ListEntry::Directory(directory)) = entry else {
-            return Err(format!("{ROOT} is not a directory").into());
-        };
+        let directory = FileName::new(ROOT)?;
+        let root = find_directory(users[0].client(), &directory).await?;
 
         let seeds = cluster.metadata.iter().map(|member| member.destination().address).collect();
         let nodes = cluster.members().map(|member| member.machine().address()).collect();
-        Ok(Site { users, shared, root: directory.inode, seeds, nodes })
+        let clocks =
+            cluster.metadata.iter().map(|member| member.machine().wall_clock().clone()).collect();
+        Ok(Site { users, shared, directory, root, seeds, nodes, clocks })
+    }
+
+    /// Describes this site for the mirror of another directory, which must exist.
+    pub async fn with_directory(&self, directory: FileName) -> Result<Site, AnyError> {
+        let root = find_directory(self.admin(), &directory).await?;
+        Ok(Site { directory, root, ..self.clone() })
+    }
+
+    /// Returns true if no metadata node's wall clock is wrong.
+    pub fn has_true_clocks(&self) -> bool {
+        self.clocks.iter().all(|clock| clock.skew_ms() == 0)
+    }
+
+    /// Returns true if the mirrored directory is a bucket.
+    pub async fn is_bucket(&self) -> Result<bool, ClientError> {
+        let buckets = self.admin().buckets().list().await?;
+        Ok(buckets.iter().any(|bucket| bucket.directory == self.root))
     }
 
     pub fn admin(&self) -> &Client {
@@ -114,11 +139,11 @@ impl Site {
     }
 
     pub fn mirrors(&self) -> Mirrors {
-        self.admin().mirrors(FileName::new(ROOT).ok())
+        self.admin().mirrors(Some(self.directory.clone()))
     }
 
     pub fn snapshots(&self) -> Snapshots {
-        self.admin().snapshots(FileName::new(ROOT).ok())
+        self.admin().snapshots(Some(self.directory.clone()))
     }
 
     /// Returns the site's state as a mirror target. Fails if the site is not a target.
@@ -161,6 +186,13 @@ impl Site {
         settings: ClientSettings,
     ) -> Result<Client, ClientError> {
         Client::new(machine.world(), key.clone(), self.seeds.clone(), settings)
+    }
+}
+
+async fn find_directory(client: &Client, name: &FileName) -> Result<InodeId, AnyError> {
+    match client.tree().find(name.clone()).await? {
+        Some(ListEntry::Directory(directory)) => Ok(directory.inode),
+        _ => Err(format!("{name} is not a directory").into()),
     }
 }
 
@@ -208,8 +240,10 @@ impl<'s> Direction<'s> {
             source.client(&target.users[0], &source_key, ClientSettings::default())?;
 
         // At the target, add the mirror. This returns the user that the mirror writes as.
-        let mirror_user =
-            target.mirrors().add(&source_client.mirrors(FileName::new(ROOT).ok()), options).await;
+        let mirror_user = target
+            .mirrors()
+            .add(&source_client.mirrors(Some(source.directory.clone())), options)
+            .await;
         source_client.close().await;
 
         let target_key = target.issue(target_cluster, &mirror_user?).await?;
@@ -218,6 +252,27 @@ impl<'s> Direction<'s> {
             target,
             keys: MirrorKeys { source: source_key, target: target_key },
         })
+    }
+
+    /// Runs a round for at most `time_limit`.
+    pub async fn interrupt_round(&self, time_limit: Duration, limits: RoundLimits) {
+        let machine = 2;
+        drop(timeout(time_limit, super::run_round(self, machine, limits)).await);
+
+        // Wait for the abandoned requests that are still in flight.
+        sleep(Duration::from_secs(2)).await;
+    }
+
+    /// Copies the last changes of a demoted source, and promotes the target without force.
+    pub async fn promote(&self, limits: RoundLimits) -> Verdict {
+        let admin_machine = 0;
+        let source_client = self.source_client(admin_machine, ClientSettings::default())?;
+        let mirrors = self.target.mirrors();
+        Box::pin(mirrors.run_last_round(&source_client, limits, &RoundProgress::default())).await?;
+
+        let is_forced = false;
+        mirrors.promote(is_forced).await?;
+        Ok(())
     }
 
     /// Returns the simulated environment of the machine that runs the mirror service.

@@ -6,12 +6,13 @@ use crate::world::random::Random;
 use bytes::Bytes;
 use dfs_client::{Client, ClientError, FileName, Replace, UploadRequest};
 use dfs_core::checksum::Digest;
-use dfs_core::id::Revision;
+use dfs_core::id::{InodeId, Revision};
 use dfs_core::name::NameBytes;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
-    AttributeChange, ExchangeNames, ExtendedChange, FileAttributes, FileOwner, FileType, ListEntry,
-    ListInSnapshot, ListLevel, MoveName, OpenInSnapshot, SnapshotInfo,
+    AttributeChange, ExchangeNames, ExtendedChange, FileAttributes, FileOwner, FileType,
+    KEPT_ROOTS_DIRECTORY, ListEntry, ListInSnapshot, ListLevel, MoveName, OpenInSnapshot,
+    SnapshotInfo,
 };
 use futures_util::future::try_join_all;
 use std::collections::BTreeMap;
@@ -33,7 +34,7 @@ impl Contents {
             Some(start) => {
                 tree.open_in_snapshot(&OpenInSnapshot { start, name: None }).await?.entry
             }
-            None => tree.find(FileName::new(ROOT)?).await?,
+            None => tree.find(site.directory.clone()).await?,
         };
 
         // Walk the tree, describe each entry's attributes, and collect the files.
@@ -72,7 +73,10 @@ impl Contents {
             };
             assert!(!page.more, "{path} has too many names");
             pending.extend(
-                page.entries.into_iter().map(|entry| (format!("{path}{}", entry.text()), entry)),
+                page.entries
+                    .into_iter()
+                    .filter(is_mirrored)
+                    .map(|entry| (format!("{path}{}", entry.text()), entry)),
             );
         }
 
@@ -112,6 +116,28 @@ impl Contents {
     }
 }
 
+/// Returns false for the directory in which a site keeps the snapshots of deleted directories.
+fn is_mirrored(entry: &ListEntry) -> bool {
+    !entry.text().starts_with(KEPT_ROOTS_DIRECTORY.as_bytes())
+}
+
+/// Returns the relative path of each directory in the live tree.
+pub async fn directories(site: &Site) -> Result<BTreeMap<InodeId, String>, ClientError> {
+    let mut paths = BTreeMap::new();
+    let mut pending = vec![(site.root, String::new())];
+
+    while let Some((start, path)) = pending.pop() {
+        let request = ListLevel { start, prefix: NameBytes::default(), after: None, limit: PAGE };
+        for entry in site.admin().tree().list_level_page(&request).await?.entries {
+            if matches!(entry, ListEntry::Directory(_)) && is_mirrored(&entry) {
+                pending.push((entry.inode(), format!("{path}{}", entry.text())));
+            }
+        }
+        paths.insert(start, path);
+    }
+    Ok(paths)
+}
+
 /// Returns the full name of a path that is relative to [`ROOT`].
 pub fn name(relative_path: &str) -> FileName {
     FileName::new(format!("{ROOT}/{relative_path}")).expect("the name is valid")
@@ -127,7 +153,7 @@ pub async fn put(client: &Client, relative_path: &str, content: Bytes) -> Result
 }
 
 /// Returns a random relative path of one to three components.
-fn random_path(random: &mut Random) -> String {
+pub fn random_path(random: &mut Random) -> String {
     let components: Vec<_> =
         (0..=random.index(3)).map(|_| ["a", "b", "c"][random.index(3)]).collect();
     components.join("/")

@@ -80,6 +80,7 @@ impl Cost {
                 ChildProcess,
                 CsiListener,
                 SecretCheck,
+                VolumeAdoption,
                 MountTable,
                 VolumeMount,
             ],

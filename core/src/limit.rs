@@ -288,6 +288,8 @@ pub const UNUSED_QUOTAS_MAX: u64 = 2;
 pub const SNAPSHOT_ROOTS_MAX: u64 = 8192;
 /// Maximum number of directories whose first snapshot was taken by the same user.
 pub const USER_SNAPSHOT_ROOTS_MAX: usize = 64;
+/// Until this many directories have snapshots, those with a quota do not count for their user.
+pub const QUOTA_SNAPSHOT_ROOTS_MAX: u64 = SNAPSHOT_ROOTS_MAX / 2 - 512;
 /// Maximum nesting of directories with snapshots. One level is kept for administrators.
 pub const SNAPSHOT_NESTING_MAX: usize = 4;
 /// Maximum number of snapshots of one directory. Half are reserved for its schedule.

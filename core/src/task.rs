@@ -223,8 +223,10 @@ task_names! {
     MirrorRunner = "mirror-runner",
     /// Accepts gRPC connections.
     CsiListener = "csi-listener",
-    /// Warns if the driver's Secret is wrong or expires soon.
+    /// Passes a new Secret on to running mounts, and warns if it is wrong or expires soon.
     SecretCheck = "secret-check",
+    /// Gives volumes their quotas after the sites have switched.
+    VolumeAdoption = "volume-adoption",
     /// Reads the kernel's table of mounts.
     MountTable = "mount-table",
     /// Mounts one volume, and waits until its mount process exits.

@@ -1,7 +1,11 @@
 //! The Controller service of CSI: creates, expands and deletes volumes, and takes their snapshots.
 
 mod creation;
+mod snapshot_names;
 
+pub(crate) use creation::DRAFT_PREFIX;
+
+use crate::adoption::adopt;
 use crate::binding::MountOptions;
 use crate::grpc::{self, Call, Code, Status};
 use crate::message::{
@@ -15,12 +19,13 @@ use crate::tree;
 use crate::volume_id::{SnapshotId, VolumeId, plain_name};
 use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::{Client, ClientError, ErrorKind, FileName, FileTarget};
+use dfs_client::{Client, ClientError, ErrorKind, FileName, SnapshotError};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    LimitChange, QuotaChange, SnapshotAction, SnapshotInfo, SnapshotRefusal,
+    SNAPSHOTS_DIRECTORY, SnapshotAction, SnapshotInfo, SnapshotRefusal,
 };
 use dfs_supervision::supervisor::DynamicChildren;
+use snapshot_names::SnapshotNames;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +46,7 @@ const FREEING_PAUSE: Duration = Duration::from_millis(200);
 pub struct Controller {
     secret: Arc<Secret>,
     running: RunningCalls,
+    snapshot_names: SnapshotNames,
 }
 
 impl Controller {
@@ -50,8 +56,11 @@ impl Controller {
     /// The socket cannot be created, or the supervisor fails.
     pub async fn serve(socket: &Path, secret: Secret) -> Result<(), Failure> {
         let secret = Arc::new(secret);
-        let controller =
-            Arc::new(Controller { secret: secret.clone(), running: RunningCalls::default() });
+        let controller = Arc::new(Controller {
+            secret: secret.clone(),
+            running: RunningCalls::default(),
+            snapshot_names: SnapshotNames::default(),
+        });
         let server = grpc::Server::bind(socket, move |call| controller.clone().handle(call))?;
 
         let tree = tree::controller(&secret, server);
@@ -106,6 +115,7 @@ impl Controller {
         let _guard = self.running.try_lock(&volume.directory)?;
         let client = self.secret.client()?;
         if volume.find(&client).await?.is_none() {
+            tracing::info!(%volume, "the volume to delete is not in this cluster");
             return Ok(());
         }
 
@@ -174,13 +184,9 @@ impl Controller {
 
         let _guard = self.running.try_lock(&volume.directory)?;
         let client = self.secret.client()?;
-        let target = FileTarget::Inode(volume.open(&client).await?.inode);
-
-        let current_bytes =
-            client.tree().usage(target.clone()).await?.usage.quota.bytes.unwrap_or(0);
-        let bytes = requested_bytes.max(current_bytes);
-        let change = QuotaChange { bytes: LimitChange::Set(Some(bytes)), files: LimitChange::Keep };
-        client.tree().set_quota(target, change).await?;
+        let info = volume.open(&client).await?;
+        let quota = adopt(&client, &info, Some(requested_bytes)).await?;
+        let bytes = quota.bytes.unwrap_or(requested_bytes);
 
         tracing::info!(%volume, bytes, "expanded a volume");
         Ok(ExpandedVolume { capacity_bytes: signed(bytes) })
@@ -195,30 +201,15 @@ impl Controller {
         let _guards =
             (self.running.try_lock(&id.name)?, self.running.try_lock(&id.volume.directory)?);
         let client = self.secret.client()?;
-        let volume_inode = id.volume.open(&client).await?.inode;
+        id.volume.open(&client).await?;
 
-        // In CSI, snapshot names are unique across volumes, so refuse a name that another volume
-        // uses.
-        for root in client
-            .tree()
-            .snapshot_roots()
-            .await?
-            .into_iter()
-            .filter(|root| root.inode != volume_inode)
-        {
-            let snapshots =
-                client.snapshots(FileName::new(root.directory.without_slash()).ok()).list().await;
-            if snapshots
-                .is_ok_and(|snapshots| snapshots.iter().any(|snapshot| snapshot.name == id.name))
-            {
-                return Err(Code::ALREADY_EXISTS.because(format_args!(
-                    "{} has a snapshot with the name {}",
-                    root.directory, id.name
-                )));
+        self.snapshot_names.reserve(&client, &id).await?;
+        let info = take_snapshot(&client, &id).await.inspect_err(|status| {
+            // Keep the name if the outcome is unknown.
+            if status.code != Code::UNAVAILABLE {
+                self.snapshot_names.release(&id);
             }
-        }
-
-        let info = take_snapshot(&client, &id).await?;
+        })?;
         tracing::info!(snapshot = %id, "took a snapshot");
 
         let creation_time = Timestamp {
@@ -245,7 +236,10 @@ impl Controller {
             return Ok(());
         };
         let _guard = self.running.try_lock(&id.name)?;
-        delete_snapshot(&self.secret.client()?, &id).await
+        delete_snapshot(&self.secret.client()?, &id).await?;
+
+        self.snapshot_names.release(&id);
+        Ok(())
     }
 }
 
@@ -255,7 +249,18 @@ async fn take_snapshot(client: &Client, id: &SnapshotId) -> Result<SnapshotInfo,
         return Ok(info);
     }
 
-    match id.volume.snapshots(client).create(&id.name).await.map_err(Failure::from) {
+    let snapshots = id.volume.snapshots(client);
+    let outcome = match snapshots.create(&id.name).await {
+        Err(SnapshotError::Request(ClientError::Refused(Refusal::Snapshot(
+            SnapshotRefusal::NameInUse,
+        )))) if !id.volume.is_static() => {
+            free_snapshots_name(client, &id.volume.directory).await?;
+            snapshots.create(&id.name).await
+        }
+        outcome => outcome,
+    };
+
+    match outcome.map_err(Failure::from) {
         // Look again: a delayed request from a killed controller may have taken the snapshot
         // meanwhile.
         Err(error) if error.kind != FailureKind::Unavailable => {
@@ -263,6 +268,16 @@ async fn take_snapshot(client: &Client, id: &SnapshotId) -> Result<SnapshotInfo,
         }
         outcome => Ok(outcome?),
     }
+}
+
+/// Renames a volume's entry `.snapshots`, which a mounter of 0.2.0 lets pods create.
+async fn free_snapshots_name(client: &Client, volume: &FileName) -> Result<(), ClientError> {
+    let old_name = volume.join(SNAPSHOTS_DIRECTORY.as_bytes())?;
+    let Some(entry) = client.tree().find(old_name.clone()).await? else { return Ok(()) };
+
+    let new_name = volume.join(format!("{SNAPSHOTS_DIRECTORY}-{}", entry.inode().0).as_bytes())?;
+    tracing::warn!("renaming {old_name} to {new_name}, because snapshots need its name");
+    client.tree().move_name(old_name, new_name).await.map(drop)
 }
 
 /// Deletes a snapshot, if it exists.
@@ -283,16 +298,10 @@ async fn delete_snapshot(client: &Client, id: &SnapshotId) -> Result<(), Status>
 /// them all.
 async fn wait_until_freed(client: &Client, directory: &FileName) -> Result<(), Status> {
     let start = Instant::now();
-    let name = directory.as_bytes();
+    let snapshots = client.snapshots(Some(directory.clone()));
 
-    // A directory stays in `snapshot_roots` until its last snapshot is freed.
-    while client
-        .tree()
-        .snapshot_roots()
-        .await?
-        .iter()
-        .any(|root| root.directory.without_slash() == name)
-    {
+    // A directory stays a snapshot root until its last snapshot is freed.
+    while snapshots.root().await?.is_some() {
         if start.elapsed() > FREEING_TIMEOUT {
             return Err(Code::FAILED_PRECONDITION.because(format_args!(
                 "{directory} cannot be deleted yet: {}",

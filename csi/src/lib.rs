@@ -15,10 +15,12 @@
 //!
 //! The driver never calls the Kubernetes API, and needs no administrator rights in the cluster.
 
+mod adoption;
 mod binding;
 mod controller;
 pub mod grpc;
 mod identity;
+mod label;
 pub mod message;
 mod mounter;
 mod node_plugin;
@@ -28,6 +30,7 @@ mod secret;
 mod tree;
 mod volume_id;
 
+pub use adoption::adopt_volumes;
 pub use controller::Controller;
 pub use identity::DRIVER_NAME;
 pub use mounter::Mounter;

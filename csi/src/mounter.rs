@@ -21,6 +21,7 @@ use dfs_mount::MountPoint;
 use dfs_supervision::supervisor::{DynamicChildren, TreeStatus};
 use dfs_transport::lock::Mutex;
 use prost::Message;
+use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -64,6 +65,8 @@ pub(crate) struct StagedVolume {
     request: NodeStageVolume,
     pub(crate) staging: Staging,
     covered: Mutex<CoveredMounts>,
+    /// The client file of the running mount process, if this mounter started it.
+    client_file: Mutex<Option<PathBuf>>,
 }
 
 /// A problem that the check of a volume found.
@@ -72,14 +75,20 @@ enum VolumeFault {
     Exited,
     /// The mount process cannot start.
     CannotStart(Status),
-    /// A restart would not help: the mount hangs, or it cannot be bound over a pod's dead mount.
+    /// A restart would not help: the mount hangs, cannot be bound over a pod's dead mount, or
+    /// cannot use a new Secret.
     Degraded(Status),
 }
 
 impl StagedVolume {
     fn new(request: NodeStageVolume) -> Result<Arc<StagedVolume>, Status> {
         let staging = Staging::new(&request.volume_id, &request.staging_target_path)?;
-        Ok(Arc::new(StagedVolume { request, staging, covered: Mutex::default() }))
+        Ok(Arc::new(StagedVolume {
+            request,
+            staging,
+            covered: Mutex::default(),
+            client_file: Mutex::default(),
+        }))
     }
 
     fn options(&self) -> Result<MountOptions, Status> {
@@ -231,6 +240,7 @@ impl Mounter {
 
         // Save the request before mounting, so that a restarted mounter knows about every mount.
         local_file::replace(&record, &volume.request.encode_to_vec(), 0o600)?;
+        let volume = self.volumes.lock().get(&volume.staging.source).cloned().unwrap_or(volume);
         let outcome = self.start_unless_live(&volume).await;
         if existing_options.is_some() {
             // The volume was staged before, so it already has an actor.
@@ -368,7 +378,7 @@ impl Mounter {
         };
         if self.probes.run(world, staging, is_healthy).await.map_err(VolumeFault::Degraded)? {
             *was_live = true;
-            return Ok(());
+            return self.follow_secret(volume).await.map_err(VolumeFault::Degraded);
         }
 
         // Do nothing if a call is working on the volume, or has unstaged it meanwhile.
@@ -396,6 +406,40 @@ impl Mounter {
         let volume = volume.clone();
         let cover = move |staging: &Staging| staging.cover_dead_mounts(&mut volume.covered.lock());
         self.probes.run(world, staging, cover).await.map_err(VolumeFault::Degraded)
+    }
+
+    /// Stops a mount if the Secret now names another cluster or user, so that it is restarted.
+    ///
+    /// Fails instead if the new Secret does not find the volume, or the mount has changes to store.
+    async fn follow_secret(&self, volume: &StagedVolume) -> Result<(), Status> {
+        let client_file = volume.client_file.lock().clone();
+        if client_file.is_none() || client_file == self.secret.copy_path() {
+            return Ok(());
+        }
+        VolumeId::parse(&volume.request.volume_id)?.open(&self.secret.client()?).await?;
+
+        let stop = |staging: &Staging| {
+            let mount = staging.mount_on(&staging.path)?;
+            let Some(status) = mount.and_then(|mount| mount.status().ok().flatten()) else {
+                return Ok(false);
+            };
+            if let Some(pending) = status.describe_pending() {
+                return Err(Code::UNAVAILABLE.because(format_args!(
+                    "its mount keeps the old Secret, because {pending} not stored yet"
+                )));
+            }
+
+            // After SIGTERM, the mount still stores a change that has arrived meanwhile.
+            let process = Pid::from_raw(status.process.cast_signed());
+            Ok(process.is_some_and(|process| kill_process(process, Signal::TERM).is_ok()))
+        };
+        let _guard = self.running.try_lock(&volume.request.staging_target_path)?;
+        if self.probes.run(&self.secret.world, &volume.staging, stop).await? {
+            // Send no second signal, which would make the mount drop such a change.
+            *volume.client_file.lock() = None;
+            tracing::info!(volume = volume.request.volume_id, "remounting with the new Secret");
+        }
+        Ok(())
     }
 
     /// Starts the mount process, unless the staging directory already has a live mount.
@@ -434,9 +478,10 @@ impl Mounter {
         let mut command = tokio::process::Command::new(&self.program);
         command
             .args(["mount", "--detach", "--allow-other", "--source-name", &staging.source])
+            .arg("--reserve-snapshots-name")
             .arg(&staging.path);
         command.arg(format!("--prefix={}", String::from_utf8_lossy(id.directory.as_bytes())));
-        command.arg("--cluster").arg(client_file).arg("--log").arg(self.mount_log());
+        command.arg("--cluster").arg(&client_file).arg("--log").arg(self.mount_log());
         // The records are on the node's disk, so saved files outlive this container.
         command.arg("--rescue-dir").arg(self.records.join("rescued").join(&staging.source));
         if options.is_read_only {
@@ -449,6 +494,7 @@ impl Mounter {
             .await
             .map_err(|cause| Failure::local_file("run", &self.program, &cause))?;
         if output.status.success() {
+            *volume.client_file.lock() = Some(client_file);
             return Ok(());
         }
 

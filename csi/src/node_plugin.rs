@@ -304,7 +304,10 @@ fn stats(mount: &MountPoint) -> VolumeStats {
     let losses = mount.status().ok().flatten().and_then(|status| status.describe_losses());
     let volume_condition = match (losses, space.f_bavail, space.f_ffree) {
         (Some(losses), _, _) => abnormal(losses),
-        (_, 0, _) => abnormal("the volume is full; delete files, or expand its claim".to_owned()),
+        _ if space.f_blocks == 0 => abnormal("no storage node is online".to_owned()),
+        (_, 0, _) => abnormal(
+            "the volume or its cluster is full; delete files, or expand the claim".to_owned(),
+        ),
         (_, _, 0) => abnormal("the volume has as many files as its StorageClass allows".to_owned()),
         _ => VolumeCondition { abnormal: false, message: "the volume works".to_owned() },
     };

@@ -1,14 +1,16 @@
 //! The driver's client file, which comes from a Kubernetes Secret.
 //!
 //! A Secret is read-only, and others may be able to read it. So clients use a private copy, into
-//! which they write renewed certificates. A changed Secret gets a new copy at its next use.
+//! which they write renewed certificates. There is one copy for each cluster and user. A new key
+//! replaces the old one there, and running mounts reload it.
 
 use crate::grpc::{Code, Status};
 use crate::volume_id::digest;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::failure::Failure;
 use dfs_client::report::moment::{remaining, utc};
-use dfs_client::{Client, ClientError, ClientSettings, World, local_file};
+use dfs_client::{Client, ClientError, ClientSettings, Identity, World, local_file};
+use dfs_transport::identity::IdentityPart::{Authority, Certificate, Key};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::Scope;
 use std::convert::Infallible;
@@ -16,9 +18,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// How long before the Secret's certificate expires the driver starts to log warnings.
 const EXPIRY_WARNING: Duration = Duration::from_secs(60 * 24 * 3600);
+/// How often the Secret is read again.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long a call waits for the cluster. The callers of CSI try again by themselves.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -36,6 +41,8 @@ pub struct Secret {
 /// A private copy of the Secret, and its client.
 #[derive(Clone)]
 struct SecretCopy {
+    /// The digest of the Secret's text.
+    version: String,
     path: PathBuf,
     client: Client,
     /// Owns the client's tasks. If one fails, the next call gets a new client, and the process
@@ -65,6 +72,11 @@ impl Secret {
         Ok(client)
     }
 
+    /// Returns the path of the copy that was opened last, without reading the Secret.
+    pub(crate) fn copy_path(&self) -> Option<PathBuf> {
+        self.current_copy.lock().as_ref().map(|copy| copy.path.clone())
+    }
+
     /// Returns the path of the driver's writable copy of the Secret, and a client that uses it.
     pub(crate) fn open(&self) -> Result<(PathBuf, Client), Status> {
         self.try_open().map_err(|failure| {
@@ -79,21 +91,28 @@ impl Secret {
     fn try_open(&self) -> Result<(PathBuf, Client), Failure> {
         let text = std::fs::read(&self.path)
             .map_err(|cause| Failure::local_file("read", &self.path, &cause))?;
-        let copy_path = self.state.join(format!("client-{}.toml", digest(&text)));
+        let version = digest(&text);
 
         // Reuse the client, unless the Secret has changed or one of the client's tasks has failed.
         let current_copy = self.current_copy.lock().clone();
-        if let Some(copy) = current_copy.filter(|copy| copy.path == copy_path) {
+        if let Some(copy) = current_copy.as_ref().filter(|copy| copy.version == version) {
             match copy.scope.failure() {
-                None => return Ok((copy_path, copy.client)),
+                None => return Ok((copy.path.clone(), copy.client.clone())),
                 Some(failure) => tracing::warn!(reason = %failure, "replacing a failed client"),
             }
         }
 
-        // Validate the Secret before copying it. Keep an existing copy, which may have a renewed
-        // certificate.
-        ClusterFile::find(&self.path).map_err(ClientError::from)?;
-        if !copy_path.exists() {
+        // Parse a private file, because Kubernetes can replace the Secret at any time.
+        let candidate_path = self.state.join("secret.toml");
+        local_file::replace(&candidate_path, &text, 0o600)?;
+        let file = ClusterFile::find(&candidate_path).map_err(ClientError::from)?;
+        let account = format!("{:?} {}", file.cluster, identity(&file)?.peer());
+        let authority = file.ca.read(Authority).map_err(ClientError::from)?;
+        let copy_path = self.state.join(format!("client-{}.toml", digest(account + &authority)));
+
+        // After a restart, keep a copy that may have a renewed certificate.
+        let is_changed = current_copy.is_some_and(|copy| copy.version != version);
+        if is_changed || !is_up_to_date(&copy_path, &file) {
             local_file::replace(&copy_path, &text, 0o600)?;
         }
 
@@ -103,41 +122,55 @@ impl Secret {
         let client =
             Client::from_file(&self.world.with_scope(scope.clone()), &copy_path, settings)?;
         *self.current_copy.lock() =
-            Some(SecretCopy { path: copy_path.clone(), client: client.clone(), scope });
+            Some(SecretCopy { version, path: copy_path.clone(), client: client.clone(), scope });
         Ok((copy_path, client))
     }
 
-    /// Warns regularly if the Secret is invalid or its certificate expires soon.
+    /// Keeps the copy current, and warns regularly if the Secret is invalid or expires soon.
+    pub(crate) async fn watch(self: Arc<Self>) -> Infallible {
+        let mut next_warning = Instant::now();
+
+        loop {
+            let outcome = self.open().map(drop);
+            if Instant::now() >= next_warning {
+                next_warning = Instant::now() + WARNING_INTERVAL;
+                match outcome {
+                    Ok(()) => self.warn_of_expiry(),
+                    Err(status) => tracing::warn!("{status}"),
+                }
+            }
+            sleep(RELOAD_INTERVAL).await;
+        }
+    }
+
+    /// Warns if the Secret's own certificate expires soon.
     ///
     /// Clients renew the certificate only in their private copy of the Secret, so a new pod would
     /// still start with the expired one.
-    pub(crate) async fn watch(self: Arc<Self>) -> Infallible {
-        loop {
-            match self.open().map(|_| expiry(&self.path)) {
-                Err(status) => tracing::warn!("{status}"),
-                Ok(Some(expiry_time))
-                    if remaining(expiry_time, self.world.wall_clock.now()) < EXPIRY_WARNING =>
-                {
-                    tracing::warn!(
-                        "the certificate in the Secret is valid until {} UTC; apply the output of \
-                         `dfs-cli csi setup` again",
-                        utc(expiry_time)
-                    );
-                }
-                Ok(_) => {}
-            }
-            tokio::time::sleep(WARNING_INTERVAL).await;
+    fn warn_of_expiry(&self) {
+        if let Ok(file) = ClusterFile::find(&self.path)
+            && let Ok(identity) = identity(&file)
+            && remaining(identity.expires(), self.world.wall_clock.now()) < EXPIRY_WARNING
+        {
+            tracing::warn!(
+                "the certificate in the Secret is valid until {} UTC; apply the output of \
+                 `dfs-cli csi setup` again",
+                utc(identity.expires())
+            );
         }
     }
 }
 
-/// Returns when the certificate in the client file at `path` expires.
-fn expiry(path: &Path) -> Option<dfs_client::WallTime> {
-    use dfs_transport::identity::IdentityPart::{Authority, Certificate, Key};
-    let file = ClusterFile::find(path).ok()?;
+/// Returns true if a copy has the Secret's key, and a certificate that lasts at least as long.
+fn is_up_to_date(copy_path: &Path, secret: &ClusterFile) -> bool {
+    let expiry = |file: &ClusterFile| identity(file).ok().map(|identity| identity.expires());
+    ClusterFile::find(copy_path)
+        .is_ok_and(|copy| copy.key == secret.key && expiry(&copy) >= expiry(secret))
+}
 
-    let ca = file.ca.read(Authority).ok()?;
-    let certificate = file.certificate.read(Certificate).ok()?;
-    let key = file.key.read(Key).ok()?;
-    Some(dfs_client::Identity::from_pem(&ca, &certificate, &key).ok()?.expires())
+/// Loads the identity in a client file, even if others can read that file.
+fn identity(file: &ClusterFile) -> Result<Identity, ClientError> {
+    let ca = file.ca.read(Authority)?;
+    let certificate = file.certificate.read(Certificate)?;
+    Ok(Identity::from_pem(&ca, &certificate, &file.key.read(Key)?)?)
 }

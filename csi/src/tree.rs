@@ -3,8 +3,8 @@
 //! ```text
 //! csi-node            csi-controller       csi-mounter
 //! └── csi-listener    ├── csi-listener     ├── csi-listener
-//!                     └── secret-check     ├── secret-check
-//!                                          ├── mount-table
+//!                     ├── secret-check     ├── secret-check
+//!                     └── volume-adoption  ├── mount-table
 //!                                          └── one for each staged volume
 //! ```
 //!
@@ -12,6 +12,7 @@
 //! mounts with it. So every child restarts with a back-off, which never exhausts the supervisor's
 //! restart limit.
 
+use crate::adoption;
 use crate::grpc::Server;
 use crate::mounter::{Mounter, StagedVolume};
 use crate::secret::Secret;
@@ -32,9 +33,11 @@ pub(crate) fn node_plugin(world: &World, server: Server) -> Tree {
     tree("csi-node", world, [listener(server)])
 }
 
-/// Returns the controller's supervision tree: a gRPC listener and a check of its credentials.
+/// Returns the controller's supervision tree.
 pub(crate) fn controller(secret: &Arc<Secret>, server: Server) -> Tree {
-    tree("csi-controller", &secret.world, [listener(server), secret_check(secret.clone())])
+    let children =
+        [listener(server), secret_check(secret.clone()), volume_adoption(secret.clone())];
+    tree("csi-controller", &secret.world, children)
 }
 
 /// Returns the mounter's supervision tree, with an actor for each volume already staged.
@@ -89,8 +92,45 @@ fn secret_check(secret: Arc<Secret>) -> Child {
     Child::task("secret-check", TaskName::SecretCheck, move |_| secret.clone().watch())
 }
 
+fn volume_adoption(secret: Arc<Secret>) -> Child {
+    Child::task("volume-adoption", TaskName::VolumeAdoption, move |_| {
+        adoption::watch(secret.clone())
+    })
+}
+
 fn mount_table(mounter: Arc<Mounter>) -> Child {
     Child::task("mount-table", TaskName::MountTable, move |_| {
         mounter.clone().publish_mount_tables()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+    use tokio::time::{sleep, timeout};
+
+    #[tokio::test]
+    async fn the_adoption_of_volumes_restarts_after_a_panic() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name| directory.path().join(name);
+        let world = World::production("controller");
+        let secret = Arc::new(Secret::new(&world, path("secret"), path("state")).unwrap());
+        world.scope.inject_panic(TaskName::VolumeAdoption, 0);
+
+        let status = Arc::new(TreeStatus::default());
+        let restart = async {
+            while !status.actors().iter().any(|actor| actor.running && actor.restarts == 1) {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+
+        let tree = tree("csi-controller", &world, [volume_adoption(secret)]);
+        let children = DynamicChildren::default();
+        tokio::select! {
+            biased;
+            failure = run(&world, tree, status.clone(), &children) => panic!("{failure}"),
+            outcome = timeout(Duration::from_secs(120), restart) => outcome.unwrap(),
+        }
+    }
 }

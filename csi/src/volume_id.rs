@@ -7,7 +7,8 @@
 //! | a snapshot | `VOLUME@NAME` |
 
 use crate::grpc::{Code, Status, required};
-use dfs_client::{Client, FileName, InodeId};
+use crate::label;
+use dfs_client::{Client, ClientError, FileName, InodeId};
 use dfs_core::checksum::Digest;
 use dfs_core::id::ClusterId;
 use dfs_core::wire::metadata::{DirectoryInfo, ListEntry, SnapshotInfo};
@@ -17,10 +18,24 @@ use std::fmt;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VolumeId {
     pub(crate) directory: FileName,
-    /// The directory's cluster and inode, or `None` for a static volume.
+    /// Where the directory was created, or `None` for a static volume.
     ///
-    /// With these, the id cannot match a later directory of the same name.
-    pub(crate) origin: Option<(ClusterId, InodeId)>,
+    /// With this, the id cannot match a later directory of the same name.
+    pub(crate) origin: Option<Origin>,
+}
+
+/// Identifies a directory among those of all clusters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Origin {
+    pub(crate) cluster: ClusterId,
+    pub(crate) inode: InodeId,
+}
+
+impl Origin {
+    /// Identifies a directory of the client's cluster.
+    pub(crate) async fn of(client: &Client, inode: InodeId) -> Result<Origin, ClientError> {
+        Ok(Origin { cluster: client.admin().cluster_id().await?, inode })
+    }
 }
 
 /// Names a snapshot of a volume.
@@ -42,7 +57,8 @@ impl VolumeId {
             }),
             (cluster, rest) => {
                 let (inode, directory) = rest.split_once(':')?;
-                let origin = Some((cluster.parse().ok()?, inode.parse().ok()?));
+                let origin =
+                    Some(Origin { cluster: cluster.parse().ok()?, inode: inode.parse().ok()? });
                 Some(VolumeId { directory: directory.parse().ok()?, origin })
             }
         };
@@ -61,34 +77,18 @@ impl VolumeId {
 
     /// Returns the directory of the volume, or `None` if it is gone.
     pub(crate) async fn find(&self, client: &Client) -> Result<Option<DirectoryInfo>, Status> {
-        // `origin` holds the cluster and inode with which the controller created the volume.
-        if let Some((volume_cluster, _)) = self.origin
-            && let client_cluster = client.admin().cluster_id().await?
-            && client_cluster != volume_cluster
-        {
-            let message = format_args!(
-                "the volume is in the cluster {volume_cluster}, but the Secret is for \
-                 {client_cluster}"
-            );
-            return Err(Code::FAILED_PRECONDITION.because(message));
-        }
+        let entry = client.tree().find(self.directory.clone()).await?;
+        let Some(ListEntry::Directory(info)) = entry else { return Ok(None) };
 
-        // A directory with the same name but another inode is not this volume.
-        Ok(match client.tree().find(self.directory.clone()).await? {
-            Some(ListEntry::Directory(info))
-                if self.origin.is_none_or(|(_, inode)| inode == info.inode) =>
-            {
-                Some(info)
-            }
-            _ => None,
-        })
+        let location = Origin::of(client, info.inode).await?;
+        Ok(label::identifies(self, location, &info.extended).then_some(info))
     }
 
     /// Returns the volume's directory. Fails with `NOT_FOUND` if it no longer exists.
     pub(crate) async fn open(&self, client: &Client) -> Result<DirectoryInfo, Status> {
         let volume_missing = || {
             Code::NOT_FOUND.because(format_args!(
-                "the directory {} of the volume was deleted or moved, or never existed",
+                "the directory {} of the volume was deleted or moved, or never reached this cluster",
                 self.directory
             ))
         };
@@ -133,7 +133,7 @@ impl fmt::Display for VolumeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let directory = String::from_utf8_lossy(self.directory.as_bytes());
         match self.origin {
-            Some((cluster, inode)) => write!(f, "{cluster}:{inode}:{directory}"),
+            Some(Origin { cluster, inode }) => write!(f, "{cluster}:{inode}:{directory}"),
             None => write!(f, "dfs:{directory}"),
         }
     }
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn ids_are_read_as_they_were_written() {
-        for origin in [None, Some((ClusterId(7), InodeId(17)))] {
+        for origin in [None, Some(Origin { cluster: ClusterId(7), inode: InodeId(17) })] {
             // The names contain `@` and `:`, which also separate the parts of an id.
             let volume = VolumeId { directory: "a@b/c:d é".parse().unwrap(), origin };
             let snapshot = SnapshotId { volume: volume.clone(), name: "s:1".to_owned() };

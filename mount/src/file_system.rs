@@ -22,7 +22,7 @@ use dfs_client::{Client, Right, SessionId, SubqueueId, World};
 use dfs_core::id::OperationId;
 use dfs_core::wire::metadata::{
     AttributeChange, CAPABILITY_ATTRIBUTE, DEFAULT_ACL, ExtendedChange, FileAttributes, FileMode,
-    FileOwner, FileType, is_acl, is_privileged_attribute,
+    FileOwner, FileType, SNAPSHOTS_DIRECTORY, is_acl, is_privileged_attribute,
 };
 use dfs_transport::world::{OwnedTask, TaskFailure};
 use futures_util::FutureExt;
@@ -418,6 +418,7 @@ impl FileSystem {
         owner: FileOwner,
     ) -> Result<Entry, Errno> {
         let parent = self.mutable(directory).await?;
+        self.check_new_name(&parent, name)?;
         let inherited_bits = u32::from(self.volume.attributes(&parent).mode) & libc::S_ISGID;
         // `FileType` has no variant for directories, so `Regular` is a placeholder.
         let attributes =
@@ -490,6 +491,7 @@ impl FileSystem {
     ) -> Result<Entry, Errno> {
         let inode = self.inode(inode).await?;
         let directory = self.mutable(directory).await?;
+        self.check_new_name(&directory, name)?;
         // Treat a snapshot as another file system, which hard links cannot reach.
         inode.check_mutable().or(Err(Errno::XDEV))?;
 
@@ -552,6 +554,7 @@ impl FileSystem {
         let volume = Arc::clone(&self.volume);
         let old_parent = self.mutable(old_directory).await?;
         let new_parent = self.mutable(new_directory).await?;
+        self.check_new_name(&new_parent, &new_name)?;
         // A rename can replace a file, so tag it with the id that groups removals for `undelete`.
         let requester = Requester { operation: Some(self.operation()), ..self.requester()? };
 
@@ -776,6 +779,14 @@ impl FileSystem {
         Author { session, clears_set_id: self.caller.clears_set_id }
     }
 
+    /// Fails with `EROFS` if the mount keeps this name free for the snapshots of its root.
+    fn check_new_name(&self, directory: &Inode, name: &OsStr) -> Result<(), Errno> {
+        let is_reserved = self.volume.settings().reserves_snapshots_name
+            && directory.number() == InodeNumber::ROOT
+            && name == SNAPSHOTS_DIRECTORY;
+        if is_reserved { Err(Errno::ROFS) } else { Ok(()) }
+    }
+
     /// Creates a file. If the caller holds locks, the first commit fails once they are lost.
     async fn create_file(
         &self,
@@ -784,6 +795,8 @@ impl FileSystem {
         attributes: FileAttributes,
         flags: i32,
     ) -> Result<OpenFile, Errno> {
+        self.check_new_name(directory, name)?;
+
         let session = self.requester()?.session;
         let file = self.volume.create(directory, name, attributes, flags, self.subqueue()).await?;
         file.inode.state.lock().depend_on(session);

@@ -32,6 +32,8 @@ pub struct MountSettings {
     pub is_synchronous: bool,
     /// If true, programs cannot be started from the mount.
     pub refuses_programs: bool,
+    /// If true, programs cannot create `.snapshots` in the root, which would prevent snapshots.
+    pub reserves_snapshots_name: bool,
     /// The size of inode numbers and of positions in directories.
     pub number_width: NumberWidth,
     /// The directory for written bytes that do not fit in memory.

@@ -5,7 +5,7 @@ use crate::files::tree::Tree;
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::wire::metadata::{
     ACCESS_ACL, AttributeChange, DirectoryInfo, ExtendedAttributes, ExtendedChange, FileAttributes,
-    FileTarget, ListEntry, posix_mode,
+    FileTarget, ListEntry, is_volume_attribute, posix_mode,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
@@ -36,6 +36,7 @@ impl Tree {
     /// Sets an entry's times, owner, mode and extended attributes. Returns true if any differed.
     ///
     /// Other extended attributes are removed. An absent owner, mode or access time stays as it is.
+    /// So do the identity and the size of a Kubernetes volume.
     ///
     /// # Errors
     /// The entry no longer exists, an ACL is invalid, or the extended attributes are too large.
@@ -45,6 +46,12 @@ impl Tree {
         attributes: FileAttributes,
         extended: &ExtendedAttributes,
     ) -> Result<bool, ClientError> {
+        let mut volume_attributes = entry.extended().0.clone();
+        volume_attributes.retain(|name, _| is_volume_attribute(name));
+        let mut extended = extended.clone();
+        extended.0.extend(volume_attributes);
+        let extended = &extended;
+
         let change = AttributeChange {
             modified: Some(attributes.modified),
             accessed: attributes.accessed,

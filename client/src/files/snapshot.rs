@@ -186,7 +186,7 @@ impl Snapshots {
     }
 
     /// Describes the directory if it has snapshots, a schedule or a mirror.
-    pub(crate) async fn root(&self) -> Result<Option<RootInfo>, ClientError> {
+    pub async fn root(&self) -> Result<Option<RootInfo>, ClientError> {
         let Some(entry) = self.tree.find(self.target()).await? else { return Ok(None) };
 
         // Roots are listed by id, so this one begins the page that follows the previous id.

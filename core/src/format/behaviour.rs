@@ -107,6 +107,8 @@ pub enum Behaviour {
     KeepsCheckpoints,
     /// A mirror source records since when it waits for each target's first copy.
     TracksMirrorCopies,
+    /// A directory with its own quota has its own limits for a user's snapshots.
+    SnapshotLimitsPerQuota,
     /// Mounts can get read leases, and the state records their holders.
     ReadLeases,
 }
@@ -150,6 +152,7 @@ impl Behaviour {
             | Behaviour::SkipsReplacedBase
             | Behaviour::TracksMirrorCopies
             | Behaviour::TargetsKeepHistory
+            | Behaviour::SnapshotLimitsPerQuota
             | Behaviour::UndoSnapshots => FormatLevel::THIRD,
         }
     }

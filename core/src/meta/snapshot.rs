@@ -2,6 +2,7 @@
 //!
 //! [`past`](super::inode::past) saves the rows that snapshots need.
 
+mod allowance;
 pub mod catalog;
 pub mod checkpoint;
 pub mod deletion;

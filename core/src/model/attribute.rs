@@ -9,6 +9,12 @@ use std::fmt::{self, Display, Formatter};
 /// The extended attribute that holds a program's capabilities. See capabilities(7).
 pub const CAPABILITY_ATTRIBUTE: &str = "security.capability";
 
+/// Returns true for the attributes in which the CSI driver records a volume's identity and size.
+#[must_use]
+pub fn is_volume_attribute(name: &str) -> bool {
+    name.starts_with("csi.")
+}
+
 /// Returns true for the extended attributes that Linux lets only privileged programs set.
 #[must_use]
 pub fn is_privileged_attribute(name: &str) -> bool {

@@ -236,8 +236,8 @@ pub enum SnapshotRefusal {
     )]
     TooDeep,
     #[error(
-        "the snapshots of this directory and of your other ones keep more than \
-         {SNAPSHOT_QUOTAS_MAX} times its quota; delete some"
+        "the snapshots of this directory, or of all of yours together, keep more than \
+         {SNAPSHOT_QUOTAS_MAX} times the quota; delete some"
     )]
     KeepTooMuch,
     #[error("the hard links in the directory have not been checked yet")]

@@ -5,24 +5,22 @@
 //! attempt deletes the drafts of earlier ones.
 
 use super::{Controller, delete_snapshot, delete_tree, signed, size_in, take_snapshot};
+use crate::adoption::adopt;
 use crate::binding::MountOptions;
 use crate::grpc::{Code, Status};
+use crate::label::{self, LABEL_ATTRIBUTE, Label, SOURCE_ATTRIBUTE};
 use crate::message::{ContentSource, CreateVolume, CreatedVolume, Volume};
-use crate::volume_id::{SnapshotId, VolumeId, digest, plain_name};
+use crate::volume_id::{Origin, SnapshotId, VolumeId, digest, plain_name};
 use dfs_client::{
-    Client, ClientError, ErrorKind, FileName, FileTarget, InodeId, NameBytes, RollbackRequest,
-    World,
+    Client, ClientError, ErrorKind, FileName, InodeId, NameBytes, RollbackRequest, World,
 };
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{
-    AttributeChange, DirectoryInfo, ExtendedChange, FileAttributes, FileOwner, ListEntry,
-    ListLevel, Quota,
+    DirectoryInfo, FileAttributes, FileOwner, ListEntry, ListLevel, Quota,
 };
 
-/// The extended attribute that marks a directory as a volume.
-///
-/// Its value is the id of the volume's source, if any. Mounts do not show it.
-const SOURCE_ATTRIBUTE: &str = "csi.source";
+/// The prefix of the names of the directories in which volumes are built.
+pub(crate) const DRAFT_PREFIX: &[u8] = b".new+";
 /// The prefix of the name of the temporary snapshot from which a clone is copied.
 const TEMPORARY_PREFIX: &str = "csi-clone-";
 /// The mode of a new volume: all users can write, and new files inherit the volume's group.
@@ -82,14 +80,7 @@ impl Controller {
         // An earlier call may have created the volume, so check that it matches this request.
         let info = volume.find(&client).await?;
         // The volume's size is its quota, or 0 if it has none.
-        let quota_bytes = client
-            .tree()
-            .usage(FileTarget::Inode(info.inode))
-            .await?
-            .usage
-            .quota
-            .bytes
-            .map_or(0, signed);
+        let quota_bytes = adopt(&client, &info, None).await?.bytes.map_or(0, signed);
         let range = request.capacity_range.unwrap_or_default();
         let exceeds_limit = range.limit_bytes > 0 && quota_bytes > range.limit_bytes;
         if quota_bytes < range.required_bytes || exceeds_limit {
@@ -100,9 +91,9 @@ impl Controller {
         volume.delete_drafts(&client).await?;
         volume.delete_temporary_snapshot(&client).await?;
 
-        let id = VolumeId {
-            directory: volume.directory,
-            origin: Some((client.admin().cluster_id().await?, info.inode)),
+        let id = match Label::read(&info.extended) {
+            Some(label) if label.id().directory == volume.directory => label.id().clone(),
+            _ => volume.id(&client, info.inode).await?,
         };
         tracing::info!(volume = %id, "created a volume");
         let content_source = request.volume_content_source;
@@ -192,11 +183,17 @@ impl NewVolume {
         Ok(NewVolume { parent, name, directory, quota, copies, source_id, source })
     }
 
+    /// Returns the id that the volume has if it was created as this inode.
+    async fn id(&self, client: &Client, inode: InodeId) -> Result<VolumeId, Status> {
+        let origin = Some(Origin::of(client, inode).await?);
+        Ok(VolumeId { directory: self.directory.clone(), origin })
+    }
+
     /// Returns the name prefix of the draft directories in which this volume is built.
     ///
     /// It cannot match a volume, because volume names never contain a plus sign.
     fn draft_prefix(&self) -> NameBytes {
-        NameBytes::concat(&[&self.parent.prefix(), b".new+", self.name.as_bytes(), b"+"])
+        NameBytes::concat(&[&self.parent.prefix(), DRAFT_PREFIX, self.name.as_bytes(), b"+"])
     }
 
     /// Builds the volume in a new draft directory, and then renames it to its final name.
@@ -228,13 +225,18 @@ impl NewVolume {
             }
         }
 
-        // Record the source, so that a retried call can recognise the volume as its own.
-        let source_attribute = ExtendedChange {
-            name: SOURCE_ATTRIBUTE.to_owned(),
-            value: Some(self.source_id.clone().into()),
+        let conflict = || {
+            Code::ABORTED.because(format_args!("another controller creates {} too", self.directory))
         };
-        tree.set_attributes(draft.clone(), AttributeChange::default(), Some(source_attribute))
+        let inode = tree.find(draft.clone()).await?.ok_or_else(conflict)?.inode();
+
+        // Record the source, so that a retried call can recognise the volume as its own.
+        label::set_attribute(client, inode, SOURCE_ATTRIBUTE, self.source_id.clone().into())
             .await?;
+        let label = Label::Created(self.id(client, inode).await?);
+        label::set_attribute(client, inode, LABEL_ATTRIBUTE, label.encode()).await?;
+        label::record_quota(client, inode, self.quota).await?;
+
         tree.set_quota(draft.clone(), self.quota).await?;
         if self.copies.is_some() {
             tree.set_replication(draft.clone(), self.copies).await?;
@@ -242,8 +244,7 @@ impl NewVolume {
 
         // Abort if another attempt has begun to delete this draft, which may be incomplete now.
         if tree.find(container.name).await?.is_none_or(|entry| entry.inode() != container.inode) {
-            return Err(Code::ABORTED
-                .because(format_args!("another controller creates {} too", self.directory)));
+            return Err(conflict());
         }
 
         match tree.move_name(draft.clone(), self.directory.clone()).await {
@@ -262,7 +263,7 @@ impl NewVolume {
     ) -> Result<(), Status> {
         let snapshot_missing = || {
             Code::NOT_FOUND.because(format_args!(
-                "the snapshot {} of {} does not exist",
+                "the snapshot {} of {} does not exist in this cluster",
                 source.name, source.volume.directory
             ))
         };

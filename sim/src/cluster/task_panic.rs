@@ -114,6 +114,8 @@ mod tests {
         &[PacketFlush],
         // csi/src/mounter/tests.rs
         &[CsiListener, SecretCheck, MountTable, VolumeMount],
+        // csi/src/tree.rs
+        &[VolumeAdoption],
         // machine/src/node/background.rs
         &[ChaosFaults, LogRepeats],
         // machine/src/node/watchdog.rs

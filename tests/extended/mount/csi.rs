@@ -2,14 +2,15 @@
 
 use dfs_csi::grpc::Code;
 use dfs_csi::message::*;
-use dfs_tests::cluster::{Cluster, bytes, suspend, wait_until};
+use dfs_tests::cluster::{Cluster, bytes, suspend, two_clusters, wait_until};
 use dfs_tests::csi::{delete_request, exercise_volume, start};
-use dfs_tests::kubelet::{CallMode, PARTS, capability, size};
+use dfs_tests::kubelet::{CallMode, Kubelet, PARTS, capability, size};
 use rustix::process::{Signal, kill_process};
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 
 /// Tests guarantee A230 (`docs/GUARANTEES.md`).
 ///
@@ -169,13 +170,9 @@ fn a_stale_id_and_a_static_volume_delete_nothing() {
         "was deleted",
     );
 
-    // The driver refuses a volume id of another cluster.
+    // The id of another cluster's volume does not name this one.
     let (cluster_id, rest) = volume.split_once(':').unwrap();
-    kubelet.fails(
-        &delete_request(&format!("{}:{rest}", "1".repeat(cluster_id.len()))),
-        Code::FAILED_PRECONDITION,
-        "but the Secret is for",
-    );
+    kubelet.call(&delete_request(&format!("{}:{rest}", "1".repeat(cluster_id.len()))));
     assert_eq!(cluster.get("csi-ids/v/file"), b"new");
 
     // A deleted volume comes back from the trash under its old id.
@@ -337,4 +334,135 @@ fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
         (kubelet.cluster.get("csi/busy/report"), kubelet.mounts()),
         (b"one".to_vec(), Vec::new())
     );
+}
+
+/// A volume with `write_back` stores its queue before it is unstaged.
+#[test]
+fn a_volume_that_writes_back_loses_nothing_when_its_pod_ends() {
+    let Some(kubelet) = start(Cluster::shared, "csi-write-back") else { return };
+    let claim = CreateVolume { capacity_range: size(1 << 40), ..kubelet.claim("v", None) };
+    let volume = kubelet.call(&claim).volume.volume_id;
+    let mut request = kubelet.publish_request(&volume, "pod");
+    let mount = request.volume_capability.as_mut().unwrap().mount.as_mut().unwrap();
+    mount.mount_flags.push("write_back".to_owned());
+    kubelet.call(&request);
+
+    let process = kubelet.mount_process(&volume);
+    let command_line = fs::read_to_string(format!("/proc/{process}/cmdline")).unwrap();
+    assert!(command_line.contains("--write-back"));
+
+    let directory = kubelet.path("kubelet/pod/build");
+    fs::create_dir(&directory).unwrap();
+    for number in 0..30 {
+        fs::write(directory.join(number.to_string()), "object").unwrap();
+    }
+    kubelet.end_pod(&volume, "pod");
+
+    assert_eq!(kubelet.cluster.json(&["stat", "csi-write-back/v/build"])["entries"], 30);
+    assert_eq!(kubelet.cluster.get("csi-write-back/v/build/29"), b"object");
+}
+
+#[test]
+fn a_pod_can_neither_relabel_its_volume_nor_prevent_its_snapshots() {
+    let Some(kubelet) = start(Cluster::shared, "csi-hostile") else { return };
+    let volume = kubelet.create("v", None);
+    let pod = kubelet.start_pod(&volume, "pod");
+    for name in ["csi.volume", "csi.quota", "csi.source"] {
+        rustix::fs::setxattr(&pod, name, b"x", rustix::fs::XattrFlags::empty()).unwrap_err();
+        rustix::fs::removexattr(&pod, name).unwrap_err();
+    }
+
+    let reserved_name = pod.join(".snapshots");
+    fs::write(pod.join("file"), "").unwrap();
+    for outcome in [
+        fs::create_dir(&reserved_name),
+        fs::write(&reserved_name, ""),
+        std::os::unix::fs::symlink("file", &reserved_name),
+        fs::hard_link(pod.join("file"), &reserved_name),
+        fs::rename(pod.join("file"), &reserved_name),
+    ] {
+        assert_eq!(outcome.unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
+    }
+
+    // An entry from another client is renamed.
+    kubelet.cluster.put("csi-hostile/v/.snapshots/file", b"kept");
+    kubelet.call(&CreateSnapshot { source_volume_id: volume, name: "hostile".to_owned() });
+    assert_eq!(kubelet.cluster.json(&["stat", "csi-hostile/v"])["entries"], 2);
+}
+
+#[test]
+fn a_running_volume_gets_a_new_key_and_is_not_full_while_a_node_is_offline() {
+    let Some(kubelet) = start(|| Cluster::start(1, 1).into(), "csi") else { return };
+    let volume = kubelet.create("v", None);
+    let pod = kubelet.start_pod(&volume, "pod");
+    let process = kubelet.mount_process(&volume);
+
+    let old_key = kubelet.path("old.toml");
+    fs::copy(kubelet.path("dfs-csi-mounter"), &old_key).unwrap();
+    kubelet.apply_secrets();
+    kubelet.cluster.run(&["certs", "revoke", old_key.to_str().unwrap()]).succeeds();
+    wait_until("the mount has the new key", || fs::create_dir(pod.join("new")).is_ok());
+    assert_eq!(kubelet.mount_process(&volume), process);
+
+    let node = kubelet.cluster.process("storage-1");
+    suspend(node);
+    wait_until("the node is offline", || {
+        let nodes = kubelet.cluster.run(&["nodes"]).stdout;
+        nodes.contains("suspect") || nodes.contains("dead")
+    });
+    let stats = kubelet
+        .call(&NodeGetVolumeStats { volume_id: volume, volume_path: pod.display().to_string() });
+    kill_process(node, Signal::CONT).unwrap();
+    assert_eq!((stats.usage[0].used, stats.volume_condition.abnormal), (0, false));
+}
+
+/// Mirrors the volumes to `target`, switches the sites, and gives the driver the new Secrets.
+fn switch_sites(kubelet: &mut Kubelet, target: Arc<Cluster>, site: &str) {
+    let source = std::mem::replace(&mut kubelet.cluster, target);
+    let target = &kubelet.cluster;
+    let invitation = source.run(&["mirror", "allow", "k8s", site]).succeeds().stdout;
+    target.run(&["mirror", "add", "k8s", "--from", invitation.trim(), "--every", "1s"]).succeeds();
+    wait_until("a round is complete", || target.run(&["stat", "k8s/.snapshots/latest"]).code == 0);
+
+    source.run(&["mirror", "demote", "k8s", "--yes"]).succeeds();
+    target.run(&["mirror", "promote", "k8s"]).succeeds();
+    kubelet.apply_secrets();
+}
+
+#[test]
+fn volumes_keep_their_ids_and_sizes_at_a_second_site_and_back() {
+    let [first, second] = two_clusters().map(Arc::new);
+    let Some(mut kubelet) = start(|| first.clone(), "k8s") else { return };
+    let volume = kubelet.create("v", None);
+    let stale_id = kubelet.create("again", None);
+    let pod = kubelet.start_pod(&volume, "pod");
+    let stats =
+        NodeGetVolumeStats { volume_id: volume.clone(), volume_path: pod.display().to_string() };
+    fs::write(pod.join("first"), "1").unwrap();
+
+    switch_sites(&mut kubelet, second.clone(), "site-b");
+    wait_until("the pod writes at the second site", || fs::create_dir(pod.join("second")).is_ok());
+    assert_eq!(kubelet.call(&stats).usage[0].total, 8 << 20);
+    assert_eq!(kubelet.create("v", None), volume);
+
+    // A restore does not undo the expansion.
+    kubelet.call(&CreateSnapshot { source_volume_id: volume.clone(), name: "s".to_owned() });
+    let capacity_range = size(16 << 20);
+    kubelet.call(&ControllerExpandVolume { volume_id: volume.clone(), capacity_range });
+    second.run(&["snapshot", "restore", "k8s/v", "s", "--yes"]).succeeds();
+
+    let source = ContentSource { snapshot: None, volume: Some(SourceId { id: volume.clone() }) };
+    let clone = kubelet.create("clone", Some(source));
+    kubelet.call(&delete_request(&stale_id));
+    let new_id = kubelet.create("again", None);
+
+    switch_sites(&mut kubelet, first.clone(), "site-a");
+    wait_until("the pod writes at the first site", || fs::create_dir(pod.join("back")).is_ok());
+    assert_eq!(kubelet.call(&stats).usage[0].total, 16 << 20);
+    assert_eq!(fs::read(kubelet.start_pod(&clone, "clone").join("first")).unwrap(), b"1");
+
+    kubelet.call(&delete_request(&stale_id));
+    first.run(&["stat", "k8s/again"]).succeeds();
+    kubelet.call(&delete_request(&new_id));
+    first.run(&["stat", "k8s/again"]).fails(3, "no such");
 }

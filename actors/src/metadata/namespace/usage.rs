@@ -58,10 +58,18 @@ impl NamespaceServer {
 
         let quorum = WriteQuorum::new(copies, counters.topology, &settings);
         let space = self.cluster_space(&records, &status).await?;
-        let usable = space.usable(copies, quorum, *counters.coding);
-        let are_nodes_full =
-            blocking_disks(&records, &status, quorum) > 0 && !space.will_take_writes(quorum);
+        let takes_writes = space.will_take_writes(quorum);
+        let are_nodes_full = !takes_writes && blocking_disks(&records, &status, quorum) > 0;
 
+        // Offline nodes make writes wait, but use up no space. Report the quota then, or else the
+        // space of the remaining nodes.
+        let lacks_nodes = !takes_writes && !are_nodes_full;
+        if lacks_nodes && quotas.iter().any(|info| info.quota.bytes.is_some()) {
+            return Ok(Space { is_partial: false.into(), ..quota_space });
+        }
+        let quorum = if lacks_nodes { WriteQuorum::anywhere(1) } else { quorum };
+
+        let usable = space.usable(copies, quorum, *counters.coding);
         let nodes = NodesSpace { total_bytes: usable.total_bytes, free_bytes: usable.free_bytes };
         Ok(Space { are_nodes_full, ..quota_space.with_nodes(nodes) })
     }

@@ -25,7 +25,8 @@ Examples:
   dfs-cli csi setup k8s/test --class shared | kubectl apply -n storage -f -
 
 Only administrators can use it. The output has private keys. Run it again for new ones, before the \
-                        certificates expire. See docs/KUBERNETES.md.";
+                        certificates expire. After `mirror promote`, it also gives the volumes \
+                        their sizes. See docs/KUBERNETES.md.";
 
 /// How long the invitations are valid. They are used at once.
 const INVITATION_VALIDITY: Duration = Duration::from_secs(600);
@@ -62,6 +63,7 @@ impl SetupArgs {
             |world| self.cluster.client(world),
             async |world, client| {
                 self.add_users(world, client, &controller, &mounter).await?;
+                dfs_csi::adopt_volumes(client, &self.directory).await?;
 
                 let key_directory = tempfile::tempdir().map_err(|cause| {
                     Failure::local_file("write to", &std::env::temp_dir(), &cause)

@@ -139,6 +139,9 @@ pub struct MountArgs {
     /// The source in the kernel's table of mounts
     #[arg(long, hide = true)]
     source_name: Option<String>,
+    /// Refuse to create .snapshots in the mounted directory
+    #[arg(long, hide = true)]
+    reserve_snapshots_name: bool,
     /// Marks the background process, which prints a line when the mount is ready
     #[arg(long, hide = true)]
     detached: bool,
@@ -422,6 +425,7 @@ impl MountArgs {
             rescue_directory,
             is_synchronous: self.sync,
             refuses_programs: self.noexec,
+            reserves_snapshots_name: self.reserve_snapshots_name,
             number_width: if self.small_numbers {
                 NumberWidth::Bits32
             } else {

@@ -27,6 +27,7 @@ use dfs_core::wire::metadata::{
     MirrorGoal, MirrorRefusal, RecordMirrorCopy, RoundStart, RoundStep, SnapshotAction,
     SnapshotAuthor, SnapshotInfo, TakeMirrorSnapshot, TargetRole,
 };
+use futures_util::FutureExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -330,7 +331,11 @@ impl Mirrors {
             let total_files = if plan.changed_names.is_none() { goal_snapshot.files } else { 0 };
             progress.total_files.store(total_files, Ordering::Relaxed);
 
-            Walk::new(source_root.tree.clone(), target.tree, plan, limits, progress).run().await
+            // Erase the future's type, which is too deeply nested for callers to prove it `Send`.
+            Walk::new(source_root.tree.clone(), target.tree, plan, limits, progress)
+                .run()
+                .boxed()
+                .await
         };
         let first_step = RoundStep::Begin { from: base.as_ref().map(|base| base.id), goal };
         self.in_round(first_step, copy).await?;

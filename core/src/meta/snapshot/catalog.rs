@@ -1,17 +1,15 @@
 //! Takes, finds, holds and deletes snapshots.
 
-use super::{deletion, root};
+use super::{allowance, deletion, root};
 use crate::checksum::Digest;
 use crate::encoding::encode;
 use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId, SnapshotId};
-use crate::limit::{SNAPSHOT_QUOTAS_MAX, SNAPSHOTS_MAX, USER_SNAPSHOTS_MAX};
+use crate::limit::{SNAPSHOTS_MAX, USER_SNAPSHOTS_MAX};
 use crate::meta::cluster::{event, query};
 use crate::meta::inode::{fence, mark, quota, usage};
 use crate::meta::record::{RootRecord, saturated};
-use crate::meta::state::{
-    DELETED_SNAPSHOTS, PAST_BYTES, ROOTS, SNAPSHOT_NAMES, SNAPSHOTS, Transaction,
-};
+use crate::meta::state::{DELETED_SNAPSHOTS, ROOTS, SNAPSHOT_NAMES, SNAPSHOTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{
     ChangeSnapshot, CreateSnapshot, Decision, EventPlace, MirrorRefusal, SnapshotAction,
@@ -40,7 +38,7 @@ pub fn create(
         if is_user { SnapshotAuthor::User(user) } else { SnapshotAuthor::Administrator(user) };
     let mut limit_check = check_snapshot_count(tx, &record, &author);
     if is_user && limit_check.is_ok() {
-        limit_check = check_retained_bytes(tx, root);
+        limit_check = allowance::check_retained_bytes(tx, root);
     }
 
     // Let an undo snapshot exceed the limits: the damage to be repaired may have used them up.
@@ -119,28 +117,6 @@ fn check_snapshot_count(
     if unscheduled_count >= unscheduled_max || snapshots.len() >= SNAPSHOTS_MAX || is_at_user_limit
     {
         return Err(SnapshotRefusal::TooMany.into());
-    }
-    Ok(())
-}
-
-/// Fails if the snapshots of `root` and of the caller's other directories retain too much deleted
-/// data.
-///
-/// The limit is [`SNAPSHOT_QUOTAS_MAX`] times the lowest byte quota that applies to `root`.
-fn check_retained_bytes(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataError> {
-    let Some(quota) = quota::lowest_bytes(&tx.state, &mark::above(&tx.state, root)?)? else {
-        return Ok(());
-    };
-
-    let mut roots = root::of_caller(tx)?;
-    roots.insert(root);
-    let mut retained_bytes = 0_u64;
-    for root in roots {
-        retained_bytes = retained_bytes.saturating_add(tx.get(PAST_BYTES, root)?.unwrap_or(0));
-    }
-
-    if retained_bytes > quota.saturating_mul(SNAPSHOT_QUOTAS_MAX) {
-        return Err(SnapshotRefusal::KeepTooMuch.into());
     }
     Ok(())
 }

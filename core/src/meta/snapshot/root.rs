@@ -3,10 +3,9 @@
 //! A snapshot root is a directory that can have snapshots. No new hard link may cross its boundary.
 //! Existing hard links are checked once, before the first snapshot.
 
+use super::allowance;
 use crate::id::{CommitNumber, InodeId};
-use crate::limit::{
-    SNAPSHOT_NESTING_MAX, SNAPSHOT_ROOTS_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX, USER_SNAPSHOT_ROOTS_MAX,
-};
+use crate::limit::{SNAPSHOT_NESTING_MAX, SNAPSHOT_ROOTS_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX};
 use crate::meta::inode::{description, fence, inodes, mark, past, usage};
 use crate::meta::record::{Link, RootRecord};
 use crate::meta::state::{DELETED_SNAPSHOTS, ENTRIES, LINKS, ROOTS, Transaction};
@@ -103,9 +102,7 @@ fn check_new_root(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataErr
     // Half of the cluster's limit on snapshot roots is reserved for administrators.
     let is_user = !tx.request.is_privileged;
     let roots_max = if is_user { SNAPSHOT_ROOTS_MAX / 2 } else { SNAPSHOT_ROOTS_MAX };
-    if *tx.counters.snapshot_roots >= roots_max
-        || (is_user && of_caller(tx)?.len() >= USER_SNAPSHOT_ROOTS_MAX)
-    {
+    if *tx.counters.snapshot_roots >= roots_max || (is_user && !allowance::admits_root(tx, root)?) {
         return Err(SnapshotRefusal::TooManyRoots.into());
     }
 

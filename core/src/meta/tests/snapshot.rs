@@ -1,5 +1,6 @@
 //! Snapshots: tricky sequences of changes, access rights, limits and schedules.
 
+mod allowance;
 mod random;
 mod undo;
 

@@ -172,6 +172,7 @@ pub fn mount_settings(root: &FileName) -> MountSettings {
         label: "simulated".to_owned(),
         delegations: Some(dfs_mount::DelegationMode::NewFiles),
         rescue_directory: None,
+        reserves_snapshots_name: false,
         is_synchronous: false,
         refuses_programs: false,
         number_width: dfs_mount::NumberWidth::Bits64,

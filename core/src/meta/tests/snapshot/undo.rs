@@ -3,7 +3,7 @@
 use super::*;
 
 /// Returns a cluster in which the caller is a snapshotter with a quota of 100 bytes on `home`.
-fn as_snapshotter(level: FormatLevel) -> Machine {
+pub(super) fn as_snapshotter(level: FormatLevel) -> Machine {
     let mut machine = Machine::at_level(level, 3);
     machine.once(AddUser { name: "ann".to_owned(), home: None }).unwrap();
     let users = vec!["ann".to_owned()];
@@ -18,7 +18,12 @@ fn as_snapshotter(level: FormatLevel) -> Machine {
 }
 
 /// Tries to keep `bytes` more bytes in a new snapshot, and returns the refusal.
-fn keep(machine: &mut Machine, directory: &str, snapshot: &str, bytes: u64) -> Option<Refusal> {
+pub(super) fn keep(
+    machine: &mut Machine,
+    directory: &str,
+    snapshot: &str,
+    bytes: u64,
+) -> Option<Refusal> {
     let file = format!("{directory}/a");
     machine.user = ADMIN;
     machine.send(new_file(&file, Expect::Absent, bytes)).unwrap();

@@ -1,0 +1,181 @@
+//! Adopts the volumes that a mirror copied from another cluster, and those that 0.2.0 created.
+//!
+//! The former lack their quotas, and the latter their [labels](crate::label). The directory above
+//! the volumes records the cluster that last adopted them, so they are visited only after a switch.
+
+use crate::grpc::Status;
+use crate::label::{self, LABEL_ATTRIBUTE, Label};
+use crate::secret::Secret;
+use crate::volume_id::{Origin, VolumeId};
+use dfs_client::{Client, ClientError, ErrorKind, FileName, FileTarget, InodeId, Right};
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{DirectoryInfo, ListEntry, ListLevel, Quota};
+use futures_util::future::join_all;
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Contains the id of the cluster that last adopted all volumes below a directory.
+const CLUSTER_ATTRIBUTE: &str = "csi.cluster";
+/// How often the controller checks whether the sites have switched.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause after an adoption was refused.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(600);
+/// The entries on one page of the search. Its volumes are adopted concurrently.
+const PAGE_ENTRIES: u32 = 32;
+/// The search ends after this many entries that are not volumes, as in a large static volume.
+const OTHER_ENTRIES_MAX: usize = 100_000;
+/// How often a size is compared again, in case another process has changed it meanwhile.
+const SIZE_ATTEMPTS_MAX: usize = 4;
+
+/// Gives each volume below `directory` its label and its quota.
+///
+/// Does nothing while a mirror keeps the directory read-only.
+///
+/// # Errors
+/// The cluster is unavailable, or the client lacks a right on the directory.
+pub async fn adopt_volumes(client: &Client, directory: &FileName) -> Result<(), ClientError> {
+    let Some(entry) = client.tree().find(directory.clone()).await? else { return Ok(()) };
+    let cluster = client.admin().cluster_id().await?;
+
+    // Clear the mark first, so that the controller completes an interrupted search.
+    match label::set_attribute(client, entry.inode(), CLUSTER_ATTRIBUTE, Vec::new()).await {
+        Err(ClientError::Refused(Refusal::Mirror(_))) => return Ok(()),
+        outcome => outcome?,
+    }
+
+    search(client, directory).await?;
+    label::set_attribute(client, entry.inode(), CLUSTER_ATTRIBUTE, cluster.to_string().into()).await
+}
+
+/// Adopts the volumes below a directory, breadth first. Does not look inside of them.
+async fn search(client: &Client, directory: &FileName) -> Result<(), ClientError> {
+    let first_page = |directory: &FileName| ListLevel {
+        start: InodeId::ROOT,
+        prefix: directory.prefix(),
+        after: None,
+        limit: PAGE_ENTRIES,
+    };
+    let mut requests = VecDeque::from([first_page(directory)]);
+    let mut other_entries = 0;
+
+    while other_entries < OTHER_ENTRIES_MAX
+        && let Some(request) = requests.pop_front()
+    {
+        let page = client.tree().list_level_page(&request).await?;
+        if let Some(last_entry) = page.entries.last().filter(|_| page.more) {
+            requests.push_back(ListLevel { after: Some(last_entry.text()), ..request });
+        }
+
+        let mut adoptions = Vec::new();
+        for entry in page.entries {
+            match entry {
+                ListEntry::Directory(info) if label::is_volume(&info.extended) => {
+                    adoptions.push(adopt_or_skip(client, info));
+                    continue;
+                }
+                ListEntry::Directory(info) if may_contain_volumes(&info) => {
+                    requests.push_back(first_page(&info.name));
+                }
+                _ => {}
+            }
+            other_entries += 1;
+        }
+
+        for outcome in join_all(adoptions).await {
+            outcome?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns false for a leaf, and for a draft, which may still have the size of its source.
+fn may_contain_volumes(directory: &DirectoryInfo) -> bool {
+    directory.subdirectories > 0
+        && !directory.name.base().starts_with(crate::controller::DRAFT_PREFIX)
+}
+
+/// Adopts a volume. Only logs a refusal, so that one volume cannot block the others.
+async fn adopt_or_skip(client: &Client, volume: DirectoryInfo) -> Result<(), ClientError> {
+    match adopt(client, &volume, None).await {
+        Err(error) if ![ErrorKind::Unavailable, ErrorKind::Denied].contains(&error.kind()) => {
+            tracing::warn!(volume = %volume.name, "cannot adopt a volume: {error}");
+            Ok(())
+        }
+        outcome => outcome.map(drop),
+    }
+}
+
+/// Labels a volume if necessary, and makes its quota and its recorded size equal.
+///
+/// Volumes only grow, so the size becomes the largest of these two and `bytes_min`. Returns the
+/// quota.
+pub(crate) async fn adopt(
+    client: &Client,
+    volume: &DirectoryInfo,
+    bytes_min: Option<u64>,
+) -> Result<Quota, ClientError> {
+    if !volume.extended.0.contains_key(LABEL_ATTRIBUTE) {
+        let origin = Some(Origin::of(client, volume.inode).await?);
+        let label = Label::Adopted(VolumeId { directory: volume.name.clone(), origin });
+        label::set_attribute(client, volume.inode, LABEL_ATTRIBUTE, label.encode()).await?;
+    }
+
+    let target = FileTarget::Inode(volume.inode);
+    let mut quota = Quota { bytes: bytes_min, files: None };
+    for _ in 0..SIZE_ATTEMPTS_MAX {
+        let enforced_quota = client.tree().usage(target.clone()).await?.usage.quota;
+        let entry = client.tree().find(target.clone()).await?;
+        let recorded_quota =
+            entry.map(|entry| label::recorded_quota(entry.extended())).unwrap_or_default();
+        quota = Quota {
+            bytes: quota.bytes.max(enforced_quota.bytes).max(recorded_quota.bytes),
+            files: enforced_quota.files.or(recorded_quota.files),
+        };
+        if recorded_quota == quota && enforced_quota == quota {
+            break;
+        }
+
+        // Record the size first: a read-only site refuses that, but would accept the quota.
+        if recorded_quota != quota {
+            label::record_quota(client, volume.inode, quota).await?;
+        }
+        if enforced_quota != quota {
+            client.tree().set_quota(target.clone(), quota).await?;
+        }
+    }
+    Ok(quota)
+}
+
+/// Adopts the controller's volumes whenever they were last used in another cluster.
+pub(crate) async fn watch(secret: Arc<Secret>) -> Infallible {
+    loop {
+        // The check of the Secret reports a wrong one.
+        if let Ok(client) = secret.client()
+            && let Err(error) = adopt_after_switch(&client).await
+            && ![ErrorKind::Unavailable, ErrorKind::Denied].contains(&error.kind())
+        {
+            tracing::warn!("cannot check the sizes of the volumes: {}", Status::from(error));
+            tokio::time::sleep(REFUSAL_PAUSE).await;
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Searches the directories that the client manages, unless they have this cluster's mark.
+async fn adopt_after_switch(client: &Client) -> Result<(), ClientError> {
+    let user = client.users().who_am_i().await?.user;
+    let mark = client.admin().cluster_id().await?.to_string().into_bytes();
+
+    for grant in client.grants().usable_by(&user).await? {
+        if grant.rights.has(Right::Manage)
+            && let Ok(directory) = FileName::new(grant.name.without_slash())
+            && let Some(entry) = client.tree().find(directory.clone()).await?
+            && entry.extended().0.get(CLUSTER_ATTRIBUTE) != Some(&mark)
+        {
+            adopt_volumes(client, &directory).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,151 @@
+//! The extended attributes that record a volume's identity and size on its directory.
+//!
+//! A mirror copies them, unlike inode numbers and quotas. Mounts neither show nor change them.
+
+use crate::volume_id::{Origin, VolumeId};
+use dfs_client::{Client, ClientError, FileTarget, InodeId};
+use dfs_core::wire::metadata::{AttributeChange, ExtendedAttributes, ExtendedChange, Quota};
+
+/// Marks a directory as a volume. The value is the id of the volume's source, if any.
+pub(crate) const SOURCE_ATTRIBUTE: &str = "csi.source";
+/// Contains the [`Label`].
+pub(crate) const LABEL_ATTRIBUTE: &str = "csi.volume";
+/// Contains the limits of bytes and of files, as big-endian `u64`s. The maximum means no limit.
+///
+/// The length is fixed, so a pod cannot prevent an expansion by filling up the attributes.
+const QUOTA_ATTRIBUTE: &str = "csi.quota";
+
+/// The identity that a volume's directory records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Label {
+    /// The id with which the volume was created.
+    Created(VolumeId),
+    /// The id that a volume of 0.2.0 has, if it was created in the cluster that labelled it.
+    Adopted(VolumeId),
+}
+
+impl Label {
+    pub(crate) fn read(attributes: &ExtendedAttributes) -> Option<Label> {
+        let text = str::from_utf8(attributes.0.get(LABEL_ATTRIBUTE)?).ok()?;
+        match text.split_once(' ')? {
+            ("created", id) => VolumeId::parse(id).ok().map(Label::Created),
+            ("adopted", id) => VolumeId::parse(id).ok().map(Label::Adopted),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        match self {
+            Label::Created(id) => format!("created {id}").into(),
+            Label::Adopted(id) => format!("adopted {id}").into(),
+        }
+    }
+
+    pub(crate) fn id(&self) -> &VolumeId {
+        match self {
+            Label::Created(id) | Label::Adopted(id) => id,
+        }
+    }
+}
+
+/// Returns true if the controller created the directory that has these attributes.
+pub(crate) fn is_volume(attributes: &ExtendedAttributes) -> bool {
+    attributes.0.contains_key(SOURCE_ATTRIBUTE)
+}
+
+/// Returns true if `id` names the directory that is now at its path.
+///
+/// `location` is that directory's cluster and inode.
+pub(crate) fn identifies(id: &VolumeId, location: Origin, attributes: &ExtendedAttributes) -> bool {
+    let Some(origin) = id.origin else { return true };
+    let has_same_cluster = |other: Origin| other.cluster == origin.cluster;
+
+    // Ignore a label that was copied from another directory.
+    match Label::read(attributes).filter(|label| label.id().directory == id.directory) {
+        Some(Label::Created(own_id)) => own_id == *id,
+        Some(Label::Adopted(own_id)) if own_id.origin.is_some_and(has_same_cluster) => {
+            own_id == *id
+        }
+        _ if has_same_cluster(location) => location == origin,
+        // A volume of 0.2.0 arrived without a label. Trust its name: Kubernetes never reuses one.
+        _ => is_volume(attributes),
+    }
+}
+
+/// Returns the limits that a volume records. It has none if 0.2.0 created it.
+pub(crate) fn recorded_quota(attributes: &ExtendedAttributes) -> Quota {
+    let limit = |bytes: &[u8; 8]| Some(u64::from_be_bytes(*bytes)).filter(|max| *max < u64::MAX);
+
+    match attributes.0.get(QUOTA_ATTRIBUTE).map(|value| value.as_chunks::<8>()) {
+        Some(([bytes, files], _)) => Quota { bytes: limit(bytes), files: limit(files) },
+        _ => Quota::default(),
+    }
+}
+
+/// Records a volume's limits. This does not enforce them.
+pub(crate) async fn record_quota(
+    client: &Client,
+    volume: InodeId,
+    quota: Quota,
+) -> Result<(), ClientError> {
+    let limits = [quota.bytes, quota.files].map(|limit| limit.unwrap_or(u64::MAX).to_be_bytes());
+    set_attribute(client, volume, QUOTA_ATTRIBUTE, limits.concat()).await
+}
+
+/// Sets one of the driver's attributes.
+pub(crate) async fn set_attribute(
+    client: &Client,
+    directory: InodeId,
+    name: &str,
+    value: Vec<u8>,
+) -> Result<(), ClientError> {
+    let change = ExtendedChange { name: name.to_owned(), value: Some(value) };
+    let target = FileTarget::Inode(directory);
+    client.tree().set_attributes(target, AttributeChange::default(), Some(change)).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_core::id::ClusterId;
+
+    const AT_FIRST_SITE: Origin = Origin { cluster: ClusterId(1), inode: InodeId(10) };
+    const AT_SECOND_SITE: Origin = Origin { cluster: ClusterId(2), inode: InodeId(20) };
+    /// Another directory with the same name at the first site.
+    const RECREATED: Origin = Origin { inode: InodeId(11), ..AT_FIRST_SITE };
+
+    fn id(origin: Origin) -> VolumeId {
+        VolumeId { directory: "k8s/v".parse().unwrap(), origin: Some(origin) }
+    }
+
+    /// Returns the locations at which the first site's id names a volume with this label.
+    fn matches(label: Option<Label>) -> Vec<Origin> {
+        let mut attributes = ExtendedAttributes::default();
+        attributes.0.insert(SOURCE_ATTRIBUTE.to_owned(), Vec::new());
+        attributes.0.extend(label.map(|label| (LABEL_ATTRIBUTE.to_owned(), label.encode())));
+
+        let mut locations = vec![AT_FIRST_SITE, AT_SECOND_SITE, RECREATED];
+        locations.retain(|location| identifies(&id(AT_FIRST_SITE), *location, &attributes));
+        locations
+    }
+
+    #[test]
+    fn an_id_follows_its_label_and_names_no_later_volume() {
+        for label in [Label::Created, Label::Adopted] {
+            assert_eq!(matches(Some(label(id(AT_FIRST_SITE)))).len(), 3);
+            assert_eq!(matches(Some(label(id(RECREATED)))), []);
+        }
+        assert_eq!(matches(Some(Label::Created(id(AT_SECOND_SITE)))), []);
+    }
+
+    #[test]
+    fn a_volume_of_the_last_release_is_found_at_both_sites() {
+        let other = VolumeId { directory: "k8s/other".parse().unwrap(), ..id(RECREATED) };
+        for label in [None, Some(Label::Adopted(id(AT_SECOND_SITE))), Some(Label::Created(other))] {
+            assert_eq!(matches(label), [AT_FIRST_SITE, AT_SECOND_SITE]);
+        }
+
+        let plain_directory = ExtendedAttributes::default();
+        assert!(!identifies(&id(AT_FIRST_SITE), AT_SECOND_SITE, &plain_directory));
+    }
+}

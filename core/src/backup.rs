@@ -69,6 +69,8 @@ pub struct BackupCoverage {
 #[derive(Clone, Debug, Default)]
 pub struct BackupTracker {
     settings: ClusterSettings,
+    /// When the interval of backups was last shortened. Nodes cannot be late from before then.
+    interval_shortened_at: Duration,
     nodes: BTreeMap<NodeId, TrackedNode>,
     /// The nodes that should keep backups, each with the time when it was chosen.
     chosen: BTreeMap<NodeId, Duration>,
@@ -136,7 +138,11 @@ impl BackupTracker {
         settings: &ClusterSettings,
         now: Duration,
     ) {
+        if settings.backup_interval_ms < self.settings.backup_interval_ms {
+            self.interval_shortened_at = now;
+        }
         self.settings.clone_from(settings);
+
         self.nodes.retain(|id, _| candidates.contains_key(id));
         for (id, candidate) in candidates {
             let node = self.nodes.entry(*id).or_insert_with(|| TrackedNode::new(*candidate));
@@ -255,7 +261,8 @@ impl BackupTracker {
             let turn = now.saturating_sub(*chosen_at);
             let known_age = node.backed_up_at.map_or(turn, |time| now.saturating_sub(time));
             let age = load.backup_age_ms.map_or(known_age, Duration::from_millis);
-            let waited_ms = whole_milliseconds(age.min(turn));
+            let notice = turn.min(now.saturating_sub(self.interval_shortened_at));
+            let waited_ms = whole_milliseconds(age.min(notice));
             let lacks_space = load.lacks_space_for_backup;
             let has_failed =
                 lacks_space || !is_backup_recent(waited_ms.saturating_sub(base_ms), &self.settings);

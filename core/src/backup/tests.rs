@@ -187,6 +187,20 @@ fn a_backup_counts_only_after_it_was_compared_with_the_log() {
 }
 
 #[test]
+fn holders_keep_their_place_when_the_interval_is_shortened() {
+    let mut cluster = Cluster::on_hosts(&[1, 2, 3, 4, 5, 6]);
+    cluster.now += Duration::from_secs(1800);
+    for id in 1..=3 {
+        let load = StorageLoad { backup_age_ms: Some(1_800_000), ..StorageLoad::default() };
+        cluster.report(id, load, Some(100));
+    }
+
+    cluster.settings.backup_interval_ms = 60_000;
+    cluster.observe();
+    assert_eq!(cluster.chosen(), [1, 2, 3]);
+}
+
+#[test]
 fn a_large_base_may_take_longer_than_the_backup_interval() {
     let mut cluster = Cluster::on_hosts(&[1, 2, 3, 4]);
     cluster.settings.backup_interval_ms = 60_000;

@@ -20,7 +20,9 @@ pub const INVENTORY_PAUSE_MIN: Duration = Duration::from_secs(10 * 60);
 /// The pause after an inventory that left nothing open.
 const INVENTORY_PAUSE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// A routine inventory pauses after each page, for a second per this many chunks on the disk.
-const CHUNKS_PER_PAUSE_SECOND: u64 = 160_000;
+///
+/// Only short passes may be quick, because the passes of all disks overlap otherwise.
+const CHUNKS_PER_PAUSE_SECOND: u64 = 2_000;
 /// The longest pause between two pages, in seconds. Ten million chunks then take a week.
 const PAGE_PAUSE_SECONDS_MAX: u64 = 60;
 /// The first pause after a failed page.

@@ -27,6 +27,17 @@ fn inner_page() -> InventoryPage {
 }
 
 #[test]
+fn routine_inventories_of_many_disks_cost_the_leader_little_at_any_size() {
+    for chunks in [100_000, 300_000, 1_000_000, CHUNKS] {
+        let mut schedule = resume(None);
+        schedule.handle_page(&inner_page(), chunks, NOW);
+
+        let chunks_per_second = 96 * inner_page().chunks / schedule.due_at().as_secs();
+        assert!(chunks_per_second <= 2_000, "{chunks_per_second} with {chunks} chunks per disk");
+    }
+}
+
+#[test]
 fn a_routine_inventory_is_slow_except_where_it_finds_differences() {
     let mut schedule = resume(None);
     schedule.handle_page(&inner_page(), CHUNKS, NOW);

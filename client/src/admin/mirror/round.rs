@@ -485,7 +485,7 @@ impl Mirrors {
             Box::pin(super::directories::put_back(&target)).await?;
 
             let ignore_progress = || ();
-            let report = target.roll_back(&request, &ignore_progress).await?;
+            let report = target.roll_back(&request, &ignore_progress).boxed().await?;
 
             // A mirror refusal means that this session no longer owns the round.
             if report

@@ -351,7 +351,6 @@ struct Inner {
     store: OnceLock<Arc<dyn IdentityStore>>,
     authorities: Vec<CertificateDer<'static>>,
     authority_expires: WallTime,
-    key: PrivateKeyDer<'static>,
 }
 
 /// The local certificate chain. A renewal replaces it.
@@ -359,6 +358,8 @@ struct Inner {
 struct CurrentCertificate {
     /// The chain and its private key, in the form that TLS needs.
     certified_key: Arc<CertifiedKey>,
+    /// The same key, for the next renewal.
+    key: Arc<PrivateKeyDer<'static>>,
     /// The parsed fields of the chain.
     fields: PeerCertificate,
 }
@@ -435,13 +436,13 @@ impl Identity {
             roots: Arc::new(roots),
             current: Mutex::new(CurrentCertificate {
                 certified_key: Arc::new(certified_key),
+                key: Arc::new(key),
                 fields,
             }),
             is_superseded: watch::Sender::new(false),
             store: OnceLock::new(),
             authority_expires: last_expiry(&authorities),
             authorities,
-            key,
         })))
     }
 
@@ -505,8 +506,8 @@ impl Identity {
         self.0.current.lock().certified_key.clone()
     }
 
-    pub(crate) fn key_bytes(&self) -> &[u8] {
-        self.0.key.secret_der()
+    pub(crate) fn private_key(&self) -> PrivateKeyDer<'static> {
+        self.0.current.lock().key.clone_key()
     }
 }
 

@@ -268,7 +268,7 @@ impl ResetKey {
             ring::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().expect("it is a suite of TLS 1.3");
         let hkdf = suite.hkdf_provider;
         let key = hkdf
-            .extract_from_secret(None, identity.key_bytes())
+            .extract_from_secret(None, identity.private_key().secret_der())
             .expand_block(&[b"dfs stateless reset"]);
         ResetKey { hkdf, key }
     }

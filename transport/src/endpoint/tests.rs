@@ -439,6 +439,17 @@ async fn a_renewed_certificate_is_used_without_a_restart() {
     call().await.unwrap();
 }
 
+#[tokio::test]
+async fn the_certificate_of_a_reloaded_key_can_be_renewed() {
+    let fixture = Fixture::new();
+    let identity = fixture.identity(Role::Client, "alice");
+    let replacement = fixture.identity(Role::Client, "alice");
+    assert_ne!(identity.key_id(), replacement.key_id());
+
+    identity.renew(&replacement, fixture.world.wall_clock.now()).unwrap();
+    identity.with_certificate(replacement.chain()).unwrap();
+}
+
 /// A panic in the task that flushes batched packets is reported as a failure of its scope.
 #[tokio::test]
 async fn a_panic_before_held_packets_are_sent_fails_the_owner() {

@@ -38,7 +38,7 @@ impl Identity {
     /// The certificate is for another key.
     pub fn with_certificate(&self, chain: CertificateChain) -> Result<Identity, IdentityError> {
         let chain = chain.into_iter().map(Into::into).collect();
-        Identity::from_der(self.0.authorities.clone(), chain, self.0.key.clone_key())
+        Identity::from_der(self.0.authorities.clone(), chain, self.private_key())
     }
 
     /// Returns true if the authority is the root of a cluster that signs certificates itself.

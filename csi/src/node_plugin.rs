@@ -309,7 +309,7 @@ fn stats(mount: &MountPoint) -> VolumeStats {
             "the volume or its cluster is full; delete files, or expand the claim".to_owned(),
         ),
         (_, _, 0) => abnormal("the volume has as many files as its StorageClass allows".to_owned()),
-        _ => VolumeCondition { abnormal: false, message: "the volume works".to_owned() },
+        _ => VolumeCondition { abnormal: false, message: "the volume has free space".to_owned() },
     };
 
     let usage = vec![

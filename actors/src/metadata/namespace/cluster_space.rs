@@ -67,6 +67,19 @@ impl NamespaceServer {
         Ok(ClusterSpace { capacity_bytes, available_bytes, targets, reclaimed })
     }
 
+    /// Like [`Self::cluster_space`], but includes each offline node as of its last heartbeat.
+    pub(super) async fn last_reported_space(
+        &self,
+        records: &[NodeRecord],
+        status: &[NodeStatus],
+    ) -> Result<ClusterSpace, Refusal> {
+        let mut status = status.to_vec();
+        for node in &mut status {
+            node.health = Health::Alive;
+        }
+        self.cluster_space(records, &status).await
+    }
+
     /// Returns for each storage node the cluster's deleted data, less the blobs that it removed.
     async fn deleted_bytes(&self) -> Result<BTreeMap<NodeId, u64>, Refusal> {
         let positions =

@@ -60,16 +60,23 @@ impl NamespaceServer {
         let space = self.cluster_space(&records, &status).await?;
         let takes_writes = space.will_take_writes(quorum);
         let are_nodes_full = !takes_writes && blocking_disks(&records, &status, quorum) > 0;
+        let has_offline_nodes = status.iter().any(|node| node.health != Health::Alive);
 
-        // Offline nodes make writes wait, but use up no space. Report the quota then, or else the
-        // space of the remaining nodes.
-        let lacks_nodes = !takes_writes && !are_nodes_full;
-        if lacks_nodes && quotas.iter().any(|info| info.quota.bytes.is_some()) {
-            return Ok(Space { is_partial: false.into(), ..quota_space });
-        }
-        let quorum = if lacks_nodes { WriteQuorum::anywhere(1) } else { quorum };
+        let usable = if takes_writes || are_nodes_full || !has_offline_nodes {
+            space.usable(copies, quorum, *counters.coding)
+        } else {
+            // Writes wait for the offline nodes. Count those too, or programs would take the outage
+            // for a full disk, and delete files.
+            let last_space = self.last_reported_space(&records, &status).await?;
+            if last_space.targets.is_empty() && quotas.iter().any(|info| info.quota.bytes.is_some())
+            {
+                return Ok(Space { is_partial: false.into(), ..quota_space });
+            }
 
-        let usable = space.usable(copies, quorum, *counters.coding);
+            // A new leader has no reports of offline nodes, so require no quorum.
+            last_space.usable(copies, WriteQuorum::anywhere(1), *counters.coding)
+        };
+
         let nodes = NodesSpace { total_bytes: usable.total_bytes, free_bytes: usable.free_bytes };
         Ok(Space { are_nodes_full, ..quota_space.with_nodes(nodes) })
     }

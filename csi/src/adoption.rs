@@ -6,17 +6,17 @@
 use crate::grpc::Status;
 use crate::label::{self, LABEL_ATTRIBUTE, Label};
 use crate::secret::Secret;
+use crate::site;
 use crate::volume_id::{Origin, VolumeId};
 use dfs_client::{Client, ClientError, ErrorKind, FileName, FileTarget, InodeId, Right};
-use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{DirectoryInfo, ListEntry, ListLevel, Quota};
+use dfs_core::wire::metadata::{DirectoryInfo, KEPT_ROOTS_DIRECTORY, ListEntry, ListLevel, Quota};
 use futures_util::future::join_all;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Contains the id of the cluster that last adopted all volumes below a directory.
+/// Contains the id of the cluster in which a controller last adopted all volumes below a directory.
 const CLUSTER_ATTRIBUTE: &str = "csi.cluster";
 /// How often the controller checks whether the sites have switched.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -36,17 +36,22 @@ const SIZE_ATTEMPTS_MAX: usize = 4;
 /// # Errors
 /// The cluster is unavailable, or the client lacks a right on the directory.
 pub async fn adopt_volumes(client: &Client, directory: &FileName) -> Result<(), ClientError> {
-    let Some(entry) = client.tree().find(directory.clone()).await? else { return Ok(()) };
-    let cluster = client.admin().cluster_id().await?;
+    let Some(entry) = find_writable(client, directory).await? else { return Ok(()) };
+    site::record(client, entry.inode(), client.admin().cluster_id().await?).await?;
 
-    // Clear the mark first, so that the controller completes an interrupted search.
-    match label::set_attribute(client, entry.inode(), CLUSTER_ATTRIBUTE, Vec::new()).await {
-        Err(ClientError::Refused(Refusal::Mirror(_))) => return Ok(()),
-        outcome => outcome?,
-    }
+    // Clear the mark, and let only the controller set it. One of 0.2.0 may still create volumes
+    // after `csi setup`, and its successor has to adopt them.
+    label::set_attribute(client, entry.inode(), CLUSTER_ATTRIBUTE, Vec::new()).await?;
+    search(client, directory).await
+}
 
-    search(client, directory).await?;
-    label::set_attribute(client, entry.inode(), CLUSTER_ATTRIBUTE, cluster.to_string().into()).await
+/// Looks up a directory. Returns `None` if it is missing, or a mirror keeps it read-only.
+async fn find_writable(
+    client: &Client,
+    directory: &FileName,
+) -> Result<Option<ListEntry>, ClientError> {
+    let lookup = client.tree().find_with_rights(directory.clone()).await?;
+    Ok(if *lookup.is_read_only { None } else { lookup.entry })
 }
 
 /// Adopts the volumes below a directory, breadth first. Does not look inside of them.
@@ -90,10 +95,12 @@ async fn search(client: &Client, directory: &FileName) -> Result<(), ClientError
     Ok(())
 }
 
-/// Returns false for a leaf, and for a draft, which may still have the size of its source.
+/// Returns false for a leaf, and for the directories of unfinished and of deleted volumes.
 fn may_contain_volumes(directory: &DirectoryInfo) -> bool {
+    let name = directory.name.base();
     directory.subdirectories > 0
-        && !directory.name.base().starts_with(crate::controller::DRAFT_PREFIX)
+        && !name.starts_with(crate::controller::DRAFT_PREFIX)
+        && name != KEPT_ROOTS_DIRECTORY.as_bytes()
 }
 
 /// Adopts a volume. Only logs a refusal, so that one volume cannot block the others.
@@ -171,10 +178,11 @@ async fn adopt_after_switch(client: &Client) -> Result<(), ClientError> {
     for grant in client.grants().usable_by(&user).await? {
         if grant.rights.has(Right::Manage)
             && let Ok(directory) = FileName::new(grant.name.without_slash())
-            && let Some(entry) = client.tree().find(directory.clone()).await?
+            && let Some(entry) = find_writable(client, &directory).await?
             && entry.extended().0.get(CLUSTER_ATTRIBUTE) != Some(&mark)
         {
             adopt_volumes(client, &directory).await?;
+            label::set_attribute(client, entry.inode(), CLUSTER_ATTRIBUTE, mark.clone()).await?;
         }
     }
     Ok(())

@@ -15,6 +15,7 @@ use crate::message::{
 };
 use crate::running::RunningCalls;
 use crate::secret::Secret;
+use crate::site;
 use crate::tree;
 use crate::volume_id::{SnapshotId, VolumeId, plain_name};
 use bytes::Bytes;
@@ -22,7 +23,7 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ErrorKind, FileName, SnapshotError};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    SNAPSHOTS_DIRECTORY, SnapshotAction, SnapshotInfo, SnapshotRefusal,
+    ListEntry, SNAPSHOTS_DIRECTORY, SnapshotAction, SnapshotInfo, SnapshotRefusal,
 };
 use dfs_supervision::supervisor::DynamicChildren;
 use snapshot_names::SnapshotNames;
@@ -114,10 +115,10 @@ impl Controller {
 
         let _guard = self.running.try_lock(&volume.directory)?;
         let client = self.secret.client()?;
-        if volume.find(&client).await?.is_none() {
-            tracing::info!(%volume, "the volume to delete is not in this cluster");
-            return Ok(());
-        }
+        let Some(directory) = volume.find(&client).await? else { return Ok(()) };
+        site::check_active(&client, &volume).await?;
+        // Record the volume's site first, so that a retry regards the missing volume as deleted.
+        site::record_origin(&client, &volume, directory.parent).await?;
 
         // A user's snapshot blocks the deletion. Temporary snapshots, which cloning takes, are
         // deleted with the volume.
@@ -270,24 +271,37 @@ async fn take_snapshot(client: &Client, id: &SnapshotId) -> Result<SnapshotInfo,
     }
 }
 
-/// Renames a volume's entry `.snapshots`, which a mounter of 0.2.0 lets pods create.
-async fn free_snapshots_name(client: &Client, volume: &FileName) -> Result<(), ClientError> {
-    let old_name = volume.join(SNAPSHOTS_DIRECTORY.as_bytes())?;
-    let Some(entry) = client.tree().find(old_name.clone()).await? else { return Ok(()) };
+/// Removes an empty directory `.snapshots`, which a mounter of 0.2.0 lets pods create.
+///
+/// Fails for any other entry of that name, because a program may depend on it.
+async fn free_snapshots_name(client: &Client, volume: &FileName) -> Result<(), Status> {
+    let path = volume.join(SNAPSHOTS_DIRECTORY.as_bytes()).map_err(ClientError::from)?;
 
-    let new_name = volume.join(format!("{SNAPSHOTS_DIRECTORY}-{}", entry.inode().0).as_bytes())?;
-    tracing::warn!("renaming {old_name} to {new_name}, because snapshots need its name");
-    client.tree().move_name(old_name, new_name).await.map(drop)
+    match client.tree().find(path.clone()).await? {
+        None => Ok(()),
+        Some(ListEntry::Directory(info)) if info.entries == 0 => {
+            tracing::info!("removing the empty directory {path}, because snapshots need its name");
+            let when_empty = false;
+            Ok(client.tree().remove_directory(path, when_empty, Some(info.inode)).await?)
+        }
+        Some(_) => Err(Code::FAILED_PRECONDITION
+            .because(format_args!("snapshots need the name {path}; rename it with `dfs-cli mv`"))),
+    }
 }
 
 /// Deletes a snapshot, if it exists.
 async fn delete_snapshot(client: &Client, id: &SnapshotId) -> Result<(), Status> {
-    if id.volume.find(client).await?.is_none() {
-        return Ok(());
-    }
+    let Some(directory) = id.volume.snapshot_directory(client).await? else { return Ok(()) };
 
-    match id.volume.snapshots(client).change(&id.name, SnapshotAction::Delete).await {
-        Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NoSuchSnapshot))) => Ok(()),
+    match client.snapshots(Some(directory)).change(&id.name, SnapshotAction::Delete).await {
+        Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NoSuchSnapshot))) => {
+            // A mirror copies no snapshots, so the site that is in use may have this one.
+            if id.volume.is_static() {
+                Ok(())
+            } else {
+                site::check_active(client, &id.volume).await
+            }
+        }
         outcome => Ok(outcome?),
     }
 }

@@ -27,6 +27,7 @@ mod node_plugin;
 mod probe;
 mod running;
 mod secret;
+mod site;
 mod tree;
 mod volume_id;
 

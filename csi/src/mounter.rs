@@ -12,6 +12,7 @@ use crate::message::{Method, NodeStageVolume, NodeUnstageVolume};
 use crate::probe::MountProbes;
 use crate::running::RunningCalls;
 use crate::secret::Secret;
+use crate::site;
 use crate::tree;
 use crate::volume_id::VolumeId;
 use bytes::Bytes;
@@ -410,13 +411,20 @@ impl Mounter {
 
     /// Stops a mount if the Secret now names another cluster or user, so that it is restarted.
     ///
-    /// Fails instead if the new Secret does not find the volume, or the mount has changes to store.
+    /// Fails instead if the new Secret finds no volume or only a read-only copy, or if the mount
+    /// has changes to store.
     async fn follow_secret(&self, volume: &StagedVolume) -> Result<(), Status> {
         let client_file = volume.client_file.lock().clone();
         if client_file.is_none() || client_file == self.secret.copy_path() {
             return Ok(());
         }
-        VolumeId::parse(&volume.request.volume_id)?.open(&self.secret.client()?).await?;
+
+        let id = VolumeId::parse(&volume.request.volume_id)?;
+        let client = self.secret.client()?;
+        id.open(&client).await?;
+        if !volume.options()?.is_read_only {
+            site::check_active(&client, &id).await?;
+        }
 
         let stop = |staging: &Staging| {
             let mount = staging.mount_on(&staging.path)?;

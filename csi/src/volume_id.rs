@@ -7,11 +7,11 @@
 //! | a snapshot | `VOLUME@NAME` |
 
 use crate::grpc::{Code, Status, required};
-use crate::label;
+use crate::{label, site};
 use dfs_client::{Client, ClientError, FileName, InodeId};
 use dfs_core::checksum::Digest;
 use dfs_core::id::ClusterId;
-use dfs_core::wire::metadata::{DirectoryInfo, ListEntry, SnapshotInfo};
+use dfs_core::wire::metadata::{DirectoryInfo, KEPT_ROOTS_DIRECTORY, ListEntry, SnapshotInfo};
 use std::fmt;
 
 /// Names a volume.
@@ -76,12 +76,54 @@ impl VolumeId {
     }
 
     /// Returns the directory of the volume, or `None` if it is gone.
+    ///
+    /// Fails with `FAILED_PRECONDITION` if it may still be in use in another cluster.
     pub(crate) async fn find(&self, client: &Client) -> Result<Option<DirectoryInfo>, Status> {
-        let entry = client.tree().find(self.directory.clone()).await?;
+        let info = self.find_at(client, &self.directory).await?;
+        if info.is_none() {
+            site::check_gone(client, self).await?;
+        }
+        Ok(info)
+    }
+
+    /// Returns the directory at `path` if it is this volume.
+    async fn find_at(
+        &self,
+        client: &Client,
+        path: &FileName,
+    ) -> Result<Option<DirectoryInfo>, Status> {
+        let entry = client.tree().find(path.clone()).await?;
         let Some(ListEntry::Directory(info)) = entry else { return Ok(None) };
 
         let location = Origin::of(client, info.inode).await?;
         Ok(label::identifies(self, location, &info.extended).then_some(info))
+    }
+
+    /// Returns the directory that has the volume's snapshots, if there is one.
+    ///
+    /// If the volume was deleted at another site, a mirror moved them to [`KEPT_ROOTS_DIRECTORY`].
+    pub(crate) async fn snapshot_directory(
+        &self,
+        client: &Client,
+    ) -> Result<Option<FileName>, Status> {
+        if self.find(client).await?.is_some() {
+            return Ok(Some(self.directory.clone()));
+        }
+        if self.is_static() {
+            return Ok(None);
+        }
+
+        let name = String::from_utf8_lossy(self.directory.base());
+        for root in client.tree().snapshot_roots().await? {
+            let suffix = format!("{KEPT_ROOTS_DIRECTORY}/{name}-{}", root.inode);
+            if let Ok(path) = FileName::new(root.directory.without_slash())
+                && path.as_bytes().ends_with(suffix.as_bytes())
+                && self.find_at(client, &path).await?.is_some()
+            {
+                return Ok(Some(path));
+            }
+        }
+        Ok(None)
     }
 
     /// Returns the volume's directory. Fails with `NOT_FOUND` if it no longer exists.

@@ -170,9 +170,15 @@ fn a_stale_id_and_a_static_volume_delete_nothing() {
         "was deleted",
     );
 
-    // The id of another cluster's volume does not name this one.
+    // The driver refuses the ids of an unrelated cluster, whether or not their names exist here.
     let (cluster_id, rest) = volume.split_once(':').unwrap();
-    kubelet.call(&delete_request(&format!("{}:{rest}", "1".repeat(cluster_id.len()))));
+    for suffix in ["", "-missing"] {
+        let foreign_id = format!("{}:{rest}{suffix}", "1".repeat(cluster_id.len()));
+        let snapshot_id = format!("{foreign_id}@s");
+        let reason = "but the Secret is for";
+        kubelet.fails(&delete_request(&foreign_id), Code::FAILED_PRECONDITION, reason);
+        kubelet.fails(&DeleteSnapshot { snapshot_id }, Code::FAILED_PRECONDITION, reason);
+    }
     assert_eq!(cluster.get("csi-ids/v/file"), b"new");
 
     // A deleted volume comes back from the trash under its old id.
@@ -384,24 +390,33 @@ fn a_pod_can_neither_relabel_its_volume_nor_prevent_its_snapshots() {
         assert_eq!(outcome.unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
     }
 
-    // An entry from another client is renamed.
+    // Another client's directory of that name is removed only if it is empty.
+    let snapshot = CreateSnapshot { source_volume_id: volume, name: "hostile".to_owned() };
+    kubelet.cluster.run(&["mkdir", "csi-hostile/v/.snapshots"]).succeeds();
     kubelet.cluster.put("csi-hostile/v/.snapshots/file", b"kept");
-    kubelet.call(&CreateSnapshot { source_volume_id: volume, name: "hostile".to_owned() });
-    assert_eq!(kubelet.cluster.json(&["stat", "csi-hostile/v"])["entries"], 2);
+    kubelet.fails(&snapshot, Code::FAILED_PRECONDITION, "rename it");
+    kubelet.cluster.run(&["mv", "csi-hostile/v/.snapshots/file", "csi-hostile/v/kept"]).succeeds();
+    kubelet.call(&snapshot);
 }
 
 #[test]
 fn a_running_volume_gets_a_new_key_and_is_not_full_while_a_node_is_offline() {
     let Some(kubelet) = start(|| Cluster::start(1, 1).into(), "csi") else { return };
-    let volume = kubelet.create("v", None);
+    let claim = CreateVolume { capacity_range: size(1 << 60), ..kubelet.claim("v", None) };
+    let volume = kubelet.call(&claim).volume.volume_id;
     let pod = kubelet.start_pod(&volume, "pod");
     let process = kubelet.mount_process(&volume);
 
+    let mut open_file = File::create(pod.join("file")).unwrap();
     let old_key = kubelet.path("old.toml");
     fs::copy(kubelet.path("dfs-csi-mounter"), &old_key).unwrap();
     kubelet.apply_secrets();
+    // Both the mounter and the mount log to this file, but only the mount reloads its key.
+    wait_until("the mount has the new key", || {
+        fs::read_to_string(kubelet.path("log")).unwrap().contains("using the renewed certificate")
+    });
     kubelet.cluster.run(&["certs", "revoke", old_key.to_str().unwrap()]).succeeds();
-    wait_until("the mount has the new key", || fs::create_dir(pod.join("new")).is_ok());
+    open_file.write_all(b"x").and_then(|()| open_file.sync_all()).unwrap();
     assert_eq!(kubelet.mount_process(&volume), process);
 
     let node = kubelet.cluster.process("storage-1");
@@ -413,7 +428,10 @@ fn a_running_volume_gets_a_new_key_and_is_not_full_while_a_node_is_offline() {
     let stats = kubelet
         .call(&NodeGetVolumeStats { volume_id: volume, volume_path: pod.display().to_string() });
     kill_process(node, Signal::CONT).unwrap();
-    assert_eq!((stats.usage[0].used, stats.volume_condition.abnormal), (0, false));
+
+    // The free space is still the disk's, and not the much larger quota.
+    assert!((1..1 << 50).contains(&stats.usage[0].available), "{stats:?}");
+    assert!(!stats.volume_condition.abnormal);
 }
 
 /// Mirrors the volumes to `target`, switches the sites, and gives the driver the new Secrets.
@@ -435,6 +453,8 @@ fn volumes_keep_their_ids_and_sizes_at_a_second_site_and_back() {
     let Some(mut kubelet) = start(|| first.clone(), "k8s") else { return };
     let volume = kubelet.create("v", None);
     let stale_id = kubelet.create("again", None);
+    let snapshot = CreateSnapshot { source_volume_id: stale_id.clone(), name: "old".to_owned() };
+    let snapshot_id = kubelet.call(&snapshot).snapshot.snapshot_id;
     let pod = kubelet.start_pod(&volume, "pod");
     let stats =
         NodeGetVolumeStats { volume_id: volume.clone(), volume_path: pod.display().to_string() };
@@ -461,8 +481,20 @@ fn volumes_keep_their_ids_and_sizes_at_a_second_site_and_back() {
     assert_eq!(kubelet.call(&stats).usage[0].total, 16 << 20);
     assert_eq!(fs::read(kubelet.start_pod(&clone, "clone").join("first")).unwrap(), b"1");
 
+    // The snapshot of the volume that was deleted at the second site can still be deleted.
+    let inode = stale_id.split(':').nth(1).unwrap();
+    let kept_snapshot = format!("k8s/.mirror-kept/again-{inode}/.snapshots/old");
+    first.run(&["stat", &kept_snapshot]).succeeds();
+    kubelet.call(&DeleteSnapshot { snapshot_id });
+    first.run(&["stat", &kept_snapshot]).fails(3, "no such");
+
     kubelet.call(&delete_request(&stale_id));
     first.run(&["stat", "k8s/again"]).succeeds();
     kubelet.call(&delete_request(&new_id));
     first.run(&["stat", "k8s/again"]).fails(3, "no such");
+
+    // A read-only site cannot tell whether a volume is gone.
+    kubelet.cluster = second;
+    kubelet.apply_secrets();
+    kubelet.fails(&delete_request(&stale_id), Code::FAILED_PRECONDITION, "read-only");
 }

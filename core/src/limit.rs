@@ -324,6 +324,8 @@ pub const SETUP_CHANGES_MAX: usize = 256;
 pub const SETUP_PAGES_MAX: usize = 2000;
 /// Maximum number of snapshots that one mirror keeps at its source.
 pub const MIRROR_SNAPSHOTS_MAX: usize = 3;
+/// How many of a mirror's snapshots can be held in addition. With more, it takes no new one.
+pub const HELD_MIRROR_SNAPSHOTS_MAX: usize = 8;
 /// Maximum number of replaced checkpoints that a mirror's target keeps for their readers.
 pub const REPLACED_CHECKPOINTS_MAX: usize = 8;
 /// How long readers can keep a checkpoint after its replacement, in milliseconds.

@@ -1,5 +1,6 @@
 //! Decides which names a mirror round compares, and which bytes it sends.
 
+pub mod fencing;
 pub mod preparation;
 pub mod runners;
 pub mod writers;

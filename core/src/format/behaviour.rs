@@ -107,6 +107,8 @@ pub enum Behaviour {
     KeepsCheckpoints,
     /// A mirror source records since when it waits for each target's first copy.
     TracksMirrorCopies,
+    /// A mirror's held snapshots have a limit of their own.
+    LimitsHeldMirrorSnapshots,
     /// A directory with its own quota has its own limits for a user's snapshots.
     SnapshotLimitsPerQuota,
     /// Mounts can get read leases, and the state records their holders.
@@ -143,6 +145,7 @@ impl Behaviour {
             | Behaviour::IgnoresOldClients
             | Behaviour::KeepsDamagedReplicas
             | Behaviour::KeepsFilesPrivate
+            | Behaviour::LimitsHeldMirrorSnapshots
             | Behaviour::ListsPrivileges
             | Behaviour::MirrorsMarkedDirectories
             | Behaviour::MirrorSetups

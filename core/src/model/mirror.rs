@@ -6,7 +6,7 @@
 use super::{Digests, ExtendedAttributes, FileAttributes, FileTarget, SnapshotSchedule};
 use crate::format::Added;
 use crate::id::{ClusterId, CommitNumber, InodeId, SessionId, SnapshotId};
-use crate::limit::{MIRROR_SNAPSHOTS_MAX, MIRROR_USERS_MAX};
+use crate::limit::MIRROR_USERS_MAX;
 use crate::time::{ClusterTime, Timestamp, WallTime, whole_milliseconds};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -337,7 +337,7 @@ pub enum MirrorRefusal {
     OtherUser,
     #[error("a directory can be the source for at most {MIRROR_USERS_MAX} users")]
     TooManyUsers,
-    #[error("a mirror can keep at most {MIRROR_SNAPSHOTS_MAX} snapshots at its source")]
+    #[error("the mirror has too many snapshots")]
     TooManySnapshots,
     #[error("the mirror is paused")]
     Paused,

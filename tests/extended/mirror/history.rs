@@ -116,3 +116,33 @@ async fn an_old_source_keeps_its_snapshots_and_versions() {
     assert_eq!(first.versions(bucket).await, versions);
     assert!(first.read(&kept_file).await == bytes(2000, 2));
 }
+
+#[tokio::test]
+async fn an_abandoned_first_round_frees_its_quota_before_the_next_one_copies() {
+    let [source, target] = two_clusters();
+    let mut source = Site::new(source).await;
+    let mut target = Site::new(target).await;
+    target.put("nested/own", Vec::new()).await.unwrap();
+    target.admin.snapshots(Some(name("nested"))).create("monday").await.unwrap();
+    target.add(&mut source, Some("own")).await.unwrap();
+    target.cluster.run(&["quota", ROOT, "--files", "5"]).succeeds();
+
+    // Each hard-linked file is built in the nested root's work directory, until the quota is full.
+    let links: Vec<_> = (0..20).map(|number| [format!("nested/a{number}"), format!("nested/b{number}")]).collect();
+    for [first, second] in &links {
+        let file = source.put(first, Vec::new()).await.unwrap();
+        let path = FilePath::in_directory(InodeId::ROOT, name(second));
+        let may_replace = false;
+        source.admin.tree().link(file.inode, path, may_replace).await.unwrap();
+    }
+    let error = target.run(&source, LIMITS, &RoundProgress::default()).await.unwrap_err();
+    assert!(error.to_string().contains("quota"), "{error}");
+
+    source.put("nested/fits", Vec::new()).await.unwrap();
+    for path in links.iter().flatten() {
+        source.admin.tree().delete(name(path), None).await.unwrap();
+    }
+    target.mirror().abandon_goal(&source.user).await.unwrap();
+    target.mirror_and_verify(&source).await;
+    assert_eq!(source.snapshots().await.len(), 1);
+}

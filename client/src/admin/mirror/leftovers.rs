@@ -3,7 +3,7 @@
 //! A round deletes files last. These must go first, because they may have filled the target. The
 //! next round compares all names, so it is correct whatever is deleted here.
 
-use super::MirrorError;
+use super::walk::Walk;
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
 use dfs_core::id::InodeId;
@@ -13,40 +13,74 @@ use dfs_core::wire::metadata::{
     Difference, DifferenceKind, FilePath, FileTarget, ListEntry, ListLevel, MirrorGoal,
     SnapshotInfo,
 };
+use std::collections::BTreeSet;
 
-/// Deletes the unfinished files of the goal `abandoned`, and the files that `changes` remove.
-pub(super) async fn delete(
-    target: &Tree,
-    root: InodeId,
-    abandoned: &SnapshotInfo,
-    changes: &[Difference],
-) -> Result<(), MirrorError> {
-    for change in changes {
-        if change.kind == DifferenceKind::Removed
-            && !change.name.ends_with(b"/")
-            && let Ok(name) = FileName::new(&change.name)
-        {
-            delete_file(target, FilePath::in_directory(root, name)).await?;
+impl Walk<'_> {
+    /// Deletes the unfinished files of the goal `abandoned`, and the files that `changes` remove.
+    pub(super) async fn delete_leftovers(
+        &self,
+        abandoned: &SnapshotInfo,
+        changes: &[Difference],
+    ) -> Result<(), ClientError> {
+        for change in changes {
+            if change.kind == DifferenceKind::Removed
+                && !change.name.ends_with(b"/")
+                && let Ok(name) = FileName::new(&change.name)
+            {
+                delete_file(&self.target, FilePath::in_directory(self.plan.target_root, name)).await?;
+            }
         }
+
+        let goal = MirrorGoal { id: abandoned.id, time: abandoned.time, is_last: false };
+        let work_name = FileName::new(goal.work_directory())?;
+        for root in self.list_regions().await? {
+            let path = FileTarget::Path(FilePath::in_directory(root, work_name.clone()));
+            if let Some(ListEntry::Directory(directory)) = self.target.find(path).await? {
+                delete_files_in(&self.target, directory.inode).await?;
+            }
+        }
+        Ok(())
     }
 
-    let goal = MirrorGoal { id: abandoned.id, time: abandoned.time, is_last: false };
-    let name = FileName::new(goal.work_directory()).map_err(ClientError::from)?;
-    let path = FileTarget::Path(FilePath::in_directory(root, name));
-    let Some(ListEntry::Directory(work_directory)) = target.find(path).await? else {
-        return Ok(());
-    };
+    /// Returns the top directories of all the target's regions.
+    async fn list_regions(&self) -> Result<BTreeSet<InodeId>, ClientError> {
+        let mut roots = self.nested_roots().await?.clone();
+        roots.insert(self.plan.target_root);
+        if self.plan.target_root != InodeId::ROOT {
+            return Ok(roots);
+        }
 
-    let start = work_directory.inode;
-    let mut request =
-        ListLevel { start, prefix: NameBytes::default(), after: None, limit: LIST_PAGE_MAX as u32 };
+        let mut request = first_page(InodeId::ROOT);
+        loop {
+            let page = self.target.list_level_page(&request).await?;
+            request.after = page.entries.last().map(ListEntry::text);
+
+            for entry in &page.entries {
+                if self.target.is_versioned_bucket(InodeId::ROOT, entry).await? {
+                    roots.insert(entry.inode());
+                }
+            }
+            if !page.more {
+                return Ok(roots);
+            }
+        }
+    }
+}
+
+fn first_page(start: InodeId) -> ListLevel {
+    ListLevel { start, prefix: NameBytes::default(), after: None, limit: LIST_PAGE_MAX as u32 }
+}
+
+/// Deletes a work directory's files. Its directories stay, because a resync may move them back.
+async fn delete_files_in(target: &Tree, directory: InodeId) -> Result<(), ClientError> {
+    let mut request = first_page(directory);
     loop {
         let page = target.list_level_page(&request).await?;
         request.after = page.entries.last().map(ListEntry::text);
 
         for entry in page.entries {
             if let ListEntry::File(file) = entry {
-                delete_file(target, FilePath::in_directory(start, file.name)).await?;
+                delete_file(target, FilePath::in_directory(directory, file.name)).await?;
             }
         }
         if !page.more {

@@ -7,24 +7,29 @@
 use super::round::{RoundLimits, RoundProgress};
 use super::{MirrorError, Mirrors};
 use crate::files::client::Client;
+use crate::files::download::{DownloadRequest, FileReader, FileRevision};
 use crate::files::error::{ClientError, ErrorKind, TransferFailure};
 use dfs_core::backoff::Backoff;
 use dfs_core::id::{Revision, SnapshotId};
 use dfs_core::name::FileName;
+use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    Difference, DifferenceKind, FilePath, FileTarget, ListEntry, MirrorRefusal, OpenInSnapshot,
+    Difference, DifferenceKind, FileInfo, FilePath, FileTarget, GroupPage, ListEntry, MirrorRefusal, OpenInSnapshot,
     SnapshotInfo,
 };
 use dfs_transport::exchange::CallError;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The time between two looks at the source during a retry.
 const POLL_INTERVAL: Duration = Duration::from_secs(4);
 /// A retry that copies no byte for this long counts as failed.
 const RETRY_PATIENCE: Duration = Duration::from_secs(12);
-/// The pause after abandoning a goal, before changes to other files can abandon the next one.
+/// The time limit for reading one byte at the source.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The pause after abandoning a goal, before a change that may not help can abandon the next one.
 const ABANDON_BACKOFF: Backoff = Backoff::new(5000, 3_600_000);
 /// The memory limit for the source's changes since the goal. Beyond it, they are assumed to help.
 const DIFFERENCES_BYTES_MAX: usize = 256 << 10;
@@ -41,6 +46,8 @@ struct Obstacle {
 enum ObstacleKind {
     /// The source has no intact replica, so a retry is pointless.
     LostData,
+    /// The file's storage nodes at the source did not respond. They may return, or be gone for good.
+    OfflineData,
     /// The target lacks space or quota, so deleting other files can help too.
     NoSpace,
     /// Any other failure. It may be temporary.
@@ -64,8 +71,8 @@ pub(super) struct ObstacleWatch {
     /// True between two runs, if the first one failed at an obstacle and left its goal open.
     waits_for_source: bool,
     abandoned_goals: u32,
-    /// Until this time, only a change to the failed file itself counts.
-    ignores_others_until: Option<Instant>,
+    /// Until this time, the failed file must be deleted, replaced or truncated.
+    backoff_end: Option<Instant>,
 }
 
 impl Obstacle {
@@ -88,11 +95,10 @@ impl ObstacleKind {
             MirrorError::Source(error) | MirrorError::Local(error) if is_interruption(error) => {
                 None
             }
-            MirrorError::Source(ClientError::ChunkUnreadable { attempts, .. })
-                if !attempts.is_empty()
-                    && attempts.iter().all(|(_, failure)| is_damage(failure)) =>
-            {
-                Some(ObstacleKind::LostData)
+            MirrorError::Source(ClientError::ChunkUnreadable { attempts, .. }) => {
+                // A chunk that only its stripe can supply has no attempts.
+                let is_lost = !attempts.is_empty() && attempts.iter().all(|(_, failure)| is_damage(failure));
+                Some(if is_lost { ObstacleKind::LostData } else { ObstacleKind::OfflineData })
             }
             MirrorError::Local(error) if is_lack_of_space(error) => Some(ObstacleKind::NoSpace),
             _ => Some(ObstacleKind::Other),
@@ -147,7 +153,7 @@ impl ObstacleWatch {
         self.abandoned_goals += 1;
         let pause =
             ABANDON_BACKOFF.after(self.abandoned_goals, source.context.world.entropy.number());
-        self.ignores_others_until = Some(Instant::now() + pause);
+        self.backoff_end = Some(Instant::now() + pause);
         Ok(RoundEnd::Abandoned)
     }
 
@@ -160,7 +166,11 @@ impl ObstacleWatch {
     fn record_failure(&mut self, error: &MirrorError) -> bool {
         let is_repeated = self.obstacle.is_some();
         self.obstacle = Obstacle::of(error);
-        self.has_lost_data() || (is_repeated && self.obstacle.is_some())
+        self.obstacle.as_ref().is_some_and(|obstacle| match obstacle.kind {
+            // A read retries by itself before it fails.
+            ObstacleKind::LostData | ObstacleKind::OfflineData => true,
+            ObstacleKind::NoSpace | ObstacleKind::Other => is_repeated,
+        })
     }
 
     fn has_lost_data(&self) -> bool {
@@ -209,6 +219,7 @@ impl ObstacleWatch {
         source: &Client,
     ) -> Result<bool, ClientError> {
         let tree = source.tree();
+        let is_backing_off = self.backoff_end.is_some_and(|end| Instant::now() < end);
 
         if let Some(name) = &obstacle.name {
             let start = Revision { inode: goal.root.in_snapshots(), commit: goal.number };
@@ -218,10 +229,21 @@ impl ObstacleWatch {
 
             match (goal_entry, tree.find(FileTarget::Path(path)).await?) {
                 (Some(ListEntry::File(old)), Some(ListEntry::File(new))) => {
-                    let has_changed =
-                        old.inode.original() != new.inode || old.changed != new.changed;
-                    if has_changed || obstacle.kind != ObstacleKind::NoSpace {
-                        return Ok(has_changed);
+                    // A file that is edited all the time must not restart the round all the time.
+                    let is_replaced = old.inode.original() != new.inode
+                        || (new.blob.is_some() && new.blob != old.blob)
+                        || new.size < old.size;
+                    let is_edited = match obstacle.kind {
+                        ObstacleKind::OfflineData => old.attributes.modified != new.attributes.modified,
+                        _ => old.changed != new.changed,
+                    };
+
+                    if is_replaced || (is_edited && !is_backing_off) {
+                        // During an outage, the new bytes are as unreadable as the old ones.
+                        return Ok(obstacle.kind != ObstacleKind::OfflineData || is_readable(source, new).await);
+                    }
+                    if obstacle.kind != ObstacleKind::NoSpace {
+                        return Ok(false);
                     }
                 }
                 // The cause can be anywhere below a directory, or in what the round must remove.
@@ -230,13 +252,29 @@ impl ObstacleWatch {
             }
         }
 
-        if self.ignores_others_until.is_some_and(|end| Instant::now() < end) {
+        if is_backing_off {
             return Ok(false);
         }
         let directory = FileTarget::Inode(goal.root);
         let changes = tree.differences(&directory, &goal.name, None, DIFFERENCES_BYTES_MAX).await?;
         Ok(changes.is_none_or(|changes| changes.iter().any(may_help)))
     }
+}
+
+/// Returns true if a source file is empty, or its first byte can be read now.
+async fn is_readable(source: &Client, file: FileInfo) -> bool {
+    if file.size == 0 {
+        return true;
+    }
+
+    let reader = FileReader::new(
+        Arc::clone(&source.tree().client),
+        FileRevision::new(file),
+        GroupPage::default(),
+        vec![FileSpan { offset: 0, length: 1 }],
+        &DownloadRequest::default(),
+    );
+    matches!(timeout(PROBE_TIMEOUT, reader.read_all()).await, Ok(Ok(_)))
 }
 
 /// Returns false for a new name, and for the change that it makes to its directory.
@@ -276,7 +314,7 @@ fn is_damage(failure: &TransferFailure) -> bool {
         failure,
         TransferFailure::WrongBytes
             | TransferFailure::Call(CallError::Refused(
-                Refusal::ChunkMissing | Refusal::ChunkDamaged
+                Refusal::ChunkMissing | Refusal::ChunkDamaged | Refusal::ChunkUnreadable
             ))
     )
 }
@@ -311,11 +349,11 @@ mod tests {
     }
 
     #[test]
-    fn lost_data_is_an_obstacle_at_once_and_any_other_error_when_it_repeats() {
+    fn unreadable_data_is_an_obstacle_at_once_and_any_other_error_when_it_repeats() {
         let refused = |refusal| MirrorError::Local(ClientError::Refused(refusal));
 
         assert_eq!(failures_needed(&unreadable(TransferFailure::WrongBytes)), Some(1));
-        assert_eq!(failures_needed(&unreadable(TransferFailure::Stalled)), Some(2));
+        assert_eq!(failures_needed(&unreadable(TransferFailure::Stalled)), Some(1));
         assert_eq!(failures_needed(&at_file(refused(Refusal::Malformed))), Some(2));
         assert_eq!(failures_needed(&refused(Refusal::TrashFull)), Some(2));
     }

@@ -9,7 +9,7 @@
 //! snapshots deleted. See ADR 0102.
 
 use super::walk::{CommonSnapshots, RoundPlan, Walk};
-use super::{MirrorError, Mirrors, leftovers};
+use super::{MirrorError, Mirrors};
 use crate::admin::rollback::RollbackRequest;
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind, Subject};
@@ -19,7 +19,7 @@ use crate::files::snapshot::Snapshots;
 use crate::files::tree::Tree;
 use dfs_core::id::{CommitNumber, Revision, SessionId, SnapshotId};
 use dfs_core::limit::{LIST_PAGE_MAX, MIRROR_SNAPSHOTS_MAX};
-use dfs_core::mirror::ChangedNames;
+use dfs_core::mirror::{ChangedNames, fencing};
 use dfs_core::name::NameBytes;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
@@ -97,28 +97,7 @@ impl<'c> SourceRoot<'c> {
 
     /// Finds a goal's snapshot, unless the mirror has abandoned it by taking a newer one.
     fn find_goal(&self, snapshots: &[SnapshotInfo], id: SnapshotId) -> Option<SnapshotInfo> {
-        let goal = find_snapshot(snapshots, id)?;
-        let is_abandoned =
-            snapshots.iter().any(|info| info.author == self.author && info.number > goal.number);
-        (!is_abandoned).then_some(goal)
-    }
-
-    /// Checks that `goal` is not abandoned, and returns the goals that can now be deleted.
-    ///
-    /// The caller must have begun the round, and have read `checkpoint` after that.
-    async fn confirm_goal(
-        &self,
-        goal: SnapshotId,
-        checkpoint: Option<SnapshotId>,
-    ) -> Result<Vec<SnapshotInfo>, MirrorError> {
-        let mut snapshots = self.snapshots().await?;
-        let goal = self.find_goal(&snapshots, goal).ok_or(MirrorRefusal::Superseded)?;
-
-        snapshots.retain(|info| Some(info.id) != checkpoint);
-        snapshots.retain(|info| {
-            info.author == self.author && info.number < goal.number && !info.is_held
-        });
-        Ok(snapshots)
+        fencing::find_goal(snapshots, &self.author, id).cloned()
     }
 
     /// Deletes this mirror's snapshots from before `checkpoint`, and returns the rest of them.
@@ -292,17 +271,8 @@ impl Mirrors {
                 round.filter(|round| round.goal.id == goal.id).ok_or(MirrorRefusal::Superseded)?;
 
             let last_goal = checkpoint.map(|checkpoint| checkpoint.goal.id);
-            for abandoned in source_root.confirm_goal(goal.id, last_goal).await? {
-                if base.is_none() {
-                    let changes = source_root
-                        .differences(&abandoned, &goal_snapshot, limits.differences_bytes)
-                        .await?
-                        .unwrap_or_default();
-                    leftovers::delete(&target.tree, status.place.root, &abandoned, &changes)
-                        .await?;
-                }
-                source_root.delete(&abandoned).await?;
-            }
+            let snapshots = source_root.snapshots().await?;
+            let abandoned_goals = fencing::abandoned_goals(snapshots, &source_root.author, goal.id, last_goal).ok_or(MirrorRefusal::Superseded)?;
 
             let mut plan = RoundPlan {
                 goal: round.goal,
@@ -331,11 +301,20 @@ impl Mirrors {
             let total_files = if plan.changed_names.is_none() { goal_snapshot.files } else { 0 };
             progress.total_files.store(total_files, Ordering::Relaxed);
 
+            let walk = Walk::new(source_root.tree.clone(), target.tree, plan, limits, progress);
+            for abandoned in &abandoned_goals {
+                if base.is_none() {
+                    let changes = source_root
+                        .differences(abandoned, &goal_snapshot, limits.differences_bytes)
+                        .await?
+                        .unwrap_or_default();
+                    walk.delete_leftovers(abandoned, &changes).boxed().await?;
+                }
+                source_root.delete(abandoned).await?;
+            }
+
             // Erase the future's type, which is too deeply nested for callers to prove it `Send`.
-            Walk::new(source_root.tree.clone(), target.tree, plan, limits, progress)
-                .run()
-                .boxed()
-                .await
+            walk.run().boxed().await
         };
         let first_step = RoundStep::Begin { from: base.as_ref().map(|base| base.id), goal };
         self.in_round(first_step, copy).await?;

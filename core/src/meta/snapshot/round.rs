@@ -8,7 +8,8 @@
 use super::schedule::{self, RunSchedule};
 use super::{catalog, checkpoint, role, root};
 use crate::id::{CommitNumber, InodeId};
-use crate::limit::MIRROR_SNAPSHOTS_MAX;
+use crate::format::Behaviour;
+use crate::limit::{HELD_MIRROR_SNAPSHOTS_MAX, MIRROR_SNAPSHOTS_MAX};
 use crate::meta::inode::{facts, fence, inodes, quota};
 use crate::meta::record::InodeBody;
 use crate::meta::state::{ENTRIES, ROOTS, Transaction};
@@ -46,9 +47,16 @@ pub fn take_snapshot(
     }
 
     let author = SnapshotAuthor::Mirror(tx.request.user.clone());
-    let own_count =
-        catalog::all(&tx.state, &record)?.iter().filter(|info| info.author == author).count();
-    if own_count >= MIRROR_SNAPSHOTS_MAX {
+    let mut own_snapshots = catalog::all(&tx.state, &record)?;
+    own_snapshots.retain(|info| info.author == author);
+
+    // Count held snapshots separately: a mirror needs all of its own to abandon a goal.
+    let held_count = if tx.has(Behaviour::LimitsHeldMirrorSnapshots) {
+        own_snapshots.iter().filter(|info| info.is_held).count()
+    } else {
+        0
+    };
+    if own_snapshots.len() - held_count >= MIRROR_SNAPSHOTS_MAX || held_count > HELD_MIRROR_SNAPSHOTS_MAX {
         return Err(MirrorRefusal::TooManySnapshots.into());
     }
 

@@ -427,6 +427,20 @@ fn only_a_round_sets_facts_exactly() {
     }
 }
 
+#[test]
+fn a_held_snapshot_does_not_keep_a_mirror_from_abandoning_its_goal() {
+    let mut machine = with_source();
+    machine.take_for_mirror().unwrap();
+    let names = machine.snapshot_names("r");
+    machine.change_snapshot("r", &names[0], SnapshotAction::Hold).unwrap();
+
+    // Take the base, the goal, and the snapshot that replaces the goal.
+    for _ in 0..MIRROR_SNAPSHOTS_MAX {
+        machine.take_for_mirror().unwrap();
+    }
+    assert_eq!(machine.take_for_mirror(), refused(TooManySnapshots));
+}
+
 /// At the source, the mirror's user may only take and delete a limited number of its own snapshots.
 #[test]
 fn the_user_of_a_source_keeps_a_few_snapshots_and_can_change_nothing_else() {

@@ -61,12 +61,14 @@ async fn delete_unreadable(direction: &Direction<'_>, name: &str) -> Verdict {
         .ok_or_else(|| Failure::liveness(CATCHES_UP, "no round is open"))?
         .goal;
 
+    // Neither change helps, because the service cannot read the new bytes either.
+    tree::put(source.admin(), name, vec![3; 100].into()).await?;
     tree::put(source.admin(), "empty", Vec::new().into()).await?;
     sleep(Duration::from_secs(60)).await;
     let failure = target.mirrors().show().await?.activity.and_then(|activity| activity.failure);
     require(failure.is_some_and(|failure| failure.message.contains(name)), "no file is named")?;
     let is_kept = target.role().await?.round.is_some_and(|round| round.goal == goal);
-    require(is_kept, "a change to another file abandoned the goal")?;
+    require(is_kept, "the goal was abandoned during an outage")?;
 
     source.admin().tree().delete(FileName::new(format!("{ROOT}/{name}"))?, None).await?;
     sleep(Duration::from_secs(30)).await;

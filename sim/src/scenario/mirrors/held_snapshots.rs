@@ -6,7 +6,7 @@ use crate::check::verdict::{Failure, Verdict};
 use crate::scenario::alive_tasks;
 use crate::world::SimWorld;
 use dfs_client::{RoundLimits, TargetOptions};
-use dfs_core::limit::MIRROR_SNAPSHOTS_MAX;
+use dfs_core::limit::HELD_MIRROR_SNAPSHOTS_MAX;
 use dfs_core::wire::metadata::{MirrorRefusal, SnapshotAction};
 
 /// Checks that a resync fails while held snapshots fill the source's limit, and succeeds later.
@@ -35,9 +35,9 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
 
     // Hold each snapshot before the next round can delete it, until the limit is reached.
     tree::put(source.admin(), "file", vec![1; 100].into()).await?;
-    for _ in 0..MIRROR_SNAPSHOTS_MAX {
-        change_all_snapshots(SnapshotAction::Hold).await?;
+    for _ in 0..=HELD_MIRROR_SNAPSHOTS_MAX {
         round().await?;
+        change_all_snapshots(SnapshotAction::Hold).await?;
     }
 
     // A resync needs one more snapshot, which the source must refuse.

@@ -36,6 +36,8 @@ const OWN_KEY_PAUSE: Duration = Duration::from_secs(2);
 const MEMBER_KEY_WITHIN: Duration = Duration::from_secs(3);
 /// How long a request waits for the log entry with its certificate's expiry.
 const RECORD_EXPIRY_WITHIN: Duration = Duration::from_millis(500);
+/// The pause after that entry could not be written, so that requests do not keep waiting for it.
+const RECORD_EXPIRY_PAUSE: Duration = Duration::from_secs(30);
 
 /// Decides whether the leader serves a key that is not revoked. Clones share one cache.
 #[derive(Clone)]
@@ -48,6 +50,8 @@ pub struct KeyGate {
     raft_peers: Arc<Mutex<BTreeSet<KeyId>>>,
     /// The cache of the expiries that need no further log entry.
     expiries: Arc<Mutex<BTreeMap<KeyId, WallTime>>>,
+    /// When an expiry last could not be recorded.
+    expiry_failed_at: Arc<Mutex<Option<Instant>>>,
 }
 
 /// Why the [`KeyGate`] let a request through.
@@ -116,6 +120,7 @@ impl KeyGate {
             passed: Arc::default(),
             raft_peers: Arc::default(),
             expiries: Arc::default(),
+            expiry_failed_at: Arc::default(),
         }
     }
 
@@ -229,15 +234,19 @@ impl KeyGate {
     /// Records when a sender's certificate expires, unless that is known.
     async fn note_expiry(&self, sender: &Sender) {
         let Some(expires) = sender.expires else { return };
-        let is_known = self.expiries.lock().get(&sender.key) >= Some(&expires);
-        if !is_known {
+        if self.expiries.lock().get(&sender.key) >= Some(&expires) {
+            return;
+        }
+
+        let failed_at = *self.expiry_failed_at.lock();
+        if failed_at.is_none_or(|time| time.elapsed() >= RECORD_EXPIRY_PAUSE) {
             Box::pin(self.record_expiry(vec![sender.key], expires)).await;
         }
     }
 
     /// Records that `keys` have certificates until `expires`, if this node leads.
     ///
-    /// A failure must not block a request or a renewal. A key's next request tries again.
+    /// A failure must not block a request or a renewal. A later request tries again.
     pub(crate) async fn record_expiry(&self, keys: Vec<KeyId>, expires: WallTime) {
         let Some(&key) = keys.first() else { return };
         if !self.raft.is_leader() || self.raft.state().level < FormatLevel::THIRD {
@@ -261,6 +270,7 @@ impl KeyGate {
         };
         if !matches!(timeout(RECORD_EXPIRY_WITHIN, record).await, Ok(Ok(()))) {
             self.expiries.lock().remove(&key);
+            *self.expiry_failed_at.lock() = Some(Instant::now());
         }
     }
 

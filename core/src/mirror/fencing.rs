@@ -62,8 +62,10 @@ mod tests {
     fn no_run_continues_with_a_goal_that_another_may_delete() {
         let held = SnapshotInfo { is_held: true, ..snapshot(1, "b") };
         let [base, old_goal, new_goal] = [2, 3, 4].map(|number| snapshot(number, "b"));
-        let snapshots = vec![held, base.clone(), old_goal.clone(), new_goal.clone(), snapshot(5, "c")];
-        let deletable_for = |goal| abandoned_goals(snapshots.clone(), &base.author, goal, Some(base.id));
+        let snapshots =
+            vec![held, base.clone(), old_goal.clone(), new_goal.clone(), snapshot(5, "c")];
+        let deletable_for =
+            |goal| abandoned_goals(snapshots.clone(), &base.author, goal, Some(base.id));
 
         assert_eq!(deletable_for(old_goal.id), None);
         assert_eq!(deletable_for(new_goal.id), Some(vec![old_goal]));

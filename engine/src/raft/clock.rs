@@ -9,6 +9,7 @@
 use dfs_core::position::LeadershipId;
 use dfs_core::time::ClusterTime;
 use dfs_transport::lock::Mutex;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// Advances cluster time while this node is the leader, and gives each of its terms an id.
@@ -38,6 +39,12 @@ impl ClusterClock {
         LeadershipId(self.random.wrapping_add(term))
     }
 
+    /// Returns how long the clock has run in `term`, since it started or last jumped.
+    pub(super) fn running_time(&self, term: u64) -> Duration {
+        let start = self.start.lock().filter(|start| start.term == term);
+        start.map_or(Duration::ZERO, |start| start.at.elapsed())
+    }
+
     /// Returns the current cluster time on the leader of `term`.
     ///
     /// `applied_time` is the cluster time in the replicated state. A term's clock starts with the
@@ -60,7 +67,6 @@ impl ClusterClock {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     #[tokio::test(start_paused = true)]
     async fn cluster_time_advances_only_with_a_leader_and_never_goes_back() {

@@ -428,6 +428,12 @@ impl RaftHandle {
         self.local.clock.leadership(self.local.states.borrow().term)
     }
 
+    /// Returns a lower bound on how long this node has led in the current term.
+    #[must_use]
+    pub fn time_as_leader(&self) -> Duration {
+        self.local.clock.running_time(self.local.states.borrow().term)
+    }
+
     /// Fails if the metadata is marked as outdated, because some node has seen changes that it
     /// lacks.
     ///

@@ -1,6 +1,6 @@
 //! Reports where programs are writing, so that `mirror demote` can name this mount. See ADR 0108.
 //!
-//! No call waits for a report, and a file that is closed within one interval causes none.
+//! No call waits for a report, and writing for less than one interval causes none.
 
 use super::Volume;
 use crate::limit::CACHE_TIME;
@@ -23,9 +23,9 @@ const QUIET_INTERVAL: Duration = Duration::from_secs(10);
 const UPGRADE_INTERVAL: Duration = Duration::from_secs(600);
 
 impl Volume {
-    /// Reports the files that were being written at two checks in a row.
+    /// Reports the files that are being written, once two checks in a row have found some.
     pub(super) async fn report_writes(self: Arc<Self>) -> Infallible {
-        let mut previous_files = BTreeSet::new();
+        let mut was_writing = false;
         let mut last_report: Vec<InodeId> = Vec::new();
         let mut reported_at = Instant::now();
 
@@ -33,9 +33,9 @@ impl Volume {
             sleep(CHECK_INTERVAL).await;
             let files = self.files_being_written();
             let is_listed = self.is_listed_as_writer.load(Ordering::Relaxed);
-            let is_needed = is_listed || !files.is_disjoint(&previous_files);
+            let is_needed = is_listed || (was_writing && !files.is_empty());
             let report: Vec<InodeId> = files.iter().copied().collect();
-            previous_files = files;
+            was_writing = !files.is_empty();
 
             let is_due = report != last_report || reported_at.elapsed() >= REPEAT_INTERVAL;
             if !is_needed || !is_due {
@@ -54,6 +54,8 @@ impl Volume {
                     }
                 }
                 Err(error) if error.needs_upgrade() => sleep(UPGRADE_INTERVAL).await,
+                // A new leader waits only briefly for the report.
+                Err(_) if is_listed => sleep(REPEAT_INTERVAL).await,
                 Err(_) => sleep(QUIET_INTERVAL).await,
             }
         }

@@ -128,7 +128,8 @@ async fn an_abandoned_first_round_frees_its_quota_before_the_next_one_copies() {
     target.cluster.run(&["quota", ROOT, "--files", "5"]).succeeds();
 
     // Each hard-linked file is built in the nested root's work directory, until the quota is full.
-    let links: Vec<_> = (0..20).map(|number| [format!("nested/a{number}"), format!("nested/b{number}")]).collect();
+    let links: Vec<_> =
+        (0..20).map(|number| [format!("nested/a{number}"), format!("nested/b{number}")]).collect();
     for [first, second] in &links {
         let file = source.put(first, Vec::new()).await.unwrap();
         let path = FilePath::in_directory(InodeId::ROOT, name(second));

@@ -2,6 +2,7 @@
 
 use dfs_tests::cluster::{Cluster, CommandResult, bytes, two_clusters, wait_until, wait_within};
 use serde_json::Value;
+use std::fs;
 use std::time::Duration;
 
 /// Runs a command line whose arguments have no spaces.
@@ -63,6 +64,25 @@ fn prepare_follows_the_source(source: &Cluster, target: &Cluster) {
     assert_eq!(status(target)["setup_differences"], 0);
 }
 
+/// Gives a stopped mirror a certificate for its source that expires soon. Returns that file's path.
+fn shorten_source_certificate(source: &Cluster, target: &Cluster) -> String {
+    let directory = source.path().join("certs").display().to_string();
+    run(source, &format!("certs issue --role client --name site-b --days 9 --dir {directory}"))
+        .succeeds();
+    let client_file = fs::read_to_string(source.path().join("client.toml"))
+        .unwrap()
+        .replace("certs/client.", "certs/client-site-b.")
+        .replace("certs/", &format!("{directory}/"));
+
+    let machine = fs::read_dir(target.path().join("hosts")).unwrap().next().unwrap().unwrap();
+    for entry in fs::read_dir(machine.path()).unwrap().flatten() {
+        if entry.file_name().to_string_lossy().ends_with(".source.toml") {
+            fs::write(entry.path(), &client_file).unwrap();
+        }
+    }
+    format!("{directory}/client-site-b.pem")
+}
+
 #[test]
 fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     let [first, second] = two_clusters();
@@ -94,10 +114,15 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
 
     prepare_follows_the_source(&first, &second);
 
-    // The mirror catches up after the target was offline.
+    // An idle runner renews its key, and the mirror catches up after the target was offline.
+    run(&second, "mirror pause projects").succeeds();
     second.launcher(&["down"]).succeeds();
+    let certificate_path = shorten_source_certificate(&first, &second);
+    let old_certificate = fs::read(&certificate_path).unwrap();
     first.put("projects/b", &bytes(1000, 2));
     second.launcher(&["up", "-d"]).succeeds();
+    wait_until("the key is renewed", || fs::read(&certificate_path).unwrap() != old_certificate);
+    run(&second, "mirror resume projects").succeeds();
     wait_for_file(&second, "b");
     assert!(
         run(&second, "status").stdout.contains("projects: target")
@@ -134,16 +159,12 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
         run(cluster, "mirror remove projects --yes").succeeds();
         run(cluster, "mirror status projects").fails(3, "no role");
 
-        let machine = std::fs::read_dir(cluster.path().join("hosts"))
-            .unwrap()
-            .next()
-            .unwrap()
-            .unwrap()
-            .path();
+        let machine =
+            fs::read_dir(cluster.path().join("hosts")).unwrap().next().unwrap().unwrap().path();
         let is_key =
             |name: String| name.ends_with(".source.toml") || name.ends_with(".target.toml");
         wait_until("the keys are deleted", || {
-            !std::fs::read_dir(&machine)
+            !fs::read_dir(&machine)
                 .unwrap()
                 .any(|entry| is_key(entry.unwrap().file_name().into_string().unwrap()))
         });

@@ -50,6 +50,7 @@ impl NamespaceServer {
         client: &'a Caller,
     ) -> Result<PendingReply<'a>, Refusal> {
         self.repair.count_client_request();
+        self.note_unreporting_client(inbound);
         let reply = self.start_handler(inbound, client)?;
         let Some(envelope) = inbound.envelope.take() else { return Ok(reply) };
 

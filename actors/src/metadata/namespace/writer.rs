@@ -1,7 +1,8 @@
 //! Serves the requests about who writes to a mirror's source, and notes whom a demotion interrupts.
 
 use super::NamespaceServer;
-use dfs_core::id::InodeId;
+use dfs_core::format::FormatLevel;
+use dfs_core::id::{InodeId, Role};
 use dfs_core::limit::SESSION_LABEL_BYTES_MAX;
 use dfs_core::meta::Caller;
 use dfs_core::mirror::writers::WriterTable;
@@ -10,15 +11,29 @@ use dfs_core::wire::metadata::{
     ChangeMirror, FileTarget, ListWriters, MirrorChange, MirrorRefusal, MirrorStatus, Once,
     ReportWrites, ShowMirror, SourceWriter, SourceWriters,
 };
+use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::lock::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::sleep;
+
+/// The time that mounts get to find a new leader, and to repeat their reports.
+const NEW_LEADER_GRACE: Duration = Duration::from_secs(5);
 
 /// The leader's table of writers. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct SharedWriters(Arc<Mutex<WriterTable>>);
 
 impl NamespaceServer {
+    /// Notes a request from a client of 0.2.0, which may be a mount that reports no writes.
+    pub(super) fn note_unreporting_client(&self, inbound: &InboundRequest) {
+        if inbound.build.levels.newest < FormatLevel::THIRD
+            && matches!(inbound.peer.role, Role::Client | Role::Admin)
+        {
+            self.with_writers(WriterTable::handle_unreporting_client);
+        }
+    }
+
     /// Records where a mount is writing. Returns true if the cluster has mirrors.
     pub(super) async fn report_writes(
         &self,
@@ -47,6 +62,7 @@ impl NamespaceServer {
         let status = self.stored_status(directory, client).await?;
         let root = status.place.root;
         let is_demoted = status.mirror.ok_or(MirrorRefusal::NotSource)?.check_writable().is_err();
+        sleep(NEW_LEADER_GRACE.saturating_sub(self.raft.time_as_leader())).await;
         let stored = self.stored_writers(root).await?;
 
         let mut writers = self.with_writers(|table, now| table.list(now, root, is_demoted, stored));

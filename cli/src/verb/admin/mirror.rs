@@ -300,12 +300,16 @@ impl ConfirmedArgs {
         }
 
         let writers = mirrors.writers().await?;
-        for writer in &writers {
+        for writer in &writers.named {
             note(writer);
+        }
+        if writers.has_writers.is_none() {
+            note("the cluster cannot tell which mounts are writing; check them yourself");
         }
 
         // Ask only if somebody writes, locks or holds a file. A demotion waits for queued changes.
-        let mut is_used = writers.iter().any(|writer| !matches!(writer, SourceWriter::Queue(_)));
+        let mut is_used =
+            writers.named.iter().any(|writer| !matches!(writer, SourceWriter::Queue(_)));
         for session in client.sessions().list().await? {
             let claims = client.sessions().claims(session.id).await?;
             if let Some(claim) =
@@ -328,7 +332,7 @@ impl ConfirmedArgs {
         }
 
         mirrors.change(MirrorChange::Demote).await?;
-        for writer in mirrors.writers().await? {
+        for writer in mirrors.writers().await?.named {
             note(format_args!("{writer}; the other site will lack what was not stored"));
         }
         note(format_args!(

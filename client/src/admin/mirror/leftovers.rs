@@ -27,7 +27,8 @@ impl Walk<'_> {
                 && !change.name.ends_with(b"/")
                 && let Ok(name) = FileName::new(&change.name)
             {
-                delete_file(&self.target, FilePath::in_directory(self.plan.target_root, name)).await?;
+                delete_file(&self.target, FilePath::in_directory(self.plan.target_root, name))
+                    .await?;
             }
         }
 

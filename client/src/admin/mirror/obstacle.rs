@@ -15,8 +15,8 @@ use dfs_core::name::FileName;
 use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    Difference, DifferenceKind, FileInfo, FilePath, FileTarget, GroupPage, ListEntry, MirrorRefusal, OpenInSnapshot,
-    SnapshotInfo,
+    Difference, DifferenceKind, FileInfo, FilePath, FileTarget, GroupPage, ListEntry,
+    MirrorRefusal, OpenInSnapshot, SnapshotInfo,
 };
 use dfs_transport::exchange::CallError;
 use std::sync::Arc;
@@ -97,7 +97,8 @@ impl ObstacleKind {
             }
             MirrorError::Source(ClientError::ChunkUnreadable { attempts, .. }) => {
                 // A chunk that only its stripe can supply has no attempts.
-                let is_lost = !attempts.is_empty() && attempts.iter().all(|(_, failure)| is_damage(failure));
+                let is_lost =
+                    !attempts.is_empty() && attempts.iter().all(|(_, failure)| is_damage(failure));
                 Some(if is_lost { ObstacleKind::LostData } else { ObstacleKind::OfflineData })
             }
             MirrorError::Local(error) if is_lack_of_space(error) => Some(ObstacleKind::NoSpace),
@@ -234,13 +235,16 @@ impl ObstacleWatch {
                         || (new.blob.is_some() && new.blob != old.blob)
                         || new.size < old.size;
                     let is_edited = match obstacle.kind {
-                        ObstacleKind::OfflineData => old.attributes.modified != new.attributes.modified,
+                        ObstacleKind::OfflineData => {
+                            old.attributes.modified != new.attributes.modified
+                        }
                         _ => old.changed != new.changed,
                     };
 
                     if is_replaced || (is_edited && !is_backing_off) {
                         // During an outage, the new bytes are as unreadable as the old ones.
-                        return Ok(obstacle.kind != ObstacleKind::OfflineData || is_readable(source, new).await);
+                        return Ok(obstacle.kind != ObstacleKind::OfflineData
+                            || is_readable(source, new).await);
                     }
                     if obstacle.kind != ObstacleKind::NoSpace {
                         return Ok(false);

@@ -272,7 +272,9 @@ impl Mirrors {
 
             let last_goal = checkpoint.map(|checkpoint| checkpoint.goal.id);
             let snapshots = source_root.snapshots().await?;
-            let abandoned_goals = fencing::abandoned_goals(snapshots, &source_root.author, goal.id, last_goal).ok_or(MirrorRefusal::Superseded)?;
+            let abandoned_goals =
+                fencing::abandoned_goals(snapshots, &source_root.author, goal.id, last_goal)
+                    .ok_or(MirrorRefusal::Superseded)?;
 
             let mut plan = RoundPlan {
                 goal: round.goal,

@@ -4,7 +4,7 @@ use super::{MirrorError, Mirrors};
 use crate::files::client::Client;
 use crate::files::error::{ClientError, Subject};
 use dfs_core::limit::WRITE_REPORT_INTERVAL_MS;
-use dfs_core::wire::metadata::{FileTarget, ListWriters, SourceWriter};
+use dfs_core::wire::metadata::{FileTarget, ListWriters, SourceWriters};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -15,14 +15,14 @@ impl Mirrors {
     /// Waits for the mounts' reports, and returns a limited number of this source's writers.
     ///
     /// For a demoted source, they include those that the demotion interrupted. A leader of 0.2.0
-    /// knows of none.
-    pub async fn writers(&self) -> Result<Vec<SourceWriter>, ClientError> {
+    /// cannot tell.
+    pub async fn writers(&self) -> Result<SourceWriters, ClientError> {
         let request = ListWriters { directory: self.0.target() };
         sleep(REPORT_DELAY).await;
 
         match self.0.tree.client.leader.ask(&request, Subject::Cluster).await {
-            Err(error) if error.needs_upgrade() => Ok(Vec::new()),
-            reply => Ok(reply?.named),
+            Err(error) if error.needs_upgrade() => Ok(SourceWriters::default()),
+            reply => reply,
         }
     }
 

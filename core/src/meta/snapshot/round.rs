@@ -7,8 +7,8 @@
 
 use super::schedule::{self, RunSchedule};
 use super::{catalog, checkpoint, role, root};
-use crate::id::{CommitNumber, InodeId};
 use crate::format::Behaviour;
+use crate::id::{CommitNumber, InodeId};
 use crate::limit::{HELD_MIRROR_SNAPSHOTS_MAX, MIRROR_SNAPSHOTS_MAX};
 use crate::meta::inode::{facts, fence, inodes, quota};
 use crate::meta::record::InodeBody;
@@ -56,7 +56,9 @@ pub fn take_snapshot(
     } else {
         0
     };
-    if own_snapshots.len() - held_count >= MIRROR_SNAPSHOTS_MAX || held_count > HELD_MIRROR_SNAPSHOTS_MAX {
+    if own_snapshots.len() - held_count >= MIRROR_SNAPSHOTS_MAX
+        || held_count > HELD_MIRROR_SNAPSHOTS_MAX
+    {
         return Err(MirrorRefusal::TooManySnapshots.into());
     }
 

@@ -239,6 +239,22 @@ fn snapshots_and_new_rules_wait_for_the_delegations_in_their_tree() {
 }
 
 #[test]
+fn the_writers_of_a_source_are_the_queues_and_uploads_inside_it() {
+    use crate::wire::metadata::SourceWriter::{Queue, Upload};
+
+    let mut machine = with_tree();
+    let change = MirrorChange::Allow("mallory".to_owned());
+    machine.once(ChangeMirror { directory: by_name("top/d"), change }).unwrap();
+    machine.open(901, "top/d/new");
+    machine.open(902, "top/d-neighbour");
+    machine.ask_for(ALICE, NewFiles, "top/d/sub").unwrap();
+    machine.ask_for(BOB, NewFiles, "top/e").unwrap();
+
+    let writers = machine.access().stored_writers(machine.inode("top/d")).unwrap();
+    assert_eq!(writers, [Queue("alice".to_owned()), Upload("top/d/new".parse().unwrap())]);
+}
+
+#[test]
 fn a_delegation_follows_a_directory_that_its_holder_moves() {
     let (mut machine, _) = with_delegation(WriteBack);
     machine.send_change(ALICE, None, Change::MoveName(move_of("top/d", "top/e/d"))).unwrap();

@@ -30,7 +30,9 @@ pub struct ListWriters {
 pub struct SourceWriters {
     /// A limited number of the writers. Only an administrator gets them.
     pub named: Vec<SourceWriter>,
-    /// Whether there are writers. Absent if none is known, but an earlier leader demoted the source.
+    /// Whether there are writers.
+    ///
+    /// Absent if none is known, but an earlier leader demoted the source, or clients of 0.2.0 use it.
     pub has_writers: Option<bool>,
 }
 

@@ -162,7 +162,7 @@ fn interval(text: &str) -> Result<Duration, String> {
 /// Says what a target lacks after a planned switch, as far as the source knows.
 fn planned_loss(has_interrupted_writes: Option<bool>) -> &'static str {
     match has_interrupted_writes {
-        Some(false) => "nothing is missing",
+        Some(false) => "nothing is missing that was synced, and no mount reported other writes",
         Some(true) => {
             "programs were still writing at the source, and what they had not synced is missing; \
              `dfs-cli mirror demote` there names them"

@@ -311,8 +311,11 @@ pub const MIRROR_USERS_MAX: usize = 4;
 /// Maximum size of a target's record of its source's setup. A user with a home takes about 1 KiB.
 pub const SETUP_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Maximum size of one entry of a setup, and of the entries in one message.
-pub const SETUP_ENTRY_BYTES_MAX: usize = 512 * 1024;
+/// Maximum size of one entry of a setup, and of the entries in one log entry.
+pub const SETUP_ENTRY_BYTES_MAX: usize = 192 * 1024;
+
+/// Maximum size of the entries in one page of a setup. A directory's grants share a page.
+pub const SETUP_PAGE_BYTES_MAX: usize = MESSAGE_BYTES_MAX * 3 / 4;
 
 /// What each entry of a setup counts in addition to its encoded size. This bounds their number.
 pub const SETUP_ENTRY_OVERHEAD_BYTES: usize = 160;
@@ -632,6 +635,10 @@ const _: () = {
     assert!(
         EVENTS_PAGE_MAX * (EVENT_NAME_BYTES_MAX + 512) < COMMAND_BYTES_MAX,
         "a page of events fits the log"
+    );
+    assert!(
+        SETUP_ENTRY_BYTES_MAX + SETUP_CHANGES_MAX * 32 < COMMAND_BYTES_MAX,
+        "an update of a setup fits the log"
     );
     assert!(SMALL_FILE_MS < RESERVED_IDS_MS);
     assert!(

@@ -2,11 +2,15 @@
 //!
 //! The plan compares three sets of items: what the source has, what the target has, and what
 //! earlier preparations made. The source may be hostile, so `identity` decides which of its users
-//! and groups are accepted. No step removes a user, or withdraws what the target made itself.
+//! and groups are accepted. No step removes a user. What the target made itself is withdrawn only
+//! on request.
 
 mod identity;
 #[cfg(test)]
 mod tests;
+mod warning;
+
+pub use warning::SetupWarning;
 
 use crate::id::InodeId;
 use crate::model::{BucketName, DeletedSettings, Principal, Quota, Rights, SetupItem, SetupKey};
@@ -26,8 +30,8 @@ pub struct PreparationFacts {
     pub target: Vec<SetupItem>,
     /// The items that earlier preparations of this tree made.
     pub prepared: Vec<SetupItem>,
-    /// The users that were prepared for other trees of the same source cluster.
-    pub related_users: BTreeSet<String>,
+    /// The other current and former targets of the same source cluster, by their directories.
+    pub related: BTreeMap<InodeId, RelatedTree>,
     /// The settings of directories that a round deleted, by the directory that has their path now.
     pub deleted: BTreeMap<InodeId, DeletedSettings>,
     /// The full paths of the directories in `source`, `target` and `deleted`.
@@ -36,10 +40,30 @@ pub struct PreparationFacts {
     pub users: BTreeMap<String, UserInfo>,
     /// The names of the target's administrators and removed users.
     pub reserved_names: BTreeSet<String>,
-    /// The names in the target's client certificates.
+    /// The names in the target's client certificates and invitations.
     pub certified_names: BTreeSet<String>,
-    /// The target's users and groups that have a grant outside or above the tree.
+    /// The target's users and groups with rights outside this tree and the related ones.
     pub outside: BTreeSet<Principal>,
+}
+
+/// Another tree that the target mirrors from the same cluster.
+#[derive(Clone, Debug, Default)]
+pub struct RelatedTree {
+    /// The source's setup of that tree; empty if its record is incomplete.
+    pub source: Vec<SetupItem>,
+    /// The users that preparations of that tree added.
+    pub prepared_users: BTreeSet<String>,
+    /// The target's users and groups with rights in that tree.
+    pub grantees: BTreeSet<Principal>,
+}
+
+/// The administrator's choices for a plan.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PreparationOptions {
+    /// True to withdraw the target's own items too, if the source lacks them.
+    pub prunes: bool,
+    /// True to refuse every step that has a warning.
+    pub skips_warnings: bool,
 }
 
 /// The differences between the setups of two sites.
@@ -66,6 +90,8 @@ pub struct PreparationStep {
     pub prepared_before: Option<SetupItem>,
     /// What counts as prepared after this step, so that a later one may withdraw it.
     pub prepared_after: Option<SetupItem>,
+    /// True if the step also affects related trees, whose own plans have the same step.
+    pub is_shared: bool,
 }
 
 /// What a step does with its item.
@@ -77,7 +103,7 @@ pub enum SetupAction {
     Replace(Box<SetupItem>),
     /// Adds an item that the target lost when a round deleted its directory.
     Restore,
-    /// Withdraws a prepared item that the source no longer has.
+    /// Withdraws an item that the source lacks.
     Withdraw,
 }
 
@@ -105,6 +131,8 @@ pub enum SetupConflict {
     UnknownUser(String),
     #[error("only a top-level directory with a valid bucket name can be a bucket")]
     NotBucket,
+    #[error("skipped, because {0}")]
+    Skipped(SetupWarning),
 }
 
 /// Items by their keys.
@@ -114,6 +142,7 @@ type Items = BTreeMap<SetupKey, SetupItem>;
 struct Planner<'f> {
     root: InodeId,
     facts: &'f PreparationFacts,
+    options: PreparationOptions,
     source: &'f Items,
     target: &'f Items,
     prepared: &'f Items,
@@ -163,7 +192,11 @@ impl PreparationPlan {
 
 /// Plans the changes that give the tree at `root` the setup of its source.
 #[must_use]
-pub fn plan_preparation(root: InodeId, facts: &PreparationFacts) -> PreparationPlan {
+pub fn plan_preparation(
+    root: InodeId,
+    facts: &PreparationFacts,
+    options: PreparationOptions,
+) -> PreparationPlan {
     let source = &source_items(root, &facts.source);
     let prepared = &by_key(facts.prepared.iter().cloned());
     // The users' records also have those who lack rights in the tree.
@@ -173,12 +206,14 @@ pub fn plan_preparation(root: InodeId, facts: &PreparationFacts) -> PreparationP
 
     let identities = Identities::new(facts, source, prepared);
     let plan = PreparationPlan::default();
-    let mut planner = Planner { root, facts, source, target, prepared, identities, plan };
+    let mut planner = Planner { root, facts, options, source, target, prepared, identities, plan };
 
     // Withdraw first, which makes space below the limits on grants and groups.
     if facts.is_complete {
         prepared.values().rev().for_each(|item| planner.withdraw(item));
-        planner.list_own_items();
+        for item in by_key(facts.target.iter().cloned()).values().rev() {
+            planner.handle_own_item(item);
+        }
     }
     for (directory, settings) in &facts.deleted {
         planner.restore(*directory, settings);
@@ -228,7 +263,13 @@ impl Planner<'_> {
         prepared_after: Option<SetupItem>,
     ) {
         let prepared_before = self.prepared.get(&item.key()).cloned();
-        self.plan.steps.push(PreparationStep { action, item, prepared_before, prepared_after });
+        let is_shared = self.identities.is_shared(&item);
+        let step = PreparationStep { action, item, prepared_before, prepared_after, is_shared };
+
+        match step.warning().filter(|_| self.options.skips_warnings) {
+            Some(warning) => self.plan.refused.push((step.item, SetupConflict::Skipped(warning))),
+            None => self.plan.steps.push(step),
+        }
     }
 
     /// Plans to add or replace an item of the source, unless the target has it.
@@ -276,7 +317,7 @@ impl Planner<'_> {
     /// Checks that the target may get an item of the source.
     fn check(&self, item: &SetupItem) -> Result<(), SetupConflict> {
         item.principals().iter().try_for_each(|principal| self.identities.check(principal))?;
-        self.identities.check_confined(item)?;
+        self.identities.check_confined(item, &SetupAction::Add)?;
 
         match item {
             SetupItem::Bucket { directory, .. } => {
@@ -293,7 +334,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans to withdraw a prepared item, if the source lacks it and nobody has changed it here.
+    /// Plans to withdraw an item, if the source lacks it and nobody has changed it here.
     fn withdraw(&mut self, item: &SetupItem) {
         let key = item.key();
         if matches!(key, SetupKey::Grant(..)) {
@@ -324,38 +365,46 @@ impl Planner<'_> {
             SetupItem::BucketSetting { setting, .. } => setting.cleared().is_some(),
             _ => true,
         };
-        match self.identities.check_confined(item) {
+        match self.identities.check_confined(item, &SetupAction::Withdraw) {
             Ok(()) if is_possible => self.add_step(SetupAction::Withdraw, item.clone(), None),
             Ok(()) => self.plan.only_here.push(item.clone()),
             Err(conflict) => self.plan.refused.push((item.clone(), conflict)),
         }
     }
 
-    /// Plans to disable a prepared user who has left. A removal would bar the name for good.
+    /// Plans to disable a user who has left. A removal would bar the name for good.
     fn disable(&mut self, user: &str) {
         let item = SetupItem::Disabled { user: user.to_owned() };
-        if !self.target.contains_key(&item.key()) && self.identities.check_confined(&item).is_ok() {
+        if !self.target.contains_key(&item.key())
+            && self.identities.check_confined(&item, &SetupAction::Add).is_ok()
+        {
             self.add_step(SetupAction::Add, item.clone(), Some(item));
         }
     }
 
-    /// Lists the items that the target made itself, and the source lacks.
-    fn list_own_items(&mut self) {
-        for item in &self.facts.target {
-            let key = item.key();
-            let own_item = match key {
-                SetupKey::Grant(..) => {
-                    let known_rights =
-                        rights_in(self.source, &key) | rights_in(self.prepared, &key);
-                    grant_of(&key, item.rights().without(known_rights))
+    /// Lists or prunes an item of the target, if the source lacks it and no preparation made it.
+    fn handle_own_item(&mut self, item: &SetupItem) {
+        let key = item.key();
+        let prunes = self.options.prunes;
+
+        match key {
+            SetupKey::Grant(..) => {
+                let known_rights = rights_in(self.source, &key) | rights_in(self.prepared, &key);
+                match grant_of(&key, item.rights().without(known_rights)) {
+                    Some(grant) if prunes => {
+                        let prepared_after = self.prepared.get(&key).cloned();
+                        self.add_step(SetupAction::Withdraw, grant, prepared_after);
+                    }
+                    grant => self.plan.only_here.extend(grant),
                 }
-                SetupKey::User(_) | SetupKey::AccessKeys(_) | SetupKey::InheritedGrant(_) => None,
-                _ if self.source.contains_key(&key) || self.prepared.get(&key) == Some(item) => {
-                    None
-                }
-                _ => Some(item.clone()),
-            };
-            self.plan.only_here.extend(own_item);
+            }
+            _ if self.source.contains_key(&key) || self.prepared.get(&key) == Some(item) => {}
+            SetupKey::AccessKeys(_) | SetupKey::InheritedGrant(_) => {}
+            SetupKey::User(_) if !prunes => {}
+            // Pruning enables no user, and keeps the quota that protects the target.
+            SetupKey::Disabled(_) => self.plan.only_here.push(item.clone()),
+            _ if prunes && key != SetupKey::Quota(self.root) => self.withdraw(item),
+            _ => self.plan.only_here.push(item.clone()),
         }
     }
 

@@ -8,14 +8,16 @@ use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use dfs_core::id::{InodeId, Role};
 use dfs_core::mirror::preparation::{
-    PreparationFacts, PreparationPlan, PreparationStep, SetupAction, plan_preparation,
+    PreparationFacts, PreparationOptions, PreparationPlan, PreparationStep, RelatedTree,
+    SetupAction, plan_preparation,
 };
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    BucketAcl, ChangeBucket, ChangeUser, CreateBucket, DescribeSetup, FileTarget, Quota,
-    QuotaChange, RecordPrepared, RecordedPart, RemoveBucket, Revoked, SetBucketOwner, SetQuota,
-    SetupCursor, SetupEntry, SetupItem, UserSettings,
+    BucketAcl, ChangeBucket, ChangeUser, CreateBucket, Credential, DescribeSetup, FileTarget,
+    InvitationInfo, InvitedRole, OutsideRight, Quota, QuotaChange, RecordPrepared, RecordedPart,
+    RemoveBucket, Revoked, SetBucketOwner, SetQuota, SetupCursor, SetupEntry, SetupItem,
+    UserSettings,
 };
 
 /// A plan for a current or former target. Later rounds do not change it.
@@ -72,6 +74,7 @@ impl Client {
     pub async fn plan_preparation(
         &self,
         directory: Option<FileName>,
+        options: PreparationOptions,
     ) -> Result<Option<Preparation>, ClientError> {
         let mirrors = self.mirrors(directory.clone());
         let status = mirrors.show().await?;
@@ -100,13 +103,22 @@ impl Client {
             return Ok(None);
         }
 
+        for related_root in record.related_roots {
+            facts.related.insert(related_root, self.related_tree(related_root).await?);
+        }
+
         let mut own_entries = Vec::new();
         let mut next_cursor = Some(SetupCursor::Start);
         while let Some(cursor) = next_cursor {
             let request = DescribeSetup { root, snapshot: None, known_stamp: None, cursor };
             let page = self.context.leader.ask(&request, Subject::Cluster).await?;
             own_entries.extend(page.entries);
-            facts.outside.extend(page.outside);
+            for OutsideRight { principal, target } in page.outside {
+                match target.and_then(|target| facts.related.get_mut(&target)) {
+                    Some(tree) => tree.grantees.insert(principal),
+                    None => facts.outside.insert(principal),
+                };
+            }
             next_cursor = page.next;
         }
 
@@ -122,16 +134,25 @@ impl Client {
         facts.target = own_entries.into_iter().map(|entry| entry.item).collect();
 
         facts.prepared = self.prepared_items(root).await?;
-        for related_root in record.related_roots {
-            for item in self.prepared_items(related_root).await? {
-                if let SetupItem::User { user, .. } = item {
-                    facts.related_users.insert(user);
-                }
-            }
-        }
         self.read_names(&mut facts).await?;
 
-        Ok(Some(Preparation { root, plan: plan_preparation(root, &facts), facts }))
+        Ok(Some(Preparation { root, plan: plan_preparation(root, &facts, options), facts }))
+    }
+
+    /// Reads what is stored about another target of the same source. Leaves its grantees empty.
+    async fn related_tree(&self, root: InodeId) -> Result<RelatedTree, ClientError> {
+        let mut tree = RelatedTree::default();
+
+        let record = self.tree().recorded_setup(root, RecordedPart::AsSent).await?;
+        if record.version.is_some_and(|version| version.is_complete) {
+            tree.source = record.entries.into_iter().map(|entry| entry.item).collect();
+        }
+        for item in self.prepared_items(root).await? {
+            if let SetupItem::User { user, .. } = item {
+                tree.prepared_users.insert(user);
+            }
+        }
+        Ok(tree)
     }
 
     async fn prepared_items(&self, root: InodeId) -> Result<Vec<SetupItem>, ClientError> {
@@ -146,11 +167,26 @@ impl Client {
         }
 
         facts.reserved_names.insert(self.identity().name.clone());
-        for (_, holder) in self.joining().holders().await? {
-            if holder.role == Role::Admin {
-                facts.reserved_names.insert(holder.name);
-            } else if holder.role == Role::Client {
-                facts.certified_names.insert(holder.name);
+        // Include invitations, and the keys that the cluster has seen but did not certify itself.
+        for info in self.admin().credentials().await? {
+            match info.credential {
+                Credential::UserKey(_, holder) if holder.role == Role::Admin => {
+                    facts.reserved_names.insert(holder.name);
+                }
+                Credential::UserKey(_, holder) if holder.role == Role::Client => {
+                    facts.certified_names.insert(holder.name);
+                }
+                Credential::Invitation(InvitationInfo {
+                    role: InvitedRole::Admin(name), ..
+                }) => {
+                    facts.reserved_names.insert(name);
+                }
+                Credential::Invitation(InvitationInfo {
+                    role: InvitedRole::User(name), ..
+                }) => {
+                    facts.certified_names.insert(name);
+                }
+                _ => {}
             }
         }
         for revocation in self.admin().revocations().await? {

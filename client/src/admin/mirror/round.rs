@@ -233,8 +233,9 @@ impl Mirrors {
         // The source may have raised a quota that stops the round here. Record the new one, so that
         // `mirror prepare` can offer it.
         let local_error = outcome.as_ref().err().and_then(MirrorError::local);
-        if outcome.is_ok() || local_error.is_some_and(|error| error.kind() == ErrorKind::Quota) {
-            Box::pin(self.record_setup(source)).await?;
+        if local_error.is_some_and(|error| error.kind() == ErrorKind::Quota) {
+            // Report the quota, even if this fails too.
+            drop(self.refresh_setup(source).boxed().await);
         }
         outcome
     }
@@ -318,12 +319,17 @@ impl Mirrors {
             // Erase the future's type, which is too deeply nested for callers to prove it `Send`.
             walk.run().boxed().await
         };
+
+        // Read the setup first, so that it is recorded even if the source is lost after the copy.
+        let setup =
+            self.fetch_setup(source, status.place.root, role.source, goal.id).boxed().await?;
         let first_step = RoundStep::Begin { from: base.as_ref().map(|base| base.id), goal };
         self.in_round(first_step, copy).await?;
+        let recording = self.record_setup(setup).boxed().await;
 
         self.report_copy(source).await;
         source_root.delete_snapshots_before(snapshots, goal_snapshot.number).await?;
-        Ok(goal)
+        recording.map(|()| goal)
     }
 
     /// Finds the base: the source snapshot that the last complete round copied.

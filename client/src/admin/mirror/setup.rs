@@ -4,11 +4,11 @@ use super::{MirrorError, Mirrors};
 use crate::files::client::Client;
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::tree::Tree;
-use dfs_core::id::{CommitNumber, InodeId};
+use dfs_core::id::{CommitNumber, InodeId, SnapshotId};
 use dfs_core::limit::{SETUP_BYTES_MAX, SETUP_CHANGES_MAX, SETUP_ENTRY_BYTES_MAX, SETUP_PAGES_MAX};
 use dfs_core::wire::metadata::{
-    DescribeSetup, RecordSetup, RecordedPage, RecordedPart, SetupCursor, SetupEntry, SetupVersion,
-    ShowRecordedSetup,
+    DescribeSetup, MirrorSource, RecordSetup, RecordedPage, RecordedPart, SetupCursor, SetupEntry,
+    SetupVersion, ShowRecordedSetup,
 };
 use std::collections::BTreeMap;
 
@@ -18,6 +18,16 @@ struct SourceSetup {
     entries: BTreeMap<u128, SetupEntry>,
     /// False if any entry was left out.
     is_complete: bool,
+}
+
+/// A source's setup that a target can record once it has copied `snapshot`.
+pub(super) struct SetupUpdate {
+    root: InodeId,
+    source: MirrorSource,
+    snapshot: SnapshotId,
+    /// The version of the target's record, unless that is of another source.
+    old_version: Option<SetupVersion>,
+    setup: Result<SourceSetup, ClientError>,
 }
 
 impl Tree {
@@ -76,57 +86,97 @@ impl Tree {
 
 impl Mirrors {
     /// Records the source's current setup for the directories of the checkpoint.
-    ///
-    /// Does nothing if the source runs 0.2.0, or the target has not finalized its upgrade.
-    pub(super) async fn record_setup(&self, source: &Client) -> Result<(), MirrorError> {
+    pub(super) async fn refresh_setup(&self, source: &Client) -> Result<(), MirrorError> {
         let status = self.show().await?;
-        let root = status.place.root;
         let Some(role) = status.target() else { return Ok(()) };
         let Some(base) = role.base() else { return Ok(()) };
 
+        let update = self.fetch_setup(source, status.place.root, role.source, base.goal.id).await?;
+        self.record_setup(update).await
+    }
+
+    /// Reads the source's current setup for the directories of one of its snapshots.
+    ///
+    /// Returns `None` if it is unchanged, the source runs 0.2.0, or the target has not finalized
+    /// its upgrade. The source's errors are part of the update, so that they stop no copying.
+    pub(super) async fn fetch_setup(
+        &self,
+        client: &Client,
+        root: InodeId,
+        source: MirrorSource,
+        snapshot: SnapshotId,
+    ) -> Result<Option<SetupUpdate>, ClientError> {
         let old_version = match self.0.tree.recorded_setup(root, RecordedPart::Version).await {
-            Err(error) if error.needs_upgrade() => return Ok(()),
-            record => record?.version.filter(|version| version.source == role.source),
+            Err(error) if error.needs_upgrade() => return Ok(None),
+            record => record?.version.filter(|version| version.source == source),
         };
         let known_stamp = old_version.and_then(|version| version.stamp);
 
         let request = DescribeSetup {
-            root: role.source.root,
-            snapshot: Some(base.goal.id),
+            root: source.root,
+            snapshot: Some(snapshot),
             known_stamp,
             cursor: SetupCursor::Start,
         };
-        let setup = match source.tree().source_setup(request).await {
-            // The snapshot is missing if another run has completed a later round.
-            Err(error) if error.needs_upgrade() || error.kind() == ErrorKind::NotFound => {
-                return Ok(());
-            }
-            setup => setup.map_err(MirrorError::Source)?,
+        let setup = client.tree().source_setup(request).await;
+
+        let is_needless = match &setup {
+            Ok(setup) => known_stamp.is_some() && setup.stamp == known_stamp,
+            Err(error) => error.needs_upgrade() && old_version.is_none(),
         };
-        if known_stamp.is_some() && setup.stamp == known_stamp {
-            return Ok(());
-        }
+        Ok((!is_needless).then_some(SetupUpdate { root, source, snapshot, old_version, setup }))
+    }
 
-        // Keep only the differences from the record.
-        let SourceSetup { stamp, mut entries, is_complete } = setup;
-        let mut removed = Vec::new();
-        for old_entry in self.0.tree.recorded_setup(root, RecordedPart::AsSent).await?.entries {
-            let id = old_entry.item.id();
-            if !entries.contains_key(&id) {
-                removed.push(id);
-            } else if entries[&id] == old_entry && old_version.is_some() {
-                entries.remove(&id);
+    /// Stores an update. If the source refused to describe its setup, marks the record incomplete.
+    ///
+    /// # Errors
+    /// A site was unavailable, or another run has completed a later round.
+    pub(super) async fn record_setup(
+        &self,
+        update: Option<SetupUpdate>,
+    ) -> Result<(), MirrorError> {
+        let Some(SetupUpdate { root, source, snapshot, old_version, setup }) = update else {
+            return Ok(());
+        };
+        let mut changes = RecordSetup {
+            root,
+            snapshot,
+            removed: Vec::new(),
+            entries: Vec::new(),
+            version: SetupVersion { source, stamp: None, is_complete: false },
+        };
+
+        match setup {
+            Ok(SourceSetup { stamp, mut entries, is_complete }) => {
+                // Keep only the differences from the record.
+                let record = self.0.tree.recorded_setup(root, RecordedPart::AsSent).await?;
+                for old_entry in record.entries {
+                    let id = old_entry.item.id();
+                    if !entries.contains_key(&id) {
+                        changes.removed.push(id);
+                    } else if entries[&id] == old_entry && old_version.is_some() {
+                        entries.remove(&id);
+                    }
+                }
+                changes.entries = entries.into_values().collect();
+                changes.version = SetupVersion { source, stamp, is_complete };
+            }
+            Err(error) if error.kind() == ErrorKind::Unavailable => {
+                return Err(MirrorError::Source(error));
+            }
+            Err(error) => {
+                tracing::warn!(%error, "the source did not describe its users and grants");
+                if old_version.is_none() {
+                    return Ok(());
+                }
             }
         }
 
-        let version = SetupVersion { source: role.source, stamp, is_complete };
-        if removed.is_empty() && entries.is_empty() && old_version == Some(version) {
+        let has_same_entries = changes.removed.is_empty() && changes.entries.is_empty();
+        if has_same_entries && old_version == Some(changes.version) {
             return Ok(());
         }
-
-        let entries = entries.into_values().collect();
-        let update = RecordSetup { root, snapshot: base.goal.id, removed, entries, version };
-        for request in split(update) {
+        for request in split(changes) {
             self.0.tree.client.ask_once(&request, Subject::Cluster).await?;
         }
         Ok(())

@@ -7,8 +7,7 @@ use crate::admin::mirror::Preparation;
 use dfs_core::id::InodeId;
 use dfs_core::mirror::preparation::{PreparationFacts, PreparationStep, SetupAction};
 use dfs_core::wire::metadata::{
-    ANONYMOUS, BucketChange, EVERYONE, LifecycleRule, Locking, ObjectExpiry, Principal, SetupItem,
-    SetupKey, Versioning,
+    BucketChange, LifecycleRule, Locking, ObjectExpiry, SetupItem, SetupKey, Versioning,
 };
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -45,7 +44,7 @@ pub struct PreparedChange {
     /// What is changed.
     pub description: String,
     /// Why the change needs special care.
-    pub warning: Option<&'static str>,
+    pub warning: Option<String>,
     /// True if the change was made.
     pub is_done: bool,
     /// Why the change failed.
@@ -106,7 +105,7 @@ impl From<&Preparation> for PreparationReport {
 impl PreparedChange {
     fn new(step: &PreparationStep, facts: &PreparationFacts) -> PreparedChange {
         let text = describe(&step.item, facts);
-        let (action, description) = match (&step.action, &step.item) {
+        let (action, mut description) = match (&step.action, &step.item) {
             (SetupAction::Withdraw, SetupItem::Disabled { user }) => {
                 ("enable", format!("user {user}"))
             }
@@ -118,6 +117,10 @@ impl PreparedChange {
             (SetupAction::Restore, _) => ("restore", text),
             (SetupAction::Withdraw, _) => ("withdraw", text),
         };
+        if step.is_shared {
+            description.push_str(" (also for other mirrors of this source)");
+        }
+
         let kind = match step.item {
             SetupItem::User { .. } | SetupItem::Disabled { .. } | SetupItem::AccessKeys { .. } => {
                 "user"
@@ -133,40 +136,10 @@ impl PreparedChange {
             action,
             kind,
             description,
-            warning: warning(step, facts),
+            warning: step.warning().map(|warning| warning.to_string()),
             is_done: false,
             error: None,
         }
-    }
-}
-
-/// Returns a warning if a step opens data to many, deletes data, or cannot be undone.
-fn warning(step: &PreparationStep, facts: &PreparationFacts) -> Option<&'static str> {
-    let everyone = Principal::Group(EVERYONE.to_owned());
-    let principals = step.item.principals();
-
-    match &step.item {
-        _ if step.action == SetupAction::Withdraw => None,
-        _ if principals.contains(&Principal::Group(ANONYMOUS.to_owned())) => {
-            Some("this gives rights to anybody who can reach a gateway, without a key")
-        }
-        _ if principals.contains(&everyone) => Some("this gives rights to all users of this site"),
-        SetupItem::User { .. } if facts.outside.contains(&everyone) => {
-            Some("once it gets a client file or a key, this site's grants to everyone apply to it")
-        }
-        SetupItem::BucketSetting { setting, .. } => match setting {
-            BucketChange::Lifecycle(_) => {
-                Some("these rules delete objects once the bucket is writable")
-            }
-            BucketChange::Locking(_) => {
-                Some("object lock cannot be turned off, and retained versions keep their space")
-            }
-            BucketChange::Versioning(_) => {
-                Some("versioning cannot be turned off, and forbids edits and moves")
-            }
-            _ => None,
-        },
-        _ => None,
     }
 }
 

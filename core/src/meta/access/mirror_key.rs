@@ -48,13 +48,25 @@ const LOCKS_AND_LEASES: &[u8] = &[
     ChangeBatch::METHOD,
 ];
 
+/// The changes of objects that only S3 needs. Some would delete or lock a target's older versions.
+const OBJECT_CHANGES: &[u8] = &[
+    Once::<DeleteObjects>::METHOD,
+    Once::<ChangeObject>::METHOD,
+    Once::<PutDirectory>::METHOD,
+    Once::<CreateMultipart>::METHOD,
+    Once::<CompleteMultipart>::METHOD,
+    Once::<AbortMultipart>::METHOD,
+];
+
 /// Returns true if a mirror's key may send this namespace request at either site.
 #[must_use]
 pub fn is_open_to_mirrors(method: u8) -> bool {
     use Requirement::{Admin, List, Lookup, Manage, Observer, Read, Role, Token, User, Write};
 
     match NAMESPACE.requirement(method) {
-        Some(Lookup | List | Read | Write) => !LOCKS_AND_LEASES.contains(&method),
+        Some(Lookup | List | Read | Write) => {
+            !LOCKS_AND_LEASES.contains(&method) && !OBJECT_CHANGES.contains(&method)
+        }
         Some(Role | Token | User | Manage | Observer | Admin) => AT_BOTH_SITES.contains(&method),
         // A target of a later release must learn that the request is unknown here.
         None => true,

@@ -50,12 +50,9 @@ impl Access<'_> {
             return Ok(SetupPage { stamp, ..SetupPage::default() });
         }
 
-        let listing = SetupListing::new(self.view, Snapshot { root, number })?;
-        let mut page = listing.page(request.cursor.clone())?;
-        if !self.requester.is_privileged {
-            page.outside.clear();
-        }
-        Ok(SetupPage { stamp, ..page })
+        let tree = Snapshot { root, number };
+        let listing = SetupListing::new(self.view, tree, self.requester.is_privileged)?;
+        Ok(SetupPage { stamp, ..listing.page(request.cursor.clone())? })
     }
 
     /// Checks that the caller runs the mirror into `root`, or is an administrator.

@@ -1,9 +1,9 @@
 //! Decides whether a source's user or group is the target's one of the same name.
 //!
 //! An accepted user or group can get grants in the tree. Its settings and members change only if
-//! it has no rights anywhere else.
+//! it has no rights anywhere else, except in mirrored trees whose own records have that change too.
 
-use super::{Items, PreparationFacts, SetupConflict};
+use super::{Items, PreparationFacts, RelatedTree, SetupAction, SetupConflict, by_key};
 use crate::model::{
     ANONYMOUS, EVERYONE, FileOwner, OBSERVERS, Principal, Quota, SNAPSHOTTERS, SetupItem, SetupKey,
     TARGET_USER_PREFIX,
@@ -23,6 +23,36 @@ pub(super) struct Identities<'f> {
     users: BTreeMap<&'f str, Result<(), SetupConflict>>,
     /// The target's groups with a member that they lack at the source.
     foreign_groups: BTreeSet<&'f str>,
+    related: Vec<RelatedRecord<'f>>,
+}
+
+/// An index of a [`RelatedTree`].
+struct RelatedRecord<'f> {
+    grantees: &'f BTreeSet<Principal>,
+    source: Items,
+    /// The users and groups that `source` names.
+    principals: BTreeSet<Principal>,
+}
+
+impl<'f> RelatedRecord<'f> {
+    fn new(tree: &'f RelatedTree) -> Self {
+        RelatedRecord {
+            grantees: &tree.grantees,
+            source: by_key(tree.source.iter().cloned()),
+            principals: tree.source.iter().flat_map(SetupItem::principals).collect(),
+        }
+    }
+
+    /// Returns true if this record describes `subject` as it would be after the change.
+    fn agrees(&self, subject: &Principal, item: &SetupItem, action: &SetupAction) -> bool {
+        let is_consistent = match item {
+            SetupItem::Bucket { .. } => true,
+            SetupItem::Home { .. } => !self.source.contains_key(&item.key()),
+            _ if *action == SetupAction::Withdraw => !self.source.contains_key(&item.key()),
+            _ => self.source.get(&item.key()) == Some(item),
+        };
+        is_consistent && self.principals.contains(subject)
+    }
 }
 
 /// Returns true for the groups whose members have rights in the whole cluster.
@@ -39,6 +69,7 @@ impl<'f> Identities<'f> {
             grantees: directory_items.flat_map(SetupItem::principals).collect(),
             users: BTreeMap::new(),
             foreign_groups: BTreeSet::new(),
+            related: facts.related.values().map(RelatedRecord::new).collect(),
         };
 
         // The source may reuse only the uids of its own users that have no rights elsewhere.
@@ -46,8 +77,10 @@ impl<'f> Identities<'f> {
         let mut gid_holders = BTreeMap::new();
         for user in facts.users.values() {
             let Some(owner) = user.settings.owner else { continue };
+            let principal = Principal::User(user.name.clone());
             if identities.is_from_source(&user.name)
-                && !identities.has_rights_elsewhere(&Principal::User(user.name.clone()))
+                && !identities.has_rights_elsewhere(&principal)
+                && identities.related_to(&principal).is_empty()
             {
                 continue;
             }
@@ -71,7 +104,10 @@ impl<'f> Identities<'f> {
                 if SYSTEM_IDS.contains(&ids.user) || SYSTEM_IDS.contains(&ids.group) {
                     verdict = Err(SetupConflict::SystemId);
                 } else if let Some(holder) =
-                    uid_holders.get(&ids.user).or(gid_holders.get(&ids.group))
+                    [uid_holders.get(&ids.user), gid_holders.get(&ids.group)]
+                        .into_iter()
+                        .flatten()
+                        .find(|holder| holder.as_str() != user.as_str())
                 {
                     verdict = Err(SetupConflict::IdTaken((*holder).clone()));
                 }
@@ -98,7 +134,8 @@ impl<'f> Identities<'f> {
         // Compare the uid too: somebody else may have taken the name after an interruption.
         let owner = self.facts.users.get(user).and_then(|info| info.settings.owner);
         let item = SetupItem::User { user: user.to_owned(), owner };
-        self.prepared.get(&item.key()) == Some(&item) || self.facts.related_users.contains(user)
+        self.prepared.get(&item.key()) == Some(&item)
+            || self.facts.related.values().any(|tree| tree.prepared_users.contains(user))
     }
 
     /// Checks that a name is free at the target, or belongs to the same user.
@@ -123,6 +160,7 @@ impl<'f> Identities<'f> {
             // A name can have certificates and grants without having been added as a user.
             None => {
                 let is_used = self.facts.outside.contains(&principal)
+                    || !self.related_to(&principal).is_empty()
                     || self.facts.certified_names.contains(user);
                 !is_used || self.grantees.contains(&principal)
             }
@@ -148,20 +186,43 @@ impl<'f> Identities<'f> {
         }
     }
 
-    /// Checks that adding or withdrawing an item has no effect outside the tree.
-    pub fn check_confined(&self, item: &SetupItem) -> Result<(), SetupConflict> {
+    /// Checks that a change affects only this tree, and related trees whose records have it too.
+    pub fn check_confined(
+        &self,
+        item: &SetupItem,
+        action: &SetupAction,
+    ) -> Result<(), SetupConflict> {
+        let Some(subject) = self.subject_of(item) else { return Ok(()) };
+        let records = self.related_to(&subject);
+        let is_agreed = records.iter().all(|record| record.agrees(&subject, item, action));
+
+        if is_agreed && !self.has_rights_elsewhere(&subject) {
+            Ok(())
+        } else {
+            Err(SetupConflict::RightsElsewhere(subject))
+        }
+    }
+
+    /// Returns true if a change of the item also affects a related tree.
+    pub fn is_shared(&self, item: &SetupItem) -> bool {
+        item.directory().is_none()
+            && self.subject_of(item).is_some_and(|subject| !self.related_to(&subject).is_empty())
+    }
+
+    /// Returns the user or group that an item changes wherever it has rights.
+    fn subject_of(&self, item: &SetupItem) -> Option<Principal> {
         let has_quota = |user: &String| {
             self.facts.users.get(user).is_some_and(|info| info.settings.quota != Quota::default())
         };
 
-        let subject = match item {
+        Some(match item {
             SetupItem::Membership { group, .. } => Principal::Group(group.clone()),
             // A user that was prepared for another tree can get its first home in this one.
             SetupItem::Home { user, .. }
                 if self.is_from_source(user)
                     && self.facts.users.get(user).is_some_and(|info| info.home.is_none()) =>
             {
-                return Ok(());
+                return None;
             }
             SetupItem::User { user, .. }
             | SetupItem::Disabled { user }
@@ -173,33 +234,53 @@ impl<'f> Identities<'f> {
             {
                 Principal::User(user.clone())
             }
-            _ => return Ok(()),
-        };
-
-        if self.has_rights_elsewhere(&subject) {
-            Err(SetupConflict::RightsElsewhere(subject))
-        } else {
-            Ok(())
-        }
+            _ => return None,
+        })
     }
 
-    fn has_rights_elsewhere(&self, principal: &Principal) -> bool {
-        if self.facts.outside.contains(principal) {
-            return true;
-        }
+    /// Returns `subject`, and the groups through which it has rights at the target.
+    fn with_groups(&self, subject: &Principal) -> Vec<Principal> {
+        let mut principals = vec![subject.clone()];
+        let Principal::User(user) = subject else { return principals };
 
-        match principal {
-            Principal::Group(group) => {
-                is_privileged(group) || [EVERYONE, ANONYMOUS].contains(&group.as_str())
-            }
-            Principal::User(user) if self.facts.reserved_names.contains(user) => true,
-            Principal::User(user) => self.facts.users.get(user).is_some_and(|info| {
-                let everyone = Principal::Group(EVERYONE.to_owned());
-                let mut groups = info.groups.iter().cloned().map(Principal::Group);
-                groups.any(|group| self.has_rights_elsewhere(&group))
-                    || (!self.is_from_source(user) && self.facts.outside.contains(&everyone))
-            }),
+        let info = self.facts.users.get(user);
+        if let Some(info) = info {
+            principals.extend(info.groups.iter().cloned().map(Principal::Group));
         }
+        // The source's users got the rights of everyone only because a preparation added them.
+        let exists = info.is_some() || self.facts.certified_names.contains(user);
+        if exists && !self.is_from_source(user) {
+            principals.push(Principal::Group(EVERYONE.to_owned()));
+        }
+        principals
+    }
+
+    /// Returns the related trees in which a user or group has rights.
+    fn related_to(&self, subject: &Principal) -> Vec<&RelatedRecord<'f>> {
+        let principals = self.with_groups(subject);
+        self.related
+            .iter()
+            .filter(|record| principals.iter().any(|principal| record.grantees.contains(principal)))
+            .collect()
+    }
+
+    /// Returns true if a user or group has rights outside this tree and the related ones.
+    fn has_rights_elsewhere(&self, subject: &Principal) -> bool {
+        let is_cluster_wide = match subject {
+            Principal::Group(group) => [EVERYONE, ANONYMOUS].contains(&group.as_str()),
+            Principal::User(user) => {
+                let creates_buckets =
+                    self.facts.users.get(user).is_some_and(|info| info.buckets_max > 0);
+                self.facts.reserved_names.contains(user)
+                    || (creates_buckets && !self.is_from_source(user))
+            }
+        };
+
+        is_cluster_wide
+            || self.with_groups(subject).iter().any(|principal| {
+                self.facts.outside.contains(principal)
+                    || matches!(principal, Principal::Group(group) if is_privileged(group))
+            })
     }
 
     /// Returns the users in an item that the target added itself.

@@ -1,5 +1,8 @@
 use super::*;
-use crate::model::{BucketChange, FileOwner, SetupEntry, UserSettings};
+use crate::model::{
+    BucketChange, FileOwner, LifecycleRule, Locking, RetentionMode, RetentionPeriod, SetupEntry,
+    UserSettings, Versioning,
+};
 use SetupAction::{Add, Restore, Withdraw};
 
 const ROOT: InodeId = InodeId(7);
@@ -49,8 +52,20 @@ fn facts(source: &[SetupItem]) -> PreparationFacts {
     }
 }
 
+fn plan(facts: &PreparationFacts) -> PreparationPlan {
+    plan_preparation(ROOT, facts, PreparationOptions::default())
+}
+
+fn actions(plan: PreparationPlan) -> Vec<(SetupAction, SetupItem)> {
+    plan.steps.into_iter().map(|step| (step.action, step.item)).collect()
+}
+
 fn steps(facts: &PreparationFacts) -> Vec<(SetupAction, SetupItem)> {
-    plan_preparation(ROOT, facts).steps.into_iter().map(|step| (step.action, step.item)).collect()
+    actions(plan(facts))
+}
+
+fn setting(setting: BucketChange) -> SetupItem {
+    SetupItem::BucketSetting { directory: ROOT, setting }
 }
 
 #[test]
@@ -74,10 +89,7 @@ fn a_name_or_uid_of_somebody_else_gets_nothing() {
         ("robot", 2000),
         ("mirror-7-1", 2000),
     ] {
-        let plan = plan_preparation(
-            ROOT,
-            &facts(&[user(name, uid), member(name, "lab"), grant(name, "all")]),
-        );
+        let plan = plan(&facts(&[user(name, uid), member(name, "lab"), grant(name, "all")]));
         assert!(plan.steps.is_empty() && plan.refused.len() == 3, "{plan:?}");
     }
     assert_eq!(steps(&facts(&[grant("bob", "all")])), []);
@@ -96,7 +108,7 @@ fn only_prepared_rights_are_withdrawn_and_only_after_a_complete_record() {
     facts.target = vec![grant("bob", "list,read")];
     facts.prepared = vec![grant("bob", "read")];
     assert_eq!(steps(&facts), [(Withdraw, grant("bob", "read"))]);
-    assert_eq!(plan_preparation(ROOT, &facts).only_here, [grant("bob", "list")]);
+    assert_eq!(plan(&facts).only_here, [grant("bob", "list")]);
 
     facts.is_complete = false;
     assert_eq!(steps(&facts), []);
@@ -156,7 +168,6 @@ fn the_targets_own_grants_on_a_deleted_directory_are_offered_again() {
 
 #[test]
 fn control_characters_and_empty_settings_are_invalid() {
-    let setting = |setting| SetupItem::BucketSetting { directory: ROOT, setting };
     for item in [
         user("\x1b[2J", 2000),
         member("ann", "a\nb"),
@@ -165,4 +176,112 @@ fn control_characters_and_empty_settings_are_invalid() {
     ] {
         assert!(!SetupEntry { item, path: None }.is_valid());
     }
+}
+
+#[test]
+fn a_source_disables_nobody_who_can_create_buckets_or_use_the_rights_of_everyone() {
+    let robot = SetupItem::User { user: "robot".to_owned(), owner: None };
+    let mut facts = facts(&[user("bob", 1001), disabled("bob")]);
+    facts.outside.clear();
+    facts.users.get_mut("bob").unwrap().buckets_max = 1;
+    assert_eq!(steps(&facts), []);
+
+    facts.source = vec![robot, disabled("robot")];
+    facts.target = vec![grant("robot", "read")];
+    facts.outside.insert(Principal::Group("everyone".to_owned()));
+    assert_eq!(steps(&facts), []);
+}
+
+#[test]
+fn a_change_reaches_a_related_tree_only_if_its_record_has_it_too() {
+    let mut facts = facts(&[user("bob", 1001), disabled("bob")]);
+    facts.outside.clear();
+    let mut tree = RelatedTree {
+        source: vec![user("bob", 1001)],
+        grantees: [Principal::Group("hr".to_owned())].into(),
+        ..RelatedTree::default()
+    };
+    facts.related.insert(InodeId(8), tree.clone());
+    assert_eq!(steps(&facts), []);
+
+    tree.source.push(disabled("bob"));
+    facts.related.insert(InodeId(8), tree);
+    assert_eq!(steps(&facts), [(Add, disabled("bob"))]);
+    assert!(plan(&facts).steps[0].is_shared);
+}
+
+#[test]
+fn pruning_withdraws_the_targets_own_rights_in_the_tree_but_not_its_quota() {
+    let options = PreparationOptions { prunes: true, skips_warnings: false };
+    let mut facts = facts(&[]);
+    facts.target = vec![user("bob", 1001), member("bob", "hr"), grant("bob", "read"), quota(10)];
+    assert_eq!(steps(&facts), []);
+
+    let mut expected = vec![(Withdraw, grant("bob", "read"))];
+    assert_eq!(actions(plan_preparation(ROOT, &facts, options)), expected);
+
+    facts.outside.clear();
+    expected.extend([(Withdraw, member("bob", "hr")), (Add, disabled("bob"))]);
+    assert_eq!(actions(plan_preparation(ROOT, &facts, options)), expected);
+}
+
+#[test]
+fn a_bucket_gets_its_settings_in_order_and_keeps_its_versions_when_they_are_withdrawn() {
+    let lifecycle = setting(BucketChange::Lifecycle(vec![LifecycleRule::default()]));
+    let items = [
+        SetupItem::Bucket { directory: ROOT, owner: None },
+        setting(BucketChange::Versioning(Versioning::Enabled)),
+        setting(BucketChange::Locking(Locking::default())),
+        lifecycle.clone(),
+    ];
+    let mut facts = facts(&items);
+    facts.source.reverse();
+    facts.paths.insert(ROOT, "copies/vault".as_bytes().into());
+    assert_eq!(steps(&facts), []);
+
+    facts.paths.insert(ROOT, "vault".as_bytes().into());
+    assert_eq!(steps(&facts), items.clone().map(|item| (Add, item)));
+
+    facts.source.clear();
+    facts.target = items.to_vec();
+    facts.prepared = items.to_vec();
+    assert_eq!(steps(&facts), [(Withdraw, lifecycle)]);
+}
+
+#[test]
+fn each_step_that_endangers_older_versions_has_a_warning_and_can_be_skipped() {
+    let default = Some((RetentionMode::Compliance, RetentionPeriod::Days(30)));
+    let mut facts = facts(&[
+        user("ann", 2000),
+        setting(BucketChange::Versioning(Versioning::Suspended)),
+        setting(BucketChange::Locking(Locking::default())),
+        setting(BucketChange::Lifecycle(vec![LifecycleRule::default()])),
+    ]);
+    facts.target = vec![
+        SetupItem::Bucket { directory: ROOT, owner: None },
+        setting(BucketChange::Versioning(Versioning::Enabled)),
+        setting(BucketChange::Locking(Locking { default })),
+    ];
+
+    let warnings: Vec<_> = plan(&facts).steps.iter().filter_map(PreparationStep::warning).collect();
+    assert_eq!(
+        warnings,
+        [SetupWarning::Suspension, SetupWarning::WeakerRetention, SetupWarning::Lifecycle]
+    );
+
+    let options = PreparationOptions { prunes: false, skips_warnings: true };
+    assert_eq!(actions(plan_preparation(ROOT, &facts, options)), [(Add, user("ann", 2000))]);
+}
+
+#[test]
+fn an_interrupted_step_is_repeated_unless_somebody_took_its_name() {
+    // Both users were remembered, but not added. Then the target added its own bob.
+    let users = [user("ann", 2000), user("bob", 2001)];
+    let mut facts = facts(&users);
+    facts.outside.clear();
+    facts.prepared = users.to_vec();
+    assert_eq!(steps(&facts), [(Add, user("ann", 2000))]);
+
+    facts.source.clear();
+    assert_eq!(steps(&facts), []);
 }

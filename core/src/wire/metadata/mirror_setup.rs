@@ -21,18 +21,29 @@ pub struct DescribeSetup {
 }
 
 /// A position in the listing of a setup: a table, and the last row that was read from it.
+///
+/// Grants come last, because any user can add enough of them to fill a target's record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SetupCursor {
     /// The beginning, which has the inherited grants.
     Start,
-    /// The grants, by directory.
-    Grants(InodeId),
-    /// The quotas, by directory.
-    Quotas(InodeId),
-    /// The buckets, by directory.
-    Buckets(InodeId),
     /// The users, by name.
     Users(String),
+    /// The buckets, by directory.
+    Buckets(InodeId),
+    /// The quotas, by directory.
+    Quotas(InodeId),
+    /// The grants, by directory.
+    Grants(InodeId),
+}
+
+/// A user's or group's grant, home or bucket outside or above a tree.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutsideRight {
+    /// The user or group.
+    pub principal: Principal,
+    /// The current or former target that contains the directory, if any.
+    pub target: Option<InodeId>,
 }
 
 /// The reply to [`DescribeSetup`].
@@ -45,8 +56,8 @@ pub struct SetupPage {
     pub entries: Vec<SetupEntry>,
     /// True if entries were left out, because those of one directory do not fit into a message.
     pub is_truncated: bool,
-    /// Users and groups with a grant outside or above the tree. Only administrators get them.
-    pub outside: Vec<Principal>,
+    /// The rights outside or above the tree. Only administrators get them.
+    pub outside: Vec<OutsideRight>,
     /// Where the next page starts; absent after the last.
     pub next: Option<SetupCursor>,
 }

@@ -86,7 +86,8 @@ impl TreeRights {
 pub async fn prepare(target: &Site) -> Verdict {
     let client = target.admin();
     let plan = async || {
-        let preparation = client.plan_preparation(Some(target.directory.clone())).await?;
+        let preparation =
+            client.plan_preparation(Some(target.directory.clone()), Default::default()).await?;
         Ok::<_, AnyError>(preparation.ok_or("the mirror has recorded no setup")?)
     };
 

@@ -8,12 +8,14 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::{PreparationReport, mirror_name};
 use dfs_client::{Client, ErrorKind, FileName, Preparation, World};
+use dfs_core::mirror::preparation::PreparationOptions;
 use dfs_core::wire::metadata::{MirrorStatus, SetupItem};
 
 const HELP: &str = "\
 Examples:
   dfs-cli mirror prepare projects --dry-run
   dfs-cli mirror prepare projects
+  dfs-cli mirror prepare projects --skip-warnings
 
 Run it at the target, before or after `promote`. It works from what the mirror has recorded, so the \
 source may be gone. Read the list before you confirm: an intruder at the source can choose it. The \
@@ -33,6 +35,12 @@ pub struct PrepareArgs {
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,
+    /// Also withdraw what was made at this site and the source lacks, as after a failback
+    #[arg(long)]
+    prune: bool,
+    /// Leave out the changes that have a warning, such as public access and lifecycle rules
+    #[arg(long)]
+    skip_warnings: bool,
     /// Print JSON (described in docs/JSON.md)
     #[arg(long)]
     json: bool,
@@ -53,7 +61,9 @@ impl PrepareArgs {
 
     async fn prepare(&self, world: &World, client: &Client) -> Result<(), Failure> {
         let directory = &self.target.place.directory;
-        let Some(preparation) = client.plan_preparation(directory.name.clone()).await? else {
+        let options = PreparationOptions { prunes: self.prune, skips_warnings: self.skip_warnings };
+        let Some(preparation) = client.plan_preparation(directory.name.clone(), options).await?
+        else {
             let message =
                 format!("no mirror into {directory} has recorded its source's users and grants");
             return Err(Failure::new(FailureKind::NotFound, message).hint(NEEDS));
@@ -125,24 +135,24 @@ async fn apply(
     Ok(())
 }
 
-/// Formats a plan. Changes with a warning come last, so that a long list cannot hide them.
+/// Formats a plan. Changes come last, and warnings last of all, so that no long list hides them.
 fn lines(report: &PreparationReport) -> Vec<String> {
-    let mut lines = Vec::new();
-    let mut warnings = Vec::new();
+    let mut lines: Vec<_> =
+        report.only_here.iter().map(|item| format!("only here  {item}")).collect();
+    for change in &report.refused {
+        lines.push(format!("refused    {}: {}", change.description, change.reason));
+    }
 
+    let mut warnings = Vec::new();
     for change in &report.changes {
         let line = format!("{:<10} {}", change.action, change.description);
-        match change.warning {
+        match &change.warning {
             Some(warning) => warnings.extend([line, format!("  WARNING: {warning}")]),
             None => lines.push(line),
         }
     }
     if report.changes.is_empty() {
         lines.push("nothing to change".to_owned());
-    }
-    lines.extend(report.only_here.iter().map(|item| format!("only here  {item}")));
-    for change in &report.refused {
-        lines.push(format!("refused    {}: {}", change.description, change.reason));
     }
     lines.append(&mut warnings);
 
@@ -157,9 +167,17 @@ fn lines(report: &PreparationReport) -> Vec<String> {
         "no access key yet (`dfs-cli s3 key`)",
         &report.users_without_access_key,
     ));
+    if !report.users_without_client_file.is_empty() {
+        lines.push(
+            "a client file or a key also gives a user this site's grants to everyone".to_owned(),
+        );
+    }
+    if !report.only_here.is_empty() {
+        lines.push("what is only here stays; --prune offers to withdraw such rights".to_owned());
+    }
     if !report.is_complete {
         lines.push(
-            "the record of the source is unfinished or too large, so nothing is withdrawn"
+            "the record of the source is incomplete or out of date, so nothing is withdrawn"
                 .to_owned(),
         );
     }
@@ -186,7 +204,8 @@ impl SetupSummary {
             return None;
         }
 
-        let Preparation { facts, plan, .. } = match client.plan_preparation(directory).await {
+        let outcome = client.plan_preparation(directory, PreparationOptions::default()).await;
+        let Preparation { facts, plan, .. } = match outcome {
             Ok(Some(preparation)) => preparation,
             Err(error) if !error.needs_upgrade() => return unknown(format!("unknown: {error}")),
             Ok(None) | Err(_) => return unknown(format!("not recorded; {NEEDS}")),

@@ -5,7 +5,7 @@
 
 use crate::id::{CommitNumber, InodeId, Role};
 use crate::limit::{
-    LIST_PAGE_BYTES_MAX, LIST_PAGE_MAX, SETUP_ENTRY_BYTES_MAX, SETUP_ENTRY_OVERHEAD_BYTES,
+    LIST_PAGE_BYTES_MAX, LIST_PAGE_MAX, SETUP_ENTRY_OVERHEAD_BYTES, SETUP_PAGE_BYTES_MAX,
 };
 use crate::meta::access::{bucket_setting, user};
 use crate::meta::cluster::{access_key, revocation};
@@ -13,14 +13,16 @@ use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::past_view::{PastView, Snapshot};
 use crate::meta::inode::{grants, inodes, mark};
 use crate::meta::record::{DirectoryGrants, SettingsRecord};
-use crate::meta::state::{BUCKET_SETTINGS, BUCKETS, GRANTS, HOLDERS, QUOTAS, USED_KEYS, USERS};
+use crate::meta::state::{
+    BUCKET_SETTINGS, BUCKETS, GRANTS, HOLDERS, QUOTAS, SETUPS, USED_KEYS, USERS,
+};
 use crate::meta::table::{Key, Record, StateError, StateReader, Table};
 use crate::model::{
     BucketChange, BucketInfo, BucketPolicy, OBSERVERS, PolicyGrant, Principal, Revoked, Rights,
     SNAPSHOTTERS, SetupEntry, SetupItem, Versioning,
 };
 use crate::name::FileName;
-use crate::wire::metadata::{SetupCursor, SetupPage, UserInfo};
+use crate::wire::metadata::{OutsideRight, SetupCursor, SetupPage, UserInfo};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A directory's path below the tree's top directory, or `None` for that directory.
@@ -30,6 +32,8 @@ pub(super) struct Place(Option<FileName>);
 pub(super) struct SetupListing<'v> {
     view: &'v dyn StateReader,
     tree: Snapshot,
+    /// True if the caller may learn about the users and rights outside the tree.
+    shows_outside: bool,
     /// The marked directories above the tree.
     ancestors: Vec<InodeId>,
     administrators: BTreeSet<String>,
@@ -74,7 +78,11 @@ fn row_after<K: Key, V: Record>(
 }
 
 impl<'v> SetupListing<'v> {
-    pub fn new(view: &'v dyn StateReader, tree: Snapshot) -> Result<SetupListing<'v>, StateError> {
+    pub fn new(
+        view: &'v dyn StateReader,
+        tree: Snapshot,
+        shows_outside: bool,
+    ) -> Result<SetupListing<'v>, StateError> {
         let mut ancestors = mark::above(view, tree.root)?.0;
         ancestors.retain(|directory| *directory != tree.root);
 
@@ -91,6 +99,7 @@ impl<'v> SetupListing<'v> {
         Ok(SetupListing {
             view,
             tree,
+            shows_outside,
             ancestors,
             administrators,
             has_grant: BTreeMap::new(),
@@ -118,12 +127,16 @@ impl<'v> SetupListing<'v> {
         Ok(Some(match cursor {
             SetupCursor::Start => {
                 self.add_inherited_grants()?;
-                SetupCursor::Grants(InodeId(0))
+                SetupCursor::Users(String::new())
             }
-            SetupCursor::Grants(after) => match row_after(view, GRANTS, after)? {
-                Some((directory, grants)) => {
-                    self.add_grants(directory, grants)?;
-                    SetupCursor::Grants(directory)
+            SetupCursor::Users(after) => match self.add_next_user(after)? {
+                Some(name) => SetupCursor::Users(name),
+                None => SetupCursor::Buckets(InodeId(0)),
+            },
+            SetupCursor::Buckets(after) => match row_after(view, BUCKETS, after)? {
+                Some((directory, bucket)) => {
+                    self.add_bucket(bucket)?;
+                    SetupCursor::Buckets(directory)
                 }
                 None => SetupCursor::Quotas(InodeId(0)),
             },
@@ -134,21 +147,61 @@ impl<'v> SetupListing<'v> {
                     }
                     SetupCursor::Quotas(directory)
                 }
-                None => SetupCursor::Buckets(InodeId(0)),
+                None => SetupCursor::Grants(InodeId(0)),
             },
-            SetupCursor::Buckets(after) => match row_after(view, BUCKETS, after)? {
-                Some((directory, bucket)) => {
-                    self.add_bucket(bucket)?;
-                    SetupCursor::Buckets(directory)
-                }
-                None => SetupCursor::Users(String::new()),
-            },
-            SetupCursor::Users(after) => {
-                let Some((name, record)) = row_after(view, USERS, after)? else { return Ok(None) };
-                self.add_user(user::info(name.clone(), record))?;
-                SetupCursor::Users(name)
+            SetupCursor::Grants(after) => {
+                let Some((directory, grants)) = row_after(view, GRANTS, after)? else {
+                    return Ok(None);
+                };
+                self.add_grants(directory, grants)?;
+                SetupCursor::Grants(directory)
             }
         }))
+    }
+
+    /// Adds the next user that the caller may know of, and returns its name.
+    ///
+    /// No page ends at another user, because its cursor would reveal the name.
+    fn add_next_user(&mut self, after: String) -> Result<Option<String>, StateError> {
+        let mut rows = USERS.range(..).after_key(Some(after)).scan();
+
+        while let Some((name, record)) = rows.next(self.view)? {
+            let is_listed = self.add_user(user::info(name.clone(), record))?;
+            if is_listed || self.shows_outside {
+                return Ok(Some(name));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Notes that these users and groups have rights on a directory that the tree lacks.
+    fn add_outside(
+        &mut self,
+        directory: InodeId,
+        principals: impl IntoIterator<Item = Principal>,
+    ) -> Result<(), StateError> {
+        if !self.shows_outside {
+            return Ok(());
+        }
+        let Some(record) = inodes::get(self.view, directory)? else { return Ok(()) };
+
+        // A directory in the tree's trash is not outside.
+        let marked = mark::of_inode(self.view, directory, &record)?.0;
+        if marked.contains(&self.tree.root) {
+            return Ok(());
+        }
+
+        let mut target = None;
+        for candidate in marked {
+            if SETUPS.contains(self.view, candidate)? {
+                target = Some(candidate);
+            }
+        }
+        for principal in principals {
+            self.bytes += SETUP_ENTRY_OVERHEAD_BYTES;
+            self.page.outside.push(OutsideRight { principal, target });
+        }
+        Ok(())
     }
 
     /// Adds an entry, unless the page would no longer fit into a message.
@@ -156,7 +209,7 @@ impl<'v> SetupListing<'v> {
     /// That takes dozens of grants on one directory with a path of many kilobytes.
     fn add(&mut self, entry: SetupEntry) {
         self.bytes += entry.bytes();
-        if self.bytes <= LIST_PAGE_BYTES_MAX + SETUP_ENTRY_BYTES_MAX {
+        if self.bytes <= SETUP_PAGE_BYTES_MAX {
             self.page.entries.push(entry);
         } else {
             self.page.is_truncated = true;
@@ -232,18 +285,13 @@ impl<'v> SetupListing<'v> {
         directory: InodeId,
         DirectoryGrants(mut grants): DirectoryGrants,
     ) -> Result<(), StateError> {
-        let marked =
-            mark::of_inode(self.view, directory, &inodes::referred(self.view, directory)?)?.0;
         let Some(place) = locate(self.view, self.tree, directory)? else {
-            // A directory in the tree's trash is not outside.
-            if !marked.contains(&self.tree.root) {
-                self.bytes += grants.len() * SETUP_ENTRY_OVERHEAD_BYTES;
-                self.page.outside.extend(grants.into_keys());
-            }
-            return Ok(());
+            return self.add_outside(directory, grants.into_keys());
         };
 
         // The policy of a bucket in the tree lists its own grants.
+        let marked =
+            mark::of_inode(self.view, directory, &inodes::referred(self.view, directory)?)?.0;
         for bucket in marked.iter().filter(|bucket| !self.ancestors.contains(bucket)) {
             if let Some(record) = BUCKET_SETTINGS.get(self.view, *bucket)? {
                 grants = bucket_setting::acl(self.view, directory, &record)?;
@@ -260,13 +308,18 @@ impl<'v> SetupListing<'v> {
 
     fn add_bucket(&mut self, bucket: BucketInfo) -> Result<(), StateError> {
         let directory = bucket.directory;
-        let Some(place) = locate(self.view, self.tree, directory)? else { return Ok(()) };
+        let record = BUCKET_SETTINGS.get(self.view, directory)?.unwrap_or_default();
+        let Some(place) = locate(self.view, self.tree, directory)? else {
+            // A policy's detached grants take effect as soon as their directories exist.
+            let grantees = record.detached.iter().map(|grant| grant.principal.clone());
+            return self.add_outside(directory, grantees.chain([Principal::User(bucket.owner)]));
+        };
+
         let has_owner = self.has_grant(&Principal::User(bucket.owner.clone()))?;
         self.add(
             place.entry(SetupItem::Bucket { directory, owner: has_owner.then_some(bucket.owner) }),
         );
 
-        let record = BUCKET_SETTINGS.get(self.view, directory)?.unwrap_or_default();
         let mut settings = vec![
             BucketChange::Policy(self.policy(directory, &record)?),
             BucketChange::Lifecycle(record.settings.lifecycle),
@@ -319,9 +372,11 @@ impl<'v> SetupListing<'v> {
     }
 
     /// Adds a user who has rights or a home in the tree, with the groups that have rights there.
-    fn add_user(&mut self, mut user: UserInfo) -> Result<(), StateError> {
+    ///
+    /// Returns false for any other user.
+    fn add_user(&mut self, mut user: UserInfo) -> Result<bool, StateError> {
         if !self.is_ordinary(&Principal::User(user.name.clone()))? {
-            return Ok(());
+            return Ok(false);
         }
 
         let mut uses_tree = false;
@@ -332,14 +387,16 @@ impl<'v> SetupListing<'v> {
                 user.groups.retain(|other| *other != group);
             }
         }
-        if let Some(directory) = *user.home
-            && let Some(place) = locate(self.view, self.tree, directory)?
-        {
-            self.add(place.entry(SetupItem::Home { user: user.name.clone(), directory }));
-            uses_tree = true;
+        if let Some(directory) = *user.home {
+            if let Some(place) = locate(self.view, self.tree, directory)? {
+                self.add(place.entry(SetupItem::Home { user: user.name.clone(), directory }));
+                uses_tree = true;
+            } else {
+                self.add_outside(directory, [Principal::User(user.name.clone())])?;
+            }
         }
         if !uses_tree {
-            return Ok(());
+            return Ok(false);
         }
 
         let mut items = user.setup_items();
@@ -349,6 +406,6 @@ impl<'v> SetupListing<'v> {
         for item in items {
             self.add(SetupEntry { item, path: None });
         }
-        Ok(())
+        Ok(true)
     }
 }

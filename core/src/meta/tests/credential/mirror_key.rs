@@ -20,6 +20,8 @@ fn the_key_of_a_mirror_creates_no_access_keys_buckets_or_leases() {
             Once::<CreateBucket>::METHOD,
             Once::<ChangeGrant>::METHOD,
             Once::<ReportStoppedQueue>::METHOD,
+            Once::<DeleteObjects>::METHOD,
+            Once::<ChangeObject>::METHOD,
             StartLeases::METHOD,
             FindConflict::METHOD,
         ] {
@@ -34,4 +36,27 @@ fn the_key_of_a_mirror_creates_no_access_keys_buckets_or_leases() {
         let outcome = query(machine.access().seal_access_key(request, 1));
         assert_eq!(outcome, Err(Refusal::NotPermitted));
     }
+}
+
+#[test]
+fn an_access_key_that_a_mirror_created_with_an_earlier_release_is_refused() {
+    let mut machine = founded();
+    let user = AddUser { name: "site-b".into(), home: None };
+    let settings = UserSettings { is_mirror: true, ..Default::default() };
+    machine.once(SetUpUser { user, settings }).unwrap();
+
+    // Apply the command that a leader of 0.2.0 would have proposed.
+    let id = "MIRRORKEY00000000000".parse().unwrap();
+    let request = CreateAccessKey { id, user: Some("alice".into()), imported: None };
+    let mut command = query(machine.access().seal_access_key(request, 1)).unwrap();
+    command.record.info.user = "site-b".into();
+    let mirror_signer = machine.once_with_key(ROOT, command).unwrap().signer();
+    let alice_signer = machine.access_key_with(ROOT, "ALICEKEY000000000000");
+
+    let read_object = |signer| {
+        let caller = Caller::Signed { gateway: "1".into(), signer };
+        query(check_mirror_key(&machine.state, &caller, OpenObject::METHOD))
+    };
+    assert_eq!(read_object(mirror_signer), Err(BucketRefusal::NoSuchAccessKey.into()));
+    assert_eq!(read_object(alice_signer), Ok(()));
 }

@@ -58,3 +58,33 @@ fn a_record_names_only_directories_of_the_tree_and_outlasts_a_promotion() {
     assert_eq!(entries.len(), 1);
     assert_ne!(entries[0].item.directory(), Some(InodeId::ROOT));
 }
+
+#[test]
+fn no_cursor_reveals_a_user_without_rights_in_the_tree() {
+    let mut machine = with_source();
+    let root = root(&machine);
+
+    machine.is_checked = false;
+    for number in 0..crate::limit::LIST_PAGE_MAX {
+        machine.once(AddUser { name: format!("outsider-{number}"), home: None }).unwrap();
+    }
+
+    let request =
+        DescribeSetup { root, snapshot: None, known_stamp: None, cursor: SetupCursor::Start };
+    let page = machine.as_user(SITE, |machine| machine.access().describe_setup(&request)).unwrap();
+    assert_eq!(page.next, None);
+}
+
+#[test]
+fn a_home_outside_the_tree_counts_as_a_right_even_without_a_grant() {
+    let mut machine = with_target();
+    let root = root(&machine);
+    let home = Some(machine.make_directory(9, "other").unwrap().inode);
+    machine.once(AddUser { name: "bob".into(), home: None }).unwrap();
+    machine.once(ChangeUser { name: "bob".into(), home, ..ChangeUser::default() }).unwrap();
+
+    let request =
+        DescribeSetup { root, snapshot: None, known_stamp: None, cursor: SetupCursor::Start };
+    let page = machine.access().describe_setup(&request).unwrap();
+    assert!(page.outside.contains(&OutsideRight { principal: user("bob"), target: None }));
+}

@@ -69,6 +69,7 @@ impl Site {
         let options = TargetOptions {
             needs_schedule: false,
             keep: keep.map(str::to_owned),
+            accepts_versions: true,
             ..Default::default()
         };
         let user = self.mirror().add(&source.mirror(), &options).await?;

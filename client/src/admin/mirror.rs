@@ -18,6 +18,7 @@ mod content;
 mod directories;
 mod equality;
 mod leftovers;
+mod links;
 mod obstacle;
 mod preparation;
 mod region;
@@ -102,11 +103,6 @@ pub enum MirrorError {
     /// The target's snapshot of the last round lacks a name that the source's snapshot has.
     #[error("the last snapshot of the mirror differs from that of the source")]
     Differs,
-    /// A source file has hard links that the target cannot have.
-    #[error(
-        "its hard links are in a bucket with versioning here, or cross a directory with snapshots"
-    )]
-    ForbiddenLink,
     /// The directory has these changes, which the source lacks.
     #[error("{}", MirrorRefusal::Diverged)]
     Diverged(Vec<Difference>),

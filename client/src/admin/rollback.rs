@@ -916,19 +916,22 @@ impl RollbackRun {
             }
             _ => None,
         };
-        let file = match reused_file {
-            Some(file) => file,
-            None => {
-                let path = self.pins.resolve(&name).path;
-                Box::pin(self.tree.copy_preserving(&past, path, Replace::Any, Preserve::All))
-                    .await?
+        let past_entry = ListEntry::File(past.clone());
+        if let Some(file) = reused_file {
+            let inode = file.inode;
+            match self.restore_attributes(&ListEntry::File(file), &past_entry).await {
+                // Other headers need a new version of the object.
+                Err(error) if error.is_sealed() => {}
+                result => return Ok(RestoredFile { inode, is_changed: result? || !is_up_to_date }),
             }
-        };
+        }
 
+        let path = self.pins.resolve(&name).path;
+        let file =
+            Box::pin(self.tree.copy_preserving(&past, path, Replace::Any, Preserve::All)).await?;
         let inode = file.inode;
-        let has_new_attributes =
-            self.restore_attributes(&ListEntry::File(file), &ListEntry::File(past)).await?;
-        Ok(RestoredFile { inode, is_changed: has_new_attributes || !is_up_to_date })
+        self.restore_attributes(&ListEntry::File(file), &past_entry).await?;
+        Ok(RestoredFile { inode, is_changed: true })
     }
 
     /// Returns true if the snapshot's file `past` may be restored into the current inode `live`.

@@ -290,6 +290,11 @@ impl ClientError {
         }
     }
 
+    /// Returns true if a change was refused because the file is a version of an object.
+    pub(crate) fn is_sealed(&self) -> bool {
+        matches!(self.bucket_refusal(), Some(BucketRefusal::Sealed))
+    }
+
     /// Returns the [`ErrorKind`] of this error, which says what a caller can do.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {

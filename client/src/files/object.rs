@@ -8,17 +8,22 @@ mod listing;
 mod put;
 
 use crate::files::context::ClientContext;
-use crate::files::download::{DownloadRequest, FileReader, FileRevision};
+use crate::files::download::{DownloadRequest, FileReader, FileRevision, list_page};
 use crate::files::error::{ClientError, Subject};
 use dfs_core::encoding;
+use dfs_core::limit::SNAPSHOT_KEEP_ALIVE_MS;
 use dfs_core::limit::{DELETED_FILES_MAX, DELETED_NAMES_BYTES};
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::{
     AbortMultipart, ChangeObject, CompleteMultipart, CreateMultipart, DeleteObject, DeleteObjects,
-    DeletionResult, FileTarget, Multipart, MultipartId, ObjectKey, ObjectVersion, OpenObject,
-    OpenedObject, PutDirectory, RequestKey, StoredObject,
+    DeletionResult, FileInfo, FileTarget, Multipart, MultipartId, ObjectKey, ObjectVersion,
+    OpenObject, OpenedObject, PutDirectory, RequestKey, StoredObject,
 };
+use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
 
 /// The operations on objects. See [`Client::objects`](crate::Client::objects).
 ///
@@ -58,6 +63,29 @@ impl Objects<'_> {
             spans,
             request,
         ))
+    }
+
+    /// Keeps the checkpoint from which a mirror's target served `object`, until it is dropped.
+    pub fn keep_checkpoint(
+        self,
+        object: &OpenedObject,
+    ) -> impl Future<Output = Infallible> + use<> {
+        let client = Arc::clone(self.0);
+        let file = object.file.as_ref().filter(|file| file.inode.is_in_snapshots());
+        let revision = file.map(FileInfo::revision);
+
+        async move {
+            let Some(revision) = revision else { return pending().await };
+            let first_byte = FileSpan { offset: 0, length: 1 };
+
+            // A gateway may not look into snapshots, but listing a file's extents counts as a read.
+            loop {
+                sleep(Duration::from_millis(SNAPSHOT_KEEP_ALIVE_MS)).await;
+                if let Err(error) = Box::pin(list_page(&client, revision, first_byte)).await {
+                    tracing::debug!(%error, "could not send the keep-alive for a checkpoint");
+                }
+            }
+        }
     }
 
     /// Creates the directory of a key that ends with a slash.

@@ -26,6 +26,10 @@ pub struct RecordOriginals {
     pub root: InodeId,
     /// At most [`DIRECTORY_PAIRS_MAX`](crate::limit::DIRECTORY_PAIRS_MAX) pairs.
     pub pairs: Vec<DirectoryPair>,
+    /// True if the copies are buckets with versioning that had other originals until now.
+    ///
+    /// Such a bucket cannot be replaced, so it loses its grants and its policy instead.
+    pub reuses_buckets: bool,
 }
 
 /// The grants and the quota that a target's directory had when a round deleted it.

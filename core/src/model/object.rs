@@ -28,6 +28,17 @@ pub fn describes_bytes(attribute: &str) -> bool {
     attribute.starts_with(HEADER_ATTRIBUTE) || attribute.starts_with(METADATA_ATTRIBUTE)
 }
 
+impl ExtendedAttributes {
+    /// Returns true if both have the same S3 headers and user metadata.
+    ///
+    /// These are part of an object's version. Tags and permissions can change without a new one.
+    #[must_use]
+    pub fn has_same_headers(&self, other: &ExtendedAttributes) -> bool {
+        let is_header = |(name, _): &(&String, &Vec<u8>)| describes_bytes(name);
+        self.0.iter().filter(is_header).eq(other.0.iter().filter(is_header))
+    }
+}
+
 /// Returns true if an S3 attribute becomes stale when the file's contents change.
 ///
 /// Programs name their metadata freely, so this looks for common words for digests, sizes, times

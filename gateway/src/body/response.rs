@@ -96,10 +96,12 @@ impl Download {
     async fn run(self, bucket: String, pieces: mpsc::Sender<S3Result<Bytes>>) {
         let is_revocable = self.unread.length > REVOCABLE_BYTES_MIN;
         let revocation = self.context.clone().until_revoked(bucket);
+        let keep_alives = self.context.client().objects().keep_checkpoint(&self.object);
 
         let result = tokio::select! {
             biased;
             refusal = revocation, if is_revocable => Err(refusal),
+            never = keep_alives => match never {},
             result = self.send_all(&pieces) => result.map_err(|error| {
                 tracing::warn!(%error, "a read failed; breaking the connection");
                 error::of_client(error)

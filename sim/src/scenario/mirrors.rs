@@ -13,6 +13,7 @@ pub mod lost_base;
 mod marks;
 mod operator;
 pub mod panics;
+mod reader;
 mod rights;
 mod site;
 pub mod speed;

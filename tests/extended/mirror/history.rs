@@ -11,13 +11,27 @@ impl Site {
         self.admin.get(format!("{ROOT}/{path}").as_str()).await.unwrap()
     }
 
+    async fn append(&self, path: &str, content: Vec<u8>) {
+        let request = UploadRequest {
+            replace: Replace::Append,
+            ..UploadRequest::new(name(path), FileTime(8))
+        };
+        self.admin.upload(bytes::Bytes::from(content), request).await.unwrap();
+    }
+
+    /// Returns the inode of a directory, to which its grants, quota and snapshots belong.
+    async fn inode(&self, path: &str) -> InodeId {
+        self.admin.tree().find(name(path)).await.unwrap().unwrap().inode()
+    }
+
     /// Runs a round, and verifies all bytes. Returns the number of bytes copied.
     async fn mirror_and_verify(&self, source: &Site) -> u64 {
         let progress = RoundProgress::default();
         self.run(source, LIMITS, &progress).await.unwrap();
 
         let verification = self
-            .mirror()
+            .user
+            .mirrors(FileName::new(ROOT).ok())
             .verify(&source.user, ComparedBytes::All, &RoundProgress::default())
             .await
             .unwrap();
@@ -75,7 +89,7 @@ async fn an_old_source_keeps_its_snapshots_and_versions() {
     for directory in ["alice", "bob"] {
         first.admin.snapshots(Some(name(directory))).create("monday").await.unwrap();
     }
-    let bob = first.admin.tree().find(name("bob")).await.unwrap().unwrap().inode();
+    let bob = first.inode("bob").await;
 
     first.mirror().change(MirrorChange::Demote).await.unwrap();
     second.mirror_and_check(&first, LIMITS).await;
@@ -95,13 +109,11 @@ async fn an_old_source_keeps_its_snapshots_and_versions() {
     let bucket = first.lock_bucket().await;
     second.put("out/f", bytes(250_000, 3)).await.unwrap();
     first.mirror_and_verify(&second).await;
+    let directory = first.inode("out").await;
     second.rename("out", "moved").await;
-    let append = UploadRequest {
-        replace: Replace::Append,
-        ..UploadRequest::new(name("carol/g"), FileTime(8))
-    };
-    second.admin.upload(bytes::Bytes::from(bytes(5, 4)), append).await.unwrap();
+    second.append("carol/g", bytes(5, 4)).await;
     first.mirror_and_verify(&second).await;
+    assert_eq!(first.inode("moved").await, directory);
 
     let versions =
         ["carol/g 2005", "carol/g 2000", "moved/f 250000", "out/f 0", "out/f 250000", "out/f 1000"];
@@ -115,6 +127,70 @@ async fn an_old_source_keeps_its_snapshots_and_versions() {
     first.mirror().promote(is_forced).await.unwrap();
     assert_eq!(first.versions(bucket).await, versions);
     assert!(first.read(&kept_file).await == bytes(2000, 2));
+
+    Box::pin(check_keep_and_resync(&mut first, &mut second, bucket)).await;
+    Box::pin(check_download_keeps_checkpoint(&first, bucket)).await;
+    Box::pin(check_split_links(&mut first, &mut second)).await;
+}
+
+/// Lets the promoted `target` diverge and follow again, and then resyncs a renamed root.
+async fn check_keep_and_resync(target: &mut Site, source: &mut Site, bucket: InodeId) {
+    target.put("moved/f", bytes(7, 6)).await.unwrap();
+    let old_versions = target.versions(bucket).await;
+    target.add(source, Some("diverged")).await.unwrap();
+    source.put("carol/g", bytes(9, 7)).await.unwrap();
+    target.mirror_and_verify(source).await;
+
+    source.rename("carol", "dora").await;
+    target.mirror().change(MirrorChange::Resync(target.role().await.source)).await.unwrap();
+    target.mirror_and_verify(source).await;
+
+    assert!(target.read("dora/.snapshots/monday/in/f").await == bytes(1000, 1));
+    let versions = target.versions(bucket).await;
+    assert!(old_versions.iter().all(|version| versions.contains(version)), "{versions:?}");
+}
+
+/// Checks that the keep-alive of an S3 download counts as a read of the checkpoint.
+async fn check_download_keeps_checkpoint(target: &Site, bucket: InodeId) {
+    let key = ObjectKey::new(bucket, "dora/g").unwrap();
+    let request = OpenObject { key, version: None, parts: PartRange::default(), locates: false };
+    let mut object = target.admin.objects().open(&request).await.unwrap();
+    object.file = Some(target.admin.tree().stat(name(".snapshots/latest/dora/g")).await.unwrap());
+
+    let is_read = |info: &SnapshotInfo| info.name == LATEST_SNAPSHOT && info.reads.is_some();
+    assert!(!target.snapshots().await.iter().any(is_read));
+    let recorded_read = async {
+        while !target.snapshots().await.iter().any(is_read) {
+            sleep(Duration::from_millis(200)).await;
+        }
+    };
+
+    tokio::select! {
+        biased;
+        result = tokio::time::timeout(Duration::from_secs(60), recorded_read) => result.unwrap(),
+        never = target.admin.objects().keep_checkpoint(&object) => match never {},
+    }
+}
+
+/// Mirrors a hard link that `first` cannot have, in both directions.
+async fn check_split_links(first: &mut Site, second: &mut Site) {
+    let may_replace = false;
+    let file = second.inode("dora/g").await;
+    second.admin.tree().link(file, name("moved/link"), may_replace).await.unwrap();
+    assert_eq!(first.mirror_and_verify(second).await, 0);
+
+    // The diff lists only one of the names.
+    second.append("dora/g", bytes(5, 8)).await;
+    second.mirror().change(MirrorChange::Demote).await.unwrap();
+    first.mirror_and_verify(second).await;
+    assert_eq!(first.read("moved/link").await.len(), 14);
+
+    // The names are separate files at the new source, so a change of one must not reach the other.
+    first.mirror().change(MirrorChange::Promote { is_forced: false }).await.unwrap();
+    second.add(first, None).await.unwrap();
+    let change = AttributeChange { mode: Some(0o600.into()), ..AttributeChange::default() };
+    first.admin.tree().set_attributes(name("moved/link"), change, None).await.unwrap();
+    second.mirror_and_verify(first).await;
 }
 
 #[tokio::test]

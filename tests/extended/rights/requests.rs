@@ -570,7 +570,14 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
         ),
         case(By::Id, TraceInode { revision: snapshot_root }),
         case(By::Id, ListMarkedCopies { root: fixture.directory, after: None, limit: 9 }),
-        case(By::Id, fixture.once(RecordOriginals { root: fixture.directory, pairs: vec![] })),
+        case(
+            By::Id,
+            fixture.once(RecordOriginals {
+                root: fixture.directory,
+                pairs: vec![],
+                reuses_buckets: false,
+            }),
+        ),
         case(
             By::Id,
             ReportMirror {

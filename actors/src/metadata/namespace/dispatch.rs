@@ -92,7 +92,7 @@ impl NamespaceServer {
             ListFiles => self.read(client, move |access| access.list(&request)),
             ListLevel => self.read(client, move |access| access.list_level(&request)),
             ListUploads => self.read(client, move |access| access.list_uploads(&request)),
-            ListExtents => self.read(client, move |access| access.list_extents(&request)),
+            ListExtents => self.list_extents(request, client),
             ListDeleted => self.list_deleted(request, client),
             Once<DeleteFile> => raft.write_for(client, request),
             Once<DeleteFiles> => raft.write_for(client, request),

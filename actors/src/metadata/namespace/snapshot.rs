@@ -5,7 +5,8 @@ use dfs_core::id::{CommitNumber, Revision};
 use dfs_core::meta::{Caller, RecordCheckpointRead};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    EntryPage, ListEntry, ListInSnapshot, OpenInSnapshot, OpenedEntry, SnapshotRefusal,
+    EntryPage, ExtentList, ListEntry, ListExtents, ListInSnapshot, OpenInSnapshot, OpenedEntry,
+    SnapshotRefusal,
 };
 
 impl NamespaceServer {
@@ -42,6 +43,21 @@ impl NamespaceServer {
         let page = self.read(client, move |access| access.list_in_snapshot(&request)).await?;
 
         self.record_read(directory, client).await;
+        Ok(page)
+    }
+
+    /// Returns one page of a file's extents. For an S3 gateway, this is also the keep-alive.
+    pub(super) async fn list_extents(
+        &self,
+        request: ListExtents,
+        client: &Caller,
+    ) -> Result<ExtentList, Refusal> {
+        let revision = request.revision;
+        let page = self.read(client, move |access| access.list_extents(&request)).await?;
+
+        if revision.inode.is_in_snapshots() {
+            self.record_read(revision, client).await;
+        }
         Ok(page)
     }
 

@@ -8,7 +8,7 @@
 
 use super::MirrorError;
 use super::equality::FilePair;
-use super::region::{Region, has_same_headers};
+use super::region::Region;
 use super::sides::Sides;
 use super::walk::{KnownFile, TRANSFERS_BYTES_MAX, Walk};
 use crate::files::download::{DownloadRequest, FileReader, FileRevision};
@@ -69,10 +69,6 @@ impl Walk<'_> {
         goal: GoalFile<'_>,
         start: FileStart,
     ) -> Result<(), MirrorError> {
-        if goal.region.has_versioning && goal.info.links > 1 {
-            return Err(MirrorError::ForbiddenLink);
-        }
-
         // Handle the names of a hard-linked file one at a time, because they share one copy.
         let lock = &self.link_locks[goal.info.inode.0 as usize % self.link_locks.len()];
         let _guard = if goal.info.links > 1 { Some(lock.lock().await) } else { None };
@@ -95,7 +91,8 @@ impl Walk<'_> {
 
     /// Tries to reuse an existing target file as the copy of the source file `goal`.
     ///
-    /// Returns false if the files differ in type or contents, or if either has hard links.
+    /// Returns false if the files differ in type or contents, or if either has hard links. An
+    /// object version must also have the right headers and digests.
     pub(super) async fn adopt(
         &self,
         live_file: &FileInfo,
@@ -104,8 +101,7 @@ impl Walk<'_> {
         let may_be_equal = live_file.links == goal.info.links
             && live_file.size == goal.info.size
             && live_file.attributes.file_type == goal.info.attributes.file_type;
-        let needs_version = goal.region.has_versioning && !has_same_headers(live_file, goal.info);
-        if !may_be_equal || needs_version || live_file.links > 1 {
+        if !may_be_equal || live_file.links > 1 {
             return Ok(false);
         }
 
@@ -116,8 +112,10 @@ impl Walk<'_> {
             return Ok(false);
         }
 
-        self.write_attributes(live_file.inode, goal).await?;
-        Ok(true)
+        match self.write_attributes(live_file.inode, goal).await {
+            Err(MirrorError::Local(error)) if error.is_sealed() => Ok(false),
+            result => result.map(|()| true),
+        }
     }
 
     /// Brings the previous round's copy of a file up to date, and returns its inode.
@@ -238,9 +236,11 @@ impl Walk<'_> {
             let version = self.copy_locally(&file, path.clone(), goal).await?;
             self.write_attributes(version.inode, goal).await?;
 
-            // Delete the work file at once, because quotas count both.
-            let work_path = self.make_work_path(goal.region, work_name_of(goal.info)).await?;
-            self.target.delete(work_path, Some(work_file)).await?;
+            // Quotas count both files, so keep the work file only for other hard links.
+            if goal.info.links == 1 {
+                let work_path = self.make_work_path(goal.region, work_name_of(goal.info)).await?;
+                self.target.delete(work_path, Some(work_file)).await?;
+            }
             return Ok(());
         }
 
@@ -444,7 +444,7 @@ fn interim_mtime(original: &FileInfo) -> FileTime {
     FileTime(original.attributes.modified.0 ^ 1)
 }
 
-fn has_equal_attributes(copy: &FileInfo, original: &FileInfo) -> bool {
+pub(super) fn has_equal_attributes(copy: &FileInfo, original: &FileInfo) -> bool {
     copy.attributes == original.attributes && copy.extended == original.extended
 }
 

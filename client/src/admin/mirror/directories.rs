@@ -119,6 +119,17 @@ impl Originals {
         self.send(pairs).await
     }
 
+    /// Makes a bucket with versioning the copy of another directory, which ends its grants.
+    pub async fn reuse_bucket(
+        &self,
+        original: InodeId,
+        bucket: InodeId,
+    ) -> Result<(), ClientError> {
+        let pairs = vec![DirectoryPair { original: original.original(), copy: bucket }];
+        let request = RecordOriginals { root: self.root, pairs, reuses_buckets: true };
+        self.target.ask_once(request, Subject::Cluster).await
+    }
+
     /// Records the remaining originals. The live tree must have the names of `goal_root`.
     pub async fn finish(&self, source: &Tree, goal_root: Revision) -> Result<(), MirrorError> {
         self.flush().await?;
@@ -175,7 +186,8 @@ impl Originals {
         if pairs.is_empty() || self.coverage == Coverage::Unsupported {
             return Ok(());
         }
-        self.target.ask_once(RecordOriginals { root: self.root, pairs }, Subject::Cluster).await
+        let request = RecordOriginals { root: self.root, pairs, reuses_buckets: false };
+        self.target.ask_once(request, Subject::Cluster).await
     }
 }
 
@@ -226,12 +238,13 @@ async fn put_back_one(tree: &Tree, inode: InodeId, name: FileName) -> Result<(),
         let spare_path = FileName::new(NameBytes::concat(&[parent, spare_name.as_bytes()]))?;
         let to = FilePath::in_directory(InodeId::ROOT, spare_path);
         let expected = Some(occupant.inode());
-        tree.rename(MoveName { from: path.clone(), to, replaces: false, expected }).await?;
+        tree.move_without_versions(MoveName { from: path.clone(), to, replaces: false, expected })
+            .await?;
     }
 
     if let Some(from) = current_path(tree, inode).await? {
         let request = MoveName { from, to: path, replaces: false, expected: Some(inode) };
-        return tree.rename(request).await.map(drop);
+        return tree.move_without_versions(request).await;
     }
 
     let may_replace = false;

@@ -2,22 +2,23 @@
 //!
 //! The target's root, each directory with snapshots, and each bucket with versioning begins a
 //! region. No inode leaves its region, so each has a work directory of its own. In a region with
-//! versioning, nothing moves or is edited at all.
+//! versioning, no file moves or is edited, so a directory loses its files before it moves.
 //!
 //! If the previous round's copy cannot follow its original, the round makes a new one from the
 //! checkpoint. So the source still sends only the bytes that have changed.
 
 use super::MirrorError;
-use super::walk::{KnownEntry, Walk};
+use super::content::has_equal_attributes;
+use super::walk::{DELETED_AT_ONCE, KnownEntry, Walk};
 use crate::files::error::ClientError;
 use crate::files::tree::Tree;
 use dfs_core::id::{InodeId, Revision};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
-    FileInfo, FileTarget, KEPT_ROOTS_DIRECTORY, ListEntry, OpenInSnapshot, TracedInode,
-    describes_bytes,
+    DeleteFile, FilePath, FileTarget, KEPT_ROOTS_DIRECTORY, ListEntry, ListLevel, MoveName,
+    OpenInSnapshot, TracedInode,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use tokio::sync::OnceCell;
 
 /// A part of the target that no inode enters or leaves.
@@ -28,43 +29,6 @@ pub(super) struct Region {
     pub has_versioning: bool,
     /// The work directory, which is created on first use.
     pub work_directory: OnceCell<InodeId>,
-}
-
-/// The new copies of hard-linked files that still lack names, by source inode and region.
-///
-/// A copy that remains at the end of a round has names in several regions.
-#[derive(Default)]
-pub(super) struct PendingLinks(BTreeMap<(InodeId, InodeId), PendingFile>);
-
-/// A copy that has some of its original's names.
-struct PendingFile {
-    /// One of the names, below the target's root.
-    path: NameBytes,
-    name_count: u32,
-}
-
-impl PendingLinks {
-    /// Counts `path` as a name that the source file `original` has in `region`.
-    pub fn add(&mut self, region: &Region, original: &FileInfo, path: NameBytes) {
-        let key = (original.inode, region.root);
-        let file = self.0.entry(key).or_insert(PendingFile { path, name_count: 0 });
-
-        file.name_count += 1;
-        if file.name_count >= original.links {
-            self.0.remove(&key);
-        }
-    }
-
-    /// Fails if a file was split into several copies. Later rounds would update only one of them.
-    pub fn check(&self) -> Result<(), MirrorError> {
-        match self.0.values().next() {
-            Some(file) => Err(MirrorError::Name {
-                name: file.path.clone(),
-                cause: Box::new(MirrorError::ForbiddenLink),
-            }),
-            None => Ok(()),
-        }
-    }
 }
 
 /// Returns true for the name under which a site keeps deleted directories that have snapshots.
@@ -85,6 +49,72 @@ impl Tree {
             return Ok(false);
         }
         Ok(self.find_with_rights(FileTarget::Inode(entry.inode().original())).await?.is_sealed)
+    }
+
+    /// Returns the directories with snapshots below the mirrored directory `top`.
+    async fn roots_below(&self, top: InodeId) -> Result<BTreeSet<InodeId>, ClientError> {
+        let mut roots = self.snapshot_roots().await?;
+        let own_root = roots.iter().find(|root| root.inode == top);
+        let own_name = own_root.and_then(|root| FileName::new(&root.directory).ok());
+        let prefix = own_name.map(|name| name.prefix()).unwrap_or_default();
+
+        roots.retain(|root| root.inode != top && root.directory.starts_with(&prefix));
+        Ok(roots.iter().map(|root| root.inode).collect())
+    }
+
+    /// Returns true if versioning or nested snapshots limit the hard links in a mirrored directory.
+    pub(super) async fn limits_links(&self, top: InodeId) -> Result<bool, ClientError> {
+        Ok(self.show_mirror(FileTarget::Inode(top)).await?.has_versions
+            || !self.roots_below(top).await?.is_empty())
+    }
+
+    /// Moves an entry, but deletes the files at or below it if versioning ties them to their keys.
+    ///
+    /// They stay there as older versions. The caller must copy them to their new names.
+    pub(super) async fn move_without_versions(&self, request: MoveName) -> Result<(), ClientError> {
+        match self.rename(request.clone()).await {
+            Err(error) if error.is_sealed() => {}
+            result => return result.map(drop),
+        }
+
+        match self.find(FileTarget::Path(request.from.clone())).await? {
+            Some(ListEntry::Directory(directory)) => {
+                self.delete_files_below(directory.inode).await?;
+                self.rename(request).await.map(drop)
+            }
+            _ => self.delete(request.from, request.expected).await.map(drop),
+        }
+    }
+
+    /// Deletes all files below a directory, and leaves its subdirectories.
+    async fn delete_files_below(&self, start: InodeId) -> Result<(), ClientError> {
+        let mut request =
+            ListLevel { start, prefix: NameBytes::default(), after: None, limit: DELETED_AT_ONCE };
+
+        loop {
+            let page = self.list_level_page(&request).await?;
+            request.after = page.entries.last().map(ListEntry::text);
+
+            let mut files = Vec::new();
+            for entry in page.entries {
+                match entry {
+                    ListEntry::Directory(directory) => {
+                        Box::pin(self.delete_files_below(directory.inode)).await?;
+                    }
+                    ListEntry::File(file) => {
+                        let path = FilePath::in_directory(start, file.name);
+                        files.push(DeleteFile { path, expected: Some(file.inode) });
+                    }
+                }
+            }
+
+            if !files.is_empty() {
+                self.delete_listed(files).await?;
+            }
+            if !page.more {
+                return Ok(());
+            }
+        }
     }
 }
 
@@ -108,17 +138,7 @@ impl Walk<'_> {
 
     /// Returns the directories with snapshots below the target's root. No round changes this set.
     pub(super) async fn nested_roots(&self) -> Result<&BTreeSet<InodeId>, ClientError> {
-        let list = || async {
-            let mut roots = self.target.snapshot_roots().await?;
-            let own_root = roots.iter().find(|root| root.inode == self.plan.target_root);
-            let own_name = own_root.and_then(|root| FileName::new(&root.directory).ok());
-            let prefix = own_name.map(|name| name.prefix()).unwrap_or_default();
-
-            roots.retain(|root| {
-                root.inode != self.plan.target_root && root.directory.starts_with(&prefix)
-            });
-            Ok::<BTreeSet<_>, ClientError>(roots.iter().map(|root| root.inode).collect())
-        };
+        let list = || self.target.roots_below(self.plan.target_root);
         self.nested_roots.get_or_try_init(list).await
     }
 
@@ -141,18 +161,25 @@ impl Walk<'_> {
             return Ok(false);
         }
 
-        if !region.has_versioning {
-            return Ok(
-                is_in_place || self.region_in_checkpoint(&known_entry.path).await? == region.root
-            );
+        if region.has_versioning
+            && let (ListEntry::File(copy), ListEntry::File(original)) =
+                (&known_entry.copy, goal_entry)
+        {
+            // A version can only stay as it is. If it lacks some of its original's names, new
+            // attributes would not reach these.
+            let has_same_bytes = trace.and_then(|trace| trace.commit) == known_entry.commit;
+            let has_same_attributes = if original.links == 1 {
+                copy.extended.has_same_headers(&original.extended)
+            } else {
+                has_equal_attributes(copy, original)
+            };
+            return Ok(is_in_place && has_same_bytes && has_same_attributes);
         }
 
-        let (ListEntry::File(copy), ListEntry::File(original)) = (&known_entry.copy, goal_entry)
-        else {
-            return Ok(is_in_place);
-        };
-        let has_same_bytes = trace.and_then(|trace| trace.commit) == known_entry.commit;
-        Ok(is_in_place && has_same_bytes && has_same_headers(copy, original))
+        if self.is_split(known_entry, goal_entry).await? {
+            return Ok(false);
+        }
+        Ok(is_in_place || self.region_in_checkpoint(&known_entry.path).await? == region.root)
     }
 
     /// Returns the root of the region that contains the checkpoint's entry at `path`.
@@ -181,12 +208,4 @@ impl Walk<'_> {
         }
         Ok(region_root)
     }
-}
-
-/// Returns true if two files have the same S3 headers and user metadata.
-///
-/// These are part of a version. Tags and permissions can change without a new one.
-pub(super) fn has_same_headers(copy: &FileInfo, original: &FileInfo) -> bool {
-    let is_header = |(name, _): &(&String, &Vec<u8>)| describes_bytes(name);
-    copy.extended.0.iter().filter(is_header).eq(original.extended.0.iter().filter(is_header))
 }

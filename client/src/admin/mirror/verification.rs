@@ -20,6 +20,7 @@ use dfs_core::wire::metadata::{
     AdvanceMirror, FileInfo, ListEntry, ListInSnapshot, MirrorRefusal, OpenInSnapshot, RoundStep,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::cmp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use tokio::sync::Semaphore;
@@ -122,6 +123,8 @@ struct Comparison<'c> {
 /// Maps each hard-linked source inode seen so far to its inode at the target.
 #[derive(Default)]
 struct LinkedFiles {
+    /// True for a site that may have [split](super::links) the other site's hard links.
+    may_split: Sides<bool>,
     copy_of: BTreeMap<InodeId, InodeId>,
     copies: BTreeSet<InodeId>,
 }
@@ -201,7 +204,12 @@ impl Comparison<'_> {
         let mut in_flight = FuturesUnordered::new();
         // `links` remembers the hard-linked inodes seen so far, to check that both sides link the
         // same names.
-        let mut links = LinkedFiles::default();
+        let may_split = at_both(
+            self.trees.source.limits_links(roots.source.inode.original()),
+            self.trees.target.limits_links(roots.target.inode.original()),
+        )
+        .await?;
+        let mut links = LinkedFiles { may_split, ..LinkedFiles::default() };
 
         loop {
             while in_flight.len() < STEPS_IN_FLIGHT
@@ -463,8 +471,11 @@ fn compare_size_and_links(
     target: &FileInfo,
     links: &mut LinkedFiles,
 ) -> Option<MirrorDifference> {
-    let has_other_links = source.links != target.links
-        || (source.links > 1 && !links.add(source.inode, target.inode));
+    let has_other_links = match source.links.cmp(&target.links) {
+        cmp::Ordering::Less => !links.may_split.source,
+        cmp::Ordering::Greater => !links.may_split.target,
+        cmp::Ordering::Equal => source.links > 1 && !links.add(source.inode, target.inode),
+    };
 
     if source.size != target.size {
         Some(MirrorDifference::Bytes)

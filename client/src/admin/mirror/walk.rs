@@ -18,7 +18,8 @@
 use super::MirrorError;
 use super::content::{FileStart, GoalFile};
 use super::directories::{Originals, current_path};
-use super::region::{PendingLinks, Region, is_kept_roots};
+use super::links::PendingLinks;
+use super::region::{Region, is_kept_roots};
 use super::round::{RoundLimits, RoundProgress};
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::Tree;
@@ -43,7 +44,7 @@ const NAMES_IN_FLIGHT: usize = 256;
 /// The memory limit for all transfers together, in bytes.
 pub(super) const TRANSFERS_BYTES_MAX: usize = 256 << 20;
 /// The number of names that one request deletes. Even the longest names fit one log entry.
-const DELETED_AT_ONCE: u32 = 64;
+pub(super) const DELETED_AT_ONCE: u32 = 64;
 /// The number of locks that the hard-linked files share.
 const LINK_LOCKS: usize = 64;
 
@@ -86,6 +87,8 @@ pub(super) struct Walk<'p> {
     /// The top directories of the regions that the walk has entered. They are finished last.
     region_roots: Mutex<Vec<Arc<PlacedDirectory>>>,
     pending_links: Mutex<PendingLinks>,
+    /// In a second pass, the source files whose [other names](super::links) the walk searches for.
+    sought_files: Option<BTreeSet<InodeId>>,
     /// Serializes moves, so that a directory keeps its name between its lookup and its move.
     move_lock: Mutex<()>,
     /// Locks that let only one name of a hard-linked file be copied at a time. Indexed by inode id.
@@ -116,7 +119,7 @@ enum DirectoryOrigin {
     Previous,
     /// This run created it, so it has no old entries.
     Created,
-    /// It was found at its path, and can have any entries.
+    /// It can have any entries: it was found at its path, or has moved without its files.
     Found,
 }
 
@@ -190,6 +193,7 @@ impl<'p> Walk<'p> {
             nested_roots: OnceCell::new(),
             region_roots: Mutex::default(),
             pending_links: Mutex::default(),
+            sought_files: None,
             move_lock: Mutex::default(),
             link_locks: std::array::from_fn(|_| Mutex::default()),
             memory: Semaphore::new(TRANSFERS_BYTES_MAX),
@@ -199,7 +203,25 @@ impl<'p> Walk<'p> {
     /// Changes the target until it equals the source snapshot. Stops at the first error.
     pub async fn run(mut self) -> Result<(), MirrorError> {
         self.originals.load(self.plan.common.is_some()).await?;
+        self.visit_tree().await?;
 
+        let pending_files = self.pending_links.get_mut().files();
+        if !pending_files.is_empty() && self.plan.changed_names.is_some() {
+            self.sought_files = Some(pending_files);
+            self.visit_tree().await?;
+        }
+
+        // Finish inner regions first, because a deletion there can change the enclosing one.
+        let region_roots = std::mem::take(self.region_roots.get_mut());
+        for directory in region_roots.into_iter().rev() {
+            self.remove_work_directory(&directory.region).await?;
+            self.finish_directory(&directory).await?;
+        }
+        self.originals.finish(&self.source, self.plan.goal_root).await
+    }
+
+    /// Makes one pass over the tree, and leaves the work directories in place.
+    async fn visit_tree(&self) -> Result<(), MirrorError> {
         let Some(ListEntry::Directory(original)) =
             self.find_at_source(self.plan.goal_root, None).await?
         else {
@@ -213,7 +235,7 @@ impl<'p> Walk<'p> {
             region: Arc::new(self.open_region(self.plan.target_root).await?),
             origin: DirectoryOrigin::Previous,
         });
-        self.region_roots.lock().await.push(Arc::clone(&root));
+        *self.region_roots.lock().await = vec![Arc::clone(&root)];
 
         // Use a stack, so that the walk is depth-first and only a few pages wait at each level.
         let mut pending = self.first_steps(&root);
@@ -226,24 +248,15 @@ impl<'p> Walk<'p> {
                 in_flight.push(self.run_step(step));
             }
 
-            let Some(next_steps) = in_flight.next().await else { break };
+            let Some(next_steps) = in_flight.next().await else { return Ok(()) };
             pending.extend(next_steps?);
         }
-
-        self.pending_links.lock().await.check()?;
-
-        // Finish inner regions first, because a deletion there can change the enclosing one.
-        let region_roots = std::mem::take(&mut *self.region_roots.lock().await);
-        for directory in region_roots.into_iter().rev() {
-            self.remove_work_directory(&directory.region).await?;
-            self.finish_directory(&directory).await?;
-        }
-        self.originals.finish(&self.source, self.plan.goal_root).await
     }
 
     /// Returns a step for each changed name in a directory, or else the steps that list it.
     fn first_steps(&self, directory: &Arc<PlacedDirectory>) -> Vec<WalkStep> {
         let actions = match (&self.plan.changed_names, directory.origin) {
+            _ if self.sought_files.is_some() => vec![StepAction::ListGoal { after: None }],
             (Some(names), DirectoryOrigin::Previous) => {
                 names.within(&directory.path).cloned().map(StepAction::SyncName).collect()
             }
@@ -336,7 +349,11 @@ impl<'p> Walk<'p> {
             actions.push(StepAction::ListGoal { after: Some(last.text()) });
         }
         for entry in page.entries {
-            actions.push(StepAction::SyncEntry(Box::new(entry)));
+            let is_sought =
+                self.sought_files.as_ref().is_none_or(|files| files.contains(&entry.inode()));
+            if is_sought || is_directory(&entry) {
+                actions.push(StepAction::SyncEntry(Box::new(entry)));
+            }
         }
 
         Ok(steps_in(directory, actions))
@@ -420,19 +437,19 @@ impl<'p> Walk<'p> {
 
         // Free the name if the wrong inode has it.
         if let Some(entry) = &live_entry {
-            // A bucket with versioning cannot give way, so it serves any directory with its name.
-            let must_stay = is_directory(&goal_entry)
-                && self.target.is_versioned_bucket(path.start, entry).await?;
-            if must_stay {
-                known_entry = known_entry.filter(|known| known.live_inode() == entry.inode());
-            }
+            let is_copy = match &known_entry {
+                Some(known_entry) => entry.inode() == known_entry.live_inode(),
+                None => self.try_reuse(region, entry, &goal_entry, trace.as_ref()).await?,
+            };
 
-            let is_copy = must_stay
-                || match &known_entry {
-                    Some(known_entry) => entry.inode() == known_entry.live_inode(),
-                    None => self.try_reuse(region, entry, &goal_entry, trace.as_ref()).await?,
-                };
-            if !is_copy {
+            // A bucket with versioning cannot give way, so it serves any directory with its name.
+            let reuses_bucket = !is_copy
+                && is_directory(&goal_entry)
+                && self.target.is_versioned_bucket(path.start, entry).await?;
+            if reuses_bucket {
+                self.originals.reuse_bucket(goal_entry.inode(), entry.inode()).await?;
+                known_entry = None;
+            } else if !is_copy {
                 self.make_way(region, &path, entry, &goal_entry).await?;
                 live_entry = None;
             }
@@ -440,10 +457,8 @@ impl<'p> Walk<'p> {
 
         match goal_entry {
             ListEntry::File(info) => {
-                if info.links > 1 && known_entry.is_none() && !self.nested_roots().await?.is_empty()
-                {
-                    let name = NameBytes::concat(&[&parent.path, path.name.as_bytes()]);
-                    self.pending_links.lock().await.add(region, &info, name);
+                if template.is_some() {
+                    self.pending_links.lock().await.add(&info);
                 }
 
                 let known_file = known_entry.and_then(KnownEntry::into_file);
@@ -508,16 +523,23 @@ impl<'p> Walk<'p> {
         live_entry: Option<ListEntry>,
     ) -> Result<Vec<WalkStep>, MirrorError> {
         let path_below_root = NameBytes::concat(&[&parent.path, &path.name.prefix()]);
+
+        // With versioning, a directory loses its files when it or one of its ancestors moves.
+        let has_its_files = known_entry.as_ref().is_some_and(|entry| {
+            let has_moved = parent.origin != DirectoryOrigin::Previous
+                || entry.path.prefix() != path_below_root;
+            !(has_moved && parent.region.has_versioning)
+        });
         let mut origin =
-            if known_entry.is_some() { DirectoryOrigin::Previous } else { DirectoryOrigin::Found };
+            if has_its_files { DirectoryOrigin::Previous } else { DirectoryOrigin::Found };
 
         let live_inode = if let Some(entry) = live_entry {
             entry.inode()
         } else if let Some(known_entry) = known_entry {
-            self.move_directory(known_entry.live_inode(), path).await?;
+            self.move_directory(&parent.region, known_entry.live_inode(), path).await?;
             known_entry.live_inode()
-        } else if !parent.region.has_versioning
-            && let Some(copy) = self.move_marked_copy(original.inode, &path).await?
+        } else if let Some(copy) =
+            self.move_marked_copy(&parent.region, original.inode, &path).await?
         {
             copy
         } else {
@@ -558,12 +580,13 @@ impl<'p> Walk<'p> {
     /// In a resync, moves the copy of `original` to `path` if it has grants or a quota.
     async fn move_marked_copy(
         &self,
+        region: &Region,
         original: InodeId,
         path: &FilePath,
     ) -> Result<Option<InodeId>, MirrorError> {
         let Some(copy) = self.originals.marked_copy_of(original) else { return Ok(None) };
 
-        match self.move_directory(copy, path.clone()).await {
+        match self.move_directory(region, copy, path.clone()).await {
             Ok(()) => Ok(Some(copy)),
             // Copy a directory again if its paths are too long to move it, or if it is in another
             // region.
@@ -581,7 +604,7 @@ impl<'p> Walk<'p> {
     }
 
     /// Looks up `name` below `start` in a source snapshot. `None` looks up `start` itself.
-    async fn find_at_source(
+    pub async fn find_at_source(
         &self,
         start: Revision,
         name: Option<FileName>,
@@ -683,10 +706,8 @@ impl<'p> Walk<'p> {
     ) -> Result<(), MirrorError> {
         if self.target.is_versioned_bucket(path.start, entry).await? {
             self.remove_entries(entry.inode()).await?;
-        } else if !region.has_versioning {
+        } else if !region.has_versioning || is_directory(entry) {
             self.move_aside(region, path, entry.inode()).await?;
-        } else if is_directory(entry) {
-            self.remove_recursively(path.clone(), entry.inode()).await?;
         } else {
             self.target.delete(path.clone(), Some(entry.inode())).await?;
         }
@@ -711,10 +732,8 @@ impl<'p> Walk<'p> {
         if current_inode != Some(inode) {
             return Ok(());
         }
-        let result = self
-            .target
-            .rename(MoveName { from: from.clone(), to, replaces: false, expected: Some(inode) })
-            .await;
+        let request = MoveName { from: from.clone(), to, replaces: false, expected: Some(inode) };
+        let result = self.rename(region, request).await;
         drop(guard);
 
         // The move fails if it makes the paths below a directory too long. If the source has
@@ -789,11 +808,25 @@ impl<'p> Walk<'p> {
     ///
     /// This cannot form a cycle, because all directories above `to` are already at their final
     /// paths.
-    async fn move_directory(&self, inode: InodeId, to: FilePath) -> Result<(), MirrorError> {
+    async fn move_directory(
+        &self,
+        region: &Region,
+        inode: InodeId,
+        to: FilePath,
+    ) -> Result<(), MirrorError> {
         let _guard = self.move_lock.lock().await;
         let from = current_path(&self.target, inode).await?.ok_or(MirrorError::Differs)?;
-        self.target.rename(MoveName { from, to, replaces: false, expected: Some(inode) }).await?;
-        Ok(())
+        let request = MoveName { from, to, replaces: false, expected: Some(inode) };
+        Ok(self.rename(region, request).await?)
+    }
+
+    /// Moves an entry that is not at its final path. The caller must hold `move_lock`.
+    async fn rename(&self, region: &Region, request: MoveName) -> Result<(), ClientError> {
+        if region.has_versioning {
+            Box::pin(self.target.move_without_versions(request)).await
+        } else {
+            self.target.rename(request).await.map(drop)
+        }
     }
 
     /// Gives a directory the attributes of its original, unless it already has them.

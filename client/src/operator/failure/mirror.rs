@@ -51,7 +51,6 @@ impl From<MirrorError> for Failure {
                 Failure { message, ..Failure::from(error).hint(hint) }
             }
             MirrorError::NoCommonSnapshot | MirrorError::Differs => refused(RESYNC),
-            MirrorError::ForbiddenLink => refused("replace the link with a copy at the source"),
             MirrorError::OtherSource => refused(
                 "to follow a source that was made again, run `dfs-cli mirror resync DIRECTORY \
                  --from INVITATION`",

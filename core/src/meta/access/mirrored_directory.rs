@@ -2,7 +2,7 @@
 //!
 //! The mirror's user has no `manage`, so it cannot set a grant or a quota. See ADR 0101.
 
-use super::{Access, bucket};
+use super::{Access, bucket, bucket_setting};
 use crate::encoding;
 use crate::format::Behaviour;
 use crate::id::InodeId;
@@ -10,15 +10,15 @@ use crate::limit::{DIRECTORY_PAIRS_MAX, LIST_PAGE_MAX};
 use crate::meta::cluster::upgrade;
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::past_view::Snapshot;
-use crate::meta::inode::{account, fence, mark};
+use crate::meta::inode::{account, fence, grants, mark};
 use crate::meta::record::{EntryTarget, OriginalRecord};
 use crate::meta::state::{ACCOUNTS, BUCKETS, GRANTS, ORIGINALS, QUOTAS, ROOTS, Transaction};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::meta::tree::deleted_settings;
 use crate::meta::tree::path::{self, NameLookup};
 use crate::model::{
-    DeletedSettings, DirectoryPair, FilePath, FileTarget, MakeLink, MirrorRefusal, RecordOriginals,
-    RemoveBucket, Right, TargetRole,
+    BucketChange, ChangeBucket, DeletedSettings, DirectoryPair, FilePath, FileTarget, MakeLink,
+    MirrorRefusal, RecordOriginals, RemoveBucket, Right, Rights, TargetRole,
 };
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
@@ -47,7 +47,33 @@ pub fn record_originals(
         if !is_in_round {
             return Err(MirrorRefusal::Superseded.into());
         }
+
+        if request.reuses_buckets {
+            withdraw_grants(tx, request.root, copy)?;
+        }
         tx.put(ORIGINALS, copy, &OriginalRecord { source, added, inode: original });
+    }
+    Ok(())
+}
+
+/// Ends the policy and the grants of a bucket below the target `root`, as its deletion would.
+fn withdraw_grants(
+    tx: &mut Transaction<'_>,
+    root: InodeId,
+    bucket: InodeId,
+) -> Result<(), MetadataError> {
+    if bucket == root {
+        return Err(Refusal::Malformed.into());
+    }
+    bucket_setting::change(tx, &ChangeBucket { bucket, change: BucketChange::Policy(None) })?;
+
+    // A resumed round repeats the request, which must not overwrite the record.
+    let old_grants = grants::on(&tx.state, bucket)?.0;
+    if !old_grants.is_empty() {
+        deleted_settings::record(tx, bucket)?;
+    }
+    for principal in old_grants.keys() {
+        grants::set(tx, bucket, principal, Rights::NONE)?;
     }
     Ok(())
 }

@@ -3,9 +3,9 @@
 //! In a bucket with versioning, files are *sealed*: they cannot be edited, linked or moved. So each
 //! has one name, and keeps it until it is deleted or replaced.
 
-use super::{description, fence, inodes, mark};
+use super::{description, fence, inodes, mark, usage};
 use crate::id::InodeId;
-use crate::meta::record::{InodePlace, InodeRecord, MarkedDirectories};
+use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, MarkedDirectories};
 use crate::meta::state::{BUCKETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{BucketInfo, BucketRefusal, ObjectLock, Versioning};
@@ -28,15 +28,24 @@ pub fn versioned_among(
 }
 
 /// Returns the bucket at or above a directory, if that bucket has versioning.
+///
+/// For a mirror round, suspended versioning counts as enabled, so that it replaces no null version.
 pub fn versioned_above(
     tx: &Transaction<'_>,
     directory: InodeId,
 ) -> Result<Option<BucketInfo>, StateError> {
     if tx.counters.versioned_buckets == 0 {
-        Ok(None)
-    } else {
-        versioned_among(&tx.state, &mark::above(&tx.state, directory)?)
+        return Ok(None);
     }
+
+    let mut bucket = versioned_among(&tx.state, &mark::above(&tx.state, directory)?)?;
+    if let Some(bucket) = &mut bucket
+        && bucket.versioning == Versioning::Suspended
+        && fence::is_round_in(tx, directory, directory)?
+    {
+        bucket.versioning = Versioning::Enabled;
+    }
+    Ok(bucket)
 }
 
 /// Returns true if the request is from a mirror round, and `directory` is in its work directory.
@@ -78,6 +87,28 @@ pub fn check_open(tx: &Transaction<'_>, directory: InodeId) -> Result<(), Metada
     } else {
         Ok(())
     }
+}
+
+/// Fails with [`BucketRefusal::Sealed`] for a move into, out of or within a bucket with versioning.
+///
+/// Within such a bucket, a mirror round may move a directory that has no files below it. No version
+/// changes its key, and the directory keeps its grants, its quota and its snapshots.
+pub fn check_move(
+    tx: &Transaction<'_>,
+    moved: EntryTarget,
+    from: InodeId,
+    to: InodeId,
+) -> Result<(), MetadataError> {
+    let bucket = versioned_above(tx, from)?;
+    if bucket.is_none() {
+        return check_open(tx, to);
+    }
+
+    let is_exempt = matches!(moved, EntryTarget::Directory(_))
+        && fence::is_round_in(tx, from, to)?
+        && versioned_above(tx, to)? == bucket
+        && usage::of_tree(&tx.state, moved.inode())?.files == 0;
+    if is_exempt { Ok(()) } else { Err(BucketRefusal::Sealed.into()) }
 }
 
 /// Fails with [`BucketRefusal::Sealed`] if S3 semantics make a file immutable ("sealed").

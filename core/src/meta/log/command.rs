@@ -521,7 +521,7 @@ impl fmt::Display for Command {
             Command::SetMirroredFacts(request) => {
                 write!(f, "set the mirrored facts of inode {}", request.inode)
             }
-            Command::RecordOriginals(RecordOriginals { root, pairs }) => {
+            Command::RecordOriginals(RecordOriginals { root, pairs, .. }) => {
                 write!(f, "record {} originals in the mirror of inode {root}", pairs.len())
             }
             Command::RecordSetup(RecordSetup { root, entries, .. }) => {

@@ -10,15 +10,15 @@ use super::{catalog, checkpoint, role, root};
 use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{HELD_MIRROR_SNAPSHOTS_MAX, MIRROR_SNAPSHOTS_MAX};
-use crate::meta::inode::{facts, fence, inodes, quota};
-use crate::meta::record::InodeBody;
+use crate::meta::inode::{bucket, facts, fence, inodes, quota};
+use crate::meta::record::{InodeBody, InodeRecord};
 use crate::meta::state::{ENTRIES, ROOTS, Transaction};
 use crate::meta::table::MetadataError;
-use crate::meta::tree::path;
+use crate::meta::tree::{object, path};
 use crate::model::{
-    AdvanceMirror, Digests, FileTarget, Mirror, MirrorCheckpoint, MirrorGoal, MirrorRefusal,
-    MirrorRole, MirrorRound, MirrorVerdict, RoundStep, SetMirroredFacts, SnapshotAuthor,
-    SnapshotInfo, TakeMirrorSnapshot, TargetRole,
+    AdvanceMirror, BucketRefusal, Digests, FileTarget, Mirror, MirrorCheckpoint, MirrorGoal,
+    MirrorRefusal, MirrorRole, MirrorRound, MirrorVerdict, RoundStep, SetMirroredFacts,
+    SnapshotAuthor, SnapshotInfo, TakeMirrorSnapshot, TargetRole,
 };
 use crate::refusal::Refusal;
 use std::collections::BTreeSet;
@@ -214,6 +214,7 @@ pub fn set_facts(
         return Err(Refusal::Malformed.into());
     }
     facts::check_size(tx, &request.extended)?;
+    check_version_unchanged(tx, directory, &record, request)?;
 
     record.attributes = request.attributes;
     record.extended = request.extended.clone();
@@ -233,4 +234,25 @@ pub fn set_facts(
 
     record.touch(tx.request.time);
     Ok(inodes::put(tx, id, &record)?)
+}
+
+/// Refuses new headers or digests for an object version, unless the open round has created it.
+fn check_version_unchanged(
+    tx: &Transaction<'_>,
+    directory: InodeId,
+    file: &InodeRecord,
+    request: &SetMirroredFacts,
+) -> Result<(), MetadataError> {
+    let Some(version) = file.version() else { return Ok(()) };
+    if bucket::versioning_of(tx, directory, file)?.is_none() {
+        return Ok(());
+    }
+
+    let round = fence::target_above(&tx.state, directory)?.and_then(|(_, target)| target.round);
+    let is_new = round.is_some_and(|round| version.commit >= round.first_commit);
+
+    let old_digests = object::digests_of(request.inode, version);
+    let is_unchanged = file.extended.has_same_headers(&request.extended)
+        && request.digests.as_ref().is_none_or(|digests| *digests == old_digests);
+    if is_new || is_unchanged { Ok(()) } else { Err(BucketRefusal::Sealed.into()) }
 }

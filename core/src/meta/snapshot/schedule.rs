@@ -8,11 +8,12 @@ use super::{catalog, checkpoint, root};
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::{SCHEDULED_SNAPSHOTS_MAX, SNAPSHOTS_MAX};
-use crate::meta::cluster::query;
+use crate::meta::cluster::{query, upgrade};
 use crate::meta::inode::{fence, past, usage};
 use crate::meta::record::RootRecord;
 use crate::meta::state::{ROOTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::meta::tree::kept_root;
 use crate::model::{
     SetSnapshotSchedule, SnapshotAuthor, SnapshotEvent, SnapshotInfo, SnapshotRefusal,
 };
@@ -67,7 +68,7 @@ pub fn run(
     let now = tx.counters.time;
     let wall_time = tx.request.received;
 
-    if is_due(&record, now, wall_time) && !fence::is_incomplete(&tx.state, root)? {
+    if is_due(&record, now, wall_time) && !is_paused(&tx.state, root)? {
         let mut name_time = wall_time;
         // If the name is taken, the clock has gone back. Use the next free second.
         while catalog::find(&tx.state, root, &SnapshotInfo::name_at(name_time))?.is_some() {
@@ -113,7 +114,9 @@ pub fn run_below(tx: &mut Transaction<'_>, target: InodeId) -> Result<(), Metada
         && let Some((root, record)) = roots.next(&tx.state)?
     {
         let is_unused = root::is_unused(&tx.state, root, &record)?;
-        let has_work = is_unused || is_due(&record, tx.counters.time, tx.request.received);
+        let needs_snapshot =
+            is_due(&record, tx.counters.time, tx.request.received) && !is_paused(&tx.state, root)?;
+        let has_work = is_unused || needs_snapshot;
         if !has_work || root == target || !past::find_roots(&tx.state, root)?.contains(&target) {
             continue;
         }
@@ -145,7 +148,7 @@ pub fn due_schedules(
             now.since(record.since) >= UNUSED_ROOT_KEPT && root::is_unused(view, root, &record)?;
         let has_expired_snapshots = !expired(view, &record)?.is_empty()
             || !checkpoint::expired(view, root, now)?.is_empty();
-        let needs_snapshot = is_due(&record, now, wall_time) && !fence::is_incomplete(view, root)?;
+        let needs_snapshot = is_due(&record, now, wall_time) && !is_paused(view, root)?;
         if is_abandoned || needs_snapshot || has_expired_snapshots {
             commands.push(RunSchedule { root });
         }
@@ -163,16 +166,28 @@ pub fn late_schedules(view: &dyn StateReader) -> Result<u64, StateError> {
     let mut late_count = 0;
 
     while let Some((root, record)) = roots.next(view)? {
-        // Count a mirror target only while it is fully synced. During a sync round it takes no
-        // snapshots, and its lag is reported separately.
         if let Some((shortest_tier, _)) = record.schedule.tiers().next()
             && now.since(record.since) > shortest_tier.length() + LATE_AFTER
-            && !fence::is_incomplete(view, root)?
+            && !is_paused(view, root)?
         {
             late_count += 1;
         }
     }
     Ok(late_count)
+}
+
+/// Returns true if a mirror keeps a directory's schedule from taking snapshots.
+///
+/// During a round, a snapshot could show half of it. If a round has deleted the directory, empty
+/// snapshots would push out those for which it is kept.
+fn is_paused(view: &dyn StateReader, root: InodeId) -> Result<bool, StateError> {
+    if fence::is_incomplete(view, root)? {
+        return Ok(true);
+    }
+
+    Ok(upgrade::format_level(view)?.has(Behaviour::TargetsKeepHistory)
+        && usage::of_tree(view, root)?.files == 0
+        && kept_root::is_kept(view, root)?)
 }
 
 /// Returns true if a directory's schedule should take a snapshot now.

@@ -9,9 +9,9 @@ use crate::limit::DELETED_SETTINGS_MAX;
 use crate::meta::inode::past_file::{PastFile, prefix_of};
 use crate::meta::inode::past_view::Snapshot;
 use crate::meta::inode::{account, fence, grants, past};
-use crate::meta::state::{DELETED_SETTINGS, QUOTAS, Transaction, USERS};
+use crate::meta::state::{BUCKETS, DELETED_SETTINGS, QUOTAS, Transaction, USERS};
 use crate::meta::table::{StateError, StateReader};
-use crate::model::{DeletedSettings, Principal, Quota};
+use crate::model::{DeletedSettings, Principal, Quota, Versioning};
 use crate::name::NameBytes;
 
 /// Records the settings of a directory that is about to be removed, if a round removes it.
@@ -59,7 +59,10 @@ pub fn record(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateE
 pub fn all(view: &dyn StateReader, root: InodeId) -> Result<Vec<DeletedSettings>, StateError> {
     let mut records = Vec::new();
     for record in stored(view, root)? {
+        // A deleted directory stays in the tree if it has versions or snapshots.
+        let bucket = BUCKETS.get(view, record.directory)?;
         if !account::is_linked(view, record.directory)?
+            || bucket.is_some_and(|bucket| bucket.versioning != Versioning::Off)
             || kept_root::is_kept(view, record.directory)?
         {
             records.push(record);

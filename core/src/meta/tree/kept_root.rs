@@ -11,12 +11,10 @@ use crate::limit::COMPONENT_BYTES_MAX;
 use crate::meta::inode::past_file::prefix_of;
 use crate::meta::inode::past_view::{PastView, Snapshot};
 use crate::meta::inode::{fence, inodes, past};
-use crate::meta::record::{EntryTarget, InodeBody, InodePlace, Link, RootRecord};
-use crate::meta::state::{ROOTS, Transaction};
+use crate::meta::record::{EntryTarget, InodeBody, InodePlace, Link};
+use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{
-    FileAttributes, FilePath, KEPT_ROOTS_DIRECTORY, MakeDirectory, Parents, SnapshotSchedule,
-};
+use crate::model::{FileAttributes, FilePath, KEPT_ROOTS_DIRECTORY, MakeDirectory, Parents};
 use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
 
@@ -51,7 +49,7 @@ pub fn keep(tx: &mut Transaction<'_>, link: &Link, id: InodeId) -> Result<bool, 
     policy::detach(tx, target)?;
     deleted_settings::record(tx, id)?;
 
-    // An ordinary move would be refused in a bucket with versioning, and its bounds on path lengths
+    // An ordinary move could not leave a bucket with versioning, and its bounds on path lengths
     // would still count the deleted entries.
     entries::remove(tx, link, target, Parents::Existing)?;
     let (mut record, mut state) = inodes::referred_directory(&tx.state, id)?;
@@ -65,11 +63,6 @@ pub fn keep(tx: &mut Transaction<'_>, link: &Link, id: InodeId) -> Result<bool, 
     record.body = InodeBody::Directory(state);
     inodes::stamp_name(tx, &mut record);
     inodes::put(tx, id, &record)?;
-
-    // End the schedule. It would replace the snapshots with those of an empty directory.
-    if let Some(root) = tx.get(ROOTS, id)? {
-        tx.put(ROOTS, id, &RootRecord { schedule: SnapshotSchedule::default(), ..root });
-    }
     Ok(true)
 }
 

@@ -121,9 +121,7 @@ fn relink(
     }
 
     let new = entries::add(tx, to, target, record.directory())?;
-    // Nothing can move into, out of or within a bucket with versioning.
-    bucket::check_open(tx, old.directory)?;
-    bucket::check_open(tx, new.directory)?;
+    bucket::check_move(tx, target, old.directory, new.directory)?;
 
     // The inode stores its first link. Further links are in the link table.
     match &mut record.place {

@@ -1,7 +1,7 @@
 //! Deletes the source snapshot that a mirror's next round would start from.
 //!
 //! The round must fail, even though the source has a newer snapshot.
-//! The same sites then run the steps of `marks`.
+//! The same sites then run the steps of `reader` and `marks`.
 
 use super::site::{self, Direction, Site};
 use super::{SHOWS_FAULTS, run_round, tree};
@@ -56,6 +56,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     round().await?;
     world.tally().checked(SHOWS_FAULTS, 1);
 
+    Box::pin(super::reader::check(&direction)).await?;
     Box::pin(super::marks::check(&direction)).await?;
     site::end(source, target, source_cluster, target_cluster, tasks_before).await
 }

@@ -37,6 +37,17 @@ fn files_of(page: KeyPage<ObjectSummary>) -> Vec<String> {
     page.items.into_iter().filter_map(describe).collect()
 }
 
+/// Returns a target that is the bucket `pics`, the session of its open round, and all its keys.
+fn with_versioning(versioning: Versioning) -> (Machine, SessionId, KeySelection) {
+    let mut machine = with_target();
+    let session = machine.begin(goal(2)).unwrap();
+    let keys = machine.serve_target();
+
+    let change = BucketChange::Versioning(versioning);
+    machine.once(ChangeBucket { bucket: keys.bucket, change }).unwrap();
+    (machine, session, keys)
+}
+
 /// Returns a former source that has become a target. Its directory `r/d` has the snapshot `monday`.
 fn with_nested_root() -> Machine {
     let mut machine = with_source();
@@ -67,11 +78,7 @@ fn s3_shows_the_checkpoint_until_the_round_is_complete() {
 
 #[test]
 fn a_round_adds_versions_but_none_for_its_work_files() {
-    let mut machine = with_target();
-    let session = machine.begin(goal(2)).unwrap();
-    let keys = machine.serve_target();
-    let change = BucketChange::Versioning(Versioning::Enabled);
-    machine.once(ChangeBucket { bucket: keys.bucket, change }).unwrap();
+    let (mut machine, session, keys) = with_versioning(Versioning::Enabled);
     let list = ListVersions { keys, after: None };
     let work_path = format!("pics/{}/new", goal(2).work_directory());
 
@@ -113,4 +120,105 @@ fn a_nested_root_gets_no_snapshot_of_half_a_round_and_no_mirror() {
     assert_eq!(machine.take_snapshot("r/d", "half"), refused(RoundOpen));
     machine.step(session, RoundStep::Complete).unwrap();
     machine.take_snapshot("r/d", "whole").unwrap();
+}
+
+#[test]
+fn a_round_keeps_the_null_version_while_versioning_is_suspended() {
+    let (mut machine, session, keys) = with_versioning(Versioning::Suspended);
+    machine.in_session(session, |machine| {
+        machine.send(new_file("pics/d/a", Expect::Any, 5)).unwrap();
+        machine.remove("pics/d/a");
+    });
+
+    let versions = machine.access().list_versions(&ListVersions { keys, after: None }).unwrap();
+    assert_eq!(files_of(versions), ["d/a 0", "d/a 5", "d/a 30"]);
+}
+
+#[test]
+fn a_round_sets_headers_and_digests_only_on_its_own_versions() {
+    let (mut machine, session, _) = with_versioning(Versioning::Enabled);
+    let set_facts = |machine: &mut Machine, attribute: &str, digests: Option<Digests>| {
+        let FileInfo { inode, attributes, mut extended, .. } =
+            machine.access().stat(&by_name("pics/d/a")).unwrap();
+        extended.0.insert(attribute.to_owned(), vec![1]);
+        machine.once(SetMirroredFacts { inode, attributes, extended, digests, is_kept: true })
+    };
+    let digests = Some(Digests { etag: Etag::EMPTY, checksum: None });
+
+    machine.in_session(session, |machine| {
+        let sealed = Err(BucketRefusal::Sealed.into());
+        assert_eq!(set_facts(machine, "user.s3.meta.key", None), sealed);
+        assert_eq!(set_facts(machine, "user.s3.tag.team", digests.clone()), sealed);
+        set_facts(machine, "user.s3.tag.team", None).unwrap();
+
+        machine.send(new_file("pics/d/a", Expect::Any, 5)).unwrap();
+        set_facts(machine, "user.s3.meta.key", digests).unwrap();
+    });
+}
+
+#[test]
+fn a_round_moves_a_directory_but_no_version() {
+    let (mut machine, session, _) = with_versioning(Versioning::Enabled);
+
+    machine.in_session(session, |machine| {
+        let sealed = Some(BucketRefusal::Sealed.into());
+        assert_eq!(machine.rename(21, "pics/d/a", "pics/b").err(), sealed);
+        assert_eq!(machine.rename(22, "pics/d", "pics/e").err(), sealed);
+
+        machine.remove("pics/d/a");
+        machine.rename(23, "pics/d", "pics/e").unwrap();
+    });
+}
+
+#[test]
+fn the_schedule_of_a_nested_root_pauses_while_it_is_deleted() {
+    let mut machine = with_nested_root();
+    let kept_path = format!("r/{KEPT_ROOTS_DIRECTORY}/d-{}", machine.inode("r/d"));
+    let schedule = SnapshotSchedule { hourly: 5, ..SnapshotSchedule::default() };
+    machine.once(SetSnapshotSchedule { directory: by_name("r/d"), schedule }).unwrap();
+    machine.run_round(goal(2), |_| ()).unwrap();
+    assert_eq!(machine.snapshot_names("r/d").len(), 2);
+
+    machine.wait(2 * HOUR_MS);
+    let delete = |machine: &mut Machine| {
+        machine.remove("r/d/a");
+        machine.remove_directory(21, "r/d", false).unwrap();
+    };
+    machine.run_round(goal(3), delete).unwrap();
+    assert_eq!(machine.snapshot_names(&kept_path).len(), 2);
+
+    let put_back = |machine: &mut Machine| {
+        machine.rename(22, &kept_path, "r/d").unwrap();
+    };
+    machine.run_round(goal(4), put_back).unwrap();
+    assert_eq!(machine.snapshot_names("r/d").len(), 3);
+}
+
+#[test]
+fn a_bucket_loses_its_grants_when_a_round_reuses_it() {
+    let mut machine = with_root("list,read,write");
+    let bucket = machine.serve_target().bucket;
+    let change = BucketChange::Versioning(Versioning::Enabled);
+    machine.once(ChangeBucket { bucket, change }).unwrap();
+    machine.grant("pics", user("bob"), "read").unwrap();
+
+    let root = InodeId::ROOT;
+    let change = add(None, Some("before"));
+    machine.once(ChangeMirror { directory: FileTarget::Inode(root), change }).unwrap();
+    let session = machine.open_session();
+    machine.in_session(session, |machine| {
+        let step = RoundStep::Begin { from: None, goal: goal(1) };
+        machine.once(AdvanceMirror { directory: FileTarget::Inode(root), step }).unwrap();
+
+        // A resumed round repeats the request.
+        for _ in 0..2 {
+            let pairs = vec![DirectoryPair { original: InodeId(9), copy: bucket }];
+            machine.once(RecordOriginals { root, pairs, reuses_buckets: true }).unwrap();
+        }
+    });
+
+    assert!(machine.access().show_bucket(&ShowBucket { bucket }).unwrap().acl.is_empty());
+    let request = ListDeletedSettings { root, after: None };
+    let offers = machine.access().list_deleted_settings(&request).unwrap();
+    assert!(offers[0].grants.contains_key(&user("bob")));
 }

@@ -43,11 +43,20 @@ pub struct Secret {
 struct SecretCopy {
     /// The digest of the Secret's text.
     version: String,
+    /// The parsed Secret.
+    original: ClusterFile,
     path: PathBuf,
     client: Client,
     /// Owns the client's tasks. If one fails, the next call gets a new client, and the process
     /// continues.
     scope: Scope,
+}
+
+impl SecretCopy {
+    /// Returns false if a mount wrote the old key back, because it was saving the file just then.
+    fn has_original_key(&self) -> bool {
+        ClusterFile::find(&self.path).is_ok_and(|file| file.key == self.original.key)
+    }
 }
 
 impl Secret {
@@ -95,7 +104,9 @@ impl Secret {
 
         // Reuse the client, unless the Secret has changed or one of the client's tasks has failed.
         let current_copy = self.current_copy.lock().clone();
-        if let Some(copy) = current_copy.as_ref().filter(|copy| copy.version == version) {
+        if let Some(copy) = current_copy.as_ref().filter(|copy| copy.version == version)
+            && copy.has_original_key()
+        {
             match copy.scope.failure() {
                 None => return Ok((copy.path.clone(), copy.client.clone())),
                 Some(failure) => tracing::warn!(reason = %failure, "replacing a failed client"),
@@ -121,8 +132,13 @@ impl Secret {
             ClientSettings { operation_timeout: OPERATION_TIMEOUT, ..ClientSettings::default() };
         let client =
             Client::from_file(&self.world.with_scope(scope.clone()), &copy_path, settings)?;
-        *self.current_copy.lock() =
-            Some(SecretCopy { version, path: copy_path.clone(), client: client.clone(), scope });
+        *self.current_copy.lock() = Some(SecretCopy {
+            version,
+            original: file,
+            path: copy_path.clone(),
+            client: client.clone(),
+            scope,
+        });
         Ok((copy_path, client))
     }
 

@@ -69,6 +69,7 @@ async fn reload_periodically(
         sleep(RELOAD_INTERVAL).await;
         let store = store.clone();
         let Ok(outcome) = world.scope.blocking(move || store.load()).await else { continue };
+        let old_key = identity.key_id();
         let renewal = outcome.and_then(|candidate| {
             let is_new = candidate.chain() != stored_chain
                 && identity.renew(&candidate, world.wall_clock.now())?;
@@ -77,6 +78,9 @@ async fn reload_periodically(
         });
 
         match renewal {
+            Ok(true) if identity.key_id() != old_key => {
+                tracing::info!("using the renewed certificate and its new key");
+            }
             Ok(true) => tracing::info!("using the renewed certificate"),
             Ok(false) => {}
             Err(error) => failure = Some(format!("keeping the present certificate: {error}")),

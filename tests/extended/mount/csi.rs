@@ -411,9 +411,8 @@ fn a_running_volume_gets_a_new_key_and_is_not_full_while_a_node_is_offline() {
     let old_key = kubelet.path("old.toml");
     fs::copy(kubelet.path("dfs-csi-mounter"), &old_key).unwrap();
     kubelet.apply_secrets();
-    // Both the mounter and the mount log to this file, but only the mount reloads its key.
     wait_until("the mount has the new key", || {
-        fs::read_to_string(kubelet.path("log")).unwrap().contains("using the renewed certificate")
+        fs::read_to_string(kubelet.path("log")).unwrap().contains("and its new key")
     });
     kubelet.cluster.run(&["certs", "revoke", old_key.to_str().unwrap()]).succeeds();
     open_file.write_all(b"x").and_then(|()| open_file.sync_all()).unwrap();

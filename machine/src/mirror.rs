@@ -12,6 +12,7 @@ pub use tree::{Connector, SupervisedMirror};
 
 use crate::directory::MachineDirectory;
 use crate::join::{existing_client_key, join_user};
+use crate::system::Lock;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::mirror_name;
 use dfs_client::{
@@ -47,6 +48,8 @@ pub struct InvitedSource {
     /// It has a temporary name until the mirror is added, so that a refused command can be
     /// repeated.
     path: PathBuf,
+    /// The machine's lock, which keeps other commands from using the same temporary name.
+    _lock: Lock,
     /// The status of the source directory.
     pub status: MirrorStatus,
 }
@@ -172,6 +175,7 @@ impl<'m> MachineMirror<'m> {
             ));
         }
 
+        let lock = self.machine.lock().await?;
         let path = self.machine.path(format!("mirror-{}-{user}.toml", invitation.cluster));
         // If another mirror on this machine already connects as this user, copy its client file to
         // reuse the key. The source cluster accepts a used invitation again if it comes with the
@@ -211,11 +215,14 @@ impl<'m> MachineMirror<'m> {
             .iter()
             .position(|status| status.directory.as_deref() == Some(preferred_name))
         {
-            Some(index) => {
-                Ok(InvitedSource { client, path, status: candidates.swap_remove(index) })
-            }
+            Some(index) => Ok(InvitedSource {
+                client,
+                path,
+                _lock: lock,
+                status: candidates.swap_remove(index),
+            }),
             None if candidates.len() == 1 && name.is_none() => {
-                Ok(InvitedSource { client, path, status: candidates.swap_remove(0) })
+                Ok(InvitedSource { client, path, _lock: lock, status: candidates.swap_remove(0) })
             }
             None if names.is_empty() => {
                 Err(wrong_invitation(&format!("{user} may mirror no directory of that cluster")))
@@ -284,7 +291,6 @@ impl<'m> MachineMirror<'m> {
         let uses = 1;
         let invitation = self.admin.joining().invite(role, uses, OWN_INVITATION_VALIDITY).await?;
 
-        let _lock = self.machine.lock().await?;
         let target_file = self.machine.mirror_file(root, TARGET);
         // Discard old client files that are damaged or belong to a different cluster or user.
         if existing_client_key(&target_file, &invitation).is_err() {

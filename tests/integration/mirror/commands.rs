@@ -176,11 +176,13 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
 fn a_mirror_that_cannot_go_on_says_what_to_do_and_that_helps() {
     let [source, target] = two_clusters();
     source.put("projects/a", &bytes(1000, 1));
-    let add = |site| {
-        run(&target, &format!("mirror add projects --from {} --every 1s", allow(&source, site)))
-            .succeeds()
-    };
-    add("site-b");
+
+    // Two commands on one machine do not disturb each other.
+    let line = format!("mirror add projects --from {} --every 1s", allow(&source, "site-b"));
+    std::thread::scope(|scope| {
+        scope.spawn(|| run(&target, &line).succeeds());
+        run(&target, &line).succeeds();
+    });
     wait_for_file(&target, "a");
 
     // The target exceeds its quota.
@@ -201,7 +203,8 @@ fn a_mirror_that_cannot_go_on_says_what_to_do_and_that_helps() {
     run(&source, "users remove site-b --yes").succeeds();
     wait_for_failure(&target, "dfs-cli mirror allow");
     source.put("projects/c", &bytes(1000, 3));
-    add("site-c");
+    run(&target, &format!("mirror add projects --from {} --every 1s", allow(&source, "site-c")))
+        .succeeds();
     wait_for_file(&target, "c");
 
     // The source removes the mirror, and allows it again.

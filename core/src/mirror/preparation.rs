@@ -291,6 +291,13 @@ impl Planner<'_> {
             prepared_after = grant_of(&key, kept_rights | missing_rights);
             item = grant;
         } else if let Some(old_item) = self.target.get(&key) {
+            // Two users can have the same name and no uid, and still be different people.
+            if let SetupItem::User { user, .. } = &item
+                && let Err(conflict) = self.identities.check(&Principal::User(user.clone()))
+            {
+                self.plan.refused.push((item, conflict));
+                return;
+            }
             if *old_item == item || matches!(item, SetupItem::Bucket { owner: None, .. }) {
                 return;
             }

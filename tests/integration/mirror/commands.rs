@@ -62,6 +62,13 @@ fn prepare_follows_the_source(source: &Cluster, target: &Cluster) {
     let plan = run(target, "mirror prepare projects --yes").succeeds().stdout;
     assert!(plan.contains("withdraw   grant of list,read,write,manage to user ann"), "{plan}");
     assert_eq!(status(target)["setup_differences"], 0);
+
+    // An invitation reserves an administrator's name, so that the source cannot disable it.
+    run(target, "invite admin carol").succeeds();
+    run(source, "users add carol --no-home --no-file").succeeds();
+    run(source, "groups add lab carol").succeeds();
+    wait_for_plan("refused    user carol");
+    run(source, "users remove carol --yes").succeeds();
 }
 
 /// Gives a stopped mirror a certificate for its source that expires soon. Returns that file's path.

@@ -71,10 +71,16 @@ const NOT_COPIED: [&str; 5] = [
 impl From<&Preparation> for PreparationReport {
     fn from(Preparation { facts, plan, .. }: &Preparation) -> PreparationReport {
         let own_keys: BTreeSet<SetupKey> = facts.target.iter().map(SetupItem::key).collect();
+        let refused_keys: BTreeSet<SetupKey> =
+            plan.refused.iter().map(|(item, _)| item.key()).collect();
+
         let mut users_without_client_file = Vec::new();
         let mut users_without_access_key = Vec::new();
         for key in facts.source.iter().map(SetupItem::key).collect::<BTreeSet<_>>() {
             match &key {
+                // A key for a refused name would give the source's user somebody else's rights.
+                SetupKey::User(user) | SetupKey::AccessKeys(user)
+                    if refused_keys.contains(&SetupKey::User(user.clone())) => {}
                 SetupKey::User(user) if !facts.certified_names.contains(user) => {
                     users_without_client_file.push(user.clone());
                 }
@@ -243,6 +249,22 @@ fn describe_rule(rule: &LifecycleRule) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dfs_core::mirror::preparation::{PreparationOptions, plan_preparation};
+
+    #[test]
+    fn no_invitation_is_advised_for_a_refused_name() {
+        let user = |name: &str| SetupItem::User { user: name.to_owned(), owner: None };
+        let facts = PreparationFacts {
+            source: vec![user("admin"), user("ann")],
+            reserved_names: ["admin".to_owned()].into(),
+            ..PreparationFacts::default()
+        };
+        let root = InodeId(7);
+        let plan = plan_preparation(root, &facts, PreparationOptions::default());
+
+        let report = PreparationReport::from(&Preparation { root, facts, plan });
+        assert_eq!(report.users_without_client_file, ["ann"]);
+    }
 
     #[test]
     fn the_source_cannot_control_the_terminal() {

@@ -8,6 +8,7 @@ use super::workspace::remove_tree;
 use dfs_client::Admin;
 use dfs_client::diagnosis::Diagnosis;
 use dfs_client::failure::Failure;
+use dfs_core::health::{Problem, ProblemKind, Severity};
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::limit::BACKUP_NODES;
 use dfs_core::settings::{ClusterSettings, SettingChange, SettingKey};
@@ -139,8 +140,14 @@ impl<'t> PhaseRunner<'t> {
         self.recorder.time("first start: all disks ready", start.elapsed());
         self.set(SettingKey::DeadAfterMs, ClusterSettings::default().dead_after_ms).await?;
 
-        self.wait_for(|status| status.is_healthy() && status.backups as usize >= BACKUP_NODES)
-            .await?;
+        // A generated mirror is late until its first real round.
+        let is_expected = |problem: &Problem| {
+            problem.severity() == Severity::Notice || problem.kind() == ProblemKind::MirrorLate
+        };
+        self.wait_for(|status| {
+            status.problems.iter().all(is_expected) && status.backups as usize >= BACKUP_NODES
+        })
+        .await?;
         self.recorder.time("first start: healthy, with backups", start.elapsed());
         self.recorder.time("first start: leader's CPU", self.cpu_time(leader));
 

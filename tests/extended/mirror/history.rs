@@ -219,6 +219,20 @@ async fn an_abandoned_first_round_frees_its_quota_before_the_next_one_copies() {
     for path in links.iter().flatten() {
         source.admin.tree().delete(name(path), None).await.unwrap();
     }
+
+    // The second goal fills the quota with directories.
+    for number in 0..20 {
+        source
+            .admin
+            .tree()
+            .make_directory(name(&format!("tree/{number}")), FileTime(7))
+            .await
+            .unwrap();
+    }
+    target.mirror().abandon_goal(&source.user).await.unwrap();
+    target.run(&source, LIMITS, &RoundProgress::default()).await.unwrap_err();
+
+    source.cluster.run(&["rm", "-r", &format!("{ROOT}/tree"), "--yes"]).succeeds();
     target.mirror().abandon_goal(&source.user).await.unwrap();
     target.mirror_and_verify(&source).await;
     assert_eq!(source.snapshots().await.len(), 1);

@@ -16,19 +16,22 @@ use dfs_core::wire::metadata::{
 use std::collections::BTreeSet;
 
 impl Walk<'_> {
-    /// Deletes the unfinished files of the goal `abandoned`, and the files that `changes` remove.
+    /// Deletes the unfinished files of the goal `abandoned`, and the names that `changes` remove.
     pub(super) async fn delete_leftovers(
         &self,
         abandoned: &SnapshotInfo,
         changes: &[Difference],
     ) -> Result<(), ClientError> {
-        for change in changes {
-            if change.kind == DifferenceKind::Removed
-                && !change.name.ends_with(b"/")
-                && let Ok(name) = FileName::new(&change.name)
-            {
-                delete_file(&self.target, FilePath::in_directory(self.plan.target_root, name))
-                    .await?;
+        // In reverse order, a directory comes after its entries.
+        for change in changes.iter().rev().filter(|change| change.kind == DifferenceKind::Removed) {
+            let Ok(name) = FileName::new(change.name.without_slash()) else { continue };
+            let path = FilePath::in_directory(self.plan.target_root, name);
+
+            if change.name.ends_with(b"/") {
+                let when_empty = false;
+                ignore_refusal(self.target.remove_directory(path, when_empty, None).await)?;
+            } else {
+                ignore_refusal(self.target.delete(path, None).await)?;
             }
         }
 
@@ -81,7 +84,8 @@ async fn delete_files_in(target: &Tree, directory: InodeId) -> Result<(), Client
 
         for entry in page.entries {
             if let ListEntry::File(file) = entry {
-                delete_file(target, FilePath::in_directory(directory, file.name)).await?;
+                let path = FilePath::in_directory(directory, file.name);
+                ignore_refusal(target.delete(path, None).await)?;
             }
         }
         if !page.more {
@@ -90,9 +94,9 @@ async fn delete_files_in(target: &Tree, directory: InodeId) -> Result<(), Client
     }
 }
 
-/// Deletes a file. Ignores a refusal, because the abandoned round may not have copied that name.
-async fn delete_file(target: &Tree, path: FilePath) -> Result<(), ClientError> {
-    match target.delete(path, None).await {
+/// Ignores a refused deletion, because the abandoned round may not have copied that name.
+fn ignore_refusal<T>(outcome: Result<T, ClientError>) -> Result<(), ClientError> {
+    match outcome {
         Err(error) if error.kind() == ErrorKind::Unavailable => Err(error),
         _ => Ok(()),
     }

@@ -17,6 +17,7 @@
 mod content;
 mod directories;
 mod equality;
+pub(super) mod kept_roots;
 mod leftovers;
 mod links;
 mod obstacle;
@@ -103,6 +104,9 @@ pub enum MirrorError {
     /// The target's snapshot of the last round lacks a name that the source's snapshot has.
     #[error("the last snapshot of the mirror differs from that of the source")]
     Differs,
+    /// The source has data at a path where one of the sites keeps deleted snapshot roots.
+    #[error("a mirror keeps the snapshots of deleted directories under this name")]
+    ReservedName,
     /// The directory has these changes, which the source lacks.
     #[error("{}", MirrorRefusal::Diverged)]
     Diverged(Vec<Difference>),

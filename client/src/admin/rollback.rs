@@ -8,6 +8,7 @@
 //! rollback undoes a mirror's round.
 
 use super::former_access::{PinnedDirectories, admits_more, is_foreign};
+use super::mirror::kept_roots::{candidates_above, is_kept_roots};
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::facts::Preserve;
 use crate::files::snapshot::Snapshots;
@@ -20,8 +21,8 @@ use dfs_core::refusal::Refusal;
 use dfs_core::unit::count;
 use dfs_core::wire::metadata::{
     ACCESS_ACL, AttributeChange, BucketRefusal, Difference, DifferenceKind, DirectoryInfo,
-    DirectorySetting, FileInfo, FileTarget, FileType, KEPT_ROOTS_DIRECTORY, ListEntry, ListLevel,
-    MoveName, PosixPermissions, SNAPSHOTS_DIRECTORY, SetMirroredFacts, SnapshotRefusal,
+    DirectorySetting, FileInfo, FileTarget, FileType, ListEntry, ListLevel, MoveName,
+    PosixPermissions, SNAPSHOTS_DIRECTORY, SetMirroredFacts, SnapshotRefusal,
 };
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -814,12 +815,14 @@ impl RollbackRun {
     /// The entry may already be gone, together with a directory above it.
     async fn remove(&mut self, entry: ListEntry) -> Result<(), ClientError> {
         // A mirror leaves the directories alone that it has kept for their snapshots.
-        let is_kept_name = |name: &[u8]| name == KEPT_ROOTS_DIRECTORY.as_bytes();
         if self.is_exact()
             && let ListEntry::Directory(directory) = &entry
-            && directory.name.components().any(is_kept_name)
         {
-            return Ok(());
+            for path in candidates_above(directory.name.as_bytes()) {
+                if self.tree.find(path).await?.as_ref().is_some_and(is_kept_roots) {
+                    return Ok(());
+                }
+            }
         }
 
         let result = match entry {

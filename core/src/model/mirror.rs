@@ -21,8 +21,10 @@ pub const TARGET_USER_PREFIX: &str = "mirror-";
 pub const LATEST_SNAPSHOT: &str = "latest";
 /// The directory in which a target keeps deleted directories that have snapshots.
 ///
-/// It belongs to one site. Mirrors neither copy nor compare entries with this name.
+/// It belongs to one site. Mirrors neither copy nor compare it.
 pub const KEPT_ROOTS_DIRECTORY: &str = ".mirror-kept";
+/// The extended attribute that tells [`KEPT_ROOTS_DIRECTORY`] from a user's directory of that name.
+pub const KEPT_ROOTS_ATTRIBUTE: &str = "mirror.kept";
 /// The start of a work directory's name. The goal's id follows.
 pub const WORK_DIRECTORY_PREFIX: &str = ".mirror-";
 /// A random snapshot id has fewer decimal digits than this with a probability below 10^-10.

@@ -131,6 +131,7 @@ async fn an_old_source_keeps_its_snapshots_and_versions() {
     Box::pin(check_keep_and_resync(&mut first, &mut second, bucket)).await;
     Box::pin(check_download_keeps_checkpoint(&first, bucket)).await;
     Box::pin(check_split_links(&mut first, &mut second)).await;
+    Box::pin(check_kept_name(&first, &second)).await;
 }
 
 /// Lets the promoted `target` diverge and follow again, and then resyncs a renamed root.
@@ -236,4 +237,16 @@ async fn an_abandoned_first_round_frees_its_quota_before_the_next_one_copies() {
     target.mirror().abandon_goal(&source.user).await.unwrap();
     target.mirror_and_verify(&source).await;
     assert_eq!(source.snapshots().await.len(), 1);
+}
+
+/// Checks that no checkpoint omits a file below the name `.mirror-kept`, which `source` uses.
+async fn check_kept_name(source: &Site, target: &Site) {
+    let own_file = format!("moved/{KEPT_ROOTS_DIRECTORY}/f");
+    source.put(&own_file, bytes(3, 9)).await.unwrap();
+    target.mirror_and_verify(source).await;
+    assert_eq!(target.read(&own_file).await, bytes(3, 9));
+
+    source.put(&format!("{KEPT_ROOTS_DIRECTORY}/d/f"), bytes(3, 9)).await.unwrap();
+    let error = target.run(source, LIMITS, &RoundProgress::default()).await.unwrap_err();
+    assert!(error.to_string().contains(KEPT_ROOTS_DIRECTORY), "{error}");
 }

@@ -4,7 +4,7 @@
 //! has none, so each round also records the *originals* of the directories that it visits. A
 //! rollback puts the checkpoint's own directories back. See ADR 0101.
 
-use super::region::is_kept_roots;
+use super::kept_roots::candidates_above;
 use super::{MirrorError, Mirrors};
 use crate::files::error::{ClientError, ErrorKind, Subject};
 use crate::files::snapshot::Snapshots;
@@ -75,7 +75,7 @@ impl Originals {
 
         loop {
             for MarkedCopy { inode, original, path } in page.copies {
-                let is_deleted = path.split(|byte| *byte == b'/').any(is_kept_roots);
+                let is_deleted = !candidates_above(&path).is_empty();
                 if let Some(original) = original
                     && !is_deleted
                 {

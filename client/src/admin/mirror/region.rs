@@ -15,8 +15,7 @@ use crate::files::tree::Tree;
 use dfs_core::id::{InodeId, Revision};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{
-    DeleteFile, FilePath, FileTarget, KEPT_ROOTS_DIRECTORY, ListEntry, ListLevel, MoveName,
-    OpenInSnapshot, TracedInode,
+    DeleteFile, FilePath, FileTarget, ListEntry, ListLevel, MoveName, OpenInSnapshot, TracedInode,
 };
 use std::collections::BTreeSet;
 use tokio::sync::OnceCell;
@@ -29,11 +28,6 @@ pub(super) struct Region {
     pub has_versioning: bool,
     /// The work directory, which is created on first use.
     pub work_directory: OnceCell<InodeId>,
-}
-
-/// Returns true for the name under which a site keeps deleted directories that have snapshots.
-pub(super) fn is_kept_roots(name: &[u8]) -> bool {
-    name == KEPT_ROOTS_DIRECTORY.as_bytes()
 }
 
 impl Tree {

@@ -3,7 +3,7 @@
 //! Both snapshots are listed in full, so a verification also detects bugs in snapshot diffs.
 
 use super::equality::FilePair;
-use super::region::is_kept_roots;
+use super::kept_roots::is_kept_roots;
 use super::round::{RoundProgress, find_snapshot, source_snapshots};
 use super::sides::{Sides, at_both};
 use super::walk::TRANSFERS_BYTES_MAX;
@@ -390,16 +390,16 @@ impl Comparison<'_> {
             .filter_map(|page| page.entries.last().map(ListEntry::text))
             .min();
 
+        let is_mirrored = |entry: &ListEntry| !is_kept_roots(entry);
         let mut pairs = BTreeMap::<NameBytes, EntryPair>::new();
-        for entry in pages.source.entries {
+        for entry in pages.source.entries.into_iter().filter(is_mirrored) {
             let pair = pairs.entry(entry.text()).or_default();
             pair.source = Some(entry);
         }
-        for entry in pages.target.entries {
+        for entry in pages.target.entries.into_iter().filter(is_mirrored) {
             let pair = pairs.entry(entry.text()).or_default();
             pair.target = Some(entry);
         }
-        pairs.retain(|name, _| !is_kept_roots(name.without_slash()));
         if let Some(last_name) = &last_name {
             pairs.retain(|name, _| name <= last_name);
         }

@@ -18,8 +18,9 @@
 use super::MirrorError;
 use super::content::{FileStart, GoalFile};
 use super::directories::{Originals, current_path};
+use super::kept_roots::{candidates_above, is_kept_roots};
 use super::links::PendingLinks;
-use super::region::{Region, is_kept_roots};
+use super::region::Region;
 use super::round::{RoundLimits, RoundProgress};
 use crate::files::error::{ClientError, Subject};
 use crate::files::tree::Tree;
@@ -30,8 +31,8 @@ use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     BucketRefusal, DeleteFile, DirectoryInfo, DirectoryPair, FileAttributes, FileInfo, FilePath,
-    FileTarget, ListEntry, ListInSnapshot, ListLevel, MirrorGoal, MoveName, OpenInSnapshot,
-    SetMirroredFacts, TraceInode, TracedInode,
+    FileTarget, KEPT_ROOTS_DIRECTORY, ListEntry, ListInSnapshot, ListLevel, MirrorGoal, MoveName,
+    OpenInSnapshot, SetMirroredFacts, TraceInode, TracedInode,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeSet;
@@ -301,7 +302,7 @@ impl<'p> Walk<'p> {
     ) -> Result<Vec<WalkStep>, MirrorError> {
         // Find the name to synchronize and its entry in the source snapshot. `None` means that the
         // source lacks it, so the target must remove it.
-        let (name, goal_entry) = match action {
+        let (name, mut goal_entry) = match action {
             StepAction::ListGoal { after } => return self.list_goal(directory, after).await,
             StepAction::ListLive { after } => return self.list_live(directory, after).await,
             StepAction::SyncName(name) => {
@@ -319,8 +320,12 @@ impl<'p> Walk<'p> {
             }
         };
 
-        if is_kept_roots(name.as_bytes()) {
-            return Ok(Vec::new());
+        // Leave out the source's kept roots, but never a file that somebody has put there.
+        if let Some(entry) = goal_entry.take_if(|entry| is_kept_roots(entry)) {
+            let in_goal = Revision { inode: entry.inode(), ..directory.in_goal };
+            if self.source.has_files_below(in_goal).await.map_err(MirrorError::Source)? {
+                return Err(MirrorError::ReservedName);
+            }
         }
 
         let is_file = matches!(goal_entry, Some(ListEntry::File(_)));
@@ -410,6 +415,13 @@ impl<'p> Walk<'p> {
             self.target.find(FileTarget::Path(path.clone())).await?
         };
 
+        if live_entry.as_ref().is_some_and(is_kept_roots) {
+            return if goal_entry.is_some() {
+                Err(MirrorError::ReservedName)
+            } else {
+                Ok(Vec::new())
+            };
+        }
         let Some(goal_entry) = goal_entry else {
             if let Some(entry) = live_entry {
                 self.remove_name(region, &path, &entry).await?;
@@ -634,8 +646,14 @@ impl<'p> Walk<'p> {
             return Ok(None);
         };
         let name = FileName::new(trace.name.without_slash()).map_err(ClientError::from)?;
-        if name.components().any(is_kept_roots) {
-            return Ok(None);
+
+        // The source's kept roots were never copied.
+        let base_root = Revision { commit: common.base, ..self.plan.goal_root };
+        for path in candidates_above(name.as_bytes()) {
+            if self.find_at_source(base_root, Some(path)).await?.as_ref().is_some_and(is_kept_roots)
+            {
+                return Ok(None);
+            }
         }
 
         // The target's snapshot of the previous round must have the copy at the same path.
@@ -890,12 +908,20 @@ impl<'p> Walk<'p> {
     }
 
     /// Removes the work directory, if this run or an earlier one created it.
-    async fn remove_work_directory(&self, region: &Region) -> Result<(), ClientError> {
+    async fn remove_work_directory(&self, region: &Region) -> Result<(), MirrorError> {
         let path = self.work_directory_path(region)?;
-        if let Some(directory) = self.target.find(FileTarget::Path(path.clone())).await? {
-            self.remove_recursively(path, directory.inode()).await?;
+        let Some(directory) = self.target.find(FileTarget::Path(path.clone())).await? else {
+            return Ok(());
+        };
+
+        match self.remove_recursively(path, directory.inode()).await {
+            // A directory with snapshots must be kept, but a user's entry has the name for that.
+            Err(ClientError::NameExists { .. } | ClientError::Refused(Refusal::NameExists)) => {
+                let cause = Box::new(MirrorError::ReservedName);
+                Err(MirrorError::Name { name: KEPT_ROOTS_DIRECTORY.as_bytes().into(), cause })
+            }
+            result => Ok(result?),
         }
-        Ok(())
     }
 
     /// Moves a directory and everything below it to the trash.
@@ -920,8 +946,7 @@ impl<'p> Walk<'p> {
         // Always list the first page, because each pass removes the listed entries.
         loop {
             let mut entries = self.target.list_level_page(&request).await?.entries;
-            entries
-                .retain(|entry| !(is_directory(entry) && is_kept_roots(name_of(entry).as_bytes())));
+            entries.retain(|entry| !is_kept_roots(entry));
             if entries.is_empty() {
                 return Ok(());
             }

@@ -51,6 +51,7 @@ impl From<MirrorError> for Failure {
                 Failure { message, ..Failure::from(error).hint(hint) }
             }
             MirrorError::NoCommonSnapshot | MirrorError::Differs => refused(RESYNC),
+            MirrorError::ReservedName => refused("rename it at the source"),
             MirrorError::OtherSource => refused(
                 "to follow a source that was made again, run `dfs-cli mirror resync DIRECTORY \
                  --from INVITATION`",

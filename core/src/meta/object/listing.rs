@@ -9,6 +9,7 @@ use crate::meta::inode::{inodes, mark};
 use crate::meta::record::{KeptVersion, MultipartRecord, NameTime};
 use crate::meta::state::{KEPT_VERSIONS, MULTIPARTS, NULL_VERSIONS, ROOTS};
 use crate::meta::table::{MetadataError, PageBudget, RowScan, StateError, StateReader};
+use crate::meta::tree::kept_root;
 use crate::meta::tree::listing::TreeWalk;
 use crate::meta::tree::object::{self, FoundObject};
 use crate::model::{
@@ -179,7 +180,8 @@ fn is_mirror_directory(
 ) -> Result<bool, StateError> {
     let Some(path) = path.strip_suffix(b"/") else { return Ok(false) };
     let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-    let has_kept_roots = name == KEPT_ROOTS_DIRECTORY.as_bytes();
+    let has_kept_roots =
+        name == KEPT_ROOTS_DIRECTORY.as_bytes() && kept_root::is_made_by_round(view, id)?;
     if !has_kept_roots && !name.starts_with(WORK_DIRECTORY_PREFIX.as_bytes()) {
         return Ok(false);
     }

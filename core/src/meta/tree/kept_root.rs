@@ -14,7 +14,9 @@ use crate::meta::inode::{fence, inodes, past};
 use crate::meta::record::{EntryTarget, InodeBody, InodePlace, Link};
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{FileAttributes, FilePath, KEPT_ROOTS_DIRECTORY, MakeDirectory, Parents};
+use crate::model::{
+    FileAttributes, FilePath, KEPT_ROOTS_ATTRIBUTE, KEPT_ROOTS_DIRECTORY, MakeDirectory, Parents,
+};
 use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
 
@@ -66,7 +68,36 @@ pub fn keep(tx: &mut Transaction<'_>, link: &Link, id: InodeId) -> Result<bool, 
     Ok(true)
 }
 
-/// Creates [`KEPT_ROOTS_DIRECTORY`] if necessary, and returns the path `NAME-INODE` in it.
+/// Returns the [`KEPT_ROOTS_DIRECTORY`] of `root`, and creates it if necessary.
+///
+/// Fails with [`Refusal::NameExists`] if a user's file or directory has that name.
+fn make_parent(tx: &mut Transaction<'_>, root: InodeId) -> Result<InodeId, MetadataError> {
+    if let Some(id) = path::directory_in(&tx.state, root, KEPT_ROOTS_DIRECTORY.as_bytes())?
+        && is_made_by_round(&tx.state, id)?
+    {
+        return Ok(id);
+    }
+
+    let name = FileName::new(KEPT_ROOTS_DIRECTORY).map_err(|_| Refusal::Malformed)?;
+    let request = MakeDirectory {
+        path: FilePath::in_directory(root, name),
+        attributes: FileAttributes { mode: Some(PRIVATE_MODE.into()), ..tx.request.time.into() },
+        is_exclusive: true,
+    };
+    let id = directory::make(tx, &request)?.inode;
+
+    let mut record = inodes::referred(&tx.state, id)?;
+    record.extended.0.insert(KEPT_ROOTS_ATTRIBUTE.to_owned(), Vec::new());
+    inodes::put(tx, id, &record)?;
+    Ok(id)
+}
+
+/// Returns true if a round, and no user, made a directory that is called [`KEPT_ROOTS_DIRECTORY`].
+pub fn is_made_by_round(view: &dyn StateReader, id: InodeId) -> Result<bool, StateError> {
+    Ok(inodes::referred(view, id)?.extended.0.contains_key(KEPT_ROOTS_ATTRIBUTE))
+}
+
+/// Returns the path `NAME-INODE` in the nearest root's [`KEPT_ROOTS_DIRECTORY`].
 fn make_path(
     tx: &mut Transaction<'_>,
     link: &Link,
@@ -74,13 +105,7 @@ fn make_path(
 ) -> Result<FilePath, MetadataError> {
     let outer_root =
         *past::find_roots(&tx.state, link.directory)?.first().ok_or(Refusal::NotFound)?;
-    let name = FileName::new(KEPT_ROOTS_DIRECTORY).map_err(|_| Refusal::Malformed)?;
-    let request = MakeDirectory {
-        path: FilePath::in_directory(outer_root, name),
-        attributes: FileAttributes { mode: Some(PRIVATE_MODE.into()), ..tx.request.time.into() },
-        is_exclusive: false,
-    };
-    let parent = directory::make(tx, &request)?.inode;
+    let parent = make_parent(tx, outer_root)?;
 
     let old_name = name_in_checkpoint(&tx.state, id)?.unwrap_or_else(|| link.component.clone());
     let suffix = format!("-{id}");

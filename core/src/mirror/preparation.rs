@@ -60,10 +60,22 @@ pub struct RelatedTree {
 /// The administrator's choices for a plan.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PreparationOptions {
-    /// True to withdraw the target's own items too, if the source lacks them.
-    pub prunes: bool,
+    /// What happens to the items that the source lacks.
+    pub missing_items: MissingItems,
     /// True to refuse every step that has a warning.
     pub skips_warnings: bool,
+}
+
+/// What a plan does with the items that the source lacks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MissingItems {
+    /// Withdraws those that a preparation made.
+    #[default]
+    Withdraw,
+    /// Also withdraws the target's own.
+    Prune,
+    /// Withdraws none, and restores those of deleted directories whose paths exist again.
+    Restore,
 }
 
 /// The differences between the setups of two sites.
@@ -209,7 +221,7 @@ pub fn plan_preparation(
     let mut planner = Planner { root, facts, options, source, target, prepared, identities, plan };
 
     // Withdraw first, which makes space below the limits on grants and groups.
-    if facts.is_complete {
+    if facts.is_complete && options.missing_items != MissingItems::Restore {
         prepared.values().rev().for_each(|item| planner.withdraw(item));
         for item in by_key(facts.target.iter().cloned()).values().rev() {
             planner.handle_own_item(item);
@@ -218,7 +230,11 @@ pub fn plan_preparation(
     for (directory, settings) in &facts.deleted {
         planner.restore(*directory, settings);
     }
-    source.values().for_each(|item| planner.bring(item));
+    for item in source.values() {
+        if !planner.is_about_former_user(item) {
+            planner.bring(item);
+        }
+    }
 
     planner.plan
 }
@@ -270,6 +286,22 @@ impl Planner<'_> {
             Some(warning) => self.plan.refused.push((step.item, SetupConflict::Skipped(warning))),
             None => self.plan.steps.push(step),
         }
+    }
+
+    /// Returns true if the item is about a user that the source disabled and the target removed.
+    ///
+    /// In a failback, that applies to everyone who left while this site was the source.
+    fn is_about_former_user(&self, item: &SetupItem) -> bool {
+        let (SetupItem::User { user, .. }
+        | SetupItem::Disabled { user }
+        | SetupItem::Home { user, .. }
+        | SetupItem::UserQuota { user, .. }) = item
+        else {
+            return false;
+        };
+
+        self.source.contains_key(&SetupKey::Disabled(user.clone()))
+            && self.facts.reserved_names.contains(user)
     }
 
     /// Plans to add or replace an item of the source, unless the target has it.
@@ -392,7 +424,7 @@ impl Planner<'_> {
     /// Lists or prunes an item of the target, if the source lacks it and no preparation made it.
     fn handle_own_item(&mut self, item: &SetupItem) {
         let key = item.key();
-        let prunes = self.options.prunes;
+        let prunes = self.options.missing_items == MissingItems::Prune;
 
         match key {
             SetupKey::Grant(..) => {
@@ -417,29 +449,34 @@ impl Planner<'_> {
 
     /// Plans to give `directory` the target's own settings of the deleted one at the same path.
     ///
-    /// Prepared items are left out: they return only if the source has them.
+    /// Prepared items are left out unless the administrator asks for them: the source may have
+    /// reused the path for other people's files.
     fn restore(&mut self, directory: InodeId, deleted: &DeletedSettings) {
+        let no_items = Items::new();
+        let excluded = match self.options.missing_items {
+            MissingItems::Restore => &no_items,
+            MissingItems::Withdraw | MissingItems::Prune => self.prepared,
+        };
         let mut items = Vec::new();
 
         for (principal, rights) in &deleted.grants {
             let key = SetupKey::Grant(directory, principal.clone());
             let old_key = SetupKey::Grant(deleted.directory, principal.clone());
-            let other_rights = rights_in(self.prepared, &old_key) | rights_in(self.target, &key);
+            let other_rights = rights_in(excluded, &old_key) | rights_in(self.target, &key);
             items.extend(grant_of(&key, rights.without(other_rights)));
         }
 
         let is_unset =
             |key: SetupKey| !self.target.contains_key(&key) && !self.source.contains_key(&key);
-        let is_own_quota = deleted.quota != Quota::default()
-            && !self.prepared.contains_key(&SetupKey::Quota(deleted.directory));
-        if is_own_quota && is_unset(SetupKey::Quota(directory)) {
+        let had_quota = deleted.quota != Quota::default()
+            && !excluded.contains_key(&SetupKey::Quota(deleted.directory));
+        if had_quota && is_unset(SetupKey::Quota(directory)) {
             items.push(SetupItem::Quota { directory, quota: deleted.quota });
         }
         for user in &deleted.home_of {
             let key = SetupKey::Home(user.clone());
             let home = self.facts.users.get(user).and_then(|info| *info.home);
-            if home == Some(deleted.directory) && !self.prepared.contains_key(&key) && is_unset(key)
-            {
+            if home == Some(deleted.directory) && !excluded.contains_key(&key) && is_unset(key) {
                 items.push(SetupItem::Home { user: user.clone(), directory });
             }
         }

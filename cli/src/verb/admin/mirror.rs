@@ -216,7 +216,7 @@ impl AllowArgs {
         let directory = &self.place.directory;
         let time = span(self.time);
         note(format_args!(
-            "{site} can read {directory}, and nothing else; hand the invitation over in private"
+            "{site} can now read {directory}, but not change it; hand the invitation over in private"
         ));
         note(format_args!(
             "within {time}, run on a machine there: dfs-cli mirror add DIRECTORY --from INVITATION"

@@ -20,7 +20,8 @@ impl From<MirrorError> for Failure {
 
         match error {
             MirrorError::Local(error) if error.kind() == ErrorKind::Quota => Failure::from(error)
-                .hint("raise the limit with `dfs-cli quota` or `dfs-cli mirror prepare`, or delete files at the source"),
+                .hint("raise the limit with `dfs-cli mirror prepare`, `dfs-cli quota` or, for a user, \
+                 `dfs-cli users set`; or delete files at the source"),
             MirrorError::Local(ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep)) => {
                 refused(
                     "shorten the name at the source, or move the target to a shorter one; if the \

@@ -70,21 +70,24 @@ const NOT_COPIED: [&str; 5] = [
 
 impl From<&Preparation> for PreparationReport {
     fn from(Preparation { facts, plan, .. }: &Preparation) -> PreparationReport {
+        let source_keys: BTreeSet<SetupKey> = facts.source.iter().map(SetupItem::key).collect();
         let own_keys: BTreeSet<SetupKey> = facts.target.iter().map(SetupItem::key).collect();
         let refused_keys: BTreeSet<SetupKey> =
             plan.refused.iter().map(|(item, _)| item.key()).collect();
 
         let mut users_without_client_file = Vec::new();
         let mut users_without_access_key = Vec::new();
-        for key in facts.source.iter().map(SetupItem::key).collect::<BTreeSet<_>>() {
-            match &key {
+        for key in &source_keys {
+            match key {
                 // A key for a refused name would give the source's user somebody else's rights.
+                // A disabled user needs none.
                 SetupKey::User(user) | SetupKey::AccessKeys(user)
-                    if refused_keys.contains(&SetupKey::User(user.clone())) => {}
+                    if refused_keys.contains(&SetupKey::User(user.clone()))
+                        || source_keys.contains(&SetupKey::Disabled(user.clone())) => {}
                 SetupKey::User(user) if !facts.certified_names.contains(user) => {
                     users_without_client_file.push(user.clone());
                 }
-                SetupKey::AccessKeys(user) if !own_keys.contains(&key) => {
+                SetupKey::AccessKeys(user) if !own_keys.contains(key) => {
                     users_without_access_key.push(user.clone());
                 }
                 _ => {}

@@ -167,6 +167,51 @@ fn the_targets_own_grants_on_a_deleted_directory_are_offered_again() {
 }
 
 #[test]
+fn a_restored_home_gets_its_prepared_settings_back_on_request() {
+    let directory = InodeId(9);
+    let principal = Principal::User("bob".to_owned());
+    let rights: Rights = "all".parse().unwrap();
+    let limit = Quota { bytes: Some(10), files: None };
+    let home = |directory| SetupItem::Home { user: "bob".to_owned(), directory };
+    let deleted = DeletedSettings {
+        path: NameBytes::default(),
+        directory,
+        time: Default::default(),
+        grants: [(principal.clone(), rights)].into(),
+        quota: limit,
+        home_of: vec!["bob".to_owned()],
+    };
+
+    let mut facts = facts(&[]);
+    facts.outside.clear();
+    facts.users.get_mut("bob").unwrap().home = Some(directory).into();
+    facts.deleted.insert(ROOT, deleted);
+    facts.prepared = vec![
+        user("bob", 1001),
+        home(directory),
+        SetupItem::Grant { directory, principal, rights },
+        SetupItem::Quota { directory, quota: limit },
+    ];
+    assert_eq!(steps(&facts), [(Add, disabled("bob"))]);
+
+    let options =
+        PreparationOptions { missing_items: MissingItems::Restore, skips_warnings: false };
+    let expected = [grant("bob", "all"), quota(10), home(ROOT)].map(|item| (Restore, item));
+    assert_eq!(actions(plan_preparation(ROOT, &facts, options)), expected);
+}
+
+#[test]
+fn a_user_who_is_removed_here_and_disabled_at_the_source_is_no_difference() {
+    let home = SetupItem::Home { user: "ann".to_owned(), directory: ROOT };
+    let mut facts = facts(&[user("ann", 2000), home]);
+    facts.reserved_names.insert("ann".to_owned());
+    assert_eq!(plan(&facts).refused.len(), 2);
+
+    facts.source.push(disabled("ann"));
+    assert_eq!(plan(&facts), PreparationPlan::default());
+}
+
+#[test]
 fn control_characters_and_empty_settings_are_invalid() {
     for item in [
         user("\x1b[2J", 2000),
@@ -212,7 +257,7 @@ fn a_change_reaches_a_related_tree_only_if_its_record_has_it_too() {
 
 #[test]
 fn pruning_withdraws_the_targets_own_rights_in_the_tree_but_not_its_quota() {
-    let options = PreparationOptions { prunes: true, skips_warnings: false };
+    let options = PreparationOptions { missing_items: MissingItems::Prune, skips_warnings: false };
     let mut facts = facts(&[]);
     facts.target = vec![user("bob", 1001), member("bob", "hr"), grant("bob", "read"), quota(10)];
     assert_eq!(steps(&facts), []);
@@ -269,7 +314,8 @@ fn each_step_that_endangers_older_versions_has_a_warning_and_can_be_skipped() {
         [SetupWarning::Suspension, SetupWarning::WeakerRetention, SetupWarning::Lifecycle]
     );
 
-    let options = PreparationOptions { prunes: false, skips_warnings: true };
+    let options =
+        PreparationOptions { missing_items: MissingItems::Withdraw, skips_warnings: true };
     assert_eq!(actions(plan_preparation(ROOT, &facts, options)), [(Add, user("ann", 2000))]);
 }
 

@@ -8,7 +8,7 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::{PreparationReport, mirror_name};
 use dfs_client::{Client, ErrorKind, FileName, Preparation, World};
-use dfs_core::mirror::preparation::PreparationOptions;
+use dfs_core::mirror::preparation::{MissingItems, PreparationOptions};
 use dfs_core::wire::metadata::{MirrorStatus, SetupItem};
 
 const HELP: &str = "\
@@ -38,6 +38,10 @@ pub struct PrepareArgs {
     /// Also withdraw what was made at this site and the source lacks, as after a failback
     #[arg(long)]
     prune: bool,
+    /// After `snapshot restore`: bring back the grants and quotas of deleted directories, and
+    /// withdraw nothing
+    #[arg(long, conflicts_with = "prune")]
+    restored: bool,
     /// Leave out the changes that have a warning, such as public access and lifecycle rules
     #[arg(long)]
     skip_warnings: bool,
@@ -61,7 +65,12 @@ impl PrepareArgs {
 
     async fn prepare(&self, world: &World, client: &Client) -> Result<(), Failure> {
         let directory = &self.target.place.directory;
-        let options = PreparationOptions { prunes: self.prune, skips_warnings: self.skip_warnings };
+        let missing_items = match (self.prune, self.restored) {
+            (true, _) => MissingItems::Prune,
+            (_, true) => MissingItems::Restore,
+            _ => MissingItems::Withdraw,
+        };
+        let options = PreparationOptions { missing_items, skips_warnings: self.skip_warnings };
         let Some(preparation) = client.plan_preparation(directory.name.clone(), options).await?
         else {
             let message =
@@ -217,7 +226,8 @@ impl SetupSummary {
             0 if !facts.is_complete => return unknown(format!("recorded in part; see {command}")),
             0 if plan.only_here.is_empty() => "as at the source".to_owned(),
             0 => {
-                format!("as at the source, and {} more that {command} lists", plan.only_here.len())
+                let settings = count(plan.only_here.len() as u64, "setting", "settings");
+                format!("as at the source, plus {settings} only here; see {command}")
             }
             _ => format!(
                 "the sites differ in users, grants, quotas or buckets ({}); run {command}",

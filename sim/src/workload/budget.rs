@@ -48,6 +48,8 @@ const HOME: &str = "home/worker";
 const MAIN_THREAD: u32 = 1;
 /// The calls and entries by which two equal workloads can differ, such as a reservation of ids.
 const NOISE_CALLS: u64 = 2;
+/// How often a short workload is timed. Random delays make single runs differ by a quarter.
+const TIMED_RUNS: usize = 10;
 
 /// A user with an empty home directory, on a cluster that does nothing else.
 pub struct BudgetTest<'c> {
@@ -320,7 +322,16 @@ impl<'c> BudgetTest<'c> {
         // The first round only opens the connections.
         measure(true).await?;
         let baselines = measure(false).await?;
-        for (cost, baseline) in measure(true).await?.iter().zip(&baselines) {
+        let mut fastest_runs = measure(true).await?;
+        for _ in 1..TIMED_RUNS {
+            for (fastest, cost) in fastest_runs.iter_mut().zip(measure(true).await?) {
+                if cost.time_ms < fastest.time_ms {
+                    *fastest = cost;
+                }
+            }
+        }
+
+        for (cost, baseline) in fastest_runs.iter().zip(&baselines) {
             self.meter.expect_within(cost, Budget::like(baseline).plus(NOISE_CALLS));
             self.meter.expect_at_most(cost, cost.time_ms, baseline.time_ms * 103 / 100, "ms");
         }

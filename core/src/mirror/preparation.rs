@@ -440,6 +440,9 @@ impl Planner<'_> {
             _ if self.source.contains_key(&key) || self.prepared.get(&key) == Some(item) => {}
             SetupKey::AccessKeys(_) | SetupKey::InheritedGrant(_) => {}
             SetupKey::User(_) if !prunes => {}
+            // The quota of a user that the source lacks is no setting of this tree.
+            SetupKey::UserQuota(ref user)
+                if !self.source.contains_key(&SetupKey::User(user.clone())) => {}
             // Pruning enables no user, and keeps the quota that protects the target.
             SetupKey::Disabled(_) => self.plan.only_here.push(item.clone()),
             _ if prunes && key != SetupKey::Quota(self.root) => self.withdraw(item),

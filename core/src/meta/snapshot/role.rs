@@ -2,7 +2,7 @@
 //!
 //! [`round`](super::round) has the commands that the mirror itself sends.
 
-use super::{catalog, mirror_copy, root, schedule};
+use super::{catalog, mirror_copy, root, schedule, setup};
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::MIRROR_USERS_MAX;
@@ -268,6 +268,8 @@ fn add(
     {
         catalog::delete(tx, info)?;
     }
+
+    setup::mark_outdated(tx, root)?;
 
     let now = tx.counters.time;
     let mut checkpoint = None;

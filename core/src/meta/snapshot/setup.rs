@@ -101,6 +101,18 @@ pub fn record(tx: &mut Transaction<'_>, request: &RecordSetup) -> Result<(), Met
     Ok(delete_orphaned_rows(tx)?)
 }
 
+/// Marks the record that a new target has kept from an earlier mirror as incomplete.
+///
+/// Otherwise a preparation before the first round could withdraw all rights granted since then.
+pub fn mark_outdated(tx: &mut Transaction<'_>, root: InodeId) -> Result<(), StateError> {
+    if let Some(mut record) = SETUPS.get(&tx.state, root)? {
+        record.version.stamp = None;
+        record.version.is_complete = false;
+        tx.put(SETUPS, root, &record);
+    }
+    Ok(())
+}
+
 /// Executes [`RecordPrepared`].
 pub fn record_prepared(
     tx: &mut Transaction<'_>,

@@ -223,7 +223,9 @@ impl SetupSummary {
         let differences = (plan.steps.len() + plan.refused.len()) as u64;
         let command = format!("`dfs-cli mirror prepare {}`", mirror_name(status));
         let text = match differences {
-            0 if !facts.is_complete => return unknown(format!("recorded in part; see {command}")),
+            0 if !facts.is_complete => {
+                return unknown(format!("incomplete or out of date; see {command}"));
+            }
             0 if plan.only_here.is_empty() => "as at the source".to_owned(),
             0 => {
                 let settings = count(plan.only_here.len() as u64, "setting", "settings");

@@ -57,6 +57,12 @@ fn a_record_names_only_directories_of_the_tree_and_outlasts_a_promotion() {
     let entries = machine.access().show_recorded_setup(request).unwrap().entries;
     assert_eq!(entries.len(), 1);
     assert_ne!(entries[0].item.directory(), Some(InodeId::ROOT));
+
+    // A later mirror of the same source must not take this record for a current one.
+    machine.change_role(add(Some(goal(1).id), None)).unwrap();
+    let request = ShowRecordedSetup { root, part: RecordedPart::Version, after: None };
+    let version = machine.access().show_recorded_setup(request).unwrap().version;
+    assert!(!version.unwrap().is_complete);
 }
 
 #[test]

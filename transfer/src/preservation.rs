@@ -14,8 +14,8 @@ use dfs_client::Preserve;
 use dfs_client::report::Omissions;
 use dfs_core::name::NameBytes;
 use dfs_core::wire::metadata::{
-    ACCESS_ACL, CAPABILITY_ATTRIBUTE, FileMode, FileOwner, is_acl, is_privileged_attribute,
-    is_security_label,
+    ACCESS_ACL, CAPABILITY_ATTRIBUTE, FileMode, FileOwner, is_acl, is_internal_attribute,
+    is_privileged_attribute, is_security_label,
 };
 use rustix::process::{getegid, geteuid, getgroups};
 
@@ -356,6 +356,7 @@ impl Preservation {
             attributes.any(|(name, value)| {
                 is_selected(name)
                     && name != SELINUX_LABEL
+                    && !is_internal_attribute(name)
                     && copy.extended_value(name) != Some(value)
             })
         };

@@ -15,6 +15,12 @@ pub fn is_volume_attribute(name: &str) -> bool {
     name.starts_with("csi.")
 }
 
+/// Returns true for the attributes of the CSI driver and of mirrors, which only a cluster stores.
+#[must_use]
+pub fn is_internal_attribute(name: &str) -> bool {
+    is_volume_attribute(name) || name == super::KEPT_ROOTS_ATTRIBUTE
+}
+
 /// Returns true for the extended attributes that Linux lets only privileged programs set.
 #[must_use]
 pub fn is_privileged_attribute(name: &str) -> bool {

@@ -8,7 +8,7 @@ use dfs_client::failure::plain;
 use dfs_client::local_file::{Links, modification_timestamps};
 use dfs_core::wire::metadata::{
     ACCESS_ACL, CAPABILITY_ATTRIBUTE, ExtendedAttributes, FileOwner, FileType, is_acl,
-    is_privileged_attribute,
+    is_internal_attribute, is_privileged_attribute,
 };
 use rustix::fs::{self, AtFlags, CWD, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
@@ -202,6 +202,7 @@ fn set_extended(file: &File, old: &ExtendedAttributes, new: &ExtendedAttributes)
     // Set the access ACL last, because it opens the entry.
     let mut updates: Vec<_> =
         new.0.iter().filter(|(name, value)| old.0.get(*name) != Some(value)).collect();
+    updates.retain(|(name, _)| !is_internal_attribute(name));
     updates.sort_by_key(|(name, _)| *name == ACCESS_ACL);
 
     for (name, value) in updates {

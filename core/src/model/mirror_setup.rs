@@ -78,7 +78,7 @@ pub struct SetupVersion {
     pub source: MirrorSource,
     /// The source's stamp. Without one, the next round reads the setup again.
     pub stamp: Option<CommitNumber>,
-    /// False while the record is being updated, and if the setup exceeds the limits.
+    /// False while the record is outdated or being updated, and if the setup exceeds the limits.
     pub is_complete: bool,
 }
 

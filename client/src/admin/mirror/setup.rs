@@ -148,13 +148,16 @@ impl Mirrors {
 
         match setup {
             Ok(SourceSetup { stamp, mut entries, is_complete }) => {
-                // Keep only the differences from the record.
+                // Keep only the differences from the record, unless that is outdated. After a
+                // resync or a switch of sites, an unchanged path can lead to another directory.
+                let is_outdated = old_version
+                    .is_none_or(|version| version.stamp.is_none() && !version.is_complete);
                 let record = self.0.tree.recorded_setup(root, RecordedPart::AsSent).await?;
                 for old_entry in record.entries {
                     let id = old_entry.item.id();
                     if !entries.contains_key(&id) {
                         changes.removed.push(id);
-                    } else if entries[&id] == old_entry && old_version.is_some() {
+                    } else if entries[&id] == old_entry && !is_outdated {
                         entries.remove(&id);
                     }
                 }

@@ -68,6 +68,7 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
         }
         (&SetPace(pace), Some(Target(target))) => Some(Target(TargetRole { pace, ..target })),
         (&Resync(source), Some(Target(target))) => {
+            setup::mark_outdated(tx, root)?;
             Some(Target(resync(tx, TargetRole { source, ..target })?))
         }
         (Promote { is_forced: true }, Some(Source(source))) => {

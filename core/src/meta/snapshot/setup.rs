@@ -101,9 +101,10 @@ pub fn record(tx: &mut Transaction<'_>, request: &RecordSetup) -> Result<(), Met
     Ok(delete_orphaned_rows(tx)?)
 }
 
-/// Marks the record that a new target has kept from an earlier mirror as incomplete.
+/// Marks the record of a new or resyncing target as incomplete, so that a round replaces all of it.
 ///
-/// Otherwise a preparation before the first round could withdraw all rights granted since then.
+/// Its directories may become the copies of other ones. And a preparation before that round could
+/// otherwise withdraw all rights that were granted since an earlier mirror.
 pub fn mark_outdated(tx: &mut Transaction<'_>, root: InodeId) -> Result<(), StateError> {
     if let Some(mut record) = SETUPS.get(&tx.state, root)? {
         record.version.stamp = None;

@@ -66,6 +66,27 @@ fn a_record_names_only_directories_of_the_tree_and_outlasts_a_promotion() {
 }
 
 #[test]
+fn a_resync_makes_the_record_outdated() {
+    let mut machine = with_target();
+    let root = root(&machine);
+    let source = machine.target().source;
+    let request = RecordSetup {
+        root,
+        snapshot: goal(1).id,
+        removed: Vec::new(),
+        entries: Vec::new(),
+        version: SetupVersion { source, stamp: None, is_complete: true },
+    };
+    machine.once(request).unwrap();
+
+    machine.change_role(MirrorChange::Resync(source)).unwrap();
+
+    let request = ShowRecordedSetup { root, part: RecordedPart::Version, after: None };
+    let version = machine.access().show_recorded_setup(request).unwrap().version;
+    assert_eq!(version, Some(SetupVersion { source, stamp: None, is_complete: false }));
+}
+
+#[test]
 fn no_cursor_reveals_a_user_without_rights_in_the_tree() {
     let mut machine = with_source();
     let root = root(&machine);

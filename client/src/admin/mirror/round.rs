@@ -27,7 +27,7 @@ use dfs_core::wire::metadata::{
     MirrorGoal, MirrorRefusal, RecordMirrorCopy, RoundStart, RoundStep, SnapshotAction,
     SnapshotAuthor, SnapshotInfo, TakeMirrorSnapshot, TargetRole,
 };
-use futures_util::FutureExt;
+use futures_util::{FutureExt, TryFutureExt};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -259,8 +259,15 @@ impl Mirrors {
         let base = self.find_base(role, &snapshots).await?;
         let goal = self.choose_goal(&source_root, role, snapshots).await?;
 
-        // List the snapshots again, because `choose_goal` may have taken a new one.
-        let snapshots = source_root.snapshots().await?;
+        // List the snapshots again, because `choose_goal` may have taken a new one. Read the setup
+        // now, so that it is recorded even if the source is lost after the copy.
+        let (snapshots, setup) = tokio::try_join!(
+            biased;
+            source_root.snapshots().boxed(),
+            self.fetch_setup(source, status.place.root, role.source, goal.id)
+                .map_err(MirrorError::Local)
+                .boxed(),
+        )?;
         let goal_snapshot =
             source_root.find_goal(&snapshots, goal.id).ok_or(MirrorRefusal::Superseded)?;
 
@@ -271,10 +278,17 @@ impl Mirrors {
             let round =
                 round.filter(|round| round.goal.id == goal.id).ok_or(MirrorRefusal::Superseded)?;
 
+            // Check the goal and read its changes together, because the source may be far away.
+            let read_changes = async {
+                let Some(base) = &base else { return Ok(None) };
+                source_root.differences(base, &goal_snapshot, limits.differences_bytes).await
+            };
+            let (snapshots, differences) =
+                tokio::join!(biased; source_root.snapshots().boxed(), read_changes.boxed());
+
             let last_goal = checkpoint.map(|checkpoint| checkpoint.goal.id);
-            let snapshots = source_root.snapshots().await?;
             let abandoned_goals =
-                fencing::abandoned_goals(snapshots, &source_root.author, goal.id, last_goal)
+                fencing::abandoned_goals(snapshots?, &source_root.author, goal.id, last_goal)
                     .ok_or(MirrorRefusal::Superseded)?;
 
             let mut plan = RoundPlan {
@@ -286,17 +300,13 @@ impl Mirrors {
                 target_root: status.place.root,
                 first_commit: round.first_commit,
                 common: None,
-                changed_names: None,
+                changed_names: differences?.map(|differences| ChangedNames::new(&differences)),
             };
             if let Some(base) = &base {
                 plan.common = checkpoint.map(|checkpoint| CommonSnapshots {
                     base: base.number,
                     checkpoint: checkpoint.number,
                 });
-                plan.changed_names = source_root
-                    .differences(base, &goal_snapshot, limits.differences_bytes)
-                    .await?
-                    .map(|differences| ChangedNames::new(&differences));
             }
 
             // The number of files to compare is known only for a full comparison. Zero means
@@ -320,15 +330,16 @@ impl Mirrors {
             walk.run().boxed().await
         };
 
-        // Read the setup first, so that it is recorded even if the source is lost after the copy.
-        let setup =
-            self.fetch_setup(source, status.place.root, role.source, goal.id).boxed().await?;
         let first_step = RoundStep::Begin { from: base.as_ref().map(|base| base.id), goal };
         self.in_round(first_step, copy).await?;
         let recording = self.record_setup(setup).boxed().await;
 
-        self.report_copy(source).await;
-        source_root.delete_snapshots_before(snapshots, goal_snapshot.number).await?;
+        let (_, deletion) = tokio::join!(
+            biased;
+            self.report_copy(source).boxed(),
+            source_root.delete_snapshots_before(snapshots, goal_snapshot.number).boxed(),
+        );
+        deletion?;
         recording.map(|()| goal)
     }
 

@@ -388,8 +388,10 @@ async fn each_checkpoint_equals_its_source_however_rounds_are_interrupted() {
         target.mirror_and_check(&source, limits).await;
     }
 
-    // Each site keeps only the latest mirror snapshot.
-    assert_eq!((source.snapshots().await.len(), target.snapshots().await.len()), (1, 1));
+    // Each site keeps only the latest mirror snapshot, apart from those that this test has read.
+    let mut copies = target.snapshots().await;
+    copies.retain(|info| !info.is_replaced_checkpoint());
+    assert_eq!((source.snapshots().await.len(), copies.len()), (1, 1));
 
     check_reader_outlasts_round(&source, &target).await;
 }

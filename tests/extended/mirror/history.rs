@@ -98,6 +98,7 @@ async fn an_old_source_keeps_its_snapshots_and_versions() {
 
     // One root is renamed and the other deleted, while names cross their boundaries.
     second.rename("bob/g", "alice/g").await;
+    second.admin.tree().remove_directory(name("bob"), false, None).await.unwrap();
     second.rename("alice/in", "out").await;
     second.rename("alice", "carol").await;
     assert_eq!(first.mirror_and_verify(&second).await, 0);

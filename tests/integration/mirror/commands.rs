@@ -3,6 +3,8 @@
 use dfs_tests::cluster::{Cluster, CommandResult, bytes, two_clusters, wait_until, wait_within};
 use serde_json::Value;
 use std::fs;
+use std::io::Write;
+use std::process::Stdio;
 use std::time::Duration;
 
 /// Runs a command line whose arguments have no spaces.
@@ -55,6 +57,7 @@ fn prepare_follows_the_source(source: &Cluster, target: &Cluster) {
 
     let plan = run(target, "mirror prepare projects --yes").succeeds().stdout;
     assert!(plan.contains("list to group lab on projects") && !plan.contains("outsider"), "{plan}");
+    assert!(plan.contains("not copied: client files; the secrets of access keys"), "{plan}");
     assert_eq!(status(target)["setup_differences"], 0);
 
     run(source, "users remove ann --yes").succeeds();
@@ -69,6 +72,25 @@ fn prepare_follows_the_source(source: &Cluster, target: &Cluster) {
     run(source, "groups add lab carol").succeeds();
     wait_for_plan("refused    user carol");
     run(source, "users remove carol --yes").succeeds();
+}
+
+/// Switches the sites during an upload and without `prepare`. `promote` must mention both.
+fn switch_carelessly(source: &Cluster, target: &Cluster) {
+    run(source, "users add dave --uid 2004 --home projects/dave --no-file").succeeds();
+    let mut command = source.command(&["put", "-", "projects/unfinished"]);
+    let mut upload = command.stdin(Stdio::piped()).spawn().unwrap();
+    upload.stdin.as_mut().unwrap().write_all(&bytes(9 << 20, 1)).unwrap();
+    wait_until("the upload is open", || {
+        run(source, "ls --all projects").stdout.contains("unfinished")
+    });
+
+    let demotion = run(source, "mirror demote projects --yes").succeeds().stderr;
+    assert!(demotion.contains("projects/unfinished"), "{demotion}");
+    upload.kill().and_then(|()| upload.wait()).unwrap();
+
+    let promotion = run(target, "mirror promote projects").succeeds().stderr;
+    assert!(promotion.contains("programs were still writing"), "{promotion}");
+    assert!(promotion.contains("the sites differ"), "{promotion}");
 }
 
 /// Gives a stopped mirror a certificate for its source that expires soon. Returns that file's path.
@@ -160,6 +182,11 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     let refusal = run(&second, &format!("mirror add projects --from {}", allow(&first, "site-b")))
         .fails(6, "was changed");
     assert!(refusal.stdout.contains("+\tonly-second"), "{}", refusal.stdout);
+
+    let invitation = allow(&first, "site-b");
+    run(&second, &format!("mirror add projects --from {invitation} --keep diverged")).succeeds();
+    switch_carelessly(&first, &second);
+    run(&first, &format!("mirror add projects --from {}", allow(&second, "site-a"))).succeeds();
 
     // Removing the mirror also deletes its client files from each site's machine.
     for cluster in [&first, &second] {

@@ -126,3 +126,32 @@ impl From<&InvitationInfo> for InvitationReport {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_core::format::Added;
+    use dfs_core::id::KeyId;
+    use dfs_core::time::WallTime;
+    use dfs_core::wire::metadata::{CredentialState, KeyExpiry};
+
+    #[test]
+    fn a_key_is_reported_as_expired_unless_it_may_have_been_renewed() {
+        let report = |expiry| {
+            CredentialReport::from(&CredentialInfo {
+                credential: Credential::Issuer { key: KeyId([1; 16]), is_present: true },
+                state: CredentialState::Valid,
+                maker: Maker::Unknown,
+                made: None,
+                host: None,
+                expiry: Added(Some(expiry)),
+            })
+        };
+        let past = KeyExpiry { time: WallTime(0), is_estimate: false, has_passed: true };
+
+        assert_eq!(report(past).state, "expired");
+        assert!(report(past).expires.unwrap().starts_with("1970-01-01"));
+        assert_eq!(report(KeyExpiry { has_passed: false, ..past }).state, "valid");
+        assert_eq!(report(KeyExpiry { is_estimate: true, ..past }).state, "valid");
+    }
+}

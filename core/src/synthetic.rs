@@ -19,8 +19,8 @@ pub const FILE_BYTES: u32 = 2048;
 pub const DIRECTORY_ENTRIES: u64 = 1000;
 /// The directory with the first million files. A made-up mirror copies it.
 pub const MIRRORED_DIRECTORY: &str = "d000";
-/// The user of a made-up mirror. Only a name with this prefix may write to a target.
-pub const MIRROR_USER: &str = "mirror-bench";
+/// The user who generates the metadata and runs a made-up mirror. A target requires the prefix.
+pub const USER: &str = "mirror-bench";
 /// The number of replicas of each chunk, if there are enough hosts.
 const REPLICATION: usize = 3;
 /// Contents repeat after this many files, so that each checksum is computed only once.

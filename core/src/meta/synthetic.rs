@@ -152,7 +152,8 @@ impl SyntheticState {
     /// # Errors
     /// The command was refused.
     pub fn apply<C: LogCommand>(&mut self, command: C) -> Result<C::Outcome, MetadataError> {
-        let mut entry = Entry::new(NOW, LeadershipId(1), Caller::Admin("bench".into()), command);
+        let mut entry =
+            Entry::new(NOW, LeadershipId(1), Caller::Admin(synthetic::USER.into()), command);
         entry.request = entry.request.filter(|key| key.session.is_some());
 
         let result = apply(&*self, &entry)?;

@@ -9,18 +9,18 @@ use crate::model::{
     RequestKey, Right, Rights, RoundStep, SetUpUser, SnapshotAction, TakeMirrorSnapshot,
     UserSettings,
 };
-use crate::synthetic::{MIRROR_USER, MIRRORED_DIRECTORY};
+use crate::synthetic::{MIRRORED_DIRECTORY, USER};
 
 /// The snapshot that `Add` demands of a directory with files.
 const KEPT_SNAPSHOT: &str = "generated";
 
 impl SyntheticState {
-    /// Makes [`MIRRORED_DIRECTORY`] a source for [`MIRROR_USER`], and takes that mirror's first snapshot.
+    /// Makes [`MIRRORED_DIRECTORY`] a source for [`USER`], and takes that mirror's first snapshot.
     ///
     /// # Errors
     /// The cluster has no files, or is a site already.
     pub fn become_source(&mut self) -> Result<(), MetadataError> {
-        self.set_up_site(Right::List | Right::Read, MirrorChange::Allow(MIRROR_USER.to_owned()))?;
+        self.set_up_site(Right::List | Right::Read, MirrorChange::Allow(USER.to_owned()))?;
         self.apply(request_key().of(TakeMirrorSnapshot { directory: directory() })).map(drop)
     }
 
@@ -35,7 +35,7 @@ impl SyntheticState {
     ) -> Result<(), MetadataError> {
         let target = NewTarget {
             source,
-            user: MIRROR_USER.to_owned(),
+            user: USER.to_owned(),
             pace: MirrorPace::default(),
             needs_schedule: false,
             common: None,
@@ -59,13 +59,13 @@ impl SyntheticState {
     }
 
     fn set_up_site(&mut self, rights: Rights, change: MirrorChange) -> Result<(), MetadataError> {
-        let user = AddUser { name: MIRROR_USER.to_owned(), home: None };
+        let user = AddUser { name: USER.to_owned(), home: None };
         let settings = UserSettings { is_mirror: true, ..UserSettings::default() };
         self.apply(request_key().of(SetUpUser { user, settings }))?;
 
         self.apply(request_key().of(ChangeGrant {
             directory: directory(),
-            principal: Principal::User(MIRROR_USER.to_owned()),
+            principal: Principal::User(USER.to_owned()),
             added: rights,
             removed: Rights::NONE,
         }))?;

@@ -102,7 +102,7 @@ impl Site {
         testbed: Testbed,
         program: Program,
     ) -> Result<Site, Failure> {
-        let mirror_client = testbed.user_client(world, synthetic::MIRROR_USER, program)?;
+        let mirror_client = testbed.user_client(world, synthetic::USER, program)?;
         Ok(Site { name, testbed, mirror_client })
     }
 

@@ -13,6 +13,7 @@ use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientError, FileName, RoundLimits, RoundProgress};
 use dfs_core::id::NodeName;
 use dfs_core::meta::SyntheticState;
+use dfs_core::settings::{SettingChange, SettingKey};
 use dfs_core::synthetic::{self, DIRECTORY_ENTRIES, MIRRORED_DIRECTORY, SyntheticCluster};
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{MirrorGoal, MoveName, Quota};
@@ -56,6 +57,11 @@ impl MirrorBenchmark {
         let finish = |state: &mut SyntheticState| state.become_source().map_err(failed);
         let source = Testbed::prepare_with(world, &directory, size, program, finish).await?;
         source.start_metadata().await?;
+
+        // Its storage nodes must not count as dead while the target is generated.
+        let key = SettingKey::DeadAfterMs;
+        let change = SettingChange { key, value: key.setting().max };
+        source.client.admin().change_settings(vec![change]).await?;
 
         let place = source.client.mirrors(Some(root()?)).show().await?.place;
         let snapshots = source.client.snapshots(Some(root()?)).list().await?;

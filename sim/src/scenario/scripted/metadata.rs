@@ -258,10 +258,9 @@ async fn follower_far_behind(stage: &Stage<'_>) {
 /// Minimum number of log entries between two snapshots, in scenarios with frequent snapshots.
 const FREQUENT_SNAPSHOT_ENTRIES: u64 = 150;
 
-/// Maximum log length in `snapshots_under_load`, which writes about 5,000 entries.
+/// The log length that `snapshots_under_load` always accepts.
 ///
-/// The log gets about as large as the last snapshot. Stored replies and the trash make the state
-/// grow as fast as the log, so up to two thirds of all entries stay.
+/// It writes 5,000 to 10,000 entries, depending on when the leader's snapshots are due.
 const LOG_ENTRIES_MAX: usize = 3_600;
 
 /// Raft logs stay short under load, even if the leader dies while it sends a snapshot.

@@ -274,17 +274,23 @@ impl Stage<'_> {
         self.step(format_args!("the leader's log is cut beyond that of {follower:?}"), cut).await;
     }
 
-    /// Requires that no metadata log has more than `entries_max` entries.
+    /// Requires that no metadata log has more than `entries_max` entries, or else two thirds of all.
+    ///
+    /// A log grows with the last snapshot, and stored replies and the trash make that grow with the
+    /// number of entries.
     pub async fn expect_logs_within(&self, entries_max: usize) {
         let check = async {
             for node in self.find(Nodes::AllMetadata).await? {
-                let entries = self.log(node, 0).map_or(0, |log| log.entries.len());
-                require(entries <= entries_max, || format!("the log of {node} has {entries}"))?;
+                let Some(log) = self.log(node, 0) else { continue };
+                let entries = log.entries.len();
+                let purged = log.purged.map_or(0, |place| place.index as usize);
+                let is_short = entries <= entries_max.max(2 * purged);
+                require(is_short, || format!("{node} has {entries} entries after {purged}"))?;
             }
             Ok(())
         };
 
-        self.step(format_args!("logs have at most {entries_max} entries"), check).await;
+        self.step("the logs are short", check).await;
     }
 
     /// Requires that the leader's log has one entry for each request, however often the request was

@@ -1,4 +1,4 @@
-# Alerting rules for Prometheus. `page` needs attention now, `ticket` on the next working day. docs/MONITORING.md explains how
+# Alerting rules for Prometheus. `page` needs attention now, `ticket` on the next working day. docs/guides/monitoring.md explains how
 # to load them and what to do about each alarm. The annotation `problems` names the problems to which an alarm belongs.
 groups:
   - name: dfs

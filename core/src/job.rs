@@ -1,8 +1,8 @@
 //! The closed list of all background tasks and commands, by what their cost follows.
 //!
 //! Routine work must cost in proportion to what has changed or is wrong, not to what is stored.
-//! Tests compare this list with [`TaskName::ALL`], with the command line and with `docs/COSTS.md`.
-//! The scenario `costs-at-two-sizes` measures it.
+//! Tests compare this list with [`TaskName::ALL`], with the command line and with
+//! `docs/reference/costs.md`. The scenario `costs-at-two-sizes` measures it.
 
 use crate::task::TaskName::{self, *};
 
@@ -249,13 +249,13 @@ mod tests {
 
     #[test]
     fn the_manual_has_the_list() {
-        let manual = include_str!("../../docs/COSTS.md");
+        let manual = include_str!("../../docs/reference/costs.md");
 
         for cost in Cost::ALL {
             let tasks: Vec<&str> = cost.tasks().iter().map(|task| task.as_str()).collect();
             for names in [&tasks[..], cost.commands()] {
                 let row = format!("| {cost:?} | `{}` |", names.join("`, `")).to_lowercase();
-                assert!(manual.contains(&row), "docs/COSTS.md lacks the row\n{row}");
+                assert!(manual.contains(&row), "docs/reference/costs.md lacks the row\n{row}");
             }
         }
     }

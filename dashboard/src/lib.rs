@@ -1,4 +1,5 @@
-//! The dashboard: web pages that show a cluster to the person who runs it. See docs/DASHBOARD.md.
+//! The dashboard: web pages that show a cluster to the person who runs it. See
+//! docs/guides/dashboard.md.
 //!
 //! The `poller` fetches the cluster's state (an `observation`) once for all browsers. Data that
 //! only one page needs, such as a directory listing, is fetched on demand and cached (a `lookup`).

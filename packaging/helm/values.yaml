@@ -1,4 +1,4 @@
-# The image with dfs-cli. docs/KUBERNETES.md says how to build it.
+# The image with dfs-cli. docs/guides/kubernetes.md says how to build it.
 image: dfs:latest
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []

@@ -15,7 +15,7 @@ fn result(child: Child) -> CommandResult {
     finish(child, 6 * TIMEOUT).into()
 }
 
-/// Tests guarantee A100 (`docs/GUARANTEES.md`).
+/// Tests guarantee A100 (`docs/reference/guarantees.md`).
 ///
 /// `chaos` reports how long detection and repair took, and refuses faults that would lose data.
 #[test]
@@ -43,7 +43,7 @@ fn a_fault_is_measured_but_never_takes_a_last_copy() {
     assert_eq!(cluster.get("single/a"), b"content");
 }
 
-/// Tests guarantee A100 (`docs/GUARANTEES.md`).
+/// Tests guarantee A100 (`docs/reference/guarantees.md`).
 ///
 /// After SIGINT, `chaos` heals its partition, and exits with code 7 if its test files were lost.
 #[test]

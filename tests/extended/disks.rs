@@ -2,7 +2,7 @@
 
 use dfs_tests::cluster::{Cluster, CommandResult, bytes, executable, wait_until};
 
-/// Tests guarantee A57 (`docs/GUARANTEES.md`).
+/// Tests guarantee A57 (`docs/reference/guarantees.md`).
 #[test]
 fn two_processes_cannot_use_one_data_directory() {
     let cluster = Cluster::shared();
@@ -44,7 +44,7 @@ fn an_empty_data_directory_is_refused_unless_the_node_is_new() {
     }
 }
 
-/// Tests guarantee A54 (`docs/GUARANTEES.md`).
+/// Tests guarantee A54 (`docs/reference/guarantees.md`).
 ///
 /// A storage node is killed while files are uploaded.
 #[test]

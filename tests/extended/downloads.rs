@@ -179,7 +179,7 @@ fn many_small_files_are_downloaded_correctly() {
     assert!(download_one(&["--no-resume"]).contains("downloaded"));
 }
 
-/// Tests guarantee A83 (`docs/GUARANTEES.md`).
+/// Tests guarantee A83 (`docs/reference/guarantees.md`).
 ///
 /// The clients are suspended for longer than their timeouts, as on a sleeping laptop.
 #[test]

@@ -18,7 +18,7 @@ use dfs_transport::exchange::CallError;
 use dfs_transport::peers::ConnectionClass;
 use std::os::unix::fs::MetadataExt;
 
-/// Tests guarantees A23 and A24 (`docs/GUARANTEES.md`).
+/// Tests guarantees A23 and A24 (`docs/reference/guarantees.md`).
 ///
 /// With replication 3 and one node down, an upload succeeds. With two nodes down, uploads are
 /// refused and create no file. When the nodes return, they get the missing replicas.
@@ -48,7 +48,7 @@ fn success_is_never_reported_below_the_write_quorum() {
     assert!(cluster.get("healed") == content);
 }
 
-/// Tests guarantees A17, A18 and A19 (`docs/GUARANTEES.md`).
+/// Tests guarantees A17, A18 and A19 (`docs/reference/guarantees.md`).
 ///
 /// The storage node keeps the first complete data of a chunk and
 /// refuses different data.
@@ -96,7 +96,7 @@ async fn wrong_or_incomplete_chunks_are_refused_and_not_stored() {
     assert_eq!(writer.held(0).await.map(|held| held.checksum), Some(written.checksum));
 }
 
-/// Tests guarantee A79 (`docs/GUARANTEES.md`).
+/// Tests guarantee A79 (`docs/reference/guarantees.md`).
 ///
 /// A client tampers with the placement that the metadata leader signed: it guesses another file's
 /// id, names another address as a replica, or uses another client's token.
@@ -145,7 +145,7 @@ async fn a_client_can_only_use_the_chunks_that_metadata_has_assigned_to_it() {
     assert_eq!(wrong_group, Err(CallError::Refused(Refusal::Malformed)));
 }
 
-/// Tests guarantee A80 (`docs/GUARANTEES.md`).
+/// Tests guarantee A80 (`docs/reference/guarantees.md`).
 ///
 /// A client announces large chunks and never sends them.
 #[tokio::test]
@@ -182,7 +182,7 @@ async fn unfinished_chunks_take_no_disk_space() {
     wait_until("the space is free again", || used_bytes() <= u64::from(CHUNK_BYTES_MAX));
 }
 
-/// Tests guarantee A59 (`docs/GUARANTEES.md`).
+/// Tests guarantee A59 (`docs/reference/guarantees.md`).
 ///
 /// Clients cannot send the requests that are reserved for storage nodes.
 #[tokio::test]
@@ -203,7 +203,7 @@ async fn a_client_cannot_act_as_a_storage_node() {
     assert!(matches!(answer, Err(CallError::Refused(Refusal::NotPermitted))), "{answer:?}");
 }
 
-/// Tests guarantee A79 (`docs/GUARANTEES.md`).
+/// Tests guarantee A79 (`docs/reference/guarantees.md`).
 ///
 /// An attacker uses a storage node's stolen certificate to send chunks to another node.
 #[tokio::test]

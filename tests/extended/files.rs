@@ -7,7 +7,7 @@ use std::process::Stdio;
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
-/// Tests guarantee A6 (`docs/GUARANTEES.md`).
+/// Tests guarantee A6 (`docs/reference/guarantees.md`).
 ///
 /// A download that began before the overwrite returns the old content. A later
 /// one returns the new content.
@@ -58,7 +58,7 @@ fn readers_of_an_overwritten_file_get_the_old_or_the_new_content() {
     );
 }
 
-/// Tests guarantee A6 (`docs/GUARANTEES.md`).
+/// Tests guarantee A6 (`docs/reference/guarantees.md`).
 ///
 /// Two uploads overwrite the same version of a file at the same time.
 #[test]

@@ -130,7 +130,7 @@ fn the_last_argument_is_the_target_and_a_slash_makes_it_a_directory() {
     );
 }
 
-/// Tests guarantees A4 and A10 (`docs/GUARANTEES.md`).
+/// Tests guarantees A4 and A10 (`docs/reference/guarantees.md`).
 ///
 /// The name `photos` never matches `photos.txt` or `photos-2026`; only `--prefix` does. In the
 /// script, `is TEXT COMMAND` checks the output, and `fails CODE TEXT COMMAND` checks the error.

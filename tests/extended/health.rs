@@ -74,7 +74,7 @@ fn all_have_three_copies(cluster: &Cluster, name: &str) -> bool {
     copies(cluster, name).iter().all(|chunk| chunk.holders.len() == 3)
 }
 
-/// Tests guarantee A36 (`docs/GUARANTEES.md`).
+/// Tests guarantee A36 (`docs/reference/guarantees.md`).
 #[test]
 fn a_silent_node_becomes_suspect_then_dead_and_alive_with_the_next_heartbeat() {
     let cluster = Cluster::start(1, 2);
@@ -140,7 +140,7 @@ fn a_silent_node_becomes_suspect_then_dead_and_alive_with_the_next_heartbeat() {
     );
 }
 
-/// Tests guarantee A37 (`docs/GUARANTEES.md`).
+/// Tests guarantee A37 (`docs/reference/guarantees.md`).
 ///
 /// If a storage node keeps sending heartbeats, a new leader never considers it
 /// dead, and files stay readable.
@@ -173,7 +173,7 @@ fn storage_nodes_stay_alive_when_the_metadata_leader_is_killed() {
     assert!(all_have_three_copies(&cluster, "file"));
 }
 
-/// Tests guarantee A38 (`docs/GUARANTEES.md`).
+/// Tests guarantee A38 (`docs/reference/guarantees.md`).
 ///
 /// All metadata nodes are down for longer than it takes to declare a storage
 /// node dead.
@@ -221,7 +221,7 @@ fn a_long_outage_of_metadata_costs_no_replica() {
     assert_eq!(repair(&cluster)["copies_made"], 0, "nothing was missing");
 }
 
-/// Tests guarantee A43 (`docs/GUARANTEES.md`).
+/// Tests guarantee A43 (`docs/reference/guarantees.md`).
 ///
 /// Files are written before the leader knows the health of any storage node.
 #[test]
@@ -252,7 +252,7 @@ fn files_written_right_after_the_start_keep_their_replicas() {
     assert!(cluster.get("first") == content);
 }
 
-/// Tests guarantee A52 (`docs/GUARANTEES.md`).
+/// Tests guarantee A52 (`docs/reference/guarantees.md`).
 ///
 /// `status` works while nodes are down, and does not report anything as healthy
 /// that was not checked.

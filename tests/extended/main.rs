@@ -3,7 +3,8 @@
 //! Run these tests with `cargo test --workspace --test extended`. The target `integration` tests
 //! the normal use of every feature.
 //!
-//! `docs/GUARANTEES.md` lists the guarantees. Doc comments cite them by number, such as A15.
+//! `docs/reference/guarantees.md` lists the guarantees. Doc comments cite them by number, such as
+//! A15.
 
 mod bench_mount;
 mod bench_scale;

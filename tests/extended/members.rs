@@ -2,7 +2,7 @@
 
 use dfs_tests::cluster::{Cluster, bytes};
 
-/// Tests guarantee A67 (`docs/GUARANTEES.md`).
+/// Tests guarantee A67 (`docs/reference/guarantees.md`).
 #[test]
 fn the_disks_of_all_metadata_nodes_can_be_replaced_one_after_the_other() {
     let cluster = Cluster::start(3, 1);
@@ -26,7 +26,7 @@ fn the_disks_of_all_metadata_nodes_can_be_replaced_one_after_the_other() {
     assert_eq!(cluster.get("without-metadata-3"), b"metadata-3");
 }
 
-/// Tests guarantee A68 (`docs/GUARANTEES.md`).
+/// Tests guarantee A68 (`docs/reference/guarantees.md`).
 #[test]
 fn a_metadata_node_with_an_empty_disk_does_not_help_to_elect_one_that_was_behind() {
     let cluster = Cluster::start(3, 1);

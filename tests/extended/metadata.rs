@@ -10,7 +10,7 @@ use std::process::Child;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Tests guarantee A30 (`docs/GUARANTEES.md`).
+/// Tests guarantee A30 (`docs/reference/guarantees.md`).
 ///
 /// The leader is killed with SIGKILL. This test allows a longer outage than the guarantee, because
 /// the machine may be busy. The simulator checks the guaranteed limit.
@@ -43,7 +43,7 @@ fn work_continues_soon_after_the_leader_is_killed() {
     });
 }
 
-/// Tests guarantee A35 (`docs/GUARANTEES.md`).
+/// Tests guarantee A35 (`docs/reference/guarantees.md`).
 #[test]
 fn a_single_metadata_node_keeps_its_state() {
     let cluster = Cluster::start(1, 1);
@@ -58,7 +58,7 @@ fn a_single_metadata_node_keeps_its_state() {
     assert_eq!(cluster.names(""), ["another", "only"]);
 }
 
-/// Tests guarantee A52 (`docs/GUARANTEES.md`).
+/// Tests guarantee A52 (`docs/reference/guarantees.md`).
 ///
 /// Without a leader, `status` and `nodes` show which metadata nodes respond.
 #[test]
@@ -100,7 +100,7 @@ fn without_a_leader_status_shows_which_nodes_respond() {
     );
 }
 
-/// Tests guarantee A52 (`docs/GUARANTEES.md`).
+/// Tests guarantee A52 (`docs/reference/guarantees.md`).
 ///
 /// A leader that cannot reach a majority refuses heartbeats, and does not
 /// declare storage nodes dead.
@@ -191,7 +191,7 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
-/// Tests guarantees A30, A32 and A33 (`docs/GUARANTEES.md`).
+/// Tests guarantees A30, A32 and A33 (`docs/reference/guarantees.md`).
 ///
 /// Clients write all the time while one metadata node is down.
 /// When it returns, the log entries that it needs have been deleted, so it receives a snapshot.

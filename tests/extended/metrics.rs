@@ -47,7 +47,7 @@ fn a_small_file_needs_one_log_entry_and_one_fsync() {
     );
 }
 
-/// Tests guarantee A65 (`docs/GUARANTEES.md`).
+/// Tests guarantee A65 (`docs/reference/guarantees.md`).
 ///
 /// The error names the setting and the address.
 #[test]

@@ -2,7 +2,7 @@
 
 use dfs_tests::cluster::{Cluster, CommandResult};
 
-/// Tests guarantee A11 (`docs/GUARANTEES.md`).
+/// Tests guarantee A11 (`docs/reference/guarantees.md`).
 ///
 /// A listing during a move shows all files under the old name or all under the
 /// new one, never a mix.

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Child;
 use tempfile::TempDir;
 
-/// Tests guarantee A63 (`docs/GUARANTEES.md`).
+/// Tests guarantee A63 (`docs/reference/guarantees.md`).
 #[test]
 fn a_taken_port_stops_one_node_and_not_the_cluster() {
     let cluster = Cluster::start(3, 3);
@@ -89,7 +89,7 @@ fn a_node_that_stays_down_does_not_fill_the_log() {
     });
 }
 
-/// Tests guarantees A63 and A65 (`docs/GUARANTEES.md`).
+/// Tests guarantees A63 and A65 (`docs/reference/guarantees.md`).
 ///
 /// Numbers of nodes are refused if they are invalid or differ from
 /// those of the existing cluster.
@@ -172,7 +172,7 @@ fn a_second_process_of_a_node_replaces_a_silent_one() {
     assert!(finish(duplicate, TIMEOUT).status.success());
 }
 
-/// Tests guarantee A66 (`docs/GUARANTEES.md`).
+/// Tests guarantee A66 (`docs/reference/guarantees.md`).
 ///
 /// If an actor (a restartable part of a node) keeps failing, the node exits. `status --actors`
 /// lists all actors.

@@ -152,7 +152,7 @@ fn namespace_roles(method: u8) -> &'static [Role] {
     }
 }
 
-/// Tests guarantee A59 (`docs/GUARANTEES.md`).
+/// Tests guarantee A59 (`docs/reference/guarantees.md`).
 ///
 /// Each role sends every type of request to every service. Only `WhoLeads` is open to all roles.
 #[tokio::test]
@@ -216,7 +216,7 @@ async fn each_role_can_only_send_its_own_requests() {
     }
 }
 
-/// Tests guarantee A59 (`docs/GUARANTEES.md`).
+/// Tests guarantee A59 (`docs/reference/guarantees.md`).
 ///
 /// A user has configured the certificate of a node for the client.
 #[test]
@@ -239,7 +239,7 @@ struct Registration {
     address: serde_json::Value,
 }
 
-/// Tests guarantee A59 (`docs/GUARANTEES.md`).
+/// Tests guarantee A59 (`docs/reference/guarantees.md`).
 ///
 /// A storage node cannot change the state of another node by sending that
 /// node's incarnation, address or store id.

@@ -3,7 +3,7 @@
 use dfs_tests::cluster::{Cluster, TIMEOUT, bytes, wait_until, wait_within};
 use dfs_tests::recovery::{NODES, lose_disks, recover, text};
 
-/// Tests guarantee A72 (`docs/GUARANTEES.md`).
+/// Tests guarantee A72 (`docs/reference/guarantees.md`).
 ///
 /// One metadata node has kept its disk, and no backup is needed.
 #[test]
@@ -50,7 +50,7 @@ fn one_metadata_disk_is_enough_to_recover_all_names() {
     assert_eq!(cluster.get("later"), content);
 }
 
-/// Tests guarantee A221 (`docs/GUARANTEES.md`).
+/// Tests guarantee A221 (`docs/reference/guarantees.md`).
 #[test]
 fn a_coded_file_survives_a_backup_from_before_its_parity_and_a_dead_disk() {
     let cluster = Cluster::empty();

@@ -11,7 +11,7 @@ use dfs_tests::cluster::{Cluster, bytes, wait_until, wait_within};
 use dfs_tests::health::{REPAIRED_WITHIN, copies, health, start_cluster};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Tests guarantee A45 (`docs/GUARANTEES.md`).
+/// Tests guarantee A45 (`docs/reference/guarantees.md`).
 ///
 /// No node can store the missing replicas until another node returns.
 #[test]
@@ -41,7 +41,7 @@ fn repair_starts_as_soon_as_a_node_can_store_copies() {
     assert!(cluster.get("file") == content);
 }
 
-/// Tests guarantees A23 and A40 (`docs/GUARANTEES.md`).
+/// Tests guarantees A23 and A40 (`docs/reference/guarantees.md`).
 ///
 /// A file is uploaded while a node is down. When that node returns, it gets the third replica, even
 /// if the other storage nodes have restarted and forgotten that it is missing. The restarts lose no
@@ -90,7 +90,7 @@ fn receipts(cluster: &Cluster, node: &str) -> Vec<ReceiptRecord> {
     }
 }
 
-/// Tests guarantee A46 (`docs/GUARANTEES.md`).
+/// Tests guarantee A46 (`docs/reference/guarantees.md`).
 ///
 /// Two of five storage nodes are killed at the same time. Each remaining node first copies the
 /// chunks whose last replica it holds.

@@ -3,7 +3,7 @@
 use dfs_tests::cluster::wait_until;
 use dfs_tests::health::{copies, health, start_cluster};
 
-/// Tests guarantees A89 and A91 (`docs/GUARANTEES.md`).
+/// Tests guarantees A89 and A91 (`docs/reference/guarantees.md`).
 #[test]
 fn files_without_a_live_copy_are_named_and_their_node_is_removed_only_by_force() {
     let cluster = start_cluster(1, 2);

@@ -4,7 +4,7 @@ use dfs_tests::cluster::{Cluster, CommandResult, bytes, executable, wait_until};
 use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
 
-/// Tests guarantee A61 (`docs/GUARANTEES.md`).
+/// Tests guarantee A61 (`docs/reference/guarantees.md`).
 ///
 /// The test sends random datagrams to every node.
 #[test]
@@ -37,7 +37,7 @@ fn nodes_survive_random_datagrams() {
     assert_eq!(status["storage"]["alive"], 3, "{status}");
 }
 
-/// Tests guarantee A62 (`docs/GUARANTEES.md`).
+/// Tests guarantee A62 (`docs/reference/guarantees.md`).
 #[test]
 fn a_key_that_others_can_read_is_refused() {
     let cluster = Cluster::start(1, 1);
@@ -49,7 +49,7 @@ fn a_key_that_others_can_read_is_refused() {
     assert!(result.stderr.contains("chmod 600"), "{}", result.stderr);
 }
 
-/// Tests guarantee A94 (`docs/GUARANTEES.md`).
+/// Tests guarantee A94 (`docs/reference/guarantees.md`).
 #[test]
 fn certificates_that_expire_soon_are_reported_and_renewed_while_nodes_run() {
     // Give these nodes their own authority, because a cluster that signs certificates would renew

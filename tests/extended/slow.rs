@@ -4,7 +4,7 @@ use dfs_tests::cluster::{Cluster, TIMEOUT, bytes, finish};
 use dfs_tests::fault::PausedNode;
 use std::time::{Duration, Instant};
 
-/// Tests guarantees A26 and A27 (`docs/GUARANTEES.md`).
+/// Tests guarantees A26 and A27 (`docs/reference/guarantees.md`).
 ///
 /// The time limit is longer than guaranteed, because the test machine may be busy. The simulator
 /// checks the real limit.

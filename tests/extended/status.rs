@@ -5,7 +5,7 @@ use dfs_tests::fault::restart_with;
 use dfs_tests::health::fast_cluster;
 use dfs_tests::status::{ask, wait_for_check};
 
-/// Tests guarantee A52 (`docs/GUARANTEES.md`).
+/// Tests guarantee A52 (`docs/reference/guarantees.md`).
 ///
 /// As nodes die, `status --check` goes from healthy (exit code 0) to degraded (1) and critical (2).
 #[test]
@@ -66,7 +66,7 @@ fn the_verdict_follows_the_loss_of_copies() {
     );
 }
 
-/// Tests guarantee A180 (`docs/GUARANTEES.md`).
+/// Tests guarantee A180 (`docs/reference/guarantees.md`).
 #[test]
 fn a_cluster_that_gets_a_second_host_is_degraded_until_repair_has_spread_its_chunks() {
     let cluster = fast_cluster(1, 4);
@@ -107,7 +107,7 @@ fn fill_disk(cluster: &Cluster, node: &str, extra_setting: &str) {
     restart_with(cluster, node, &format!("reserve_bytes = \"1000000GiB\"\n{extra_setting}"));
 }
 
-/// Tests guarantee A181 (`docs/GUARANTEES.md`).
+/// Tests guarantee A181 (`docs/reference/guarantees.md`).
 #[test]
 fn full_disks_are_called_full_and_the_advice_frees_space() {
     let cluster = fast_cluster(1, 2);

@@ -63,7 +63,7 @@ fn assert_success(output: &Output) {
     assert!(!stderr.contains("panicked"), "{stderr}");
 }
 
-/// Tests guarantee A64 (`docs/GUARANTEES.md`).
+/// Tests guarantee A64 (`docs/reference/guarantees.md`).
 ///
 /// The node finishes running transfers and refuses new ones. It waits only a limited time for a
 /// transfer that hangs. Its exit code is 0.
@@ -135,7 +135,7 @@ async fn a_stopping_storage_node_finishes_running_transfers() {
     assert_eq!(writer.held(2).await, None);
 }
 
-/// Tests guarantee A64 (`docs/GUARANTEES.md`).
+/// Tests guarantee A64 (`docs/reference/guarantees.md`).
 ///
 /// The metadata leader and a storage node are stopped while users upload and
 /// download files.

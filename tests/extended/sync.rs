@@ -15,7 +15,7 @@ use std::cell::RefCell;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
-/// Tests guarantee A115 (`docs/GUARANTEES.md`).
+/// Tests guarantee A115 (`docs/reference/guarantees.md`).
 ///
 /// The tree is uploaded, copied within the cluster, copied to another cluster, and downloaded.
 #[test]

@@ -8,7 +8,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Tests guarantees A13 and A15 (`docs/GUARANTEES.md`).
+/// Tests guarantees A13 and A15 (`docs/reference/guarantees.md`).
 ///
 /// The upload is interrupted as with Ctrl-C.
 #[test]
@@ -53,7 +53,7 @@ fn an_interrupted_upload_says_how_to_resume_and_starts_over_if_the_source_change
     assert!(cluster.get("compared") == new_content);
 }
 
-/// Tests guarantee A15 (`docs/GUARANTEES.md`).
+/// Tests guarantee A15 (`docs/reference/guarantees.md`).
 ///
 /// Disk images and containers can change while their size and modification time stay the same.
 #[test]
@@ -81,7 +81,7 @@ fn a_resumed_upload_never_mixes_two_versions_of_a_file() {
     assert!(cluster.get("image") == content);
 }
 
-/// Tests guarantee A78 (`docs/GUARANTEES.md`).
+/// Tests guarantee A78 (`docs/reference/guarantees.md`).
 #[test]
 fn a_file_that_changes_while_it_is_uploaded_is_refused_unless_it_only_grows() {
     let cluster = Cluster::start(1, 1);
@@ -112,7 +112,7 @@ fn a_file_that_changes_while_it_is_uploaded_is_refused_unless_it_only_grows() {
     assert!(cluster.get("growing") == content);
 }
 
-/// Tests guarantee A13 (`docs/GUARANTEES.md`).
+/// Tests guarantee A13 (`docs/reference/guarantees.md`).
 ///
 /// An upload that was started with `nohup` continues when its terminal is closed.
 #[test]
@@ -139,7 +139,7 @@ fn an_upload_under_nohup_continues_without_its_terminal() {
     assert!(cluster.get("nohup") == content);
 }
 
-/// Tests guarantee A22 (`docs/GUARANTEES.md`).
+/// Tests guarantee A22 (`docs/reference/guarantees.md`).
 ///
 /// One storage node hangs, and the upload continues with others.
 #[test]

@@ -2,7 +2,7 @@
 
 use dfs_tests::cluster::Cluster;
 
-/// Tests guarantee A87 (`docs/GUARANTEES.md`).
+/// Tests guarantee A87 (`docs/reference/guarantees.md`).
 #[test]
 fn verify_names_what_it_cannot_check() {
     let cluster = Cluster::start(1, 3);

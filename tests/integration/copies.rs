@@ -3,7 +3,7 @@
 use dfs_tests::cluster::{Cluster, CommandResult, bytes};
 use std::process::Stdio;
 
-/// Tests guarantee A84 (`docs/GUARANTEES.md`).
+/// Tests guarantee A84 (`docs/reference/guarantees.md`).
 ///
 /// Several programs append to the same file at the same time.
 #[test]
@@ -58,7 +58,7 @@ fn appended_bytes_stay_together_and_none_are_lost() {
     cluster.run(&["append", "-n", "a84/log", "-f", missing.to_str().unwrap()]).fails(8, "missing");
 }
 
-/// Tests guarantee A85 (`docs/GUARANTEES.md`).
+/// Tests guarantee A85 (`docs/reference/guarantees.md`).
 #[test]
 fn copies_take_no_space_and_do_not_depend_on_the_original() {
     let cluster = Cluster::start(1, 3);
@@ -108,7 +108,7 @@ fn copies_take_no_space_and_do_not_depend_on_the_original() {
     assert_eq!(cluster.json(&["stat", "-n", "single"])["extents"], 2);
 }
 
-/// Tests guarantee A86 (`docs/GUARANTEES.md`).
+/// Tests guarantee A86 (`docs/reference/guarantees.md`).
 #[test]
 fn deleted_and_replaced_files_can_be_restored() {
     let cluster = Cluster::shared();
@@ -158,7 +158,7 @@ fn deleted_and_replaced_files_can_be_restored() {
     cluster.run(&["undelete", "-r", "a86/unknown"]).fails(3, "a86/unknown");
 }
 
-/// Tests guarantee A112 (`docs/GUARANTEES.md`).
+/// Tests guarantee A112 (`docs/reference/guarantees.md`).
 ///
 /// The space is freed later, which this test does not wait for.
 #[test]

@@ -17,7 +17,7 @@ fn interrupt(child: Child) -> CommandResult {
     CommandResult::wait(child)
 }
 
-/// Tests guarantees A8 and A13 (`docs/GUARANTEES.md`).
+/// Tests guarantees A8 and A13 (`docs/reference/guarantees.md`).
 ///
 /// The temporary file is kept and verified, and only the rest is
 /// downloaded.

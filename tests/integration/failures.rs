@@ -3,7 +3,7 @@
 use dfs_tests::cluster::{Cluster, bytes};
 use dfs_tests::fault::{PausedNode, flip_bits};
 
-/// Tests guarantees A26 and A28 (`docs/GUARANTEES.md`).
+/// Tests guarantees A26 and A28 (`docs/reference/guarantees.md`).
 ///
 /// Two of the three replicas are damaged, and the client reads the
 /// third.

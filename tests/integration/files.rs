@@ -8,7 +8,7 @@ use std::process::Stdio;
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
-/// Tests guarantee A1 (`docs/GUARANTEES.md`).
+/// Tests guarantee A1 (`docs/reference/guarantees.md`).
 #[test]
 fn a_small_file_comes_back_identical_and_has_one_chunk() {
     let cluster = Cluster::shared();
@@ -20,7 +20,7 @@ fn a_small_file_comes_back_identical_and_has_one_chunk() {
     assert_eq!((&stat["size_bytes"], &stat["chunks"]), (&42.into(), &1.into()), "{stat}");
 }
 
-/// Tests guarantees A2 and A3 (`docs/GUARANTEES.md`).
+/// Tests guarantees A2 and A3 (`docs/reference/guarantees.md`).
 ///
 /// Files have sizes around the boundaries of chunks and of groups (16
 /// chunks). With the smallest chunks, a group has 1 MiB.
@@ -56,7 +56,7 @@ fn files_of_every_boundary_size_come_back_identical() {
     }
 }
 
-/// Tests guarantee A3 (`docs/GUARANTEES.md`).
+/// Tests guarantee A3 (`docs/reference/guarantees.md`).
 #[test]
 fn chunk_sizes_outside_64_kib_to_64_mib_are_refused() {
     let cluster = Cluster::shared();
@@ -73,7 +73,7 @@ fn chunk_sizes_outside_64_kib_to_64_mib_are_refused() {
     assert!(cluster.names("a03/").is_empty());
 }
 
-/// Tests guarantee A4 (`docs/GUARANTEES.md`).
+/// Tests guarantee A4 (`docs/reference/guarantees.md`).
 #[test]
 fn a_listing_is_sorted_and_can_be_limited_to_a_prefix_and_a_number() {
     let cluster = Cluster::shared();
@@ -100,7 +100,7 @@ fn a_listing_is_sorted_and_can_be_limited_to_a_prefix_and_a_number() {
     assert_eq!(page["more"], true, "{page}");
 }
 
-/// Tests guarantee A5 (`docs/GUARANTEES.md`).
+/// Tests guarantee A5 (`docs/reference/guarantees.md`).
 #[test]
 fn standard_input_can_be_uploaded_and_downloads_go_to_standard_output() {
     let cluster = Cluster::shared();
@@ -139,7 +139,7 @@ fn standard_input_can_be_uploaded_and_downloads_go_to_standard_output() {
     assert_eq!(result.stderr, "");
 }
 
-/// Tests guarantee A78 (`docs/GUARANTEES.md`).
+/// Tests guarantee A78 (`docs/reference/guarantees.md`).
 #[test]
 fn empty_standard_input_replaces_a_file_only_if_asked_to() {
     let cluster = Cluster::shared();
@@ -157,7 +157,7 @@ fn empty_standard_input_replaces_a_file_only_if_asked_to() {
     assert_eq!(cluster.get("a78/dump"), b"");
 }
 
-/// Tests guarantee A78 (`docs/GUARANTEES.md`).
+/// Tests guarantee A78 (`docs/reference/guarantees.md`).
 #[test]
 fn a_file_that_states_a_wrong_size_is_stored_with_all_its_bytes() {
     let cluster = Cluster::shared();
@@ -169,7 +169,7 @@ fn a_file_that_states_a_wrong_size_is_stored_with_all_its_bytes() {
     }
 }
 
-/// Tests guarantee A8 (`docs/GUARANTEES.md`).
+/// Tests guarantee A8 (`docs/reference/guarantees.md`).
 #[test]
 fn a_download_writes_into_devices_and_pipes_and_never_replaces_them() {
     let cluster = Cluster::shared();
@@ -193,7 +193,7 @@ fn a_download_writes_into_devices_and_pipes_and_never_replaces_them() {
     assert!(!Path::new("/dev/null").metadata().unwrap().is_file());
 }
 
-/// Tests guarantee A6 (`docs/GUARANTEES.md`).
+/// Tests guarantee A6 (`docs/reference/guarantees.md`).
 ///
 /// The upload does not use `--overwrite`.
 #[test]
@@ -226,7 +226,7 @@ fn uploading_to_an_existing_name_fails_and_changes_nothing() {
     cluster.upload(&file, "a06").fails(4, "a06");
 }
 
-/// Tests guarantee A7 (`docs/GUARANTEES.md`).
+/// Tests guarantee A7 (`docs/reference/guarantees.md`).
 #[test]
 fn unsafe_names_are_refused_by_every_command() {
     let cluster = Cluster::shared();
@@ -260,7 +260,7 @@ fn unsafe_names_are_refused_by_every_command() {
     assert_eq!(local_names, ["source"], "no download wrote anything");
 }
 
-/// Tests guarantee A8 (`docs/GUARANTEES.md`).
+/// Tests guarantee A8 (`docs/reference/guarantees.md`).
 #[test]
 fn a_failed_download_does_not_change_the_local_file() {
     let cluster = Cluster::shared();
@@ -278,7 +278,7 @@ fn a_failed_download_does_not_change_the_local_file() {
     assert_eq!(std::fs::read_dir(scratch.path()).unwrap().count(), 1, "no temporary file is left");
 }
 
-/// Tests guarantee A9 (`docs/GUARANTEES.md`).
+/// Tests guarantee A9 (`docs/reference/guarantees.md`).
 #[test]
 fn missing_local_and_remote_files_have_their_own_exit_codes() {
     let cluster = Cluster::shared();
@@ -300,7 +300,7 @@ fn missing_local_and_remote_files_have_their_own_exit_codes() {
     cluster.run(&["delete", "-n", "a09/unknown"]).fails(3, "a09/unknown");
 }
 
-/// Tests guarantee A10 (`docs/GUARANTEES.md`).
+/// Tests guarantee A10 (`docs/reference/guarantees.md`).
 #[test]
 fn files_can_be_deleted_by_name_and_by_id() {
     let cluster = Cluster::shared();
@@ -319,7 +319,7 @@ fn files_can_be_deleted_by_name_and_by_id() {
     assert_eq!(cluster.get("a10/by-name"), b"again");
 }
 
-/// Tests guarantee A12 (`docs/GUARANTEES.md`).
+/// Tests guarantee A12 (`docs/reference/guarantees.md`).
 #[test]
 fn a_range_read_returns_exactly_its_bytes() {
     let cluster = Cluster::shared();

@@ -3,7 +3,8 @@
 //! `cargo test --workspace` runs these tests. The target `extended` covers more faults, edge cases
 //! and limits.
 //!
-//! `docs/GUARANTEES.md` lists the guarantees. Doc comments cite them by number, such as A15.
+//! `docs/reference/guarantees.md` lists the guarantees. Doc comments cite them by number, such as
+//! A15.
 
 mod bandwidth;
 mod copies;

@@ -2,7 +2,7 @@
 
 use dfs_tests::cluster::{Cluster, bytes};
 
-/// Tests guarantee A29 (`docs/GUARANTEES.md`).
+/// Tests guarantee A29 (`docs/reference/guarantees.md`).
 ///
 /// The client is configured with an address where no node runs, and with the
 /// host name of a node that is not the leader.
@@ -40,7 +40,7 @@ fn a_client_finds_the_leader_from_a_dead_address_and_a_follower() {
     std::fs::remove_file(file).unwrap();
 }
 
-/// Tests guarantee A33 (`docs/GUARANTEES.md`).
+/// Tests guarantee A33 (`docs/reference/guarantees.md`).
 #[test]
 fn nothing_is_lost_when_all_metadata_nodes_are_killed_at_once() {
     let cluster = Cluster::start(3, 3);

@@ -4,7 +4,7 @@ use dfs_tests::cluster::{Cluster, CommandResult, bytes, wait_until};
 use std::io::Write;
 use std::process::Stdio;
 
-/// Tests guarantee A11 (`docs/GUARANTEES.md`).
+/// Tests guarantee A11 (`docs/reference/guarantees.md`).
 #[test]
 fn files_and_directories_can_be_moved() {
     let cluster = Cluster::shared();
@@ -43,7 +43,7 @@ fn files_and_directories_can_be_moved() {
     );
 }
 
-/// Tests guarantee A4 (`docs/GUARANTEES.md`).
+/// Tests guarantee A4 (`docs/reference/guarantees.md`).
 ///
 /// The listing uses `--delimiter`.
 #[test]
@@ -142,7 +142,7 @@ fn only_list_all_shows_open_uploads() {
     );
 }
 
-/// Tests guarantee A10 (`docs/GUARANTEES.md`).
+/// Tests guarantee A10 (`docs/reference/guarantees.md`).
 ///
 /// The command uses `-r`.
 #[test]

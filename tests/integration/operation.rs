@@ -4,7 +4,7 @@ use dfs_tests::cluster::{Cluster, CommandResult, executable, wait_until};
 use std::path::Path;
 use tempfile::TempDir;
 
-/// Tests guarantee A63 (`docs/GUARANTEES.md`).
+/// Tests guarantee A63 (`docs/reference/guarantees.md`).
 #[test]
 fn one_command_starts_a_cluster_and_one_removes_it() {
     let cluster = Cluster::start(1, 2);
@@ -32,7 +32,7 @@ fn one_command_starts_a_cluster_and_one_removes_it() {
     assert!(!cluster.path().exists());
 }
 
-/// Tests guarantee A65 (`docs/GUARANTEES.md`).
+/// Tests guarantee A65 (`docs/reference/guarantees.md`).
 #[test]
 fn a_wrong_setting_is_reported_with_its_name() {
     let directory = TempDir::new().unwrap();
@@ -62,7 +62,7 @@ fn a_wrong_setting_is_reported_with_its_name() {
     assert!(result.stderr.contains("ca.pem"), "{}", result.stderr);
 }
 
-/// Tests guarantee A65 (`docs/GUARANTEES.md`).
+/// Tests guarantee A65 (`docs/reference/guarantees.md`).
 ///
 /// The settings apply to the whole cluster.
 #[test]

@@ -9,7 +9,7 @@ fn wait_for_output(cluster: &Cluster, arguments: &[&str], text: &str) {
     wait_until(text, || cluster.run(arguments).stdout.contains(text));
 }
 
-/// Tests guarantees A95 and A99 (`docs/GUARANTEES.md`).
+/// Tests guarantees A95 and A99 (`docs/reference/guarantees.md`).
 #[test]
 fn a_copy_moves_to_a_new_zone_and_the_cluster_says_why() {
     let cluster = Cluster::start(1, 4);
@@ -40,7 +40,7 @@ fn a_copy_moves_to_a_new_zone_and_the_cluster_says_why() {
     assert!(copies(&cluster, "a")[0].holders.contains(&4));
 }
 
-/// Tests guarantees A96, A98 and A99 (`docs/GUARANTEES.md`).
+/// Tests guarantees A96, A98 and A99 (`docs/reference/guarantees.md`).
 #[test]
 fn files_inherit_the_copies_of_their_directory() {
     let cluster = start_cluster(1, 3);

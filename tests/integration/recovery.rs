@@ -3,7 +3,7 @@
 use dfs_tests::cluster::{Cluster, bytes, wait_until};
 use dfs_tests::recovery::{NODES, lose_disks, recover, text};
 
-/// Tests guarantee A72 (`docs/GUARANTEES.md`).
+/// Tests guarantee A72 (`docs/reference/guarantees.md`).
 ///
 /// All metadata disks are lost, and a storage node has a backup. Later, one of the old disks
 /// returns.

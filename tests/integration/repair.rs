@@ -11,7 +11,7 @@ fn count_copies(cluster: &Cluster) -> u64 {
     live_nodes.filter_map(|node| node["chunks"].as_u64()).sum()
 }
 
-/// Tests guarantee A39 (`docs/GUARANTEES.md`).
+/// Tests guarantee A39 (`docs/reference/guarantees.md`).
 ///
 /// One of five storage nodes is killed. Its chunks get three verified replicas on other nodes, and
 /// no more. The return of the killed node changes nothing.

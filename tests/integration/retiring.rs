@@ -3,7 +3,7 @@
 use dfs_tests::cluster::bytes;
 use dfs_tests::health::{copies, start_cluster};
 
-/// Tests guarantees A88, A89 and A90 (`docs/GUARANTEES.md`).
+/// Tests guarantees A88, A89 and A90 (`docs/reference/guarantees.md`).
 #[test]
 fn a_drained_node_is_removed_and_nothing_is_missing() {
     let cluster = start_cluster(1, 4);

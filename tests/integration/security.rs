@@ -4,7 +4,7 @@ use dfs_tests::cluster::{Cluster, CommandResult, executable, wait_until};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-/// Tests guarantee A58 (`docs/GUARANTEES.md`).
+/// Tests guarantee A58 (`docs/reference/guarantees.md`).
 ///
 /// Clients and nodes both refuse certificates that another authority has
 /// issued.
@@ -53,7 +53,7 @@ fn find_keys(directory: &Path, keys: &mut Vec<std::path::PathBuf>) {
     }
 }
 
-/// Tests guarantee A62 (`docs/GUARANTEES.md`).
+/// Tests guarantee A62 (`docs/reference/guarantees.md`).
 #[test]
 fn private_keys_are_readable_only_by_their_owner_and_never_logged() {
     let cluster = Cluster::shared();
@@ -82,7 +82,7 @@ fn private_keys_are_readable_only_by_their_owner_and_never_logged() {
     );
 }
 
-/// Tests guarantees A120 and A123 (`docs/GUARANTEES.md`).
+/// Tests guarantees A120 and A123 (`docs/reference/guarantees.md`).
 #[test]
 fn an_admin_revokes_one_key_and_only_an_admin_gets_a_backup() {
     let cluster = Cluster::shared();

@@ -160,7 +160,7 @@ fn unchanged_files_are_not_sent_again() {
     assert!(cluster.get("tree/again/2") == bytes(200_000, 9));
 }
 
-/// Tests guarantee A81 (`docs/GUARANTEES.md`).
+/// Tests guarantee A81 (`docs/reference/guarantees.md`).
 #[test]
 fn permissions_and_modification_times_are_restored() {
     let cluster = Cluster::shared();
@@ -257,7 +257,7 @@ fn attributes_below(root: &Path) -> Vec<PathAttributes> {
     attributes
 }
 
-/// Tests guarantee A82 (`docs/GUARANTEES.md`).
+/// Tests guarantee A82 (`docs/reference/guarantees.md`).
 #[test]
 fn a_tree_with_empty_directories_comes_back_the_same() {
     let cluster = Cluster::start(1, 1);
@@ -329,7 +329,7 @@ fn a_tree_with_empty_directories_comes_back_the_same() {
     assert_eq!(level["entries"].as_array().unwrap().len(), 1, "{level}");
 }
 
-/// Tests guarantee A111 (`docs/GUARANTEES.md`).
+/// Tests guarantee A111 (`docs/reference/guarantees.md`).
 #[test]
 fn hard_links_and_special_files_come_back_the_same() {
     let cluster = Cluster::shared();
@@ -413,7 +413,7 @@ fn closed_output_does_not_stop_the_transfer_of_a_directory() {
     assert!((0..FILES).all(|number| target.join(format!("d{}/f{number}", number % 7)).is_file()));
 }
 
-/// Tests guarantee A13 (`docs/GUARANTEES.md`).
+/// Tests guarantee A13 (`docs/reference/guarantees.md`).
 ///
 /// `--json` reports the files that were finished, and the same command resumes
 /// the upload.

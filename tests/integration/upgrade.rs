@@ -49,7 +49,7 @@ fn nodes_and_clients_run_with_the_example_settings() {
     assert_eq!(cluster.json(&["nodes"])["storage"][0]["zone"], "east");
 }
 
-/// Tests guarantee A101 (`docs/GUARANTEES.md`).
+/// Tests guarantee A101 (`docs/reference/guarantees.md`).
 ///
 /// `dfs-next-release` simulates the next release: it is this build with one more format level.
 #[test]

@@ -20,7 +20,7 @@ fn json(result: &CommandResult) -> serde_json::Value {
         .unwrap_or_else(|error| panic!("{error}: {} {}", result.stdout, result.stderr))
 }
 
-/// Tests guarantees A15 and A16 (`docs/GUARANTEES.md`).
+/// Tests guarantees A15 and A16 (`docs/reference/guarantees.md`).
 ///
 /// The upload resumes even after SIGKILL, because the cluster knows
 /// which chunks are finished.

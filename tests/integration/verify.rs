@@ -26,7 +26,7 @@ fn verify_all(cluster: &Cluster) -> (i32, serde_json::Value) {
     )
 }
 
-/// Tests guarantee A87 (`docs/GUARANTEES.md`).
+/// Tests guarantee A87 (`docs/reference/guarantees.md`).
 ///
 /// One replica is damaged, and another node loses its chunks. No client reads the files.
 #[test]

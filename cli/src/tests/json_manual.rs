@@ -1,4 +1,5 @@
-//! Generates docs/JSON.md from the report types, and tests that it is complete and current.
+//! Generates docs/reference/json.md from the report types, and tests that it is complete and
+//! current.
 
 mod tables;
 
@@ -40,7 +41,7 @@ use serde::Serialize;
 use std::{env, fs};
 use tables::Tables;
 
-const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/JSON.md");
+const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/json.md");
 /// If this environment variable is set, the test writes the page.
 const UPDATE_VARIABLE: &str = "DFS_UPDATE_DOCS";
 
@@ -100,7 +101,8 @@ fn example_listing() -> ListReport {
     ListReport { entries: entries.iter().map(EntryReport::from).collect(), more: false }
 }
 
-/// Returns the sections of docs/JSON.md: each names commands and the report types that they print.
+/// Returns the sections of docs/reference/json.md: each names commands and the report types that
+/// they print.
 fn sections() -> Vec<Section> {
     vec![
         Section::new("upload, download")
@@ -223,7 +225,7 @@ fn the_page_is_up_to_date() {
     }
     assert!(
         fs::read_to_string(PATH).unwrap() == page,
-        "docs/JSON.md is out of date; to write it, run: {update_command}"
+        "docs/reference/json.md is out of date; to write it, run: {update_command}"
     );
 }
 

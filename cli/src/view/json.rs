@@ -1,4 +1,4 @@
-//! Formats reports as JSON. docs/JSON.md is generated from their types.
+//! Formats reports as JSON. docs/reference/json.md is generated from their types.
 
 use serde::Serialize;
 

@@ -4,8 +4,8 @@
 //! order, are the JSON that commands print. Users rely on them, so a field is never renamed or
 //! removed. `None`, which is null in JSON, means that a value is unknown or does not apply.
 //!
-//! docs/JSON.md is generated from the doc comments of the fields, so these are written for the
-//! authors of scripts.
+//! docs/reference/json.md is generated from the doc comments of the fields, so these are written
+//! for the authors of scripts.
 //!
 //! Deliberately absent: requests to the cluster, and tables for terminals.
 

@@ -4,7 +4,7 @@
 //!
 //! A scenario is an async function of a `Stage`. At the end of a scenario all faults are undone,
 //! the cluster must become healthy, and every file and invariant is checked. The numbers in a
-//! scenario's description refer to the guarantees in `docs/GUARANTEES.md`.
+//! scenario's description refer to the guarantees in `docs/reference/guarantees.md`.
 
 mod backups;
 mod budgets;

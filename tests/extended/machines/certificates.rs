@@ -33,7 +33,7 @@ fn client(site: &Site, world: &World, identity: Identity) -> Client {
     Client::new(world, identity, [seed], settings).unwrap()
 }
 
-/// Tests guarantee 163 (`docs/GUARANTEES.md`).
+/// Tests guarantee 163 (`docs/reference/guarantees.md`).
 #[tokio::test]
 async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goes_on() {
     let site = Site::with_disks("a b");

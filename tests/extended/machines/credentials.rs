@@ -14,7 +14,7 @@ use dfs_transport::peers::Destination;
 use serde_json::Value;
 use std::fs;
 
-/// Tests guarantee 168 (`docs/GUARANTEES.md`).
+/// Tests guarantee 168 (`docs/reference/guarantees.md`).
 ///
 /// Revoking a key lists the credentials that were created with it, and can revoke them too.
 #[test]

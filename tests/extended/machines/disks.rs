@@ -9,7 +9,7 @@ use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixDatagram;
 
-/// Tests guarantee 164 (`docs/GUARANTEES.md`).
+/// Tests guarantee 164 (`docs/reference/guarantees.md`).
 #[test]
 fn a_disk_that_fails_hangs_or_is_not_mounted_costs_only_its_node() {
     let site = Site::with_disks("a b c d");

@@ -6,7 +6,7 @@ use dfs_tests::needs;
 use std::fs;
 use std::sync::Arc;
 
-/// Tests guarantees A120 and A122 (`docs/GUARANTEES.md`).
+/// Tests guarantees A120 and A122 (`docs/reference/guarantees.md`).
 ///
 /// The test revokes the old key instead of waiting for its certificate to expire.
 #[test]

@@ -12,7 +12,7 @@ use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-/// Tests guarantee A230 (`docs/GUARANTEES.md`).
+/// Tests guarantee A230 (`docs/reference/guarantees.md`).
 ///
 /// The CSI driver is killed during every call, and a retry must complete the call.
 #[test]
@@ -22,7 +22,7 @@ fn each_call_completes_what_a_killed_one_has_begun() {
     exercise_volume(&kubelet);
 }
 
-/// Tests guarantee A231 (`docs/GUARANTEES.md`).
+/// Tests guarantee A231 (`docs/reference/guarantees.md`).
 ///
 /// Pods keep writing when the CSI driver's processes die, and a killed mount process is replaced.
 #[test]
@@ -86,7 +86,7 @@ fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
     assert_eq!(fs::read_dir(kubelet.path("volumes")).unwrap().count(), 0);
 }
 
-/// Tests guarantee A231 (`docs/GUARANTEES.md`).
+/// Tests guarantee A231 (`docs/reference/guarantees.md`).
 ///
 /// A Kubernetes `subPath` bind mount survives restarts of the mount process, and unmounts cleanly.
 #[test]
@@ -145,7 +145,7 @@ fn the_dead_mount_of_a_sub_path_that_was_replaced_or_removed_is_detached() {
     });
 }
 
-/// Tests guarantee A232 (`docs/GUARANTEES.md`).
+/// Tests guarantee A232 (`docs/reference/guarantees.md`).
 ///
 /// A deleted volume's id does not affect a new volume of the same name.
 #[test]
@@ -291,7 +291,7 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     kubelet.create("w", None);
 }
 
-/// Tests guarantee A233 (`docs/GUARANTEES.md`).
+/// Tests guarantee A233 (`docs/reference/guarantees.md`).
 #[test]
 fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
     let Some(kubelet) = start(|| Cluster::start(1, 3).into(), "csi") else { return };

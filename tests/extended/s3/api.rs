@@ -1,4 +1,4 @@
-//! Tests guarantees A158 and A159 (`docs/GUARANTEES.md`).
+//! Tests guarantees A158 and A159 (`docs/reference/guarantees.md`).
 //!
 //! The gateway either does exactly what a request says, or refuses it. The unit tests of
 //! `gateway/src/api.rs` cover all operations.

@@ -1,4 +1,4 @@
-//! Tests guarantee A150 (`docs/GUARANTEES.md`) with real S3 clients.
+//! Tests guarantee A150 (`docs/reference/guarantees.md`) with real S3 clients.
 //!
 //! If a client is not installed, its test is skipped with a message.
 

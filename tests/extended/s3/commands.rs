@@ -59,7 +59,7 @@ fn fields(cluster: &Cluster, line: &str, field: &str) -> Vec<Value> {
     output.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()[field].clone()).collect()
 }
 
-/// Tests guarantees A63 and A151 (`docs/GUARANTEES.md`).
+/// Tests guarantees A63 and A151 (`docs/reference/guarantees.md`).
 #[test]
 fn a_local_cluster_has_a_gateway_and_can_get_more() {
     let cluster = Cluster::empty();
@@ -115,7 +115,7 @@ fn a_cluster_without_a_gateway_says_how_to_get_one() {
     run(&cluster, "bench s3").fails(3, "has no S3 gateway");
 }
 
-/// Tests guarantee A153 (`docs/GUARANTEES.md`).
+/// Tests guarantee A153 (`docs/reference/guarantees.md`).
 #[test]
 fn access_keys_are_created_imported_and_revoked() {
     let cluster = Cluster::with_gateways(1, 1, 1);
@@ -191,7 +191,7 @@ fn buckets_are_created_adopted_and_removed_within_a_limit() {
     run(&cluster, "s3 bucket remove first").fails(3, "no such bucket");
 }
 
-/// Tests guarantee 168 (`docs/GUARANTEES.md`).
+/// Tests guarantee 168 (`docs/reference/guarantees.md`).
 ///
 /// Revoking a client's certificate also revokes the S3 access keys that were created with it.
 #[test]
@@ -224,7 +224,7 @@ fn the_access_key_of_a_thief_ends_with_the_stolen_client_file() {
     assert_eq!(status_with(&cluster, "payroll/a", id, secret), 403);
 }
 
-/// Tests guarantee A155 (`docs/GUARANTEES.md`).
+/// Tests guarantee A155 (`docs/reference/guarantees.md`).
 #[test]
 fn access_keys_work_after_a_recovery_that_gets_the_exported_secret() {
     let cluster = Cluster::with_gateways(1, 1, 1);

@@ -443,7 +443,7 @@ fn forms_are_streamed_within_the_sizes_of_their_policy() {
     }
 }
 
-/// Tests guarantee A153 (`docs/GUARANTEES.md`).
+/// Tests guarantee A153 (`docs/reference/guarantees.md`).
 ///
 /// The same key id is imported with three secrets in turn. A cached old secret must never work.
 #[test]

@@ -1,4 +1,5 @@
-//! Tests guarantee A157 (`docs/GUARANTEES.md`): an abandoned request never undoes later writes.
+//! Tests guarantee A157 (`docs/reference/guarantees.md`): an abandoned request never undoes later
+//! writes.
 
 use dfs_tests::cluster::wait_until;
 use dfs_tests::s3::S3;

@@ -34,7 +34,7 @@ fn json(s3: &S3, arguments: &[&str]) -> Value {
         .unwrap_or_else(|error| panic!("{error}: {}", result.stderr))
 }
 
-/// Tests guarantees A87 and A171 (`docs/GUARANTEES.md`).
+/// Tests guarantees A87 and A171 (`docs/reference/guarantees.md`).
 ///
 /// `verify`, `fsck` and `why` report lost data in older versions, multipart parts and the trash.
 /// `give-up` accepts the loss, which clears the alarm.
@@ -112,7 +112,7 @@ fn lost_versions_parts_and_trash_are_named_and_can_be_given_up() {
     assert_eq!(s3.cluster.get("vault/db"), b"a later version");
 }
 
-/// Tests guarantees A88 and A96 (`docs/GUARANTEES.md`).
+/// Tests guarantees A88 and A96 (`docs/reference/guarantees.md`).
 #[test]
 fn older_versions_and_parts_follow_replication() {
     let s3 = S3::start(1, 4, 1);

@@ -1,5 +1,5 @@
-//! Tests guarantee A101 (`docs/GUARANTEES.md`) with a real earlier build. `scripts/upgrade` runs
-//! this.
+//! Tests guarantee A101 (`docs/reference/guarantees.md`) with a real earlier build.
+//! `scripts/upgrade` runs this.
 
 use dfs_core::format::FormatLevel;
 use dfs_core::limit::{COMMIT_HOLES_MAX, KEPT_HOLE_BYTES_MIN};
@@ -154,7 +154,7 @@ impl MixedCluster {
         self.attempt(program, 0, line).succeeds().stdout
     }
 
-    /// Restarts a machine with another program, as `docs/RUNBOOKS.md` describes.
+    /// Restarts a machine with another program, as `docs/guides/runbooks.md` describes.
     fn restart(&self, program: &str, machine: u8) {
         self.run(program, &format!("maintenance --host m{machine}"));
         assert_eq!(self.site.stop(machine), Some(0));

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 /// The documents whose paths in backticks must exist. Decision records may name files that have
 /// moved since.
-const GUIDES: [&str; 4] = ["README.md", "CONTRIBUTING.md", "SECURITY.md", "docs/ARCHITECTURE.md"];
+const GUIDES: [&str; 4] =
+    ["README.md", "CONTRIBUTING.md", "SECURITY.md", "docs/development/architecture.md"];
 
 /// Returns the Markdown files below `directory`. Skips hidden and build directories.
 fn documents(directory: &Path) -> Vec<PathBuf> {
@@ -85,7 +86,10 @@ fn the_links_between_documents_resolve() {
 
     // Make sure that the check itself detects a missing file and a missing heading.
     let readme = root().join("README.md");
-    assert!(!resolves(&readme, "docs/absent.md") && !resolves(&readme, "docs/REFERENCE.md#absent"));
+    assert!(
+        !resolves(&readme, "docs/absent.md")
+            && !resolves(&readme, "docs/reference/settings.md#absent")
+    );
 }
 
 #[test]

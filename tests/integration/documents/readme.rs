@@ -134,7 +134,7 @@ fn the_commands_of_the_readme_succeed() {
 
 #[test]
 fn the_commands_of_the_longer_tour_succeed() {
-    run_commands_of("docs/COMMANDS.md");
+    run_commands_of("docs/getting-started/tour.md");
 }
 
 /// Runs the commands of a document, and checks that each succeeds.

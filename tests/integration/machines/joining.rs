@@ -3,7 +3,7 @@
 use dfs_tests::cluster::{CommandResult, wait_until};
 use dfs_tests::site::Site;
 
-/// Tests guarantee 160 (`docs/GUARANTEES.md`).
+/// Tests guarantee 160 (`docs/reference/guarantees.md`).
 #[test]
 fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
     let site = Site::new();

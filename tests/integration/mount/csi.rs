@@ -4,7 +4,7 @@ use dfs_tests::cluster::Cluster;
 use dfs_tests::csi::{exercise_volume, start};
 use dfs_tests::kubelet::CallMode;
 
-/// Tests guarantee A230 (`docs/GUARANTEES.md`).
+/// Tests guarantee A230 (`docs/reference/guarantees.md`).
 #[test]
 fn each_call_can_be_made_twice_and_two_at_once() {
     let Some(kubelet) = start(Cluster::shared, "csi-twice") else { return };

@@ -213,7 +213,7 @@ impl CodedCluster {
     }
 }
 
-/// Tests guarantees A220 and A221 (`docs/GUARANTEES.md`).
+/// Tests guarantees A220 and A221 (`docs/reference/guarantees.md`).
 #[test]
 fn coded_files_take_half_the_space_and_survive_a_host_or_two_disks() {
     let coded = CodedCluster::start();

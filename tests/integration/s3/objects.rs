@@ -8,7 +8,7 @@ const ETAG_OF_DIGITS: &str = "\"25f9e794323b453885f5181f1b624d0b\"";
 const CRC32_OF_DIGITS: &str = "y/Q5Jg==";
 const LONG_AGO: &str = "Sat, 01 Jan 2000 00:00:00 GMT";
 
-/// Tests guarantee A151 (`docs/GUARANTEES.md`).
+/// Tests guarantee A151 (`docs/reference/guarantees.md`).
 #[test]
 fn an_object_is_a_file_and_an_edit_by_another_interface_changes_its_etag() {
     let s3 = S3::shared();
@@ -218,7 +218,7 @@ fn a_key_must_be_a_name_that_a_file_can_have() {
     assert_eq!(keys(), ["a/b"]);
 }
 
-/// Tests guarantee A156 (`docs/GUARANTEES.md`).
+/// Tests guarantee A156 (`docs/reference/guarantees.md`).
 ///
 /// A request for an unsupported feature, such as encryption, fails instead of being ignored.
 #[test]

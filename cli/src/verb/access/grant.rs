@@ -25,7 +25,7 @@ The rights apply to the directory and to everything below it, in addition to tho
                               granted above it. list shows names, read gives the bytes of files, \
                               write creates, changes and deletes, and manage changes grants and \
                               copies. list and read also cover the directory's snapshots, with \
-                              the files that were deleted since. See docs/ACCESS.md.";
+                              the files that were deleted since. See docs/guides/access.md.";
 
 const REVOKE_EXAMPLES: &str = "\
 Examples:
@@ -205,7 +205,7 @@ pub struct GrantsArgs {
     /// File or directory; / is the root
     #[arg(value_name = "NAME", value_parser = remote_path())]
     path: RemotePath,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

@@ -18,7 +18,8 @@ Examples:
   dfs-cli groups list
 
 A group exists while it has members. All users are in the group everyone. Members of the group \
-                        observers can use status, nodes, events and fsck. See docs/ACCESS.md.";
+                        observers can use status, nodes, events and fsck. See \
+                        docs/guides/access.md.";
 
 const ADD_EXAMPLES: &str = "\
 Examples:
@@ -58,7 +59,7 @@ enum GroupsVerb {
     /// List the groups with their members
     #[command(after_help = LIST_EXAMPLES)]
     List {
-        /// Print JSON (described in docs/JSON.md)
+        /// Print JSON (described in docs/reference/json.md)
         #[arg(long)]
         json: bool,
         #[command(flatten)]

@@ -34,7 +34,7 @@ Examples:
   dfs-cli users add alice --quota 100GiB
   dfs-cli users list
 
-Only administrators can use these commands. See docs/ACCESS.md.";
+Only administrators can use these commands. See docs/guides/access.md.";
 
 const ADD_EXAMPLES: &str = "\
 Examples:
@@ -126,7 +126,7 @@ enum UsersVerb {
     /// List the users with their groups
     #[command(after_help = LIST_EXAMPLES)]
     List {
-        /// Print JSON (described in docs/JSON.md)
+        /// Print JSON (described in docs/reference/json.md)
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -138,7 +138,7 @@ enum UsersVerb {
         /// Name of the user
         #[arg(value_parser = principal_name)]
         name: String,
-        /// Print JSON (described in docs/JSON.md)
+        /// Print JSON (described in docs/reference/json.md)
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -180,7 +180,7 @@ struct IssueArgs {
     name: String,
     #[command(flatten)]
     file: ClientFileArgs,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

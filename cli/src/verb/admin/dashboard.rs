@@ -20,7 +20,7 @@ Examples:
 
 It prints a link that opens the dashboard in one browser, and then a new link for the next one. It \
                         listens on 127.0.0.1 only, changes nothing, and never shows the contents \
-                        of files. See docs/DASHBOARD.md.";
+                        of files. See docs/guides/dashboard.md.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

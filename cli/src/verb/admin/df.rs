@@ -40,7 +40,7 @@ pub struct DfArgs {
     /// Also show the bytes of files, older versions, the trash and all other references
     #[arg(long = "keepers")]
     references: bool,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

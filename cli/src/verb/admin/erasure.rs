@@ -24,7 +24,7 @@ Examples:
   dfs-cli erasure off                back to copies
 
 Large files then take 1.5 times their size instead of 3 times. It needs 6 disks on 3 hosts. See \
-                        docs/ERASURE.md.";
+                        docs/guides/erasure-coding.md.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -63,7 +63,7 @@ struct OnArgs {
 
 #[derive(Args, Debug)]
 struct StatusArgs {
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

@@ -34,7 +34,7 @@ pub struct EventsArgs {
     /// Keep listing new events
     #[arg(short, long)]
     follow: bool,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

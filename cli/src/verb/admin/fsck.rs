@@ -38,7 +38,7 @@ pub struct FsckArgs {
     /// Read the record of every chunk and directory, which can take hours
     #[arg(long)]
     full: bool,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

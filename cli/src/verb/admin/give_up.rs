@@ -53,7 +53,7 @@ pub struct GiveUpArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

@@ -37,7 +37,7 @@ pub struct LocksArgs {
     /// List only delegations. Without this, --json lists only sessions
     #[arg(long, conflicts_with = "end")]
     delegations: bool,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long, conflicts_with = "end")]
     json: bool,
     #[command(flatten)]

@@ -33,8 +33,8 @@ Examples:
   dfs-cli mirror demote projects                   a planned switch: at the source, and then
   dfs-cli mirror promote projects                  at the target; --force if the source is gone
 
-The copy is read-only. Its last complete state is DIRECTORY/.snapshots/latest. docs/MIRROR.md has \
-                        the runbooks.";
+The copy is read-only. Its last complete state is DIRECTORY/.snapshots/latest. \
+                        docs/guides/mirror.md has the runbooks.";
 
 const CONFIRM_HELP: &str = "\
 Example:
@@ -119,7 +119,7 @@ struct StatusArgs {
     /// Only this directory
     #[arg(value_parser = remote_path())]
     directory: Option<RemotePath>,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

@@ -33,7 +33,7 @@ pub struct NodesArgs {
     verb: Option<NodesVerb>,
     /// Node to show in detail, such as storage-2 or h4:/mnt/disk1
     node: Option<dfs_client::NodeChoice>,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

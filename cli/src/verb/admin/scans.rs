@@ -15,13 +15,13 @@ Examples:
   dfs-cli scans
   dfs-cli scans --json | jq '.scans[] | select(.scan == \"scrub\")'
 
-The scans run by themselves, and resume after a restart or an election. docs/COSTS.md describes \
-     them.";
+The scans run by themselves, and resume after a restart or an election. docs/reference/costs.md \
+                        describes them.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct ScansArgs {
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

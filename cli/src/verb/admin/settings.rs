@@ -45,7 +45,7 @@ enum SettingsVerb {
     /// Show all settings
     #[command(after_help = SHOW_EXAMPLES)]
     Show {
-        /// Print JSON (described in docs/JSON.md)
+        /// Print JSON (described in docs/reference/json.md)
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -148,14 +148,17 @@ mod tests {
 
     #[test]
     fn the_operators_manual_has_every_setting_of_the_cluster() {
-        let manual = include_str!("../../../../docs/REFERENCE.md");
+        let manual = include_str!("../../../../docs/reference/settings.md");
         for setting in CLUSTER_SETTINGS {
             let name = setting.name;
             let about = setting.about;
             let bounds = setting.bounds();
             let expected_row =
                 format!("| `{name}` | {} | {bounds} | {about} |", setting.shown(setting.default()));
-            assert!(manual.contains(&expected_row), "docs/REFERENCE.md lacks: {expected_row}");
+            assert!(
+                manual.contains(&expected_row),
+                "docs/reference/settings.md lacks: {expected_row}"
+            );
         }
     }
 

@@ -45,7 +45,7 @@ pub struct StatusArgs {
     /// Show the actors (restartable components) of all nodes instead
     #[arg(long)]
     actors: bool,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

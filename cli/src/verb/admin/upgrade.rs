@@ -48,7 +48,7 @@ enum UpgradeVerb {
     /// Show the format level of the cluster and the builds of its nodes
     #[command(after_help = STATUS_EXAMPLES)]
     Status {
-        /// Print JSON (described in docs/JSON.md)
+        /// Print JSON (described in docs/reference/json.md)
         #[arg(long)]
         json: bool,
         #[command(flatten)]

@@ -34,7 +34,7 @@ pub struct WhyArgs {
     /// Name of a file, also if it looks like a chunk or a node
     #[arg(short, long, value_parser = file_name())]
     name: Option<FileName>,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

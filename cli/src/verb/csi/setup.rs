@@ -26,7 +26,7 @@ Examples:
 
 Only administrators can use it. The output has private keys. Run it again for new ones, before the \
                         certificates expire. After `mirror promote`, it also gives the volumes \
-                        their sizes. See docs/KUBERNETES.md.";
+                        their sizes. See docs/guides/kubernetes.md.";
 
 /// How long the invitations are valid. They are used at once.
 const INVITATION_VALIDITY: Duration = Duration::from_secs(600);

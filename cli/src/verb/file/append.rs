@@ -49,7 +49,7 @@ pub struct AppendArgs {
     /// The same as NAME, taken literally
     #[arg(short, long, value_parser = file_name(), conflicts_with = "source")]
     name: Option<FileName>,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     /// Print errors only

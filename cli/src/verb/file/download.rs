@@ -78,7 +78,7 @@ pub struct DownloadArgs {
     /// Print errors only
     #[arg(short, long)]
     quiet: bool,
-    /// Print one line of JSON per file (described in docs/JSON.md)
+    /// Print one line of JSON per file (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

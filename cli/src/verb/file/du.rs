@@ -53,7 +53,7 @@ pub struct DuArgs {
     /// Show the bytes of files, older versions, the trash and all other references
     #[arg(long = "keepers", conflicts_with = "depth")]
     references: bool,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

@@ -43,7 +43,7 @@ pub struct PurgeArgs {
     /// Print errors only
     #[arg(short, long)]
     quiet: bool,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

@@ -52,7 +52,7 @@ pub struct QuotaArgs {
     none: bool,
     #[command(flatten)]
     deletion: DeletionArgs,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

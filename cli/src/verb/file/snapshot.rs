@@ -31,7 +31,7 @@ Examples:
   dfs-cli snapshot delete projects before-upgrade
 
 Commands that read files also take DIRECTORY/.snapshots/NAME/FILE. The whole tree is the directory \
-                        dfs:/. See docs/SNAPSHOTS.md.";
+                        dfs:/. See docs/guides/snapshots.md.";
 
 const SCHEDULE_EXAMPLES: &str = "\
 Examples:
@@ -132,7 +132,7 @@ struct ListArgs {
     /// Only this directory, and those above it
     #[arg(value_parser = remote_path())]
     directory: Option<RemotePath>,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -145,7 +145,7 @@ struct DiffArgs {
     from: NamedArgs,
     /// A later snapshot [default: the directory as it is now]
     later: Option<String>,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
 }
@@ -163,7 +163,7 @@ struct RestoreArgs {
     /// Take no snapshot that can undo the restore; replaced files are then only in the trash
     #[arg(long, conflicts_with = "to")]
     no_undo: bool,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     /// Only show the changes that would be undone

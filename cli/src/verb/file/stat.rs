@@ -42,7 +42,7 @@ pub struct StatArgs {
     /// Also show each chunk with the nodes that hold it; the JSON always does
     #[arg(long, short = 'v', visible_alias = "verbose")]
     chunks: bool,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

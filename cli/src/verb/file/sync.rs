@@ -79,7 +79,7 @@ pub struct SyncOptions {
     /// Print errors only
     #[arg(short, long)]
     quiet: bool,
-    /// Print one line of JSON per change (described in docs/JSON.md)
+    /// Print one line of JSON per change (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
 }

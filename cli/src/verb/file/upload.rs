@@ -100,7 +100,7 @@ pub struct UploadArgs {
     /// Store standard input only if it has exactly this size, such as 1048576 or 1MiB
     #[arg(long, value_name = "SIZE")]
     size: Option<ByteCount>,
-    /// Print one line of JSON per file (described in docs/JSON.md)
+    /// Print one line of JSON per file (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     /// Print errors only

@@ -51,7 +51,7 @@ pub struct VerifyArgs {
     /// Print errors only
     #[arg(short, long)]
     quiet: bool,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

@@ -74,7 +74,7 @@ pub struct BenchArgs {
     #[arg(long, value_names = ["FIRST", "SECOND"], num_args = 2, action = ArgAction::Set)]
     #[arg(conflicts_with_all = ["kinds", "rounds", "duration", "size", "total", "files", "parallel", "floor", "cluster"])]
     compare: Option<Vec<PathBuf>>,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -128,7 +128,7 @@ struct S3BenchArgs {
     /// Number of transfers at once, of 5 MiB each; every second one is a PUT
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = value_parser!(u16).range(1..=900))]
     transfers: u16,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

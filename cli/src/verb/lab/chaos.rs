@@ -39,7 +39,7 @@ pub struct ChaosArgs {
     /// Determines the faults and the operations, but not their timing [default: random]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

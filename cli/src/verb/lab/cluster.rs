@@ -60,7 +60,7 @@ enum ClusterVerb {
     #[command(after_help = "Examples:\n  dfs-cli cluster status\n  dfs-cli cluster status --json \
                             | jq '.nodes[].pid'")]
     Status {
-        /// Print JSON (described in docs/JSON.md)
+        /// Print JSON (described in docs/reference/json.md)
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -69,7 +69,7 @@ enum ClusterVerb {
     /// Print the variables with which S3 clients use the cluster
     #[command(after_help = "Example:\n  eval \"$(dfs-cli cluster env)\" && aws s3 mb s3://images")]
     Env {
-        /// Print JSON (described in docs/JSON.md)
+        /// Print JSON (described in docs/reference/json.md)
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -122,7 +122,7 @@ enum ClusterVerb {
     /// List the names of clusters
     #[command(visible_alias = "ls", after_help = "Example:\n  dfs-cli cluster list")]
     List {
-        /// Print JSON (described in docs/JSON.md)
+        /// Print JSON (described in docs/reference/json.md)
         #[arg(long)]
         json: bool,
     },

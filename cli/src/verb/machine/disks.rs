@@ -47,7 +47,7 @@ enum DisksVerb {
     /// List the nodes of this machine with their directories and states
     #[command(after_help = "Example:\n  dfs-cli disks list")]
     List {
-        /// Print JSON (described in docs/JSON.md)
+        /// Print JSON (described in docs/reference/json.md)
         #[arg(long)]
         json: bool,
         #[command(flatten)]

@@ -30,7 +30,7 @@ pub struct DoctorArgs {
     /// Also measure the disks of these directories
     #[arg(long, value_name = "DIR", num_args = 1..)]
     data: Vec<PathBuf>,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     /// Test one disk for another process

@@ -73,7 +73,7 @@ enum InviteVerb {
     /// List the invitations that have not expired
     #[command(after_help = "Example:\n  dfs-cli invite list")]
     List {
-        /// Print JSON (described in docs/JSON.md)
+        /// Print JSON (described in docs/reference/json.md)
         #[arg(long)]
         json: bool,
         #[command(flatten)]

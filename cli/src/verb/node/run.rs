@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn the_operators_manual_has_every_setting() {
-        let manual = include_str!("../../../../docs/REFERENCE.md");
+        let manual = include_str!("../../../../docs/reference/settings.md");
         for setting in SETTINGS {
             let role_note = match setting.roles {
                 [role] => format!(" ({role} nodes only)"),
@@ -231,7 +231,7 @@ mod tests {
             let about = setting.about;
 
             let row = format!("| `{key}` | {default} | {bounds} | {about}{role_note} |");
-            assert!(manual.contains(&row), "docs/REFERENCE.md lacks: {row}");
+            assert!(manual.contains(&row), "docs/reference/settings.md lacks: {row}");
         }
     }
 

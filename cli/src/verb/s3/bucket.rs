@@ -91,7 +91,7 @@ enum BucketVerb {
     /// List the buckets in which you have a grant; an administrator gets all
     #[command(visible_alias = "ls", after_help = "Example:\n  dfs-cli s3 bucket list")]
     List {
-        /// Print JSON (described in docs/JSON.md)
+        /// Print JSON (described in docs/reference/json.md)
         #[arg(long)]
         json: bool,
         #[command(flatten)]

@@ -70,7 +70,7 @@ enum KeyVerb {
         /// List only the keys of this user [default: all for an administrator, else your own]
         #[arg(long, value_name = "NAME", value_parser = principal_name)]
         user: Option<String>,
-        /// Print JSON (described in docs/JSON.md)
+        /// Print JSON (described in docs/reference/json.md)
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -105,7 +105,7 @@ struct CreateArgs {
     /// URL of a gateway, for the printed settings [default: that of a local cluster]
     #[arg(long, value_name = "URL")]
     endpoint: Option<Endpoint>,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     #[command(flatten)]

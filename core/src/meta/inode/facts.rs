@@ -1,6 +1,7 @@
 //! Decides the owner, mode, ACLs and extended attributes of new and changed inodes.
 //!
-//! The command line, mounts and S3 all use these rules. `docs/FILES.md` has them as a table.
+//! The command line, mounts and S3 all use these rules. `docs/concepts/interfaces.md` has them as a
+//! table.
 
 use super::inodes;
 use crate::format::{Behaviour, FormatLevel};

@@ -190,7 +190,7 @@ async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery
 
 /// Only storage nodes chosen to keep metadata backups may read them, and removed nodes are refused.
 ///
-/// See guarantees A121 and A123 in `docs/GUARANTEES.md`.
+/// See guarantees A121 and A123 in `docs/reference/guarantees.md`.
 #[tokio::test]
 async fn only_chosen_storage_nodes_get_backups_and_a_removed_one_gets_nothing() {
     let ServingCluster { cluster, metadata, mut storage, client } = TestCluster::serving().await;

@@ -1,11 +1,11 @@
 //! Acknowledged data is not lost.
 //!
-//! The fault model (`docs/GUARANTEES.md`) allows any crashes, power cuts, pauses and partitions. It
-//! also allows the permanent loss of W − 1 of the stores that hold a chunk, where W is the write
-//! quorum. So each chunk of an acknowledged file must have at least W intact replicas on all
-//! durable disks together, minus one for each store on which the simulator destroyed the replica.
-//! Replicas that the metadata does not list count too, because they can be found. The metadata must
-//! list the chunk and its checksum.
+//! The fault model (`docs/reference/guarantees.md`) allows any crashes, power cuts, pauses and
+//! partitions. It also allows the permanent loss of W − 1 of the stores that hold a chunk, where W
+//! is the write quorum. So each chunk of an acknowledged file must have at least W intact replicas
+//! on all durable disks together, minus one for each store on which the simulator destroyed the
+//! replica. Replicas that the metadata does not list count too, because they can be found. The
+//! metadata must list the chunk and its checksum.
 //!
 //! During an election, the newest metadata state may not contain the latest acknowledged files yet.
 //! Then only the chunks that it contains are checked.

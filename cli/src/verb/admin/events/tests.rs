@@ -113,10 +113,10 @@ fn the_json_has_the_node_and_the_evidence() {
     );
 }
 
-/// For each type of event, docs/JSON.md states the same `kind` as the event's report.
+/// For each type of event, docs/reference/json.md states the same `kind` as the event's report.
 #[test]
 fn the_manual_names_the_kind_of_every_type() {
-    let page = include_str!("../../../../../docs/JSON.md");
+    let page = include_str!("../../../../../docs/reference/json.md");
     for (decision, _) in decisions() {
         let report = EventReport::new(0, &event(decision));
         let title = format!("**If `type` is `{}`:**", value(&report)["type"].as_str().unwrap());

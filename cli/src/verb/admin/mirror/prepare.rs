@@ -45,7 +45,7 @@ pub struct PrepareArgs {
     /// Leave out the changes that have a warning, such as public access and lifecycle rules
     #[arg(long)]
     skip_warnings: bool,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
 }

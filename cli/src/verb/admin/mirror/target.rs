@@ -118,7 +118,7 @@ pub struct VerifyArgs {
     /// Read all bytes at both sites
     #[arg(long)]
     all: bool,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
 }

@@ -36,7 +36,7 @@ pub struct DiskBenchArgs {
     /// Time after which the measurements fail
     #[arg(long, value_name = "TIME", default_value = "60min", value_parser = parse_span)]
     timeout: Duration,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
 }

@@ -33,7 +33,7 @@ pub struct MirrorBenchArgs {
     /// Time after which the measurements fail
     #[arg(long, value_name = "TIME", default_value = "10min", value_parser = parse_span)]
     timeout: Duration,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
 }

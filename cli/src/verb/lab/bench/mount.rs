@@ -44,7 +44,7 @@ pub struct MountBenchArgs {
     /// Idle time before each warm read. The default outlasts caches that expire after a second
     #[arg(long, value_name = "TIME", default_value = "1500ms", value_parser = parse_span)]
     pause: Duration,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
 }

@@ -48,7 +48,7 @@ pub struct ScaleBenchArgs {
     /// Time after which a phase fails
     #[arg(long, value_name = "TIME", default_value = "10min", value_parser = parse_span)]
     timeout: Duration,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long)]
     json: bool,
     /// Run the storage nodes of this host; the benchmark does this

@@ -31,7 +31,7 @@ pub struct ListArgs {
     /// List only the certificates in this directory of an authority, without asking the cluster
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Print JSON (described in docs/JSON.md)
+    /// Print JSON (described in docs/reference/json.md)
     #[arg(long, conflicts_with = "dir")]
     json: bool,
     #[command(flatten)]

@@ -269,7 +269,8 @@ impl RunningRead<'_> {
             _ if self.reader == Reader::Client => false,
             // The mount cannot know whether its failed change has taken effect.
             _ if self.subject.is_abandoned.get() && self.reader.is_author_of(self.subject) => true,
-            // The kernel caches the names of directories by a timer, as `docs/MOUNT.md` says.
+            // The kernel caches the names of directories by a timer, as `docs/guides/mount.md`
+            // says.
             Observation::Present => self.subject.kind == ChangeKind::MoveDirectory,
             // POSIX lets a listing show both names of a concurrent rename, or neither.
             Observation::Names(names) => names.len() != 1 && self.has_crossed_change(),

@@ -1,5 +1,5 @@
 # A trial cluster of three machines. Each has a metadata node and a storage node, and the third also has an S3 gateway.
-# No container engine has run this file yet. docs/development/releasing.md shows how to use it.
+# No container engine has run this file yet. docs/reference/packages.md shows how to use it.
 name: dfs-trial
 
 x-machine: &machine

@@ -66,14 +66,12 @@ impl MountOptions {
             Some(VolumeCapability { mount: Some(mount), access_mode: Some(mode), .. }) => {
                 (mount, mode.value)
             }
-            _ => return Err(invalid("the capability of the volume is missing")),
+            _ => return Err(invalid("the volume capability is missing")),
         };
 
         let group = match mount.volume_mount_group.as_str() {
             "" => None,
-            text => {
-                Some(text.parse().map_err(|_| invalid("the group of the volume is no number"))?)
-            }
+            text => Some(text.parse().map_err(|_| invalid("the volume's group is not a number"))?),
         };
         let is_read_only = READER_ONLY.contains(&mode);
         let is_exclusive = mode == SINGLE_NODE_SINGLE_WRITER;
@@ -125,7 +123,7 @@ pub(crate) struct Staging {
 impl Staging {
     pub(crate) fn new(volume_id: &str, path: &str) -> Result<Staging, Status> {
         let source =
-            format!("{}{}", source_prefix(required("id of the volume", volume_id)?), digest(path));
+            format!("{}{}", source_prefix(required("volume id", volume_id)?), digest(path));
 
         // Resolve links, so that the path matches the mount table. Resolve only the parent, because
         // a mount on the directory itself may hang.

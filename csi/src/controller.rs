@@ -144,7 +144,7 @@ impl Controller {
         delete_tree(&client, &volume.directory).await?;
         if volume.find(&client).await?.is_some() {
             return Err(Code::ABORTED
-                .because(format_args!("somebody still writes to {}", volume.directory)));
+                .because(format_args!("a client is still writing to {}", volume.directory)));
         }
 
         tracing::info!(%volume, "moved a volume to the trash");
@@ -371,7 +371,7 @@ fn size_in(range: Option<CapacityRange>) -> Result<Option<u64>, Status> {
     let CapacityRange { required_bytes, limit_bytes } = range.unwrap_or_default();
     let is_inverted = limit_bytes > 0 && limit_bytes < required_bytes;
     if required_bytes < 0 || limit_bytes < 0 || is_inverted {
-        return Err(Code::INVALID_ARGUMENT.because("the range of sizes is empty"));
+        return Err(Code::INVALID_ARGUMENT.because("the capacity range is empty"));
     }
 
     Ok([required_bytes, limit_bytes].into_iter().find(|bytes| *bytes > 0).map(i64::cast_unsigned))

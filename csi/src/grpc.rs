@@ -297,8 +297,9 @@ async fn receive(stream: &mut RecvStream) -> Result<Bytes, Status> {
     // Strip the prefix: the compression flag and the length.
     match (buffer.try_get_u8(), buffer.try_get_u32()) {
         (Ok(0), Ok(length)) if length as usize == buffer.len() => Ok(buffer.freeze()),
-        _ => Err(Code::INTERNAL
-            .because("the stream does not have exactly one message without compression")),
+        _ => {
+            Err(Code::INTERNAL.because("the stream must contain exactly one uncompressed message"))
+        }
     }
 }
 
@@ -308,7 +309,7 @@ async fn receive(stream: &mut RecvStream) -> Result<Bytes, Status> {
 /// The call's status, or [`Code::UNAVAILABLE`] if the server is not running or exits meanwhile.
 pub async fn call<M: Method>(socket: &Path, request: &M) -> Result<M::Response, Status> {
     let unavailable = |cause: &dyn Display| {
-        Code::UNAVAILABLE.because(format_args!("{} does not respond: {cause}", socket.display()))
+        Code::UNAVAILABLE.because(format_args!("{} is not responding: {cause}", socket.display()))
     };
     let stream = UnixStream::connect(socket).await.map_err(|cause| unavailable(&plain(&cause)))?;
 

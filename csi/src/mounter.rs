@@ -236,7 +236,7 @@ impl Mounter {
             .transpose()?;
         if existing_options.as_ref().is_some_and(|old_options| *old_options != options) {
             return Err(Code::ALREADY_EXISTS
-                .because("the volume is mounted on this node with other options"));
+                .because("the volume is mounted on this node with different options"));
         }
 
         // Save the request before mounting, so that a restarted mounter knows about every mount.
@@ -343,11 +343,11 @@ impl Mounter {
                     return format!("the mount process of {volume_id} exited");
                 }
                 Err(VolumeFault::CannotStart(status)) => {
-                    return format!("the volume {volume_id} does not work: {status}");
+                    return format!("the volume {volume_id} is not working: {status}");
                 }
                 Err(VolumeFault::Degraded(status)) => {
                     if last_fault.as_ref() != Some(&status) {
-                        tracing::warn!(volume = volume_id, "a volume does not work: {status}");
+                        tracing::warn!(volume = volume_id, "a volume is not working: {status}");
                     }
                     last_fault = Some(status);
                 }
@@ -510,7 +510,7 @@ impl Mounter {
         let cause = stderr
             .lines()
             .find_map(|line| line.strip_prefix("error: "))
-            .unwrap_or("its process has ended");
+            .unwrap_or("its process exited");
         Err(Code::INTERNAL.because(format_args!("cannot mount {}: {cause}", id.directory)))
     }
 

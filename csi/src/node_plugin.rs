@@ -115,10 +115,8 @@ impl NodePlugin {
     /// Fails if the mounter does not respond.
     async fn check_mounter(&self) -> Result<(), Status> {
         let not_running = |status| {
-            Code::UNAVAILABLE.because(format_args!(
-                "the mounter of the node {} is not running: {status}",
-                self.name
-            ))
+            Code::UNAVAILABLE
+                .because(format_args!("the mounter on node {} is not running: {status}", self.name))
         };
         grpc::call(&self.mounter, &Probe {}).await.map_err(not_running)
     }
@@ -193,14 +191,14 @@ impl NodePlugin {
                 // responds.
                 self.probes.run(&self.world, staging, Staging::is_live).await?;
                 Err(Code::UNAVAILABLE.because(
-                    "the storage cluster is unavailable: the mount of the volume gets no reply",
+                    "the storage cluster is unavailable: the volume's mount is getting no reply",
                 ))
             }
         }
     }
 
     async fn unpublish(&self, request: NodeUnpublishVolume) -> Result<(), Status> {
-        required("id of the volume", &request.volume_id)?;
+        required("volume id", &request.volume_id)?;
         let target = absolute("target path", &request.target_path)?;
         let _guard = self.running.try_lock(&request.target_path)?;
         blocking(&self.world, move || binding::remove_target(&target)).await?
@@ -211,7 +209,7 @@ impl NodePlugin {
         &self,
         NodeGetVolumeStats { volume_id, volume_path }: NodeGetVolumeStats,
     ) -> Result<VolumeStats, Status> {
-        required("id of the volume", &volume_id)?;
+        required("volume id", &volume_id)?;
 
         // Allow one such call per path, under a separate lock name. `statvfs` can wait for the
         // cluster, and holding the path's own lock would delay unpublishing.
@@ -239,7 +237,7 @@ fn publish(staging: &Staging, target: &Path, options: &MountOptions) -> Result<(
     match staging.mount_on(target)? {
         Some(mount) if mount.is_read_only() != is_read_only => {
             return Err(Code::ALREADY_EXISTS.because(format_args!(
-                "the volume is mounted on {} with other options",
+                "the volume is mounted on {} with different options",
                 target.display()
             )));
         }
@@ -247,8 +245,9 @@ fn publish(staging: &Staging, target: &Path, options: &MountOptions) -> Result<(
         // The mount's FUSE process has exited, so bind the new mount on top of it.
         Some(_) => {}
         None if is_exclusive && has_other_target() => {
-            return Err(Code::FAILED_PRECONDITION
-                .because("another pod uses the volume, whose access mode is ReadWriteOncePod"));
+            return Err(Code::FAILED_PRECONDITION.because(
+                "another pod is using the volume, whose access mode is ReadWriteOncePod",
+            ));
         }
         None => {
             let outcome = std::fs::DirBuilder::new().recursive(true).mode(0o750).create(target);
@@ -282,13 +281,13 @@ fn stats(mount: &MountPoint) -> VolumeStats {
         Ok(space) => space,
         Err(errno) => {
             let cause = if is_dead(mount) {
-                "its mount process has died".to_owned()
+                "its mount process died".to_owned()
             } else {
                 plain(&errno.into())
             };
             return VolumeStats {
                 usage: Vec::new(),
-                volume_condition: abnormal(format!("the volume does not respond: {cause}")),
+                volume_condition: abnormal(format!("the volume is not responding: {cause}")),
             };
         }
     };

@@ -48,7 +48,8 @@ impl MountProbes {
         let timeout_error = |_| {
             let path = staging.path.display();
             Code::UNAVAILABLE.because(format_args!(
-                "the mount process of {path} does not respond; if you kill it, it is started again"
+                "the mount process of {path} is not responding; if you kill it, it will be \
+                 restarted"
             ))
         };
         tokio::time::timeout(RESPONSE_TIMEOUT, run).await.map_err(timeout_error)?

@@ -90,8 +90,7 @@ impl Secret {
     pub(crate) fn open(&self) -> Result<(PathBuf, Client), Status> {
         self.try_open().map_err(|failure| {
             Code::FAILED_PRECONDITION.because(format_args!(
-                "the Secret of the driver is wrong: {failure}; apply the output of `dfs-cli csi \
-                 setup`"
+                "the driver's Secret is invalid: {failure}; apply the output of `dfs-cli csi setup`"
             ))
         })
     }

@@ -63,9 +63,9 @@ impl VolumeId {
             }
         };
 
-        parse(required("id of the volume", text)?).ok_or_else(|| {
+        parse(required("volume id", text)?).ok_or_else(|| {
             Code::NOT_FOUND.because(format_args!(
-                "{text} names no volume; the handle of a static one is dfs:DIRECTORY"
+                "{text} does not identify a volume; a static volume's handle is dfs:DIRECTORY"
             ))
         })
     }
@@ -130,7 +130,7 @@ impl VolumeId {
     pub(crate) async fn open(&self, client: &Client) -> Result<DirectoryInfo, Status> {
         let volume_missing = || {
             Code::NOT_FOUND.because(format_args!(
-                "the directory {} of the volume was deleted or moved, or never reached this cluster",
+                "the volume's directory {} was deleted or moved, or never reached this cluster",
                 self.directory
             ))
         };
@@ -145,13 +145,13 @@ impl VolumeId {
 impl SnapshotId {
     /// Parses `VOLUME@NAME`. A malformed id names no snapshot, so the error is `NOT_FOUND`.
     pub(crate) fn parse(text: &str) -> Result<SnapshotId, Status> {
-        let parts = required("id of the snapshot", text)?.rsplit_once('@');
+        let parts = required("snapshot id", text)?.rsplit_once('@');
         let id = parts.and_then(|(volume, name)| {
             Some(SnapshotId { volume: VolumeId::parse(volume).ok()?, name: name.to_owned() })
         });
         id.ok_or_else(|| {
             Code::NOT_FOUND
-                .because(format_args!("{text} names no snapshot; the form is VOLUME@NAME"))
+                .because(format_args!("{text} does not identify a snapshot; expected VOLUME@NAME"))
         })
     }
 

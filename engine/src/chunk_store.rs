@@ -131,14 +131,14 @@ pub enum StoreError {
     #[error("another writer is writing this chunk")]
     WriteInProgress,
     /// The announced chunk length is invalid, or the payload does not have that length.
-    #[error("the chunk has another length than announced")]
+    #[error("the chunk's length differs from the declared length")]
     WrongLength,
     /// The number of checksums does not match the length of the chunk.
-    #[error("the checksums do not fit the chunk")]
+    #[error("the checksums do not match the chunk")]
     BadSums,
     /// A damaged record can only be replaced by its original content, but the new payload has
     /// another checksum.
-    #[error("the store's copy of this chunk is damaged, and had other content")]
+    #[error("the store's copy of this chunk is damaged and had different content")]
     OtherBytes,
     /// The disk has no space for the chunk.
     #[error("the disk is full")]
@@ -159,7 +159,7 @@ pub enum StoreError {
     #[error("the data directory belongs to another cluster")]
     WrongCluster,
     /// Another process has locked the data directory.
-    #[error("another process uses this data directory")]
+    #[error("another process is using this data directory")]
     Locked,
     /// The data directory has segments, but its identity file `STORE` is missing or damaged.
     #[error(
@@ -182,18 +182,21 @@ pub enum StoreError {
     SegmentUnreadable(Position),
     /// The data directory has a format that this version cannot read.
     #[error(
-        "another version of this program has written the data directory, and this version cannot \
-         read it"
+        "the data directory was written by another version of this program, and this version \
+         cannot read it"
     )]
     OtherFormat,
     /// The data directory cannot be read or written.
     #[error("the data directory cannot be opened ({0})")]
     OpenFailed(io::ErrorKind),
     /// The chunk index is damaged. The next start rebuilds it.
-    #[error("the chunk index is damaged; the next start builds it again")]
+    #[error("the chunk index is damaged; it will be rebuilt at the next start")]
     IndexDamaged,
     /// The chunk index cannot be read or written.
-    #[error("the chunk index cannot be opened; if it is damaged, remove it; the store rebuilds it")]
+    #[error(
+        "the chunk index cannot be opened; if it is damaged, remove it and the store will rebuild \
+         it"
+    )]
     IndexFailed,
 }
 

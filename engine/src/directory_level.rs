@@ -132,10 +132,7 @@ fn read(disk: &dyn Disk) -> io::Result<FormatLevel> {
     let mut bytes = [0; 64];
     let level = try_read(&*file, 0, &mut bytes)?.and_then(|length| decode(&bytes[..length]));
     if level.is_none() {
-        tracing::warn!(
-            path = PATH,
-            "the file with the format level is damaged, and will be written again"
-        );
+        tracing::warn!(path = PATH, "the format level file is damaged and will be rewritten");
     }
     Ok(level.unwrap_or_default())
 }

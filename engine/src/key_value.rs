@@ -211,7 +211,7 @@ impl Batch {
 pub enum KeyValueError {
     /// The disk returned an error, the store is in use, or it has failed before. The store's files
     /// may be undamaged.
-    #[error("the key-value store failed on its disk: {0}")]
+    #[error("the key-value store hit a disk error: {0}")]
     Io(#[from] std::io::Error),
     /// A part of the store's files is damaged or missing. Opening the store again does not help.
     #[error("the key-value store is damaged: {0}")]

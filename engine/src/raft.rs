@@ -132,7 +132,7 @@ pub struct RaftEngine;
 #[derive(Debug, thiserror::Error)]
 pub enum RaftOpenError {
     /// The disk or a key-value store failed.
-    #[error("the metadata of this node cannot be opened: {0}")]
+    #[error("this node's metadata cannot be opened: {0}")]
     Storage(#[source] io::Error),
     /// A recovery of this node's metadata was interrupted.
     #[error("a recovery of this node's metadata was interrupted; run `dfs-cli meta recover` again")]
@@ -151,8 +151,8 @@ pub enum RaftOpenError {
     },
     /// The Raft log is damaged or incomplete, and there is no leader to restore it from.
     #[error(
-        "the Raft log is damaged, or a part of it is missing, and the other metadata nodes have \
-         no leader; start them first, then this node again"
+        "the Raft log is damaged or incomplete, and the other metadata nodes have no leader; \
+         start them first, then restart this node"
     )]
     LogDamaged,
     /// The entries of the Raft log cannot be applied to the state.
@@ -169,7 +169,7 @@ pub enum RaftFailure {
     /// Applying a log entry panicked because of a bug. Every restart with the same build fails in
     /// the same way.
     #[error(
-        "applying log entry {index} panicked; this build cannot go past it, so restarting does \
+        "applying log entry {index} panicked; this build cannot get past it, so restarting will \
          not help"
     )]
     EntryPanicked {
@@ -180,7 +180,7 @@ pub enum RaftFailure {
     #[error("cannot serve this cluster: {0}")]
     Level(UnsupportedLevel),
     /// The disk or a key-value store failed.
-    #[error("the Raft log or the metadata state failed on its disk")]
+    #[error("the Raft log or the metadata state hit a disk error")]
     Storage,
     /// The Raft implementation panicked.
     #[error("Raft panicked")]

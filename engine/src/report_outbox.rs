@@ -35,7 +35,10 @@ impl ReportOutbox {
         let mut reports = self.0.reports.lock();
         if reports.len() >= REPORTS_WAITING_MAX {
             drop(reports);
-            tracing::warn!(?report, "too many reports wait for a heartbeat; this one is dropped");
+            tracing::warn!(
+                ?report,
+                "too many reports are waiting for a heartbeat; dropping this one"
+            );
             return false;
         }
 

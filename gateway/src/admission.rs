@@ -195,7 +195,7 @@ async fn check_owners(context: &Context, bucket: &str, headers: &HeaderMap) -> S
             .get("x-amz-copy-source")
             .and_then(|source| CopySource::parse(source.to_str().ok()?).ok());
         let Some(CopySource::Bucket { bucket, .. }) = source else {
-            return Err(s3_error!(InvalidArgument, "x-amz-copy-source names no bucket"));
+            return Err(s3_error!(InvalidArgument, "x-amz-copy-source does not specify a bucket"));
         };
         check_owner(context, &bucket, expected).await?;
     }
@@ -208,5 +208,5 @@ async fn check_owner(context: &Context, bucket: &str, expected: &HeaderValue) ->
     if *expected == context.find_bucket(bucket).await?.info.owner {
         return Ok(());
     }
-    Err(s3_error!(AccessDenied, "the bucket {bucket} has another owner than expected"))
+    Err(s3_error!(AccessDenied, "the bucket {bucket} does not have the expected owner"))
 }

@@ -335,7 +335,7 @@ impl BodyReceiver {
 
 /// Returns the error for a body that ends early.
 pub(crate) fn incomplete() -> S3Error {
-    s3_error!(IncompleteBody, "the body is cut off or malformed")
+    s3_error!(IncompleteBody, "the body is truncated or malformed")
 }
 
 /// Returns the error for a body that does not match its signed SHA-256.
@@ -356,7 +356,7 @@ fn convert_stream_error(cause: &StdError) -> S3Error {
     if message.ends_with("Sha256Mismatch") {
         sha256_mismatch()
     } else if message.ends_with("SignatureMismatch") {
-        s3_error!(SignatureDoesNotMatch, "a chunk has a wrong signature")
+        s3_error!(SignatureDoesNotMatch, "a chunk has an invalid signature")
     } else {
         incomplete()
     }

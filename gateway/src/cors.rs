@@ -20,15 +20,14 @@ pub(crate) fn preflight(rules: &[CorsRule], request: &HeaderMap) -> S3Result<Hea
     else {
         return Err(s3_error!(
             InvalidRequest,
-            "OPTIONS needs the headers Origin and Access-Control-Request-Method"
+            "OPTIONS requires the Origin and Access-Control-Request-Method headers"
         ));
     };
 
     let mut header_names = Vec::new();
     for value in request.get_all(header::ACCESS_CONTROL_REQUEST_HEADERS) {
-        let names = value
-            .to_str()
-            .map_err(|_| s3_error!(InvalidRequest, "the name of a header is not ASCII"))?;
+        let names =
+            value.to_str().map_err(|_| s3_error!(InvalidRequest, "a header name is not ASCII"))?;
         header_names.extend(names.split(',').map(str::trim).filter(|name| !name.is_empty()));
     }
 
@@ -40,7 +39,9 @@ pub(crate) fn preflight(rules: &[CorsRule], request: &HeaderMap) -> S3Result<Hea
             applies(rule, origin, method)
                 && header_names.iter().all(|name| allows_header(rule, name))
         })
-        .ok_or_else(|| s3_error!(AccessDenied, "no CORS rule of the bucket allows this request"))?;
+        .ok_or_else(|| {
+            s3_error!(AccessDenied, "none of the bucket's CORS rules allows this request")
+        })?;
 
     let mut response = allow_headers(rule, origin);
     set(&mut response, header::ACCESS_CONTROL_ALLOW_HEADERS, &header_names.join(", "));

@@ -54,7 +54,7 @@ pub(crate) fn of_client(error: ClientError) -> S3Error {
         ClientError::Abandoned => {
             s3_error!(
                 RequestTimeout,
-                "the client has closed its side of the connection; keep it open for the response"
+                "the client closed its side of the connection; keep it open for the response"
             )
         }
         ClientError::Unreachable { .. }
@@ -76,7 +76,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         Refusal::NotFound | Refusal::NotRegularFile => s3_error!(NoSuchKey, "there is no such key"),
         Refusal::DirectoryGone => of_bucket(BucketRefusal::NoSuchBucket),
         Refusal::AccessDenied { right, .. } => {
-            s3_error!(AccessDenied, "access denied: this needs the right `{right}`")
+            s3_error!(AccessDenied, "access denied: this requires the `{right}` permission")
         }
         // A bucket that has snapshots counts as not empty.
         Refusal::Snapshot(SnapshotRefusal::IsRoot) => s3_error!(BucketNotEmpty, "{refusal}"),
@@ -108,7 +108,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         | Refusal::MetadataFull => custom(
             "InsufficientStorage",
             StatusCode::INSUFFICIENT_STORAGE,
-            "the disks of the cluster are full",
+            "the cluster's disks are full",
         ),
         Refusal::UnknownUser { .. } | Refusal::UserRemoved { .. } | Refusal::TooManyGrants => {
             s3_error!(InvalidArgument, "{refusal}")
@@ -192,7 +192,7 @@ pub(crate) fn of_name(cause: InvalidName) -> S3Error {
         InvalidName::TooLong | InvalidName::ComponentTooLong | InvalidName::TooDeep => {
             s3_error!(KeyTooLongError, "{cause}")
         }
-        _ => s3_error!(InvalidArgument, "a key is the name of a file, and {cause}"),
+        _ => s3_error!(InvalidArgument, "a key must be a valid file name: {cause}"),
     }
 }
 
@@ -212,8 +212,8 @@ fn unavailable(cause: &dyn Display) -> S3Error {
 
 /// Logs an unexpected failure, and returns a 500 error that does not reveal the cause.
 fn internal(cause: &dyn Display) -> S3Error {
-    tracing::error!(%cause, "a request has failed");
-    s3_error!(InternalError, "internal error; see the log of the gateway")
+    tracing::error!(%cause, "a request failed");
+    s3_error!(InternalError, "internal error; see the gateway's log")
 }
 
 #[cfg(test)]

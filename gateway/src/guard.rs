@@ -114,7 +114,7 @@ pub(crate) fn check(request: &mut Parts, now: WallTime) -> S3Result<Framing> {
     if u8::from(is_signed_in_header) + u8::from(is_presigned) + u8::from(is_form) > 1 {
         return Err(s3_error!(
             InvalidArgument,
-            "a request is signed in its header, its query or its form, not in two"
+            "a request must be signed in only one place: its header, its query or its form"
         ));
     }
 
@@ -144,7 +144,7 @@ fn check_single_headers(headers: &HeaderMap) -> S3Result<()> {
         if !is_utf8(first) || values.next().is_some() {
             return Err(s3_error!(
                 InvalidArgument,
-                "the header {name} must appear once, and in UTF-8"
+                "the header {name} must appear only once and be valid UTF-8"
             ));
         }
     }
@@ -209,7 +209,7 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 /// This parser is stricter than the one in s3s, so both always find the same list.
 fn signed_headers_of(authorization: &str) -> S3Result<&str> {
     let malformed =
-        || s3_error!(AuthorizationHeaderMalformed, "the header Authorization is malformed");
+        || s3_error!(AuthorizationHeaderMalformed, "the Authorization header is malformed");
     let fields =
         authorization.strip_prefix("AWS4-HMAC-SHA256 ").ok_or_else(unsupported_signature)?;
     let fields: Vec<&str> = fields.splitn(4, ',').map(str::trim_ascii_start).collect();
@@ -236,7 +236,7 @@ fn check_signed_headers(headers: &HeaderMap, list: &str) -> S3Result<()> {
     if !are_unique || !signed_names.contains("host") {
         return Err(s3_error!(
             AccessDenied,
-            "the signed headers must include host, and no header twice"
+            "the signed headers must include host and must not contain duplicates"
         ));
     }
 
@@ -272,7 +272,7 @@ fn framing(headers: &HeaderMap, is_signed_in_header: bool) -> S3Result<Framing> 
     if streaming_mode.is_none() || !is_signed_in_header {
         return Err(s3_error!(
             NotImplemented,
-            "aws-chunked needs a STREAMING payload and the header Authorization"
+            "aws-chunked needs a STREAMING payload and the Authorization header"
         ));
     }
 
@@ -316,7 +316,7 @@ impl Query {
             // could otherwise hide a signed parameter inside the previous value without breaking
             // the signature.
             if value.split('&').skip(1).any(is_signed_by_version_2) {
-                return Err(malformed_query("a value has another parameter in it"));
+                return Err(malformed_query("a value contains another parameter"));
             }
 
             if name.contains(['&', '=']) || !is_allowed_in_version_2(name) {
@@ -334,7 +334,7 @@ impl Query {
         let expiry_seconds: i64 = self
             .single_value("Expires")?
             .parse()
-            .map_err(|_| malformed_query("Expires is no number"))?;
+            .map_err(|_| malformed_query("Expires is not a number"))?;
         if expiry_seconds.saturating_mul(1000) < now.0.cast_signed() {
             return Err(s3_error!(AccessDenied, "the link has expired"));
         }
@@ -351,14 +351,16 @@ impl Query {
             self.0.iter().filter(|(name, _)| name == parameter).map(|(_, value)| value.as_str());
         match (values.next(), values.next()) {
             (Some(value), None) => Ok(value),
-            _ => Err(malformed_query(&format!("a presigned URL has {parameter} once"))),
+            _ => Err(malformed_query(&format!(
+                "a presigned URL must contain {parameter} exactly once"
+            ))),
         }
     }
 
     /// Checks a presigned URL's scope and lifetime, and returns its list of signed headers.
     fn signed_headers(&self) -> S3Result<&str> {
         if !is_for_s3(self.single_value("X-Amz-Credential")?) {
-            return Err(malformed_query("X-Amz-Credential is not for the service s3"));
+            return Err(malformed_query("X-Amz-Credential is not for the s3 service"));
         }
 
         let lifetime = self.single_value("X-Amz-Expires")?.parse::<u32>();
@@ -399,7 +401,7 @@ impl Query {
             let is_put_header = method == Method::PUT && PRESIGNED_HEADERS.contains(&name.as_str());
 
             if (is_amz_header || is_put_header) && !self.is_placeholder(&name, value) {
-                let invalid = || malformed_query("a parameter is no valid header");
+                let invalid = || malformed_query("a parameter is not a valid header");
                 let name = HeaderName::try_from(&name).map_err(|_| invalid())?;
                 let value = HeaderValue::try_from(value).map_err(|_| invalid())?;
                 headers.try_entry(name).map_err(|_| invalid())?.or_insert(value);

@@ -81,7 +81,7 @@ fn register_supervision(registry: &mut Registry, actors: &[ActorInfo], request_p
     }
 
     registry.register("actor_restarts", "Restarts of failed actors", restarts);
-    registry.register("actor_running", "1 if the actor runs", running);
+    registry.register("actor_running", "1 if the actor is running", running);
     registry.register(
         "request_panics",
         "Requests that failed because of a bug",

@@ -16,7 +16,7 @@ pub(crate) fn slow_down(limit: GatewayLimit) -> S3Error {
 }
 
 fn message_of(limit: GatewayLimit) -> String {
-    format!("the gateway is busy: {}; retry with fewer requests at once", limit.reason())
+    format!("the gateway is busy: {}; retry with fewer concurrent requests", limit.reason())
 }
 
 /// Tracks the requests that a gateway refuses at its limits.

@@ -82,7 +82,7 @@ impl Server {
         if timeout(STOP_TIME, stopping.closed()).await.is_err() {
             tracing::warn!(
                 connections = stopping.receiver_count(),
-                "ending requests that have not finished"
+                "cancelling unfinished requests"
             );
         }
     }

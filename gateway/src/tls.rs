@@ -41,7 +41,7 @@ pub enum TlsError {
         cause: std::io::Error,
     },
     /// A file has the wrong content. The message does not quote it, because it may be a key.
-    #[error("{} has no {expected} in PEM format", path.display())]
+    #[error("{} contains no {expected} in PEM format", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,

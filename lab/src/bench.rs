@@ -115,7 +115,7 @@ impl Benchmark {
         };
         if cleanup_outcome.is_err() {
             notes.tell(format_args!(
-                "files below {} are left: delete them with `dfs-cli delete -r`",
+                "files remain under {}: delete them with `dfs-cli delete -r`",
                 bench.prefix()
             ));
         }

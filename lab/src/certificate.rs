@@ -30,8 +30,8 @@ pub const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Certificates that expire within this time are renewed by [`CertificateDirectory::complete`].
 const RENEW_BEFORE: Duration = DAY;
 /// The advice for an authority that has expired or expires soon.
-const NEW_AUTHORITY: &str = "create a new authority with `dfs-cli certs ca`, issue all \
-                             certificates again and restart all nodes";
+const NEW_AUTHORITY: &str = "create a new authority with `dfs-cli certs ca`, reissue all certificates and restart all \
+     nodes";
 /// The subdirectory that archives issued certificates.
 const ISSUED: &str = "issued";
 /// Client name in the client certificate of a local cluster.
@@ -305,7 +305,7 @@ fn authority_warning(expires: WallTime, now: WallTime) -> Option<String> {
     }
 
     let state = if expires <= now { "expired at" } else { "is valid only until" };
-    Some(format!("the certificate of the authority {state} {} UTC; {NEW_AUTHORITY}", utc(expires)))
+    Some(format!("the authority's certificate {state} {} UTC; {NEW_AUTHORITY}", utc(expires)))
 }
 
 /// Returns a summary of the certificate in a PEM file or a cluster file.
@@ -400,7 +400,7 @@ mod tests {
         let just_before_expiry = WallTime(ca_expiry.0 - 1000);
         directory.renew(&at(just_before_expiry), 365).unwrap();
         let warning = authority_warning(ca_expiry, just_before_expiry).unwrap();
-        assert!(warning.contains("of the authority is valid only until"), "{warning}");
+        assert!(warning.contains("authority's certificate is valid only until"), "{warning}");
         assert_eq!(authority_warning(ca_expiry, world.wall_clock.now()), None);
 
         // Once the CA has expired, both renewing and issuing fail.
@@ -409,7 +409,7 @@ mod tests {
                 .renew(&at(ca_expiry), 365)
                 .unwrap_err()
                 .message
-                .contains("of the authority expired")
+                .contains("authority's certificate expired")
         );
         assert!(
             directory

@@ -96,13 +96,13 @@ impl Chaos {
         let message = match (self.fault, self.node) {
             // A tour injects all kinds of faults in turn, into random nodes.
             (Fault::Tour, None) => return Ok(()),
-            (Fault::Tour, Some(_)) => "a tour chooses its nodes itself".to_owned(),
+            (Fault::Tour, Some(_)) => "a tour chooses its own nodes".to_owned(),
             (fault, Some(node)) if fault.applies_to(node.role) => return Ok(()),
             (_, Some(node)) if node.role == Role::Gateway => {
                 "a gateway can only be killed, paused or restarted".to_owned()
             }
             (fault, Some(_)) => format!("{fault} needs a storage node"),
-            (fault, None) => format!("name a node, as in `dfs-cli chaos {fault} storage-2`"),
+            (fault, None) => format!("specify a node, as in `dfs-cli chaos {fault} storage-2`"),
         };
         Err(Failure::new(FailureKind::Usage, message))
     }
@@ -149,7 +149,7 @@ impl Chaos {
         };
         let (outcome, ()) = tokio::join!(faults, workload.run(seed));
 
-        launcher.program.notes.tell("checking all files of the workload");
+        launcher.program.notes.tell("checking all the workload's files");
         let totals = tokio::select! {
             totals = workload.conclude() => totals,
             () = interrupt.received() => return Err(Failure::interrupted()),

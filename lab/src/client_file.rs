@@ -47,9 +47,9 @@ impl ClientFileRequest {
         let Some(ca_dir) = self.ca_dir.clone().or_else(|| authority_directory(&admin_file)) else {
             return Err(Failure::new(
                 FailureKind::NotFound,
-                "a client file needs the key of the authority, which was not found",
+                "a client file needs the certificate authority's key, which was not found",
             )
-            .hint("name the directory with ca.pem and ca.key with --ca-dir"));
+            .hint("use --ca-dir to specify the directory that contains ca.pem and ca.key"));
         };
 
         let directory = CertificateDirectory::new(&ca_dir, self.notes);
@@ -60,7 +60,7 @@ impl ClientFileRequest {
             admin_file.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?;
         if !is_root_of(&authority, &admin_chain) {
             let message =
-                format!("the authority in {} is not that of this cluster", ca_dir.display());
+                format!("the authority in {} does not belong to this cluster", ca_dir.display());
             return Err(Failure::new(FailureKind::Usage, message)
                 .hint("choose another directory with --ca-dir"));
         }
@@ -147,7 +147,7 @@ impl fmt::Display for IssuedClientFile {
         let IssuedClientFile { path, key, expires } = self;
         let day = expires.split('T').next().unwrap_or_default();
         writeln!(f, "created {path} with key {key}, valid until {day}")?;
-        writeln!(f, "hand it over in private; it is used with --cluster {path}")
+        writeln!(f, "hand it over securely; use it with --cluster {path}")
     }
 }
 

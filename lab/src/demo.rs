@@ -168,7 +168,7 @@ async fn overwrite_and_restore(
     client.overwrite(&file, 0, &[b'X'; OVERWRITTEN_BYTES][..]).await?;
     journal.add(
         "damage",
-        format!("{name}: {} are overwritten in place", ByteCount(OVERWRITTEN_BYTES as u64)),
+        format!("{name}: {} overwritten in place", ByteCount(OVERWRITTEN_BYTES as u64)),
         start,
     );
 
@@ -221,7 +221,7 @@ async fn get_object(
     if Digest(hasher.finalize().into()) != expected {
         return Err(Failure::new(
             FailureKind::Integrity,
-            format_args!("the gateway has returned other bytes for {name}"),
+            format_args!("the gateway returned different data for {name}"),
         ));
     }
 
@@ -280,7 +280,7 @@ async fn download(
     if digest != expected {
         return Err(Failure::new(
             FailureKind::Integrity,
-            format_args!("the bytes of {name} have changed"),
+            format_args!("the contents of {name} have changed"),
         ));
     }
 

@@ -47,11 +47,11 @@ impl AddressChange {
                 return Err(Failure::new(
                     FailureKind::Usage,
                     format_args!(
-                        "this machine has {}, and not {new_address}",
+                        "this machine has {}, not {new_address}",
                         network::own_addresses()
                     ),
                 )
-                .hint("give one of these; behind NAT, add --nat"));
+                .hint("use one of these; behind NAT, add --nat"));
             }
         }
 

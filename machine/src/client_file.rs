@@ -52,7 +52,7 @@ pub fn write(
     let values = toml::to_string(&file).map_err(|error| Failure::new(FailureKind::Other, error))?;
     let text = format!(
         "# The client file of {}, with the private key {}. Keep it secret, with mode 0600.\n# \
-         Commands renew its certificate and its addresses by themselves.\n{values}",
+         Commands renew its certificate and its addresses automatically.\n{values}",
         identity.peer().name,
         identity.key_id()
     );
@@ -67,7 +67,7 @@ pub async fn record_host(client: &Client, machine: &Path, cluster: ClusterId, no
     let Some(host) = host_in(machine, cluster) else { return };
     if let Err(error) = client.admin().set_key_host(&host).await {
         notes.tell(format_args!(
-            "warning: this key will not end when the host {host} is removed: {error}"
+            "warning: this key will not be revoked when the host {host} is removed: {error}"
         ));
     }
 }

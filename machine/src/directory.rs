@@ -176,7 +176,7 @@ impl MachineDirectory {
         if !file.is_same_host(earlier_file) {
             return Err(Failure::new(
                 FailureKind::Refused,
-                "this machine has left its cluster and joined again meanwhile",
+                "this machine left its cluster and rejoined in the meantime",
             )
             .hint("see `dfs-cli disks list` before you repeat this command"));
         }
@@ -345,7 +345,7 @@ impl MachineDirectory {
 
         self.system.identity(&self.path("ca.pem"), &certificate, &key).map_err(|error| {
             Failure::new(FailureKind::LocalFile, error).hint(
-                "`dfs-cli certs renew --recovery-key FILE` writes the keys and certificates again",
+                "`dfs-cli certs renew --recovery-key FILE` recreates the keys and certificates",
             )
         })
     }
@@ -412,7 +412,7 @@ pub fn read_key(system: &dyn System, path: &Path) -> Result<Option<OwnKey>, Fail
 
     let key = OwnKey::from_pem(&text).ok_or_else(|| {
         Failure::new(FailureKind::LocalFile, format!("{} is damaged", path.display()))
-            .hint("move it away, and try again")
+            .hint("move it elsewhere and try again")
     })?;
     Ok(Some(key))
 }
@@ -433,7 +433,10 @@ pub fn host_in(directory: &Path, cluster: ClusterId) -> Option<String> {
 fn not_joined(path: &Path) -> Failure {
     Failure::new(
         FailureKind::NotFound,
-        format_args!("this machine is in no cluster: {} does not exist", path.join(FILE).display()),
+        format_args!(
+            "this machine is not in a cluster: {} does not exist",
+            path.join(FILE).display()
+        ),
     )
     .hint(
         "create a cluster with `dfs-cli init`, or join one with `dfs-cli join`; if the file is \

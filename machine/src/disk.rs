@@ -129,7 +129,7 @@ impl NewDirectory {
             };
             Err(Failure::new(
                 FailureKind::AlreadyExists,
-                format_args!("{path_text} is not empty: it has {content}"),
+                format_args!("{path_text} is not empty: it contains {content}"),
             )
             .hint(format_args!("choose an empty directory; nothing was deleted{restore_advice}")))
         })
@@ -172,7 +172,7 @@ impl NewDirectory {
             let both_paths = format!("{} and {}", other.display(), self.path.display());
             if self.path.starts_with(other) || other.starts_with(&self.path) {
                 return Err(Failure::new(FailureKind::Usage, format_args!("{both_paths} overlap"))
-                    .hint("give each disk once"));
+                    .hint("specify each disk only once"));
             }
 
             // An existing node's directory counts only if it has the node's label file. Otherwise

@@ -89,7 +89,7 @@ impl DiskChoice {
         chosen_node.ok_or_else(|| {
             Failure::new(
                 FailureKind::NotFound,
-                format_args!("{argument} is no disk of this machine"),
+                format_args!("{argument} is not one of this machine's disks"),
             )
             .hint("see `dfs-cli disks list`")
         })
@@ -199,9 +199,9 @@ pub async fn remove(
     if node.name.role != Role::Storage {
         return Err(Failure::new(
             FailureKind::Usage,
-            format_args!("{} is no storage node", node.name),
+            format_args!("{} is not a storage node", node.name),
         )
-        .hint("`dfs-cli leave` removes it with its machine"));
+        .hint("`dfs-cli leave` removes it along with its machine"));
     }
 
     // Refuse to run on a cloned machine, which would remove the original machine's node.

@@ -30,7 +30,7 @@ pub async fn begin_drains(
     client.admin().begin_drains(&ids).await?;
 
     for node in nodes {
-        notes.tell(format_args!("{node} is draining, and is not chosen for new chunks"));
+        notes.tell(format_args!("{node} is draining and will not receive new chunks"));
     }
     Ok(())
 }
@@ -130,11 +130,11 @@ fn stuck_files(reason: WaitReason, progress: &DrainProgress) -> String {
 
     let files: String = progress.files.iter().map(|file| format!("\n  {file}")).collect();
     let loss_advice = if progress.left.unavailable > 0 {
-        "\nif they are lost for good, see `dfs-cli give-up --help`"
+        "\nif they are permanently lost, see `dfs-cli give-up --help`"
     } else {
         ""
     };
-    format!(": {}. Among the files:{files}{loss_advice}", repair_advice(reason))
+    format!(": {}. Affected files include:{files}{loss_advice}", repair_advice(reason))
 }
 
 /// Returns the error for a drain that would leave too few nodes for some files' replicas.
@@ -158,8 +158,8 @@ fn too_many_copies(notes: Notes, node: NodeName, progress: &DrainProgress) -> Fa
     };
 
     let cause = format!(
-        "the drain of {node} cannot end: files need more copies than the {remaining_nodes} other \
-         nodes can have"
+        "the drain of {node} cannot finish: files need more copies than the {remaining_nodes} \
+         other nodes can hold"
     );
     Failure::new(FailureKind::Refused, cause).hint(format_args!(
         "add a storage node, or {alternative}; then run this command again. {node} is still \

@@ -57,7 +57,11 @@ pub struct Waivers {
 /// Checks the name of a host, a rack or a zone.
 pub fn domain_name(text: &str) -> Result<String, &'static str> {
     let is_valid = !text.is_empty() && Location::is_name(text);
-    if is_valid { Ok(text.to_owned()) } else { Err("a name has up to 63 letters, digits and -_.:") }
+    if is_valid {
+        Ok(text.to_owned())
+    } else {
+        Err("a name can contain up to 63 letters, digits and -_.:")
+    }
 }
 
 impl HostOptions {
@@ -122,9 +126,9 @@ impl HostOptions {
         };
         Err(Failure::new(
             FailureKind::Usage,
-            format_args!("this machine has joined with another {option}"),
+            format_args!("this machine joined with a different {option}"),
         )
-        .hint("leave the option out; machine.toml has the present value"))
+        .hint("omit the option; the current value is in machine.toml"))
     }
 }
 
@@ -225,7 +229,7 @@ impl<'d> Enrolment<'d> {
         if new_disks.len() >= JOINED_NODES_MAX {
             return Err(Failure::new(
                 FailureKind::Usage,
-                format_args!("one command adds fewer than {JOINED_NODES_MAX} disks"),
+                format_args!("a single command must add fewer than {JOINED_NODES_MAX} disks"),
             ));
         }
 
@@ -309,7 +313,7 @@ impl<'d> Enrolment<'d> {
         if let Some(source) = network::unadvertised_source_address(&self.file).await {
             // A machine that has not joined yet has the id 0.
             let fix = if self.file.id == 0 {
-                format!("give --address {source}")
+                format!("use --address {source}")
             } else {
                 format!("run `dfs-cli set-address {source}`")
             };
@@ -324,8 +328,8 @@ impl<'d> Enrolment<'d> {
             format_args!("the cluster cannot reach UDP {ports} at {address}"),
         )
         .hint(
-            "open the ports in the firewall, or give the right --address; --no-port-check goes on \
-             anyway",
+            "open the ports in the firewall, or specify the correct --address; --no-port-check \
+             skips this check",
         ))
     }
 

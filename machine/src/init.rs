@@ -194,9 +194,10 @@ fn check_no_cluster(directory: &MachineDirectory) -> Result<Option<Vec<u8>>, Fai
     if interrupted_root.is_none()
         && (directory.find()?.is_some() || directory.path(FIRST.to_string()).exists())
     {
-        let message = format!("{} belongs to a cluster already", directory.root().display());
-        return Err(Failure::new(FailureKind::AlreadyExists, message)
-            .hint("see `dfs-cli disks list`; `dfs-cli leave` ends that"));
+        let message = format!("{} already belongs to a cluster", directory.root().display());
+        return Err(Failure::new(FailureKind::AlreadyExists, message).hint(
+            "see `dfs-cli disks list`; `dfs-cli leave` removes the machine from its cluster",
+        ));
     }
 
     Ok(interrupted_root)
@@ -256,8 +257,8 @@ async fn create_cluster(
             admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await.map_err(
                 |error| {
                     Failure::from(error).hint(format_args!(
-                        "check that this machine can reach itself at {address}, or give another \
-                         --address"
+                        "check that this machine can reach itself at {address}, or specify \
+                         another --address"
                     ))
                 },
             )?;

@@ -71,7 +71,7 @@ impl Joining {
         if let Some(file) = &existing_file {
             if file.cluster != invitation.cluster {
                 let message = format!(
-                    "this invitation is for another cluster than {}, which this machine is in",
+                    "this invitation is for a different cluster; this machine belongs to {}",
                     file.cluster
                 );
                 return Err(Failure::new(FailureKind::AlreadyExists, message)
@@ -111,7 +111,7 @@ impl Joining {
         {
             return Err(Failure::new(
                 FailureKind::AlreadyExists,
-                "this machine has a metadata node already",
+                "this machine already has a metadata node",
             )
             .hint("add disks with `dfs-cli disks add`"));
         }
@@ -241,7 +241,9 @@ impl GatewayOptions {
                 FailureKind::Usage,
                 format_args!("the gateway would serve {listen} without encryption"),
             )
-            .hint("give it --tls-certificate and --tls-key, or accept that with --allow-http"));
+            .hint(
+                "specify --tls-certificate and --tls-key, or accept plain HTTP with --allow-http",
+            ));
         }
 
         // Bind the port briefly, to check that it is free.
@@ -318,7 +320,7 @@ fn check_validity_period(world: &World, invitation: &Invitation) -> Result<(), F
     let now = world.wall_clock.now();
     if now.0 + JOIN_CLOCK_DIFFERENCE_MAX_MS < invitation.created.0 {
         let message = format!(
-            "the clock of this machine shows {} UTC, but the invitation was made at {}",
+            "this machine's clock shows {} UTC, but the invitation was created at {}",
             utc(now),
             utc(invitation.created)
         );
@@ -327,7 +329,7 @@ fn check_validity_period(world: &World, invitation: &Invitation) -> Result<(), F
 
     if invitation.expires <= now {
         let message = format!(
-            "the invitation expired at {} UTC, and the clock of this machine shows {}",
+            "the invitation expired at {} UTC, and this machine's clock shows {}",
             utc(invitation.expires),
             utc(now)
         );
@@ -362,19 +364,19 @@ fn explain_connect_error(error: ClientError, invitation: &Invitation) -> Failure
         }
         UnreachableReason::OwnCertificate(CertificateFault::Superseded) => (
             FailureKind::Denied,
-            "the invitation was made before `certs rotate`".to_owned(),
+            "the invitation was created before `certs rotate`".to_owned(),
             NEW_INVITATION,
         ),
         UnreachableReason::PeerCertificate(CertificateFault::UnknownAuthority)
         | UnreachableReason::Hello(Refusal::WrongCluster) => (
             FailureKind::Refused,
-            format!("the invitation is of another cluster than the one at {addresses}"),
+            format!("the invitation is for a different cluster from the one at {addresses}"),
             NEW_INVITATION,
         ),
         UnreachableReason::UnknownHost => (
             FailureKind::Unavailable,
             format!("cannot resolve {addresses}"),
-            "check the name servers of this machine",
+            "check this machine's DNS settings",
         ),
         UnreachableReason::Hello(Refusal::UnsupportedVersion) => (
             FailureKind::Refused,
@@ -384,13 +386,13 @@ fn explain_connect_error(error: ClientError, invitation: &Invitation) -> Failure
         UnreachableReason::Silent if let Some(address_warning) = address_warning => (
             FailureKind::Unavailable,
             format!("no response from {addresses}; {address_warning}"),
-            "if that machine has announced a wrong address, run `dfs-cli set-address` there, and \
-             invite again; otherwise check its service and its firewall",
+            "if that machine advertised the wrong address, run `dfs-cli set-address` there, and \
+             create a new invitation; otherwise check its service and its firewall",
         ),
         UnreachableReason::Silent => (
             FailureKind::Unavailable,
             format!("no response from {addresses}"),
-            "check that the service runs there, and that its firewall lets UDP in",
+            "check that the service is running there and that its firewall allows incoming UDP",
         ),
         _ => return error.into(),
     };

@@ -137,7 +137,7 @@ async fn check_can_leave(client: &Client, file: &MachineFile) -> Result<Option<N
         // A revoked key does not prove that the host was removed: its nodes may still hold data.
         ClientError::Refused(Refusal::Revoked) => Failure::new(
             FailureKind::Denied,
-            "the key of this machine was revoked, so it cannot check that its data has moved",
+            "this machine's key was revoked, so it cannot check that its data has moved",
         )
         .hint(format_args!(
             "add --force when `dfs-cli nodes` no longer lists it; an administrator can use \
@@ -172,7 +172,8 @@ async fn remove_host(
     if let Some(node) = member {
         client.admin().remove_metadata_node(node.id).await.map_err(|error| {
             Failure::from(error).hint(
-                "the storage nodes are removed already; see `dfs-cli status`, and run this again",
+                "the storage nodes have already been removed; see `dfs-cli status`, and run this \
+                 again",
             )
         })?;
         directory.note(format_args!(
@@ -202,7 +203,7 @@ fn check_majority(node: NodeName, members: &[MetadataNodeInfo]) -> Result<(), Fa
     if members.len() == 1 {
         Err(Failure::new(FailureKind::Refused, format_args!("{node} is the only metadata node"))
             .hint(
-                "add another with `dfs-cli invite metadata` first; --force gives up the whole \
+                "add another with `dfs-cli invite metadata` first; --force abandons the whole \
                  cluster",
             ))
     } else if other_voters().filter(|member| member.responds()).count()

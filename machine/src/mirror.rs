@@ -110,7 +110,7 @@ pub async fn run(world: &World, machine: &MachineDirectory, root: InodeId) -> Re
     // have written new ones for the same directory.
     let _lock = machine.lock().await?;
     if connector(TARGET)(world, ClientSettings::default())?.key_id() == revoked_key {
-        tracing::info!("the key of the mirror is revoked, so its client files are deleted");
+        tracing::info!("the mirror's key was revoked, so its client files are being deleted");
         machine.forget_mirror(root)?;
     }
     Ok(())
@@ -164,14 +164,14 @@ impl<'m> MachineMirror<'m> {
     ) -> Result<InvitedSource, Failure> {
         let wrong_invitation = |cause: &str| {
             Failure::new(FailureKind::Usage, cause)
-                .hint("use the line that `dfs-cli mirror allow` has printed at the other site")
+                .hint("use the line that `dfs-cli mirror allow` printed at the other site")
         };
         let InvitedRole::User(user) = &invitation.role else {
             return Err(wrong_invitation("this invitation is not for a mirror"));
         };
         if Some(invitation.cluster) == self.admin.cluster_id() {
             return Err(wrong_invitation(
-                "this invitation is of the cluster that would be the target",
+                "this invitation comes from the cluster that would be the target",
             ));
         }
 
@@ -224,12 +224,12 @@ impl<'m> MachineMirror<'m> {
             None if candidates.len() == 1 && name.is_none() => {
                 Ok(InvitedSource { client, path, _lock: lock, status: candidates.swap_remove(0) })
             }
-            None if names.is_empty() => {
-                Err(wrong_invitation(&format!("{user} may mirror no directory of that cluster")))
-            }
+            None if names.is_empty() => Err(wrong_invitation(&format!(
+                "{user} is not allowed to mirror any directory of that cluster"
+            ))),
             None => Err(Failure::new(
                 FailureKind::Usage,
-                format_args!("{user} may mirror {}", names.join(", ")),
+                format_args!("{user} is allowed to mirror {}", names.join(", ")),
             )
             .hint("choose one with --source")),
         }
@@ -318,7 +318,7 @@ impl<'m> MachineMirror<'m> {
                 .activity
                 .as_ref()
                 .map_or("the machine on which the mirror was added", |activity| &activity.host);
-            let message = format!("{} has no key for the source of this mirror", self.host);
+            let message = format!("{} has no key for this mirror's source", self.host);
             return Err(Failure::new(FailureKind::NotFound, message)
                 .hint(format_args!("run this on {host}")));
         }

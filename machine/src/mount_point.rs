@@ -27,7 +27,7 @@ pub fn is_system_disk(system: &dyn System, device: u64, machine: Option<&Path>) 
 /// Returns the warning for a directory on the system disk.
 pub fn warning(path: &Path) -> String {
     format!(
-        "{} is on the disk of the system, so chunks can fill that, and are lost with it",
+        "{} is on the system disk, so chunks can fill that disk and will be lost if it fails",
         path.display()
     )
 }

@@ -58,9 +58,9 @@ pub async fn own_address(peer: Option<SocketAddr>) -> Result<IpAddr, Failure> {
         [interface] => Ok(interface.address.into()),
         _ => Err(Failure::new(
             FailureKind::Usage,
-            "cannot tell at which address others reach this machine",
+            "cannot determine which address others use to reach this machine",
         )
-        .hint("name it with --address")),
+        .hint("specify it with --address")),
     }
 }
 
@@ -96,7 +96,7 @@ pub fn suspicious_address_reason(peer: IpAddr) -> Option<String> {
     let IpAddr::V4(peer) = peer else { return None };
 
     if peer.is_loopback() || interfaces.iter().any(|interface| interface.address == peer) {
-        return Some(format!("{peer} is an address of this machine itself"));
+        return Some(format!("{peer} is one of this machine's own addresses"));
     }
 
     let shares_subnet =
@@ -104,7 +104,7 @@ pub fn suspicious_address_reason(peer: IpAddr) -> Option<String> {
     if shares_subnet {
         return None;
     }
-    Some(format!("{peer} is in no network of this machine, which has {}", own_addresses()))
+    Some(format!("{peer} is not on any of this machine's networks; it has {}", own_addresses()))
 }
 
 /// Fails if other machines could not use an address.
@@ -114,7 +114,7 @@ pub fn check_address(address: IpAddr) -> Result<(), Failure> {
             FailureKind::Usage,
             format_args!("others cannot reach this machine at {address}"),
         )
-        .hint("give an address of its own"));
+        .hint("specify one of this machine's own addresses"));
     }
     Ok(())
 }
@@ -154,7 +154,9 @@ pub fn bind(world: &World, file: &MachineFile, port: u16) -> Result<TestSocket, 
             FailureKind::Other,
             format_args!("cannot use UDP port {port} of {}: {}", file.listen, plain(&cause)),
         )
-        .hint(format_args!("stop the program that has it, or choose other ports with {choice}"))
+        .hint(format_args!(
+            "stop the program that is using it, or choose other ports with {choice}"
+        ))
     })
 }
 

@@ -26,8 +26,7 @@ pub fn check(
     });
     let Some((_, entry)) = conflict else { return Ok(()) };
 
-    let message =
-        format!("the cluster knows {name} at {}, and not at {own_address}", entry.address);
+    let message = format!("the cluster knows {name} at {}, not at {own_address}", entry.address);
     Err(Failure::new(FailureKind::Refused, message).hint(
         "if this machine is a clone, `dfs-cli leave --force` resets it; if its address has \
          changed, start the service",

@@ -178,7 +178,7 @@ impl Recovery {
         if !has_recovery_key && matches!(self.source, RecoverySource::Backup(_)) {
             return Err(Failure::new(
                 FailureKind::Usage,
-                "a backup lacks the key with which the cluster signs certificates",
+                "a backup does not contain the cluster's certificate signing key",
             )
             .hint("add --recovery-key FILE"));
         }
@@ -194,11 +194,11 @@ impl Recovery {
         if state.hosts.contains(&file.name) {
             return Err(Failure::new(
                 FailureKind::AlreadyExists,
-                format_args!("the cluster has a host {}", file.name),
+                format_args!("the cluster already has a host named {}", file.name),
             )
             .hint(
-                "choose another name; to be that host again, copy its machine.toml from one of \
-                 its data disks",
+                "choose another name; to restore that host, copy its machine.toml from one of its \
+                 data disks",
             ));
         }
         Ok(())
@@ -216,7 +216,7 @@ impl Recovery {
         let RecoverySource::Backup(backup) = &self.source else {
             return Err(Failure::new(FailureKind::Usage, "this machine has no metadata node")
                 .hint(
-                    "run this on one that has, or restore a backup here with --from and \
+                    "run this on a machine that has one, or restore a backup here with --from and \
                      --recovery-key",
                 ));
         };
@@ -310,7 +310,7 @@ impl Recovery {
         // The private key is unavailable if the administrator's certificate comes from an external
         // authority.
         let key = admin.key.ok_or_else(|| {
-            Failure::new(FailureKind::Usage, "the key of the administrator is of another kind")
+            Failure::new(FailureKind::Usage, "the administrator's key is of a different type")
         })?;
 
         with_node(report.settings.clone(), program.build, async |node| {
@@ -326,23 +326,25 @@ impl Recovery {
 fn explain(error: RecoveryError) -> Failure {
     let failure = Failure::new(FailureKind::Other, &error);
     let hint = match error {
-        RecoveryError::Nothing => "give a backup with --from; storage nodes keep some in `backups`",
+        RecoveryError::Nothing => {
+            "specify a backup with --from; storage nodes keep backups in `backups`"
+        }
         RecoveryError::NotEmpty => {
-            "run the command without --from to use it, or move it away to restore the backup"
+            "run the command without --from to use it, or move it elsewhere to restore the backup"
         }
         RecoveryError::Incomplete => {
-            "use another metadata node, or move the data directory away and restore a backup"
+            "use another metadata node, or move the data directory elsewhere and restore a backup"
         }
         RecoveryError::OtherRuns(_) => {
             "if most metadata nodes have kept their disks, start them all instead; otherwise stop \
              this one first"
         }
         RecoveryError::Silent(_) => {
-            "if their disks are lost for good, name them with --lost; otherwise start them"
+            "if their disks are permanently lost, list them with --lost; otherwise start them"
         }
         RecoveryError::Backup(BackupDefect::Damaged { intact_until: Some(index), .. }) => {
             return failure.hint(format!(
-                "use another storage node's backup if it reaches beyond entry {index}; otherwise \
+                "use another storage node's backup if it extends beyond entry {index}; otherwise \
                  --until {index} restores the intact part"
             ));
         }

@@ -198,8 +198,8 @@ impl RecoveryKey {
             .any(|certificate| certificate.domain != self.0.domain())
         {
             return Err(wrong_cluster().hint(format_args!(
-                "use the one that `dfs-cli init` wrote; if an earlier run had a wrong key, move \
-                 the .pem files out of {}",
+                "use the one that `dfs-cli init` wrote; if an earlier run used the wrong key, \
+                 move the .pem files out of {}",
                 directory.root().display()
             )));
         }
@@ -225,7 +225,7 @@ impl RecoveryKey {
 /// Returns the error for a recovery key that belongs to another cluster.
 fn wrong_cluster() -> Failure {
     Failure::new(FailureKind::Usage, "this is the recovery key of another cluster")
-        .hint("use the one that `dfs-cli init` wrote for this one")
+        .hint("use the one that `dfs-cli init` wrote for this cluster")
 }
 
 fn failed(error: impl std::fmt::Display) -> Failure {

@@ -55,7 +55,7 @@ impl Replacement {
         let Some(index) = file.nodes.iter().position(|node| node == old_node) else {
             return Err(Failure::new(
                 FailureKind::Refused,
-                format_args!("another command has replaced or removed {name}"),
+                format_args!("another command replaced or removed {name}"),
             )
             .hint("see `dfs-cli disks list`"));
         };
@@ -149,7 +149,7 @@ impl Replacement {
             {
                 Err(Failure::new(
                     FailureKind::AlreadyExists,
-                    format_args!("{path_text} has the disk of {}", label.node),
+                    format_args!("{path_text} holds the disk of {}", label.node),
                 )
                 .hint(MOUNT_ADVICE))
             }
@@ -160,9 +160,9 @@ impl Replacement {
             }
             _ if self.keep_data => Err(Failure::new(
                 FailureKind::Usage,
-                format_args!("{path_text} has no chunks of {}", own_label.node),
+                format_args!("{path_text} contains no chunks of {}", own_label.node),
             )
-            .hint("mount its disk, or leave out --keep-data")),
+            .hint("mount its disk, or omit --keep-data")),
             _ => disk.check_empty().map_err(|failure| match (failure.kind, &self.new) {
                 (FailureKind::AlreadyExists, None) => failure
                     .hint("mount the new disk there, or move the data aside; nothing was deleted"),
@@ -239,7 +239,8 @@ async fn check_old_disk_unneeded(
             format_args!("the disk of {node} still works"),
         )
         .hint(
-            "use `dfs-cli disks add` and `dfs-cli disks remove`, which keep all copies; or --force",
+            "use `dfs-cli disks add` and `dfs-cli disks remove`, which keep all copies; or add \
+             --force",
         ));
     }
 
@@ -249,11 +250,11 @@ async fn check_old_disk_unneeded(
         0 => Ok(()),
         chunks => Err(Failure::new(
             FailureKind::Refused,
-            format_args!("no other live node has {chunks} of the chunks of {node}"),
+            format_args!("no other live node has {chunks} of the chunks on {node}"),
         )
         .hint(
-            "start the nodes that are down, or mount its old disk again; --force gives these \
-             chunks up",
+            "start the nodes that are down, or mount its old disk again; --force abandons these \
+             chunks",
         )),
     }
 }

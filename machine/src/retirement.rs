@@ -149,7 +149,9 @@ async fn drain_or_lock(
 pub fn registration_timeout(node: NodeName) -> Failure {
     Failure::new(
         FailureKind::Unavailable,
-        format_args!("{node} has not registered, but it runs or another command removes it"),
+        format_args!(
+            "{node} has not registered, but it is running or another command is removing it"
+        ),
     )
     .hint(
         "see `dfs-cli doctor`; if the node hangs, restart the service without its disk, and run \
@@ -178,10 +180,10 @@ pub async fn check_unused(
 
     Err(Failure::new(
         FailureKind::Refused,
-        format_args!("the cluster does not know {}, but its disk may have chunks", node.name),
+        format_args!("the cluster does not know {}, but its disk may contain chunks", node.name),
     )
     .hint(
-        "start the service, and run this again when the node is alive; to give the chunks up, \
+        "start the service, and run this again when the node is alive; to abandon the chunks, \
          unmount the disk",
     ))
 }

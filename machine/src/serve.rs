@@ -84,7 +84,7 @@ pub async fn serve(
 ) -> Result<(), Failure> {
     let lock = directory.service_lock().try_acquire().await?;
     let _lock = lock.ok_or_else(|| {
-        Failure::new(FailureKind::AlreadyExists, "the service of this machine is running already")
+        Failure::new(FailureKind::AlreadyExists, "the service is already running on this machine")
     })?;
 
     // Fail at once if the host's key is unusable.
@@ -163,7 +163,7 @@ impl ServiceState {
                 Ok(Some(_)) => {
                     break Err(Failure::new(
                         FailureKind::Other,
-                        "this machine has left its cluster and joined again",
+                        "this machine left its cluster and rejoined",
                     )
                     .hint("start the service again"));
                 }
@@ -171,7 +171,7 @@ impl ServiceState {
                     tracing::info!("this machine has left its cluster");
                     break Ok(());
                 }
-                Err(failure) => tracing::warn!("the nodes stay as they are: {}", failure.message),
+                Err(failure) => tracing::warn!("leaving the nodes unchanged: {}", failure.message),
             }
 
             self.down_nodes.send_if_modified(|down_nodes| {

@@ -42,7 +42,7 @@ impl DiskSpace {
 
         if free <= reserve {
             return Ok(Some(format!(
-                "{path_text} takes no chunks: {free} are free, and a node keeps {reserve} free"
+                "{path_text} cannot accept chunks: {free} are free, and a node keeps {reserve} free"
             )));
         }
         Ok(None)

@@ -41,7 +41,7 @@ pub enum MountError {
     #[error("the mount failed: {0}")]
     Failed(TaskFailure),
     /// Some pending changes could not be stored when the mount stopped.
-    #[error("the changes of {files} files could not be stored")]
+    #[error("the changes to {files} files could not be stored")]
     NotStored {
         /// The number of files.
         files: usize,
@@ -142,7 +142,7 @@ pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
         ClientError::Refused(Refusal::LevelTooLow { .. }) => Errno::NOTSUP,
         error if error.kind() == ErrorKind::Denied => Errno::ACCESS,
         error => {
-            tracing::warn!(%error, "an operation fails with EIO");
+            tracing::warn!(%error, "an operation failed with EIO");
             Errno::IO
         }
     }

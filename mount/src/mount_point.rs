@@ -89,7 +89,7 @@ impl MountStatus {
             changes => format!("{changes} queued changes were"),
         };
         Some(match self.rescued_to.as_str() {
-            "" => format!("{changes} not stored, and no files are saved"),
+            "" => format!("{changes} not stored, and no files were saved"),
             directory => format!("{changes} not stored; the latest files are saved in {directory}"),
         })
     }
@@ -303,7 +303,9 @@ impl MountPoint {
     /// Programs use the mount, it belongs to another user, or its path no longer leads to it.
     pub fn unmount(&self, is_lazy: bool) -> io::Result<()> {
         if !self.is_current() {
-            return Err(io::Error::other("the mount was removed, replaced or covered meanwhile"));
+            return Err(io::Error::other(
+                "the mount was removed, replaced or covered in the meantime",
+            ));
         }
 
         match rustix::mount::unmount(

@@ -140,7 +140,7 @@ impl PartSource {
             (Some(DirtyBytes::Zero), ..) | (None, None, _) => Ok(vec![0; length].into()),
             (None, Some(base), _) => base.read(offset, length).await,
             (Some(DirtyBytes::Streamed | DirtyBytes::Spilled), ..) => Err(io::Error::other(
-                "bytes that were uploaded while they were written cannot be sent again",
+                "data that was uploaded as it was written cannot be sent again",
             )),
         }
     }

@@ -65,7 +65,7 @@ impl WrittenBytes {
 pub(crate) fn temporary_file_errno(error: io::Error) -> Errno {
     tracing::warn!(
         %error,
-        "cannot use a temporary file; make room, or mount with another --temp-dir"
+        "cannot use a temporary file; free up space, or mount with another --temp-dir"
     );
     Errno::from_io_error(&error).unwrap_or(Errno::IO)
 }

@@ -185,7 +185,7 @@ fn raise_open_file_limit(connections: u32) {
         tracing::warn!(
             files,
             connections,
-            "the process may open too few files for max_connections; raise LimitNOFILE"
+            "the open file limit is too low for max_connections; raise LimitNOFILE"
         );
     }
 }

@@ -59,8 +59,8 @@ impl NodeParts {
             }
             RoleParts::Storage(heartbeat, _) => {
                 add_store_metrics(&mut metrics, &heartbeat.node);
-                let help =
-                    "Chunks from before a recovery of the metadata, which does not know them.";
+                let help = "Chunks that predate a metadata recovery and are unknown to the recovered \
+                     metadata.";
                 metrics.gauge("dfs_unknown_chunks", help, heartbeat.scrub.unknown_chunks().chunks);
                 add_transfer_metrics(&mut metrics, *heartbeat.node.traffic.lock());
                 add_heartbeat_metrics(&mut metrics, &heartbeat.meter);
@@ -83,7 +83,7 @@ impl NodeParts {
         metrics.gauge("dfs_ready", "1 if the node serves requests.", node.ready);
         metrics.gauge(
             "dfs_uptime_seconds",
-            "Time since the start of the node.",
+            "Time since the node started.",
             Duration::from_millis(node.uptime_ms),
         );
 
@@ -96,7 +96,13 @@ impl NodeParts {
             restarts,
         );
         let actor_states = node.actors.iter().map(|actor| (&actor.name, actor.running));
-        metrics.labelled(Gauge, "dfs_actor_running", "1 if the actor runs.", "actor", actor_states);
+        metrics.labelled(
+            Gauge,
+            "dfs_actor_running",
+            "1 if the actor is running.",
+            "actor",
+            actor_states,
+        );
 
         let request_panics = self.world.scope.task_statistics().request_panics;
         metrics.counter(
@@ -142,7 +148,7 @@ impl NodeParts {
         let family = metrics.family(
             Histogram,
             "dfs_request_duration_seconds",
-            "Time from the admission of a request to its end.",
+            "Time from a request's admission to its completion.",
         );
         for method in &methods {
             let labels = [("service", method.service.name()), ("method", method.method)];
@@ -196,7 +202,7 @@ impl NodeParts {
             permits_in_use,
         );
         let limits = pools.iter().map(|pool| (pool.pool, pool.limit));
-        metrics.labelled(Gauge, "dfs_permits_limit", "Permits of the pool.", "pool", limits);
+        metrics.labelled(Gauge, "dfs_permits_limit", "Permits in the pool.", "pool", limits);
     }
 
     /// Adds the endpoint's traffic, connections and certificate expiry times.
@@ -213,7 +219,7 @@ impl NodeParts {
 
         let (sent, received) = self.endpoint.large_packet_traffic().bytes();
         let bytes = [("sent", sent), ("received", received)];
-        let help = "Bytes of UDP payload that large packets have carried.";
+        let help = "Bytes of UDP payload carried in large packets.";
         metrics.labelled(Counter, "dfs_network_large_packet_bytes_total", help, "direction", bytes);
 
         let help = "When the certificate of this node expires, in seconds since 1970.";
@@ -257,7 +263,7 @@ impl NodeParts {
         );
         metrics.counter(
             "dfs_database_rows_read_total",
-            "Rows read from the node's database: the metadata, or the index of chunks.",
+            "Rows read from the node's database: the metadata, or the chunk index.",
             self.stores.rows_read.load(Ordering::Relaxed),
         );
 
@@ -268,7 +274,7 @@ impl NodeParts {
             ("commit", &self.stores.syncs),
         ];
         let times = times.map(|(operation, histogram)| (operation, histogram.distribution()));
-        let help = "Time of reads, writes, fsyncs and commits.";
+        let help = "Duration of reads, writes, fsyncs and commits.";
         metrics.labelled(
             Histogram,
             "dfs_disk_operation_duration_seconds",
@@ -291,7 +297,12 @@ impl NodeParts {
             size,
         );
         let free = space.map(|space| space.available_bytes);
-        metrics.optional(Gauge, "dfs_disk_free_bytes", "Free bytes of that file system.", free);
+        metrics.optional(
+            Gauge,
+            "dfs_disk_free_bytes",
+            "Free bytes on the data directory's file system.",
+            free,
+        );
     }
 }
 
@@ -304,7 +315,11 @@ fn add_raft_metrics(metrics: &mut MetricSet, raft: &RaftHandle) {
     let is_leader_known = state.leader.is_some() && (leads_with_quorum || !state.leads());
 
     metrics.gauge("dfs_raft_term", "The Raft term.", state.term);
-    metrics.gauge("dfs_raft_is_leader", "1 if this node leads with a quorum.", leads_with_quorum);
+    metrics.gauge(
+        "dfs_raft_is_leader",
+        "1 if this node is the leader and has a quorum.",
+        leads_with_quorum,
+    );
     metrics.gauge("dfs_raft_leader_known", "1 if this node knows a leader.", is_leader_known);
 
     metrics.gauge("dfs_raft_last_index", "The last log entry.", progress.last.unwrap_or(0));
@@ -337,7 +352,7 @@ fn add_raft_metrics(metrics: &mut MetricSet, raft: &RaftHandle) {
     let differing_count = raft.differing_members().len();
     metrics.gauge(
         "dfs_raft_members_differing",
-        "Members with other metadata than the others.",
+        "Members whose metadata differs from the others'.",
         differing_count,
     );
 
@@ -350,7 +365,7 @@ fn add_raft_metrics(metrics: &mut MetricSet, raft: &RaftHandle) {
         metrics.labelled(
             Gauge,
             "dfs_raft_member_lag_entries",
-            "Log entries that a member lacks.",
+            "Log entries that a member is missing.",
             "member",
             lag,
         );
@@ -358,7 +373,7 @@ fn add_raft_metrics(metrics: &mut MetricSet, raft: &RaftHandle) {
         let silence_times = members.iter().filter_map(|(node, member)| {
             Some((node.to_string(), Duration::from_millis(member.silent_ms?)))
         });
-        let help = "Time since the last response of a member to the leader.";
+        let help = "Time since a member last responded to the leader.";
         metrics.labelled(
             Gauge,
             "dfs_raft_member_last_contact_seconds",
@@ -376,7 +391,7 @@ async fn add_cluster_metrics(metrics: &mut MetricSet, namespace: &NamespaceServe
     let Ok(cluster) = namespace.overview(Instant::now() + OVERVIEW_WITHIN).await else { return };
 
     let age = cluster.backup_age_ms.map(Duration::from_millis);
-    let help = "Time since the latest backup of the metadata.";
+    let help = "Time since the latest metadata backup.";
     metrics.optional(Gauge, "dfs_metadata_backup_age_seconds", help, age);
 
     add_node_metrics(metrics, &cluster);
@@ -414,7 +429,7 @@ fn add_node_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
     metrics.gauge("dfs_metadata_nodes", "Metadata nodes.", cluster.metadata_nodes);
     metrics.gauge(
         "dfs_metadata_nodes_responding",
-        "Metadata nodes that respond.",
+        "Metadata nodes that are responding.",
         cluster.metadata_responding,
     );
 }
@@ -424,7 +439,7 @@ fn add_data_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
     metrics.gauge("dfs_files", "Committed files.", cluster.files);
     metrics.gauge(
         "dfs_chunks",
-        "Chunks, including those of open uploads and of the trash.",
+        "Chunks, including those in open uploads and in the trash.",
         cluster.chunks,
     );
     metrics.gauge(
@@ -435,7 +450,7 @@ fn add_data_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
 
     let help = "Bytes of deleted and replaced files that can be restored, without replication.";
     metrics.gauge("dfs_restorable_bytes", help, cluster.restorable_bytes);
-    let help = "Bytes that nothing but snapshots keeps, without replication.";
+    let help = "Bytes held only by snapshots, without replication.";
     metrics.gauge("dfs_snapshot_bytes", help, *cluster.snapshot_bytes);
 
     let coding = cluster.coding.unwrap_or_default();
@@ -447,13 +462,13 @@ fn add_data_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
     metrics.labelled(
         Gauge,
         "dfs_erasure_bytes",
-        "Bytes of data with parity, by its stage.",
+        "Bytes of data with parity, by stage.",
         "stage",
         stages,
     );
     metrics.gauge(
         "dfs_erasure_parity_bytes",
-        "Bytes of the parity of coded data.",
+        "Bytes of parity for erasure-coded data.",
         coding.parity_bytes,
     );
 
@@ -478,7 +493,7 @@ fn add_data_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
 
     metrics.gauge(
         "dfs_cluster_available_bytes",
-        "Free bytes of all alive storage nodes.",
+        "Free bytes on all live storage nodes.",
         cluster.available_bytes,
     );
     metrics.gauge(
@@ -488,12 +503,12 @@ fn add_data_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
     );
     metrics.gauge(
         "dfs_cluster_usable_free_bytes",
-        "Size of the files that still fit.",
+        "Remaining space for files.",
         cluster.usable.free_bytes,
     );
     metrics.gauge(
         "dfs_cluster_capacity_bytes",
-        "Size of all alive storage nodes.",
+        "Total capacity of all live storage nodes.",
         cluster.capacity_bytes,
     );
 }
@@ -549,14 +564,14 @@ fn add_outage_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
     metrics.labelled(
         Gauge,
         "dfs_host_down",
-        "1 for each host of which nothing responds.",
+        "1 for each host on which nothing responds.",
         "host",
         down_hosts,
     );
     metrics.labelled(
         Gauge,
         "dfs_disk_failed",
-        "1 for each disk that the service of its host has found failed.",
+        "1 for each disk that its host's service reports as failed.",
         "disk",
         failed_disks,
     );
@@ -587,7 +602,7 @@ fn add_outage_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
     metrics.labelled(
         Gauge,
         "dfs_gateways",
-        "S3 gateways of machines. One in maintenance is not down.",
+        "S3 gateways on joined machines. A gateway in maintenance does not count as down.",
         "state",
         gateways,
     );
@@ -610,7 +625,8 @@ fn add_repair_metrics(metrics: &mut MetricSet, repair: &RepairSummary) {
         metrics.optional(kind, name, help, repair.listened.then_some(value));
     };
 
-    let help = "1 if more groups wait than the backlog holds; the other numbers are then too low.";
+    let help = "1 if more groups are waiting than the backlog can hold; the other numbers are then too \
+         low.";
     add(Gauge, "dfs_repair_backlog_full", help, u64::from(repair.more));
 
     add(
@@ -652,13 +668,13 @@ fn add_repair_metrics(metrics: &mut MetricSet, repair: &RepairSummary) {
     add(
         Counter,
         "dfs_rebalance_bytes_total",
-        "Bytes that this leader has ordered to move.",
+        "Bytes that this leader has ordered to be moved.",
         repair.balance.bytes,
     );
 
     let help = "Orders that failed or timed out under this leader.";
     add(Counter, "dfs_repair_orders_failed_total", help, repair.orders_failed);
-    let help = "Groups that were missing in an index under this leader; more than 0 is a bug.";
+    let help = "Groups that were missing from an index under this leader; more than 0 is a bug.";
     add(Counter, "dfs_repair_unindexed_groups_total", help, repair.unindexed_groups);
 }
 
@@ -674,23 +690,23 @@ fn add_store_metrics(metrics: &mut MetricSet, node: &StorageNode) {
     metrics.gauge("dfs_store_chunk_bytes", "Bytes of stored chunks.", load.chunk_bytes);
     metrics.gauge("dfs_store_chunks", "Stored chunks.", load.chunk_count);
 
-    let help = "1 if the store accepts no chunks because its disk is full, has failed or hangs.";
+    let help =
+        "1 if the store accepts no chunks because its disk is full, has failed or is hanging.";
     metrics.gauge("dfs_store_refuses_chunks", help, load.refuses_chunks);
-    metrics.gauge("dfs_store_disk_hangs", "1 while the disk does not respond.", load.disk_hangs);
+    metrics.gauge("dfs_store_disk_hangs", "1 while the disk is not responding.", load.disk_hangs);
 
     let checks = node.store.checks();
-    let help =
-        "Chunks that were read completely and were intact: by scrubbing, repair and `verify`.";
+    let help = "Chunks that scrubbing, repair or `verify` read in full and found intact.";
     metrics.counter("dfs_chunks_checked_total", help, checks.intact);
     metrics.counter("dfs_chunks_damaged_total", "Chunks that were found damaged.", checks.damaged);
-    let help = "Reads of chunks for which the disk returned an error.";
+    let help = "Chunk reads for which the disk returned an error.";
     metrics.counter("dfs_chunk_read_errors_total", help, checks.read_errors);
 
     metrics.gauge("dfs_chunk_writes", "Chunk writes in progress.", load.writes);
     metrics.gauge("dfs_chunk_reads", "Chunk reads in progress.", load.reads);
     metrics.gauge(
         "dfs_pending_copies",
-        "Copies that this node has yet to make on others.",
+        "Copies that this node has yet to make on other nodes.",
         node.replicator.pending(),
     );
 }
@@ -707,7 +723,7 @@ fn add_heartbeat_metrics(metrics: &mut MetricSet, meter: &HeartbeatMeter) {
         outcomes,
     );
 
-    let help = "Time of successful heartbeats, including the search for the leader.";
+    let help = "Duration of successful heartbeats, including the search for the leader.";
     metrics.optional(Histogram, "dfs_heartbeat_duration_seconds", help, Some(latencies));
 }
 
@@ -715,8 +731,8 @@ fn add_heartbeat_metrics(metrics: &mut MetricSet, meter: &HeartbeatMeter) {
 fn add_transfer_metrics(metrics: &mut MetricSet, traffic: Traffic) {
     let kinds = [("read", traffic.reads), ("write", traffic.writes), ("repair", traffic.repairs)];
 
-    let help = "Completed transfers of chunks: reads and writes of clients, and copies that the \
-                leader has ordered.";
+    let help =
+        "Completed chunk transfers: client reads and writes, and copies ordered by the leader.";
     metrics.labelled(
         Counter,
         "dfs_transfers_total",
@@ -729,7 +745,7 @@ fn add_transfer_metrics(metrics: &mut MetricSet, traffic: Traffic) {
     metrics.labelled(
         Counter,
         "dfs_transfer_bytes_total",
-        "Bytes of these transfers.",
+        "Bytes in completed chunk transfers.",
         "kind",
         bytes,
     );
@@ -738,7 +754,7 @@ fn add_transfer_metrics(metrics: &mut MetricSet, traffic: Traffic) {
     metrics.labelled(
         Counter,
         "dfs_transfer_seconds_total",
-        "Time of these transfers.",
+        "Duration of completed chunk transfers.",
         "kind",
         times,
     );

@@ -102,7 +102,7 @@ pub enum StartError {
     #[error(transparent)]
     Tree(#[from] GaveUp),
     /// A simulated crash killed the node during its start.
-    #[error("the node was killed while it started")]
+    #[error("the node was killed during startup")]
     Killed(#[from] Killed),
 }
 
@@ -445,9 +445,7 @@ fn open_chunk_index(
     // Check whether an earlier run recorded damage. Some damage shows only on a read, not when the
     // index is opened.
     if chunk_store::is_index_damaged(disk)? {
-        tracing::error!(
-            "the index of the chunk store was damaged; it is set aside and built again"
-        );
+        tracing::error!("the chunk index was damaged; setting it aside and rebuilding it");
         stores.set_aside(NAME)?;
         chunk_store::forget_index_damage(disk)?;
     }
@@ -456,7 +454,7 @@ fn open_chunk_index(
         Err(KeyValueError::Damaged(error)) => {
             tracing::error!(
                 %error,
-                "the index of the chunk store is damaged; it is set aside and built again"
+                "the chunk index is damaged; setting it aside and rebuilding it"
             );
             stores.set_aside(NAME)?;
             stores.open(NAME)
@@ -535,7 +533,7 @@ impl Node {
             RoleParts::Metadata(_) => DRAIN_REQUESTS_WITHIN,
             RoleParts::Storage(heartbeat, _) => {
                 if heartbeat.handle.leave(Instant::now() + LEAVE_WITHIN).await.is_err() {
-                    tracing::info!("no leader was reached to report the shutdown");
+                    tracing::info!("could not reach a leader to report the shutdown");
                 }
                 DRAIN_TRANSFERS_WITHIN
             }

@@ -70,7 +70,7 @@ fn a_wrong_result_fails_only_its_workload() {
 
     let result = CommandResult::run(command);
     assert_eq!(result.code, 1, "{result:?}");
-    assert!(result.stdout.contains("7.c has wrong contents"), "{result:?}");
+    assert!(result.stdout.contains("7.c has the wrong contents"), "{result:?}");
     assert!(result.stderr.contains("failed workloads: loader\n"), "{result:?}");
     target.assert_unchanged();
 }

@@ -72,8 +72,10 @@ fn without_a_leader_status_shows_which_nodes_respond() {
     // Each command fails because the cluster is unavailable (exit code 5), but prints what it
     // knows.
     let run = |arguments: &[&str]| cluster.run(&[arguments, &["--timeout", "2s"]].concat());
-    let result = run(&["status"])
-        .fails(5, "1 of 3 metadata nodes respond, and a majority is needed: start the others");
+    let result = run(&["status"]).fails(
+        5,
+        "1 of 3 metadata nodes are responding, but a majority is needed: start the others",
+    );
     assert!(result.stdout.starts_with("unavailable: 1 problem\n"), "{}", result.stdout);
     assert_eq!(run(&["status", "--check"]).code, 2);
     assert!(result.stdout.contains("leader     none in term"), "{}", result.stdout);
@@ -226,7 +228,7 @@ fn a_follower_far_behind_catches_up_by_a_snapshot_under_load() {
             let log =
                 std::fs::read_to_string(cluster.path().join("nodes").join(follower).join("log"))
                     .expect("a log");
-            log.matches("installed a metadata snapshot of the leader").count()
+            log.matches("installed a metadata snapshot from the leader").count()
         };
         let index_at_kill = metric(&leader, "dfs_raft_last_index");
         let installs_before = installed_snapshots();

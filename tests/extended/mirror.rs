@@ -629,16 +629,16 @@ async fn a_verification_finds_what_a_round_has_missed_and_a_resync_sends_only_th
         .map(|(name, difference)| format!("{name}: {difference}"))
         .collect();
     let expected = [
-        "./: other attributes",
-        "bytes: other bytes",
+        "./: different attributes",
+        "bytes: different contents",
         "missing: not at the source",
-        "mode: other attributes",
+        "mode: different attributes",
         "new: missing",
     ];
     assert!(
         differences[..5] == expected
             && differences.len() > 5
-            && differences[5].ends_with("other hard links"),
+            && differences[5].ends_with("different hard links"),
         "{differences:?}"
     );
     assert!(target.admin.admin().status().await.unwrap().has(ProblemKind::MirrorDiffers));

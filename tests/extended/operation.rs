@@ -20,7 +20,7 @@ fn a_taken_port_stops_one_node_and_not_the_cluster() {
 
     // If a majority of the metadata nodes cannot start, the launcher stops all nodes.
     let sockets = [take_port(&metadata_2), take_port(&metadata_3)];
-    let result = cluster.launcher(&["up", "-d"]).fails(1, "metadata-2 ended while it was starting");
+    let result = cluster.launcher(&["up", "-d"]).fails(1, "metadata-2 exited during startup");
     assert!(result.stderr.contains("the cluster needs 2 of 3 metadata nodes"), "{}", result.stderr);
     let status = cluster.launcher(&["status"]).succeeds().stdout;
     assert!(!status.contains("running"), "{status}");
@@ -31,8 +31,8 @@ fn a_taken_port_stops_one_node_and_not_the_cluster() {
     let result = cluster.launcher(&["up", "-d"]);
     assert_eq!(result.code, 10, "{}", result.stderr);
     for text in [
-        "metadata-3 ended while it was starting; last log message: cannot listen on 127.0.0.1",
-        "storage-1 ended while it was starting; last log message: cannot listen on 127.0.0.1",
+        "metadata-3 exited during startup; last log message: cannot listen on 127.0.0.1",
+        "storage-1 exited during startup; last log message: cannot listen on 127.0.0.1",
         "the cluster works, but metadata-3, storage-1 did not start",
         "dfs-cli cluster restart NODE --cluster",
     ] {

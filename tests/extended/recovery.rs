@@ -38,7 +38,7 @@ fn one_metadata_disk_is_enough_to_recover_all_names() {
     std::fs::rename(lost_disks.path().join("metadata-1"), cluster.data("metadata-1"))
         .expect("its data");
     recover(&cluster, &["--from", text(&backup)])
-        .fails(1, "the data directory contains metadata already");
+        .fails(1, "the data directory already contains metadata");
     let dry_run = recover(&cluster, &["--dry-run"]).succeeds();
     assert!(dry_run.stderr.contains("about 2 files"), "{}", dry_run.stderr);
 

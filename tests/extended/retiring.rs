@@ -23,7 +23,7 @@ fn files_without_a_live_copy_are_named_and_their_node_is_removed_only_by_force()
     // Removing the node needs `--force`, and `fsck` still reports the loss afterwards.
     cluster
         .run(&["nodes", "remove", &node])
-        .fails(6, "the only copy of 1 chunk, such as of photos/");
+        .fails(6, "the only copy of 1 chunk, for example in photos/");
     cluster.run(&["nodes", "remove", &node, "--force"]).succeeds();
     cluster.run(&["fsck"]).fails(7, "1 chunk has no live copy");
 }

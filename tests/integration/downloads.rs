@@ -69,7 +69,7 @@ fn an_interrupted_download_resumes() {
     // If the remote file was overwritten, the temporary file with the old data is not used.
     std::fs::write(&out, b"old").unwrap();
     interrupt(pause_download_at(&cluster, "big", &out, 10 * MIB as u64, &["--parallel=1"]))
-        .fails(130, "are kept");
+        .fails(130, "were kept");
     cluster.run(&["delete", "-n", "big"]).succeeds();
     let new_content = bytes(9 * MIB, 14);
     cluster.put("big", &new_content);

@@ -105,7 +105,7 @@ fn an_upload_reserves_its_space_until_it_is_aborted_by_a_user_or_by_its_client()
     run(&cluster, "abort reserved/waiting").succeeds();
     assert_eq!(uploads(), json!([0]));
     drop(idle_upload.stdin.take());
-    CommandResult::wait(idle_upload).fails(6, "is gone");
+    CommandResult::wait(idle_upload).fails(6, "no longer exists");
 
     // An upload that outgrows the quota fails, and its client aborts it.
     let mut endless_upload = start_piped_upload(&cluster, "reserved/endless");

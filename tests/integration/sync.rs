@@ -27,7 +27,7 @@ fn nothing_is_deleted_unasked() {
     user.run("sync --delete source/keep dfs:sync-safe").fails(8, "is not a directory");
     user.run("sync --delete dfs:sync-safe/d dfs:sync-safe").fails(2, "overlap");
     user.run("sync source copy").fails(2, "both directories are local");
-    user.run("sync source typo:a").fails(3, "no cluster has the name typo");
+    user.run("sync source typo:a").fails(3, "no cluster is named typo");
 
     // Without `--delete`, the target keeps its files.
     fs::remove_file(user.path("source/old")).unwrap();

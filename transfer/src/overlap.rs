@@ -28,13 +28,14 @@ pub fn check(source: &Side, target: &Side, exclusions: &Exclusions) -> Result<()
     let is_mounted = matches!(source, Side::Local(_)) || matches!(target, Side::Local(_));
     let reason = if is_mounted { ", because the cluster is mounted there" } else { "" };
     Err(Failure::new(FailureKind::Usage, format_args!("{source} and {target} overlap{reason}"))
-        .hint("choose directories of which neither contains the other"))
+        .hint("choose directories that do not contain each other"))
 }
 
 /// Fails if a copy within a cluster would go into its own source, where the scan would find it.
 pub fn check_copy(source: &Side, target: &Side) -> Result<(), Failure> {
     if source.shares_cluster_with(target) && target.prefix().starts_with(&source.prefix()) {
-        let message = format!("cannot copy {source} to {target}: that is below {source} itself");
+        let message =
+            format!("cannot copy {source} to {target}: the target is inside {source} itself");
         return Err(Failure::new(FailureKind::AlreadyExists, message).hint("choose another name"));
     }
     Ok(())

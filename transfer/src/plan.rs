@@ -453,9 +453,9 @@ impl Planner {
     /// Reports that a file cannot take the place of a directory.
     fn refuse(&mut self, directory: &NameBytes) {
         let reason = if self.rules.deletes {
-            "the target has a directory of this name, with entries that are excluded or unreadable"
+            "the target has a directory with this name that contains excluded or unreadable entries"
         } else {
-            "the target has a directory of this name; --delete replaces it"
+            "the target has a directory with this name; --delete replaces it"
         };
         self.plan.failures.push((
             directory.without_slash().into(),

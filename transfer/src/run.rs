@@ -391,7 +391,7 @@ impl Run<'_> {
         }
 
         if has_surplus && !self.may_delete && !self.is_incomplete.get() {
-            let message = format!("{source} has no files; nothing is deleted from {target}");
+            let message = format!("{source} has no files; nothing was deleted from {target}");
             return Err(Failure::new(FailureKind::Refused, message).hint(
                 "check the path, the patterns and that its disk is mounted, or add --allow-empty",
             ));

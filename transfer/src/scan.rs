@@ -159,7 +159,7 @@ impl ListedTree {
         };
         let path = text
             .strip_prefix(&*self.prefix)
-            .ok_or(ClientError::InvalidReply("a listed name lacks the prefix"))?;
+            .ok_or(ClientError::InvalidReply("a listed name does not start with the prefix"))?;
 
         // Add the ancestors that this path does not share with the previous one.
         let common_length =
@@ -273,7 +273,7 @@ impl LocalScan {
         let mut ancestors =
             link.ancestors().skip(1).take_while(|ancestor| ancestor.starts_with(&self.root));
         if target.is_dir() && ancestors.any(is_target) {
-            return Err(io::Error::other("it is a symbolic link to a directory above it"));
+            return Err(io::Error::other("it is a symbolic link to one of its parent directories"));
         }
         Ok(target)
     }
@@ -443,7 +443,7 @@ mod tests {
         );
         assert_eq!(
             scan(root, "p/", Links::Followed).join(", "),
-            "a/, a/b/, a/b/one 2, a/loop: it is a symbolic link to a directory above it, \
+            "a/, a/b/, a/b/one 2, a/loop: it is a symbolic link to one of its parent directories, \
              bad\\xff\\x0a 2, c/, c/one 2, d 1, e: no such file or directory, s Socket"
         );
     }

@@ -108,7 +108,7 @@ impl Side {
     pub(crate) async fn find_root(&self) -> Result<Option<EntryAttributes>, Failure> {
         let not_a_directory = |kind| {
             Failure::new(kind, format_args!("{self} is not a directory"))
-                .hint("copy single files with `dfs-cli copy`")
+                .hint("copy individual files with `dfs-cli copy`")
         };
 
         match self {

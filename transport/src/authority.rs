@@ -41,11 +41,11 @@ const LAST_MOMENT_S: u64 = 253_402_300_799;
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
     /// The text is not a certificate in PEM format.
-    #[error("this is not a certificate in PEM")]
+    #[error("this is not a PEM certificate")]
     NotACertificate,
     /// The text is not a private key in PEM format, or is not the key of the authority's
     /// certificate.
-    #[error("this is not the private key of the authority")]
+    #[error("this is not the authority's private key")]
     NotItsKey,
     /// The certificate does not belong to an authority with a name of the form
     /// `dfs://<trust domain>/ca`.
@@ -61,7 +61,7 @@ pub enum AuthorityError {
     #[error(transparent)]
     Name(#[from] InvalidName),
     /// The requested validity is shorter than a second, or ends after the year 9999.
-    #[error("the validity must be at least a second and end before the year 10000")]
+    #[error("the validity period must be at least a second and end before the year 10000")]
     Validity,
     /// The certificate or its key cannot be created.
     #[error("cannot create the certificate: {0}")]

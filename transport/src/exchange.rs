@@ -68,7 +68,7 @@ pub enum CallError {
     /// The large-packet connection was closed, which does not mean that the peer has failed.
     ///
     /// The peer may have executed the request. A retry uses the ordinary connection.
-    #[error("the path does not suit large packets")]
+    #[error("the path is not suitable for large packets")]
     Rerouted,
 }
 

@@ -86,9 +86,7 @@ pub enum InvalidName {
     Node,
     /// The name of a client is empty, too long, or contains characters other than
     /// `A-Z a-z 0-9 . _ -`.
-    #[error(
-        "the name of a client must have 1 to {CLIENT_NAME_MAX} characters of A-Z a-z 0-9 . _ -"
-    )]
+    #[error("a client name must have 1 to {CLIENT_NAME_MAX} characters from A-Z a-z 0-9 . _ -")]
     Client,
 }
 
@@ -320,7 +318,7 @@ pub enum IdentityError {
     #[error("the private key does not belong to the certificate")]
     KeyMismatch,
     /// A certificate cannot replace the one that is in use.
-    #[error("the new certificate has another name or authority, or is not valid now")]
+    #[error("the new certificate has a different name or authority, or is not currently valid")]
     NoRenewal,
     /// The certificate has no valid name of the form `dfs://<trust domain>/<role>/<name>`.
     #[error("the certificate has no valid name of the form dfs://<trust domain>/<role>/<name>")]

@@ -83,18 +83,18 @@ async fn reload_periodically(
             }
             Ok(true) => tracing::info!("using the renewed certificate"),
             Ok(false) => {}
-            Err(error) => failure = Some(format!("keeping the present certificate: {error}")),
+            Err(error) => failure = Some(format!("keeping the current certificate: {error}")),
         }
     }
 }
 
 /// Returns warnings if the local certificate or the authority's certificate expires soon.
 fn expiry_warnings(identity: &Identity, now: WallTime) -> Vec<String> {
-    let advice = "replace it by a renewed one, which is used without a restart";
+    let advice = "replace it with a renewed one, which takes effect without a restart";
     let local_warning =
         expiry_warning(&identity.peer().to_string(), identity.expires(), now, advice);
 
-    let advice = "create a new one, and issue all certificates again";
+    let advice = "create a new one, and reissue all certificates";
     let authority_warning =
         expiry_warning("the authority", identity.authority_expires(), now, advice);
 

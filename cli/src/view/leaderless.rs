@@ -129,7 +129,7 @@ mod tests {
         let hint = leaderless(1).hint();
         assert_eq!(
             hint,
-            "1 of 3 metadata nodes respond, and a majority is needed: start the others"
+            "1 of 3 metadata nodes are responding, but a majority is needed: start the others"
         );
         assert!(leaderless(2).hint().ends_with("try again"));
     }
@@ -144,7 +144,7 @@ mod tests {
         }
 
         slow.leadership.leader = Some(slow.leadership.members[0]);
-        assert!(slow.hint().starts_with("metadata-1 leads, but did not answer in time"));
+        assert!(slow.hint().starts_with("metadata-1 is the leader, but did not respond in time"));
         assert!(!value(&slow.report()).to_string().contains("no_leader"));
         assert!(super::screen(&slow).contains("leader     metadata-1"));
 

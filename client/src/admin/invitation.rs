@@ -45,13 +45,13 @@ pub struct Invitation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidInvitation {
     /// The text lacks the prefix of an invitation.
-    #[error("this is not an invitation, which begins with {PREFIX}")]
+    #[error("this is not an invitation; invitations begin with {PREFIX}")]
     Other,
     /// A later release created the invitation.
     #[error("this invitation needs a newer release")]
     TooNew,
     /// Characters are missing or wrong.
-    #[error("the invitation is cut off or was changed")]
+    #[error("the invitation is truncated or was modified")]
     Damaged,
 }
 

@@ -87,22 +87,25 @@ pub enum MirrorError {
     #[error("the source is not demoted")]
     NotDemoted,
     /// A new source is a bucket with versioning.
-    #[error("the source has versioning, and a mirror copies no older versions and no retention")]
+    #[error(
+        "the source has versioning enabled, but a mirror does not copy older versions or \
+         retention periods"
+    )]
     HasVersions,
     /// The name belongs to a user who may have more rights than a mirror needs.
     #[error(
-        "{0} is the name of an ordinary user, an administrator or a target, whose rights the \
+        "{0} is the name of an ordinary user, an administrator or a target, whose permissions the \
          other site must not get"
     )]
     OrdinaryUser(String),
     /// The named directory of this cluster already mirrors the same source.
-    #[error("{0} is a mirror of that source already")]
+    #[error("{0} is already a mirror of that source")]
     HasTarget(String),
     /// The source lacks the snapshot that the next round would start from.
-    #[error("the source no longer has the snapshot of the last round")]
+    #[error("the source no longer has the snapshot from the last round")]
     NoCommonSnapshot,
     /// The target's snapshot of the last round lacks a name that the source's snapshot has.
-    #[error("the last snapshot of the mirror differs from that of the source")]
+    #[error("the mirror's last snapshot differs from the source's")]
     Differs,
     /// The source has data at a path where one of the sites keeps deleted snapshot roots.
     #[error("a mirror keeps the snapshots of deleted directories under this name")]
@@ -512,7 +515,7 @@ impl Mirrors {
         let is_mirror_user = users.show(user).await.is_ok_and(|info| info.settings.is_mirror);
 
         if is_mirror_user && let Err(error) = users.remove(user).await {
-            tracing::warn!(user, %error, "the user of the mirror is disabled, but was not removed");
+            tracing::warn!(user, %error, "the mirror's user is disabled, but was not removed");
         }
     }
 

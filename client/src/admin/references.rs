@@ -64,7 +64,7 @@ impl ReferenceListing {
                 self.kinds.pop_front();
             } else if page.next == self.after {
                 return Err(ClientError::InvalidReply(
-                    "a page of keepers does not follow the previous one",
+                    "a page of references does not follow the previous one",
                 ));
             }
 

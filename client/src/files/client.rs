@@ -535,7 +535,7 @@ impl Client {
             tracing::warn!(
                 name = %outcome.file.name,
                 %error,
-                "the bytes are stored, but the file could not be merged"
+                "the data was stored, but the file could not be merged"
             );
         }
 

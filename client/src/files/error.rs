@@ -41,7 +41,7 @@ pub enum ClientError {
     #[error(transparent)]
     Name(#[from] InvalidName),
     /// The client was created without any address of a metadata node.
-    #[error("no address of a metadata node is given")]
+    #[error("no metadata node address was given")]
     NoSeeds,
     /// The local network socket cannot be opened.
     #[error("cannot open a socket: {0}")]
@@ -75,13 +75,13 @@ pub enum ClientError {
         name: FileName,
     },
     /// Another client has changed or replaced the file that this write expected.
-    #[error("another upload replaced {name} meanwhile")]
+    #[error("another upload replaced {name} in the meantime")]
     Replaced {
         /// The name of the replaced file.
         name: FileName,
     },
     /// A restore would put files into a directory that more users can access than their old one.
-    #[error("{directory} is another directory now, and may be open to other users")]
+    #[error("{directory} is now a different directory, and may be accessible to other users")]
     OtherDirectory {
         /// The path that the old directory had.
         directory: FileName,
@@ -99,7 +99,9 @@ pub enum ClientError {
         path: FileName,
     },
     /// Too few storage nodes are available for a durable write.
-    #[error("a durable write needs {needed} storage nodes, and {available} can take work now")]
+    #[error(
+        "a durable write needs {needed} storage nodes, but only {available} can accept writes now"
+    )]
     TooFewNodes {
         /// Number of storage nodes that a durable write needs.
         needed: u8,
@@ -112,7 +114,8 @@ pub enum ClientError {
     TooFewDomains(DomainShortage),
     /// The upload expired or was aborted, or another client resumed it.
     #[error(
-        "the upload of {name} is gone: another run of it took over, or it expired or was aborted"
+        "the upload of {name} no longer exists: another run took it over, or it expired or was \
+         aborted"
     )]
     UploadGone {
         /// Name of the file that was being uploaded.
@@ -145,7 +148,7 @@ pub enum ClientError {
     RangeBeyondEnd(#[from] BeyondEnd),
     /// The file is too large for [`Client::get`](crate::Client::get), which reads whole files into
     /// memory.
-    #[error("the file has {}, too many to read into memory at once", ByteCount(*size))]
+    #[error("the file has {}, which is too much to read into memory at once", ByteCount(*size))]
     TooLargeForMemory {
         /// Size of the file in bytes.
         size: u64,
@@ -154,7 +157,7 @@ pub enum ClientError {
     #[error("the file is too large for its chunk size")]
     TooManyChunks,
     /// An upload could not make a chunk durable on any of the storage nodes that it tried.
-    #[error("chunk {chunk} did not become durable for {} s: {cause}", waited.as_secs())]
+    #[error("chunk {chunk} did not become durable within {} s: {cause}", waited.as_secs())]
     ChunkUnwritable {
         /// The chunk that could not be stored.
         chunk: ChunkId,
@@ -197,11 +200,11 @@ pub enum ClientError {
     /// The request's sender, such as an S3 client, stopped waiting for the change.
     ///
     /// An earlier attempt may still have taken effect.
-    #[error("nobody waits for the result any more")]
+    #[error("the caller is no longer waiting for the result")]
     Abandoned,
     /// The operation timed out behind deferred changes, which lack a leader or storage nodes.
     #[error(
-        "no queued change was stored for {} s; check the storage nodes and the metadata nodes",
+        "no queued change could be stored for {} s; check the storage nodes and the metadata nodes",
         waited.as_secs()
     )]
     QueueStalled {
@@ -501,7 +504,7 @@ pub enum TransferFailure {
     #[error("this process was suspended")]
     Suspended,
     /// The storage node sent bytes or checksums that do not match the chunk.
-    #[error("the bytes do not match their checksum")]
+    #[error("the data does not match its checksum")]
     WrongBytes,
     /// The storage node acknowledged fewer replicas than a durable write needs.
     #[error("{acknowledged} of {needed} copies were acknowledged")]
@@ -512,7 +515,7 @@ pub enum TransferFailure {
         needed: u8,
     },
     /// The storage node has already stored different bytes for the same chunk and epoch.
-    #[error("the node has other bytes for this chunk")]
+    #[error("the node has different data for this chunk")]
     Conflict,
     /// The leader listed the node as a holder of the chunk, but did not send its address.
     #[error("its address is unknown")]
@@ -618,7 +621,7 @@ mod tests {
 
         let text = error.to_string();
         assert!(text.contains("chunk 7:3"), "{text}");
-        assert!(text.contains("storage node 1: the bytes do not match"), "{text}");
+        assert!(text.contains("storage node 1: the data does not match"), "{text}");
         assert!(text.contains("storage node 2: "), "{text}");
         assert_eq!(text.lines().count(), 1);
         assert_eq!(error.kind(), ErrorKind::Storage);

@@ -42,7 +42,7 @@ use tokio::time::{Instant, timeout};
 /// How long a read waits for another read's listing of its directory, before it asks for itself.
 const SHARED_LISTING_WAIT_MAX: Duration = Duration::from_secs(1);
 
-const WRONG_ANSWER: ClientError = ClientError::InvalidReply("it answers another kind of query");
+const WRONG_ANSWER: ClientError = ClientError::InvalidReply("it answers a different kind of query");
 
 /// Reads metadata under leases. See [`Client::with_leases`](crate::Client::with_leases).
 ///

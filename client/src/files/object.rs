@@ -120,7 +120,7 @@ impl Objects<'_> {
             let batch_results = self.0.leader.ask_change(&request, Subject::Cluster).await?;
             if batch_results.len() != batch.len() {
                 return Err(ClientError::InvalidReply(
-                    "a deletion has too few or too many results",
+                    "a deletion returned too few or too many results",
                 ));
             }
             results.extend(batch_results);

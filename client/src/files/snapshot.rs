@@ -42,10 +42,10 @@ pub enum SnapshotError {
     #[error(transparent)]
     Request(#[from] ClientError),
     /// These files have hard links outside of the directory. The list may be incomplete.
-    #[error("these files also have hard links outside of the directory: {}", join_names(.0))]
+    #[error("these files also have hard links outside the directory: {}", join_names(.0))]
     CrossingLinks(Vec<FileName>),
     /// The snapshot from which a rollback could be undone was refused.
-    #[error("the snapshot that could undo this restore was refused: {0}")]
+    #[error("the undo snapshot for this restore could not be taken: {0}")]
     NoUndo(SnapshotRefusal),
 }
 

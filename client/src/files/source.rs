@@ -76,7 +76,7 @@ impl Source for Bytes {
 ///
 /// A [`Source`] returns this wrapped in an [`io::Error`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{what} changed while it was read")]
+#[error("{what} changed while it was being read")]
 pub struct SourceChanged {
     /// The source's name in the error message, usually its path.
     pub what: String,

@@ -143,7 +143,7 @@ impl SparseLayout {
         match Box::pin(client.ask_once(&empty_page, Subject::Cluster)).await {
             Err(error) if error.needs_upgrade() => {
                 tracing::warn!(
-                    "until the upgrade of the cluster is finalized, a file keeps only its \
+                    "until the cluster upgrade is finalized, a file keeps only its \
                      {COMMIT_HOLES_MAX} largest holes"
                 );
                 client.files_with_filled_holes.fetch_add(1, Ordering::Relaxed);

@@ -197,7 +197,7 @@ impl Tree {
         if results.len() == count {
             Ok(results)
         } else {
-            Err(ClientError::InvalidReply("a deletion has too few or too many results"))
+            Err(ClientError::InvalidReply("a deletion returned too few or too many results"))
         }
     }
 

@@ -103,7 +103,7 @@ async fn save_members(endpoint: &Endpoint, file: &ClusterFileStore, members: Vec
     if let Ok(Err(error)) =
         endpoint.world().scope.blocking(move || file.save_members(&members)).await
     {
-        tracing::warn!(%error, "cannot save the addresses of the metadata nodes");
+        tracing::warn!(%error, "cannot save the metadata nodes' addresses");
     }
 }
 

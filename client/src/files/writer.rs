@@ -322,7 +322,7 @@ impl<'a> FileWriter<'a> {
                 tracing::info!(
                     name = %Subject::Commit(commit).name(),
                     chunks,
-                    "the commit waits until repair has replaced lost copies"
+                    "the commit is waiting for repair to replace lost copies"
                 );
                 self.progress.waits_for_repair(chunks);
             }

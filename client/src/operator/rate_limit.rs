@@ -14,7 +14,7 @@ pub struct RateLimit(pub Option<NonZeroU64>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRate {
     /// The text has no number, or an unknown unit.
-    #[error("write bytes per second with K, M or G, such as 500K or 1.5MiB, or 0 for no limit")]
+    #[error("specify bytes per second with K, M or G, such as 500K or 1.5MiB, or 0 for no limit")]
     Malformed,
     /// The rate is below 1 KiB per second.
     #[error("the lowest limit is 1KiB; 0 means no limit")]

@@ -66,7 +66,7 @@ pub async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure>
     };
 
     let line = format!(
-        "{}, {}; no chunk of it is in a worse state than this one",
+        "{}, {}; none of its chunks is in a worse state than this one",
         info.name,
         ByteCount(info.size)
     );
@@ -133,7 +133,7 @@ fn redundancy_text(explanation: &ChunkExplanation) -> String {
         Some(_) => {
             format!("{chunk} is in a stripe ({stage}) with {live_shards} of {shards} shards")
         }
-        None => format!("{chunk} is in a stripe ({stage}) with too few members left to decode it"),
+        None => format!("{chunk} is in a stripe ({stage}) with too few shards left to decode it"),
     }
 }
 
@@ -196,7 +196,8 @@ pub async fn chunk(
     let mut receipts = receipts(client, filter, explanation.stripe.is_some()).await?;
     if receipts.is_empty() {
         receipts.push(
-            "none is kept; at an upload, nodes are chosen by failure domain, free space and load"
+            "none recorded; during an upload, nodes are chosen by failure domain, free space and \
+             load"
                 .to_owned(),
         );
     }
@@ -211,7 +212,7 @@ pub async fn chunk(
     let next_step = if is_undecodable && are_all_alive {
         "keep the disks: repair tries to combine damaged shards; if it fails, upload the file again"
     } else if is_undecodable {
-        "start a node that has any member of the stripe; `dfs-cli stat --chunks` lists them"
+        "start a node that has any shard of the stripe; `dfs-cli stat --chunks` lists them"
     } else {
         words::next_for_chunk(explanation)
     };
@@ -253,7 +254,7 @@ fn node_table(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> Vec<
             place: words::place(node),
             state: words::storage_state(node),
             verdict: if has_other_shard {
-                "has another member of the stripe"
+                "has another shard of the stripe"
             } else {
                 words::verdict_text(verdict)
             },
@@ -311,8 +312,8 @@ pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure>
         node: vec![format!("{name} in {} is {state}", words::place(&info))],
         disk: disk_line(&info).into_iter().collect(),
         chunks: vec![format!(
-            "{chunks} count on it; without it {up_to}{under_replicated} lack a copy, and \
-             {unavailable} have none"
+            "{chunks} depend on it; without it, {up_to}{under_replicated} would be missing a copy \
+             and {unavailable} would have none"
         )],
         next: vec![next_for_node(&info, name, totals)],
         events: events[events.len().saturating_sub(HISTORY_MAX)..].to_vec(),
@@ -333,7 +334,7 @@ fn disk_line(info: &StorageNodeInfo) -> Option<String> {
 
     let load = info.load?;
     let errors = count(load.disk_errors, "error", "errors");
-    Some(format!("{} full; {errors} since its start", words::fill(&load)))
+    Some(format!("{} full; {errors} since it started", words::fill(&load)))
 }
 
 /// Returns the recommended next step for a storage node.
@@ -369,19 +370,21 @@ fn next_for_node(info: &StorageNodeInfo, name: NodeName, totals: ChunkTotals) ->
         (NodeMode::Draining, _) if totals.under_replicated == 0 => {
             format!("switch it off, and run `dfs-cli nodes remove {name}`")
         }
-        (NodeMode::Draining, _) => format!("`dfs-cli drain {name}` shows what the drain waits for"),
+        (NodeMode::Draining, _) => {
+            format!("`dfs-cli drain {name}` shows what the drain is waiting for")
+        }
         (_, Health::Dead) => format!("start it, or run `dfs-cli nodes remove {name}`"),
         (_, Health::Suspect | Health::Unknown) => {
-            "it is used again with its next heartbeat".to_owned()
+            "it will be used again after its next heartbeat".to_owned()
         }
         _ if info.unreachable.is_some() => {
-            format!("let other nodes reach {} by UDP", info.address.address)
+            format!("allow other nodes to reach {} over UDP", info.address.address)
         }
         _ if info.load.is_some_and(|load| load.disk_hangs) => {
-            "check its disk, which does not respond".to_owned()
+            "check its disk, which is not responding".to_owned()
         }
         _ if info.load.is_some_and(|load| load.refuses_chunks) => {
-            "make room on its disk, or see its log".to_owned()
+            "free up space on its disk, or see its log".to_owned()
         }
         _ if info.is_unchecked() => "wait: it is checking its disk for missing copies".to_owned(),
         _ if info.slow => "check its disk".to_owned(),
@@ -441,14 +444,14 @@ fn receipt_text(receipt: &ReceiptRecord, is_shard: bool) -> String {
             "a copy of it was missing".to_owned()
         }
         CopyReason::Misplaced if is_shard => {
-            "each member of a stripe needs a disk of its own".to_owned()
+            "each shard of a stripe needs a disk of its own".to_owned()
         }
         CopyReason::NodeDead => format!("{old_node} was dead"),
         CopyReason::StoreLost => format!("{old_node} had lost its disk"),
         CopyReason::Drain => format!("{old_node} was draining"),
         CopyReason::TooFew => "it had too few copies".to_owned(),
         CopyReason::Misplaced => "its copies shared a failure domain".to_owned(),
-        CopyReason::Rebalance => format!("{target} was emptier"),
+        CopyReason::Rebalance => format!("{target} was less full"),
     };
 
     // Say "sent" for a shard, because the sender may have computed it instead of reading a replica.

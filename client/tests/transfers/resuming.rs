@@ -225,7 +225,7 @@ async fn another_run_takes_over_and_the_first_fails() {
     second_outcome.unwrap();
     let error = first_outcome.unwrap_err();
     assert!(matches!(error, ClientError::UploadGone { .. }), "{error}");
-    assert!(error.to_string().contains("another run of it took over"), "{error}");
+    assert!(error.to_string().contains("another run took it over"), "{error}");
     assert_eq!(download(&second, "file").await.unwrap(), content(SIZE));
 }
 

@@ -84,8 +84,10 @@ impl Controller {
         let range = request.capacity_range.unwrap_or_default();
         let exceeds_limit = range.limit_bytes > 0 && quota_bytes > range.limit_bytes;
         if quota_bytes < range.required_bytes || exceeds_limit {
-            return Err(Code::ALREADY_EXISTS
-                .because(format_args!("{} exists with another size", volume.directory)));
+            return Err(Code::ALREADY_EXISTS.because(format_args!(
+                "{} already exists with a different size",
+                volume.directory
+            )));
         }
 
         volume.delete_drafts(&client).await?;
@@ -127,7 +129,7 @@ impl ClassParameters {
                         value
                             .trim_matches('/')
                             .parse()
-                            .map_err(|_| invalid("that is no name of a directory"))?,
+                            .map_err(|_| invalid("that is not a valid directory name"))?,
                     )
                 }
                 "copies" => {
@@ -136,18 +138,18 @@ impl ClassParameters {
                             .parse()
                             .ok()
                             .filter(|count| *count > 0)
-                            .ok_or_else(|| invalid("that is no number of copies"))?,
+                            .ok_or_else(|| invalid("that is not a valid number of copies"))?,
                     )
                 }
                 "files" => {
-                    files = Some(value.parse().map_err(|_| invalid("that is no whole number"))?)
+                    files = Some(value.parse().map_err(|_| invalid("that is not a whole number"))?)
                 }
                 _ => return Err(invalid("the parameters are directory, copies and files")),
             }
         }
 
         let parent = parent.ok_or_else(|| {
-            Code::INVALID_ARGUMENT.because("the StorageClass lacks the parameter directory")
+            Code::INVALID_ARGUMENT.because("the StorageClass is missing the `directory` parameter")
         })?;
         Ok(ClassParameters { parent, copies, files })
     }
@@ -226,7 +228,8 @@ impl NewVolume {
         }
 
         let conflict = || {
-            Code::ABORTED.because(format_args!("another controller creates {} too", self.directory))
+            Code::ABORTED
+                .because(format_args!("another controller is also creating {}", self.directory))
         };
         let inode = tree.find(draft.clone()).await?.ok_or_else(conflict)?.inode();
 
@@ -314,10 +317,9 @@ impl NewVolume {
         match client.tree().find(self.directory.clone()).await? {
             Some(ListEntry::Directory(info)) if has_same_source(&info) => Ok(info),
             Some(_) => Err(Code::ALREADY_EXISTS
-                .because(format_args!("{} exists, and is not this volume", self.directory))),
-            None => {
-                Err(Code::ABORTED.because(format_args!("{} was deleted meanwhile", self.directory)))
-            }
+                .because(format_args!("{} exists but is not this volume", self.directory))),
+            None => Err(Code::ABORTED
+                .because(format_args!("{} was deleted in the meantime", self.directory))),
         }
     }
 

@@ -23,7 +23,7 @@ impl SnapshotNames {
             && names_in(client, &owner).await?.contains(&id.name)
         {
             return Err(Code::ALREADY_EXISTS
-                .because(format_args!("{owner} has a snapshot with the name {}", id.name)));
+                .because(format_args!("{owner} already has a snapshot named {}", id.name)));
         }
 
         directories.lock().insert(id.name.clone(), id.volume.directory.clone());

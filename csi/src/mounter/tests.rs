@@ -84,7 +84,7 @@ async fn a_volume_is_tried_again_after_a_panic_until_it_is_unstaged() {
         scope.inject_panic(TaskName::VolumeMount, 0);
         mounter.add_volume(volume.clone());
         let last_failure = || volume_actor()?.last_failure;
-        until(|| last_failure().is_some_and(|failure| failure.reason.contains("does not work")))
+        until(|| last_failure().is_some_and(|failure| failure.reason.contains("is not working")))
             .await;
         assert!(!scope.is_panic_pending());
 

@@ -73,7 +73,7 @@ impl Allocator {
         // Count this call as running, so that the hang detector notices if the disk blocks it.
         let _unfinished = self.space_checks.enter();
         if refill_spare && let Err(error) = self.refill_spare() {
-            tracing::debug!(%error, "cannot hold space for the next backup; trying again later");
+            tracing::debug!(%error, "cannot reserve space for the next backup; trying again later");
         }
 
         let tail = self.tail.lock();

@@ -197,7 +197,7 @@ impl WriteWorkers {
                 &old_records,
                 &totals,
             )
-            .map_err(|error| self.stored.health.fail(&error, "enter chunks into the index"))?;
+            .map_err(|error| self.stored.health.fail(&error, "add chunks to the index"))?;
         *self.stored.totals.lock() = totals;
 
         // A new record supersedes any damaged one, and its bytes count towards the next checkpoint.

@@ -71,7 +71,7 @@ pub async fn watch(workers: Weak<WriteWorkers>) -> Infallible {
                  it does"
             );
         } else {
-            tracing::info!("the disk responds again");
+            tracing::info!("the disk is responding again");
         }
     }
 }

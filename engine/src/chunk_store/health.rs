@@ -60,7 +60,7 @@ impl StoreHealth {
         if let Some(KeyValueError::Damaged(_)) = error.downcast_ref()
             && let Err(error) = index::note_index_damage(&*self.disk)
         {
-            tracing::error!(%error, "cannot note that the index is damaged");
+            tracing::error!(%error, "cannot record that the index is damaged");
         }
 
         self.failed.send_replace(true);

@@ -82,7 +82,7 @@ impl Identity {
                 tracing::error!(
                     path,
                     %error,
-                    "a file that identifies the store is damaged, and is written again"
+                    "a file that identifies the store is damaged; rewriting it"
                 );
             }
 

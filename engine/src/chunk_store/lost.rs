@@ -61,7 +61,7 @@ impl ShortSegments {
                         path,
                         length,
                         chunks,
-                        "a segment is missing or too short; its chunks are reported"
+                        "a segment is missing or too short; reporting its chunks"
                     );
                 }
                 // Nothing is lost: the missing end of the file had only deleted records.

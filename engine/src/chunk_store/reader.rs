@@ -376,7 +376,7 @@ impl Record {
         let payload_bytes = bytes.len() - location.layout.trailer_bytes();
         let trailer = Trailer::decode(&bytes[payload_bytes..], location.layout.payload_length)
             .filter(|trailer| trailer.key == key && trailer.sequence == location.sequence)
-            .ok_or("its trailer is not whole")?;
+            .ok_or("its trailer is incomplete")?;
 
         bytes.truncate(payload_bytes);
         let small_payload = if payload_bytes > 0 { Some(Bytes::from(bytes)) } else { None };

@@ -223,7 +223,7 @@ fn checkpoint_or_clear(
     if !segment_numbers.is_empty() {
         tracing::warn!(
             segments = segment_numbers.len(),
-            "the chunk index is missing and is rebuilt from the segments"
+            "the chunk index is missing; rebuilding it from the segments"
         );
     }
     index.clear()?;
@@ -385,7 +385,7 @@ impl Recovery<'_> {
                 path,
                 offset = range.start,
                 bytes,
-                "the disk cannot read a part of a segment"
+                "the disk cannot read part of a segment"
             );
             self.skipped.push(SkippedRange { segment: segment.number, range: range.clone() });
             self.index.keep(segment.number, bytes)?;

@@ -344,7 +344,7 @@ fn decode_header(bytes: &[u8], owner: &Owner, position: Position) -> io::Result<
     let Some(version) = Header::unknown_version(bytes, owner) else {
         return Ok(Header::decode(bytes, owner, position));
     };
-    let text = format!("a chunk record has version {version}, which this build does not know");
+    let text = format!("a chunk record has version {version}, which this build does not support");
     Err(io::Error::new(io::ErrorKind::Unsupported, text))
 }
 

@@ -132,7 +132,7 @@ impl FjallStores {
             FjallStore::open(&path, self.cache, self.open_tables)
         }));
         let store =
-            result.map_err(|_| KeyValueError::Damaged("the library fjall panicked".into()))??;
+            result.map_err(|_| KeyValueError::Damaged("the fjall library panicked".into()))??;
 
         for journal in journals {
             journal.check()?;
@@ -487,7 +487,7 @@ impl From<::fjall::Error> for KeyValueError {
             ::fjall::Error::Locked => KeyValueError::Io(io::ErrorKind::ResourceBusy.into()),
             // An earlier write has failed, but fjall does not report its error.
             ::fjall::Error::Poisoned => {
-                KeyValueError::Io(io::Error::other("the store has failed before"))
+                KeyValueError::Io(io::Error::other("the store failed earlier"))
             }
             error => KeyValueError::Damaged(Box::new(error)),
         }

@@ -56,11 +56,11 @@ versions! {
 /// Why a stored value cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum CodecError {
-    #[error("a stored record of Raft is damaged")]
+    #[error("a stored Raft record is damaged")]
     Damaged,
     #[error(
-        "a stored record of Raft has version {0}, which this build does not know; use the build \
-         that has written it"
+        "a stored Raft record has version {0}, which this build does not support; use the build \
+         that wrote it"
     )]
     UnknownVersion(u8),
 }

@@ -232,7 +232,7 @@ impl Elections {
                 if self.silence() > EXPLAIN_AFTER {
                     tracing::warn!(
                         "this node cannot lead: another metadata node has committed entries that \
-                         it lacks"
+                         this one does not have"
                     );
                 }
                 self.postpone();

@@ -31,7 +31,7 @@ const INTRODUCTION_RETRY_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InitialiseError {
     /// This metadata node already belongs to a cluster.
-    #[error("this metadata node belongs to a cluster already; initialising is done once")]
+    #[error("this metadata node already belongs to a cluster; a cluster is initialised only once")]
     AlreadyInitialised,
     /// The list of members does not include this node, or has another address for it.
     #[error("the members do not include this node at its own address")]
@@ -47,7 +47,7 @@ pub enum InitialiseError {
     NoResponse(NodeId),
     /// A member already belongs to a cluster.
     #[error(
-        "{} belongs to a cluster already; check its address, and keep its data directory",
+        "{} already belongs to a cluster; check its address, and keep its data directory",
         NodeName::metadata(*.0)
     )]
     MemberInUse(NodeId),
@@ -55,14 +55,14 @@ pub enum InitialiseError {
     ///
     /// Start all members with empty data directories.
     #[error(
-        "the data directories of most members have changed since an earlier attempt; start all \
-         with empty ones"
+        "the data directories of most members have changed since an earlier attempt; start them \
+         all with empty ones"
     )]
     OtherLogs,
     /// The members did not elect a leader in time. Retry on the same node.
     #[error(
-        "the members elected no leader; check that they can reach each other, then initialise \
-         again on this node"
+        "the members did not elect a leader; check that they can reach each other, then \
+         initialise again on this node"
     )]
     NoMajority,
     /// Raft stopped during the initialisation.

@@ -233,7 +233,7 @@ impl Introductions {
                     "the disk is nearly full; the metadata leader may refuse new files"
                 );
             } else {
-                tracing::info!(name: "disk_space", "the disk has room again");
+                tracing::info!(name: "disk_space", "the disk has free space again");
             }
         }
     }

@@ -345,7 +345,7 @@ impl LocalMember {
         }
 
         self.abandon_log(format_args!(
-            "lacks entry {}, which it has acknowledged, so it is an older copy",
+            "is missing entry {}, which it acknowledged, so it is an older copy",
             entry.index
         ));
         Err(Refusal::Unavailable)
@@ -357,7 +357,9 @@ impl LocalMember {
     pub(super) fn abandon_log(&self, reason: std::fmt::Arguments<'_>) {
         let from = [Participation::Starting, Participation::Active, Participation::DiskHangs];
         if self.change_participation(&from, Participation::Outdated) {
-            tracing::warn!("the Raft log {reason}; this process gives up its vote and joins again");
+            tracing::warn!(
+                "the Raft log {reason}; this process is giving up its vote and rejoining"
+            );
         }
     }
 

@@ -51,7 +51,7 @@ pub(super) enum LogOpenError {
     Io(#[from] io::Error),
     #[error("the log belongs to metadata node {0}")]
     OtherNode(NodeId),
-    #[error("the log is damaged, or a part of it is missing")]
+    #[error("the log is damaged or incomplete")]
     Damaged,
     #[error("the node was killed")]
     Killed(#[from] Killed),
@@ -325,7 +325,7 @@ impl Shared {
     fn complete(self: &Arc<Self>, group: FlushedGroup) {
         let failure = group.outcome.as_ref().err().map(io::Error::kind);
         if let Err(error) = &group.outcome {
-            tracing::error!(%error, "the Raft log failed to write; this node must stop");
+            tracing::error!(%error, "a write to the Raft log failed; this node must stop");
         }
 
         {

@@ -256,7 +256,7 @@ impl MemberUpdater {
                     tracing::debug!(
                         %refusal,
                         ?step,
-                        "the metadata members were not changed; this is tried again"
+                        "the metadata members were not changed; retrying"
                     );
                 }
             }
@@ -331,7 +331,7 @@ impl MemberUpdater {
                     .local
                     .change_participation(&[Participation::DiskHangs], Participation::Active)
             {
-                tracing::info!(name: "disk_hangs", "the disk responds again");
+                tracing::info!(name: "disk_hangs", "the disk is responding again");
             }
             was_overdue = is_overdue;
 
@@ -366,8 +366,8 @@ impl MemberUpdater {
         if self.local.change_participation(&[Participation::Active], Participation::DiskHangs) {
             tracing::error!(
                 name: "disk_hangs",
-                "an fsync of the Raft log does not return; this node neither leads nor votes \
-                 until its disk responds"
+                "an fsync of the Raft log is hanging; this node will not lead or vote until its \
+                 disk responds"
             );
         }
     }
@@ -475,7 +475,7 @@ impl MemberUpdater {
                     let node = NodeName::metadata(id.node);
                     tracing::warn!(
                         name: "member_change",
-                        "{node} has a new log; it gets its vote when it has caught up"
+                        "{node} has a new log; it can vote once it has caught up"
                     );
                 }
             }
@@ -493,7 +493,7 @@ impl MemberUpdater {
                 .await?;
                 tracing::info!(
                     name: "member_change",
-                    "{} has caught up and has a vote",
+                    "{} caught up and can now vote",
                     NodeName::metadata(id.node)
                 );
             }

@@ -34,11 +34,11 @@ const KEPT_STATES_MAX: usize = 3;
 /// Why the state is not rebuilt now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 enum RebuildWait {
-    #[error("it waits for a snapshot of the leader")]
+    #[error("it is waiting for a snapshot from the leader")]
     Snapshot,
     #[error(
-        "the metadata nodes run different builds, and the others may have the bug; it waits until \
-         they run the same"
+        "the metadata nodes run different builds, and the others may have the bug; it is waiting \
+         until they all run the same build"
     )]
     BuildsDiffer,
     #[error(
@@ -111,7 +111,7 @@ impl StateRebuilder {
                 if last_reason.replace(reason) != Some(reason) {
                     tracing::error!(
                         name: "state_differs",
-                        "this node's metadata has diverged, so it does not lead: {reason}"
+                        "this node's metadata has diverged, so it cannot lead: {reason}"
                     );
                 }
                 pause = PAUSE_MAX.min(pause + CHECK_INTERVAL);
@@ -198,7 +198,7 @@ impl StateRebuilder {
         }
 
         if let Err(error) = self.local.replace_state(file).await {
-            tracing::error!(%error, "cannot continue with the state of the leader");
+            tracing::error!(%error, "cannot continue with the leader's state");
             self.local.states.send_modify(|state| state.running = Err(RaftFailure::Storage));
             // The failure is published, so wait here until the process exits.
             return std::future::pending().await;

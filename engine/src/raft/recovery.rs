@@ -131,13 +131,13 @@ pub enum RecoveryError {
     #[error("there is no metadata in the data directory")]
     Nothing,
     /// A backup was given, but the data directory contains metadata.
-    #[error("the data directory contains metadata already")]
+    #[error("the data directory already contains metadata")]
     NotEmpty,
     /// The data directory contains a part of the metadata that cannot be used without the rest.
     #[error("the metadata in the data directory is incomplete")]
     Incomplete,
     /// The restore of a backup was interrupted, and no backup was given this time.
-    #[error("the restore of a backup was interrupted; run the command again with a backup")]
+    #[error("restoring a backup was interrupted; run the command again with a backup")]
     RestoreInterrupted,
     /// Another metadata node runs and has its metadata.
     #[error("{} is running and has its metadata", NodeName::metadata(*.0))]

@@ -378,7 +378,8 @@ impl RaftServer {
             verification.await.map_err(|_| Refusal::Stopping)?.map_err(|error| {
                 tracing::warn!(
                     %error,
-                    "the snapshot of the leader is damaged after it was written to this node's disk"
+                    "the leader's snapshot was found to be damaged after it was written to this \
+                     node's disk"
                 );
                 Refusal::ChecksumMismatch
             })?;
@@ -439,7 +440,7 @@ fn raise_format_level(
             .await
             .map_err(|_| Refusal::Stopping)?;
         result.map_err(|error| {
-            tracing::error!(%error, "cannot store the format level of the cluster");
+            tracing::error!(%error, "cannot store the cluster's format level");
             Refusal::StoreFailed
         })
     }
@@ -565,7 +566,7 @@ impl IncomingFile {
     ) -> Result<T, Refusal> {
         let result = self.machine.scope().blocking(work).await.map_err(|_| Refusal::Stopping)?;
         result.map_err(|error| {
-            tracing::error!(%error, "cannot write a snapshot of the leader");
+            tracing::error!(%error, "cannot write a snapshot from the leader");
             Refusal::StoreFailed
         })
     }

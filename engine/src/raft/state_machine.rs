@@ -426,7 +426,7 @@ enum ApplyError {
     State(#[from] StateError),
     #[error("the metadata state cannot be written")]
     Store(#[from] KeyValueError),
-    #[error("the format level of the cluster cannot be stored: {0}")]
+    #[error("the cluster's format level cannot be stored: {0}")]
     Level(#[from] io::Error),
 }
 

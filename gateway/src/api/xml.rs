@@ -73,7 +73,7 @@ impl XmlDocument {
                 Event::Eof if writer.root.is_none() && writer.open.is_empty() => {
                     return Ok(XmlDocument(writer.output));
                 }
-                Event::Eof => return Err(malformed("it ends too early")),
+                Event::Eof => return Err(malformed("it ends unexpectedly")),
             }
         }
     }
@@ -166,9 +166,12 @@ impl DocumentWriter {
             // Skip the indentation between elements.
             _ if text.trim_ascii().is_empty() => {}
             Some(element) => {
-                return Err(malformed(format_args!("{} has elements, and no text", element.name)));
+                return Err(malformed(format_args!(
+                    "{} must contain elements, not text",
+                    element.name
+                )));
             }
-            None => return Err(malformed("it has text outside of its root")),
+            None => return Err(malformed("it has text outside its root element")),
         }
         Ok(())
     }
@@ -206,7 +209,7 @@ fn malformed(cause: impl Display) -> S3Error {
         .filter(|character| !character.is_control())
         .take(CAUSE_CHARACTERS_MAX)
         .collect();
-    s3_error!(MalformedXML, "the XML is refused: {cause}")
+    s3_error!(MalformedXML, "the XML was rejected: {cause}")
 }
 
 #[cfg(test)]

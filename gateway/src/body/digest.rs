@@ -98,7 +98,9 @@ impl ExpectedDigests {
     pub(crate) fn without_checksum(headers: &HeaderMap) -> S3Result<ExpectedDigests> {
         let md5 = headers.get("content-md5").map(|value| {
             let digest = STANDARD.decode(value).ok().and_then(|digest| digest.try_into().ok());
-            digest.ok_or_else(|| s3_error!(InvalidDigest, "Content-MD5 is not an MD5 in Base64"))
+            digest.ok_or_else(|| {
+                s3_error!(InvalidDigest, "Content-MD5 is not a Base64-encoded MD5 digest")
+            })
         });
 
         // Instead of a digest, this header can hold a keyword for an unsigned or chunked body.

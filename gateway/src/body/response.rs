@@ -103,7 +103,7 @@ impl Download {
             refusal = revocation, if is_revocable => Err(refusal),
             never = keep_alives => match never {},
             result = self.send_all(&pieces) => result.map_err(|error| {
-                tracing::warn!(%error, "a read failed; breaking the connection");
+                tracing::warn!(%error, "a read failed; closing the connection");
                 error::of_client(error)
             }),
         };

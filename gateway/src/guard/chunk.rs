@@ -95,7 +95,7 @@ impl ChunkFilter {
         if self.is_signed && size > SIGNED_CHUNK_BYTES_MAX as u64 {
             return Err(s3_error!(
                 EntityTooLarge,
-                "a signed chunk may have {SIGNED_CHUNK_BYTES_MAX} bytes"
+                "a signed chunk must not exceed {SIGNED_CHUNK_BYTES_MAX} bytes"
             ));
         }
 

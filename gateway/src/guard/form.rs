@@ -65,7 +65,7 @@ impl Form {
         if length > FORM_FILE_BYTES_MAX + FORM_FIELDS_BYTES_MAX as u64 {
             return Err(s3_error!(
                 EntityTooLarge,
-                "a form may have {FORM_FILE_BYTES_MAX} bytes; upload the file in parts"
+                "a form must not exceed {FORM_FILE_BYTES_MAX} bytes; upload the file in parts"
             ));
         }
 
@@ -237,10 +237,18 @@ impl FormFile {
 
         self.size += length as u64;
         if self.size > *sizes.end() {
-            return Err(s3_error!(EntityTooLarge, "the file may have {} bytes", sizes.end()));
+            return Err(s3_error!(
+                EntityTooLarge,
+                "the file must not exceed {} bytes",
+                sizes.end()
+            ));
         }
         if is_last && self.size < *sizes.start() {
-            return Err(s3_error!(EntityTooSmall, "the file must have {} bytes", sizes.start()));
+            return Err(s3_error!(
+                EntityTooSmall,
+                "the file must be at least {} bytes",
+                sizes.start()
+            ));
         }
 
         if is_last {
@@ -360,7 +368,7 @@ impl FormExtras {
         if document["expiration"].as_str().is_some_and(|time| time.contains(' ')) {
             return Err(s3_error!(
                 InvalidPolicyDocument,
-                "the expiration has the form 2026-11-22T08:30:00Z"
+                "the expiration must have the form 2026-11-22T08:30:00Z"
             ));
         }
 

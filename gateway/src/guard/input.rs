@@ -198,7 +198,7 @@ impl RequestInput {
         if length > DOCUMENT_BYTES_MAX as u64 {
             return Err(s3_error!(
                 MaxMessageLengthExceeded,
-                "the body may have {DOCUMENT_BYTES_MAX} bytes"
+                "the body must not exceed {DOCUMENT_BYTES_MAX} bytes"
             ));
         }
         let permit = context.reserve_buffer(length * DOCUMENT_GROWTH).await?;
@@ -305,7 +305,7 @@ pub(super) struct InputReader {
 }
 
 fn too_slow() -> S3Error {
-    s3_error!(RequestTimeout, "the body arrives too slowly")
+    s3_error!(RequestTimeout, "the body is arriving too slowly")
 }
 
 impl InputReader {

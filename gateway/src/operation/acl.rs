@@ -185,10 +185,7 @@ fn parse_document(
 
     let owner = Principal::User(details.info.owner.clone());
     if details.acl.contains_key(&owner) && acl.get(&owner) != Some(&Rights::ALL) {
-        return Err(s3_error!(
-            NotImplemented,
-            "an ACL must give FULL_CONTROL to the owner of the bucket"
-        ));
+        return Err(s3_error!(NotImplemented, "an ACL must give FULL_CONTROL to the bucket owner"));
     }
     Ok(acl)
 }
@@ -204,7 +201,7 @@ fn acl_in_body<'a>(
     match (has_acl_headers, body) {
         (true, Some(_)) => Err(s3_error!(
             UnexpectedContent,
-            "the request has an ACL in its headers and in its body"
+            "the request has an ACL in both its headers and its body"
         )),
         (false, None) => Err(s3_error!(MissingSecurityHeader, "the request has no ACL")),
         _ => Ok(body),
@@ -222,7 +219,7 @@ fn require_unchanged(changes_nothing: bool) -> S3Result<()> {
     }
     Err(s3_error!(
         AccessControlListNotSupported,
-        "an object has the ACL of its bucket and its directories, and this ACL differs from that; \
-         send none, or change the bucket"
+        "an object inherits the ACL of its bucket and directories, and this ACL is different; \
+         omit it, or change the bucket's ACL"
     ))
 }

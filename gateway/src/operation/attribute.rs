@@ -49,7 +49,7 @@ impl Operations {
         if !names().all(|name| ATTRIBUTES.contains(&name)) {
             return Err(s3_error!(
                 InvalidArgument,
-                "the attributes of an object are {}",
+                "the valid object attributes are {}",
                 ATTRIBUTES.join(", ")
             ));
         }

@@ -124,7 +124,7 @@ impl Operations {
         if !(1..=LISTED_BUCKETS_MAX).contains(&limit) {
             return Err(s3_error!(
                 InvalidArgument,
-                "max-buckets is from 1 to {LISTED_BUCKETS_MAX}"
+                "max-buckets must be from 1 to {LISTED_BUCKETS_MAX}"
             ));
         }
 
@@ -198,7 +198,7 @@ impl Operations {
             _ => {
                 return Err(s3_error!(
                     MalformedXML,
-                    "the status of versioning is Enabled or Suspended"
+                    "the versioning status must be Enabled or Suspended"
                 ));
             }
         };
@@ -271,7 +271,7 @@ fn check_location(input: &dto::CreateBucketInput, region: &str) -> S3Result<()> 
     {
         return Err(s3_error!(
             IllegalLocationConstraintException,
-            "the region of this gateway is {region}"
+            "this gateway's region is {region}"
         ));
     }
     Ok(())
@@ -297,13 +297,13 @@ pub(super) fn parse_tags(tag_set: &[dto::Tag]) -> S3Result<BTreeMap<String, Stri
         if !(1..=TAG_KEY_CHARACTERS_MAX).contains(&key.chars().count()) {
             return Err(s3_error!(
                 InvalidTag,
-                "the key of a tag has 1 to {TAG_KEY_CHARACTERS_MAX} characters"
+                "a tag key must have 1 to {TAG_KEY_CHARACTERS_MAX} characters"
             ));
         }
         if value.chars().count() > TAG_VALUE_CHARACTERS_MAX {
             return Err(s3_error!(
                 InvalidTag,
-                "the value of a tag has at most {TAG_VALUE_CHARACTERS_MAX} characters"
+                "a tag value can have at most {TAG_VALUE_CHARACTERS_MAX} characters"
             ));
         }
         if tags.insert(key, value).is_some() {

@@ -78,7 +78,7 @@ async fn complete(
             {
                 return Err(s3_error!(
                     InvalidRequest,
-                    "the parts have {size} bytes, which is not the stated size"
+                    "the parts total {size} bytes, which is not the stated size"
                 ));
             }
 
@@ -177,7 +177,7 @@ fn checksum_kind(
         {
             return Err(s3_error!(
                 InvalidRequest,
-                "the upload was started with another checksum type"
+                "the upload was started with a different checksum type"
             ));
         }
         return Ok(Some(kind));

@@ -64,7 +64,7 @@ impl Operations {
         if is_to_itself && !changes_something {
             return Err(s3_error!(
                 InvalidRequest,
-                "a copy of an object to itself must change something"
+                "copying an object to itself must change something"
             ));
         }
 
@@ -205,7 +205,7 @@ fn replaces(directive: Option<&str>) -> S3Result<bool> {
     match directive {
         None | Some(MetadataDirective::COPY) => Ok(false),
         Some(MetadataDirective::REPLACE) => Ok(true),
-        Some(_) => Err(s3_error!(InvalidArgument, "a directive is COPY or REPLACE")),
+        Some(_) => Err(s3_error!(InvalidArgument, "a directive must be COPY or REPLACE")),
     }
 }
 
@@ -244,7 +244,7 @@ fn parse_span(range: Option<&str>, size: u64) -> S3Result<FileSpan> {
             Err(s3_error!(InvalidRange, "the range is not within the {size} bytes of the source"))
         }
         Some(_) => {
-            Err(s3_error!(InvalidArgument, "the range of a copy has the form bytes=FIRST-LAST"))
+            Err(s3_error!(InvalidArgument, "the copy range must have the form bytes=FIRST-LAST"))
         }
     }
 }

@@ -17,7 +17,10 @@ impl Operations {
     ) -> S3Result<S3Response<dto::PutBucketCorsOutput>> {
         let rules = &request.input.cors_configuration.cors_rules;
         if !(1..=RULES_MAX).contains(&rules.len()) {
-            return Err(s3_error!(MalformedXML, "a CORS configuration has 1 to {RULES_MAX} rules"));
+            return Err(s3_error!(
+                MalformedXML,
+                "a CORS configuration must have 1 to {RULES_MAX} rules"
+            ));
         }
 
         let rules = rules.iter().map(parse).collect::<S3Result<_>>()?;
@@ -78,7 +81,7 @@ fn parse(rule: &CORSRule) -> S3Result<CorsRule> {
     if let Some(name) =
         rule.exposed_headers.iter().find(|name| name.parse::<http::HeaderName>().is_err())
     {
-        return Err(s3_error!(InvalidRequest, "{name:?} is not the name of a header"));
+        return Err(s3_error!(InvalidRequest, "{name:?} is not a valid header name"));
     }
 
     Ok(rule)

@@ -66,7 +66,7 @@ impl Operations {
         let input = &request.input;
         let identifiers = &input.delete.objects;
         if !(1..=KEYS_MAX).contains(&identifiers.len()) {
-            return Err(s3_error!(MalformedXML, "a request deletes 1 to {KEYS_MAX} keys"));
+            return Err(s3_error!(MalformedXML, "a request must delete 1 to {KEYS_MAX} keys"));
         }
 
         let delete = |bucket| {

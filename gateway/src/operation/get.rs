@@ -106,7 +106,7 @@ fn check_overrides(context: &Context, input: &GetObjectInput) -> S3Result<()> {
     }
 
     if overrides.into_iter().flatten().any(|value| http::HeaderValue::from_str(value).is_err()) {
-        return Err(s3_error!(InvalidArgument, "a header for the response is invalid"));
+        return Err(s3_error!(InvalidArgument, "a response header is invalid"));
     }
     Ok(())
 }

@@ -68,7 +68,7 @@ fn parse_rules(input: &[dto::LifecycleRule]) -> S3Result<Vec<LifecycleRule>> {
     if !(1..=LIFECYCLE_RULES_MAX).contains(&input.len()) {
         return Err(s3_error!(
             MalformedXML,
-            "a lifecycle configuration has 1 to {LIFECYCLE_RULES_MAX} rules"
+            "a lifecycle configuration must have 1 to {LIFECYCLE_RULES_MAX} rules"
         ));
     }
     let mut rules = input.iter().map(parse).collect::<S3Result<Vec<_>>>()?;
@@ -95,14 +95,14 @@ fn parse(input: &dto::LifecycleRule) -> S3Result<LifecycleRule> {
     let is_enabled = match input.status.as_str() {
         ExpirationStatus::ENABLED => true,
         ExpirationStatus::DISABLED => false,
-        _ => return Err(s3_error!(MalformedXML, "the status of a rule is Enabled or Disabled")),
+        _ => return Err(s3_error!(MalformedXML, "a rule's status must be Enabled or Disabled")),
     };
 
     let id = input.id.clone().unwrap_or_default();
     if id.chars().count() > ID_CHARACTERS_MAX {
         return Err(s3_error!(
             InvalidArgument,
-            "the id of a rule has at most {ID_CHARACTERS_MAX} characters"
+            "a rule's id can have at most {ID_CHARACTERS_MAX} characters"
         ));
     }
 
@@ -122,7 +122,8 @@ fn parse(input: &dto::LifecycleRule) -> S3Result<LifecycleRule> {
             _ => {
                 return Err(s3_error!(
                     MalformedXML,
-                    "Expiration has one of Days, Date and ExpiredObjectDeleteMarker"
+                    "Expiration must contain exactly one of Days, Date and \
+                     ExpiredObjectDeleteMarker"
                 ));
             }
         }
@@ -187,7 +188,7 @@ fn parse_filter(rule: &dto::LifecycleRule) -> S3Result<ObjectFilter> {
             });
         }
         (None, Some(filter)) => filter,
-        _ => return Err(s3_error!(MalformedXML, "a rule has either a Filter or a Prefix")),
+        _ => return Err(s3_error!(MalformedXML, "a rule must have either a Filter or a Prefix")),
     };
 
     // A filter has either one condition at its top level, or several inside `And`. Convert the
@@ -201,7 +202,7 @@ fn parse_filter(rule: &dto::LifecycleRule) -> S3Result<ObjectFilter> {
     if count_conditions(&top_level) + usize::from(filter.and.is_some()) > 1 {
         return Err(s3_error!(
             MalformedXML,
-            "a Filter with several conditions has them all in And"
+            "a Filter with several conditions must put them all in And"
         ));
     }
     let conditions = filter.and.as_ref().unwrap_or(&top_level);
@@ -234,9 +235,10 @@ fn count_conditions(conditions: &dto::LifecycleRuleAndOperator) -> usize {
 }
 
 fn parse_days(days: Option<i32>) -> S3Result<u32> {
-    let days = days.ok_or_else(|| s3_error!(MalformedXML, "an action lacks its number of days"))?;
+    let days =
+        days.ok_or_else(|| s3_error!(MalformedXML, "an action is missing its number of days"))?;
     let days = u32::try_from(days).ok().filter(|days| *days > 0);
-    days.ok_or_else(|| s3_error!(InvalidArgument, "a number of days must be at least 1"))
+    days.ok_or_else(|| s3_error!(InvalidArgument, "the number of days must be at least 1"))
 }
 
 /// Parses `NewerNoncurrentVersions`, the number of older versions that a rule keeps.
@@ -245,7 +247,10 @@ fn parse_versions_kept(versions: i32) -> S3Result<u8> {
         .ok()
         .filter(|versions| (1..=OLDER_VERSIONS_KEPT_MAX).contains(versions));
     versions.ok_or_else(|| {
-        s3_error!(InvalidArgument, "NewerNoncurrentVersions is from 1 to {OLDER_VERSIONS_KEPT_MAX}")
+        s3_error!(
+            InvalidArgument,
+            "NewerNoncurrentVersions must be from 1 to {OLDER_VERSIONS_KEPT_MAX}"
+        )
     })
 }
 

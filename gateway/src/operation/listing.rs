@@ -295,7 +295,7 @@ impl KeyQuery {
             None if key.chars().all(key::fits_xml) => Ok(key.to_owned()),
             None => Err(s3_error!(
                 InvalidArgument,
-                "XML cannot have the key {key:?}; list with encoding-type=url"
+                "XML cannot represent the key {key:?}; list with encoding-type=url"
             )),
         }
     }

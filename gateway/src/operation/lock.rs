@@ -78,10 +78,9 @@ impl Operations {
         let context = Context::of(&request)?;
         let input = &request.input;
 
-        let document = input
-            .retention
-            .as_ref()
-            .ok_or_else(|| s3_error!(MalformedXML, "the request has no retention"))?;
+        let document = input.retention.as_ref().ok_or_else(|| {
+            s3_error!(MalformedXML, "the request does not specify a retention period")
+        })?;
         let mode = document.mode.as_ref().map(|mode| mode.as_str());
         let until = document.retain_until_date.as_ref();
         let retention = parse_retention(
@@ -220,7 +219,12 @@ fn parse_default(rule: &dto::ObjectLockRule) -> S3Result<(RetentionMode, Retenti
     let period = match (retention.days, retention.years) {
         (Some(days), None) => days.try_into().map(RetentionPeriod::Days),
         (None, Some(years)) => years.try_into().map(RetentionPeriod::Years),
-        _ => return Err(s3_error!(MalformedXML, "a default retention has either Days or Years")),
+        _ => {
+            return Err(s3_error!(
+                MalformedXML,
+                "a default retention period must specify either Days or Years"
+            ));
+        }
     };
 
     match period {
@@ -230,7 +234,7 @@ fn parse_default(rule: &dto::ObjectLockRule) -> S3Result<(RetentionMode, Retenti
         _ => Err(error::custom(
             "InvalidRetentionPeriod",
             StatusCode::BAD_REQUEST,
-            "a default retention lasts from 1 day to 100 years",
+            "a default retention period must be from 1 day to 100 years",
         )),
     }
 }
@@ -249,11 +253,14 @@ fn parse_retention(
         (Some(mode), Some(until)) => {
             let mode = parse_mode(mode, malformed)?;
             let until = wall_time(until).filter(|until| *until > now);
-            let until = until
-                .ok_or_else(|| s3_error!(InvalidArgument, "a retention must end in the future"))?;
+            let until = until.ok_or_else(|| {
+                s3_error!(InvalidArgument, "a retention period must end in the future")
+            })?;
             Ok(Some(ObjectRetention { mode, until }))
         }
-        _ => Err(S3Error::with_message(malformed, "a retention needs both a mode and a date")),
+        _ => {
+            Err(S3Error::with_message(malformed, "a retention period needs both a mode and a date"))
+        }
     }
 }
 
@@ -263,7 +270,7 @@ fn parse_mode(name: &str, malformed: S3ErrorCode) -> S3Result<RetentionMode> {
         .into_iter()
         .find(|mode| mode_name(*mode) == name);
     mode.ok_or_else(|| {
-        S3Error::with_message(malformed, "the mode of a retention is GOVERNANCE or COMPLIANCE")
+        S3Error::with_message(malformed, "the retention mode must be GOVERNANCE or COMPLIANCE")
     })
 }
 
@@ -280,7 +287,7 @@ fn parse_hold(status: &str, malformed: S3ErrorCode) -> S3Result<bool> {
     match status {
         ObjectLockLegalHoldStatus::ON => Ok(true),
         ObjectLockLegalHoldStatus::OFF => Ok(false),
-        _ => Err(S3Error::with_message(malformed, "the status of a legal hold is ON or OFF")),
+        _ => Err(S3Error::with_message(malformed, "the legal hold status must be ON or OFF")),
     }
 }
 

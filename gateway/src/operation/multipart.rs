@@ -42,7 +42,7 @@ impl Operations {
             if key.is_directory {
                 return Err(s3_error!(
                     InvalidArgument,
-                    "a key that ends with a slash is a directory, without parts"
+                    "a key that ends with a slash is a directory and cannot have parts"
                 ));
             }
             let create = CreateMultipart { key, properties: properties.clone(), checksum };
@@ -204,7 +204,7 @@ pub(super) fn initiator(upload: &MultipartInfo) -> dto::Initiator {
 pub(super) fn part_number(value: i32) -> S3Result<u16> {
     let number = u16::try_from(value).ok().filter(|number| (1..=PARTS_MAX).contains(number));
     number
-        .ok_or_else(|| s3_error!(InvalidArgument, "the number of a part is from 1 to {PARTS_MAX}"))
+        .ok_or_else(|| s3_error!(InvalidArgument, "the part number must be from 1 to {PARTS_MAX}"))
 }
 
 /// Converts the marker and the limit of a part listing into a range, and caps both.

@@ -121,7 +121,7 @@ impl StatedProperties<'_> {
         let mut bytes = 0;
         for (name, value) in self.metadata.into_iter().flatten() {
             let name = header_name(name)
-                .ok_or_else(|| s3_error!(InvalidArgument, "a name of metadata is invalid"))?;
+                .ok_or_else(|| s3_error!(InvalidArgument, "a metadata name is invalid"))?;
             bytes += name.len() + value.len();
             extended.0.insert(format!("{METADATA_ATTRIBUTE}{name}"), value.clone().into());
         }
@@ -129,7 +129,7 @@ impl StatedProperties<'_> {
         if bytes > METADATA_BYTES_MAX {
             return Err(s3_error!(
                 MetadataTooLarge,
-                "user metadata can have {METADATA_BYTES_MAX} bytes"
+                "user metadata must not exceed {METADATA_BYTES_MAX} bytes"
             ));
         }
         Ok(())
@@ -151,7 +151,7 @@ pub(super) fn check_size(extended: &ExtendedAttributes) -> S3Result<()> {
         let limit = EXTENDED_ATTRIBUTES_BYTES_MAX;
         return Err(s3_error!(
             MetadataTooLarge,
-            "headers, metadata and tags together can have {limit} bytes"
+            "headers, metadata and tags together must not exceed {limit} bytes"
         ));
     }
     Ok(())

@@ -103,7 +103,7 @@ pub(super) async fn put_directory(
     if size > 0 || object.properties.lock != ObjectLock::default() {
         return Err(s3_error!(
             InvalidArgument,
-            "a key that ends with a slash is a directory, without bytes or a lock"
+            "a key that ends with a slash is a directory and cannot have content or a lock"
         ));
     }
 

@@ -121,19 +121,19 @@ fn check(pairs: impl Iterator<Item = S3Result<(String, String)>>) -> S3Result<Ta
         if !(1..=KEY_CHARACTERS_MAX).contains(&key.chars().count()) || !is_printable(&key) {
             return Err(s3_error!(
                 InvalidTag,
-                "the key of a tag has 1 to {KEY_CHARACTERS_MAX} printable characters"
+                "a tag key must have 1 to {KEY_CHARACTERS_MAX} printable characters"
             ));
         }
         if value.chars().count() > VALUE_CHARACTERS_MAX || !is_printable(&value) {
             return Err(s3_error!(
                 InvalidTag,
-                "a tag's value has up to {VALUE_CHARACTERS_MAX} printable characters"
+                "a tag value can have up to {VALUE_CHARACTERS_MAX} printable characters"
             ));
         }
         if tags.insert(key, value).is_some() || tags.len() > TAGS_MAX {
             return Err(s3_error!(
                 InvalidTag,
-                "an object has up to {TAGS_MAX} tags, and their keys differ"
+                "an object can have up to {TAGS_MAX} tags, and their keys must be unique"
             ));
         }
     }

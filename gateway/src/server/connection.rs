@@ -236,7 +236,7 @@ async fn serve_requests(
         }
     };
     if let Err(error) = &result {
-        tracing::debug!(peer = %activity.peer, %error, "a connection has failed");
+        tracing::debug!(peer = %activity.peer, %error, "a connection failed");
     }
 
     // After a clean end or a parse error, the last response is complete. Discard unread input

@@ -28,7 +28,7 @@ impl Runs {
         let usage_error = |cause: &dyn std::fmt::Display| {
             let failure =
                 Failure::new(FailureKind::Usage, format_args!("{}: {cause}", path.display()));
-            failure.hint("name two files that `dfs-cli bench --json` has written")
+            failure.hint("specify two files written by `dfs-cli bench --json`")
         };
 
         let text = std::fs::read_to_string(path).map_err(|cause| usage_error(&cause))?;
@@ -46,7 +46,7 @@ impl Runs {
             run.pointer("/work/0/operations_per_second").is_some_and(Value::is_number)
         };
         if runs.is_empty() || !runs.iter().all(is_result) {
-            return Err("no results of a benchmark".to_owned());
+            return Err("not a benchmark result".to_owned());
         }
         Ok(Runs(runs))
     }

@@ -360,8 +360,7 @@ impl PartsBench {
             exchange.receive_message::<()>().await
         };
 
-        push.await
-            .map_err(|error| failed(format_args!("the measurement of QUIC failed: {error}")))?;
+        push.await.map_err(|error| failed(format_args!("the QUIC measurement failed: {error}")))?;
         Ok(bytes)
     }
 

@@ -147,7 +147,7 @@ impl Report {
         let metadata = or_unknown(peaks.metadata);
         let storage = or_unknown(peaks.storage);
         let memory = format!(
-            "Peak memory of a process: client {client}, metadata {metadata}, storage {storage}\n"
+            "Peak memory per process: client {client}, metadata {metadata}, storage {storage}\n"
         );
 
         // With `--floor`, append the minimum CPU time of each operation.

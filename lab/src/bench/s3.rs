@@ -85,8 +85,7 @@ impl S3Benchmark {
         };
         if cleanup_outcome.is_err() {
             launcher.program.notes.tell(format_args!(
-                "files below {name}/ are left: see `dfs-cli s3 bucket remove` and `dfs-cli delete \
-                 -r`"
+                "files remain under {name}/: see `dfs-cli s3 bucket remove` and `dfs-cli delete -r`"
             ));
         }
         client.close().await;

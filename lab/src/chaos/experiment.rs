@@ -120,7 +120,7 @@ impl<'a> Experiments<'a> {
 
         // Count the replicas of all chunks. Only the totals matter, so `drop` the details.
         if self.client.admin().count_copies(None, drop).await?.unavailable > 0 {
-            return refuse("some files are unavailable already".to_owned(), "see `dfs-cli fsck`");
+            return refuse("some files are already unavailable".to_owned(), "see `dfs-cli fsck`");
         }
         match node {
             Some(node) => self.check_last_replicas(node).await,
@@ -261,7 +261,7 @@ impl<'a> Experiments<'a> {
             if hold.is_none() && watch.progress.elapsed() > RECOVERY + dead_after {
                 return Err(Failure::new(
                     FailureKind::Unavailable,
-                    format_args!("the copies of {node} were not replaced"),
+                    format_args!("the copies on {node} were not replaced"),
                 ));
             }
 
@@ -313,7 +313,7 @@ impl<'a> Experiments<'a> {
         }
 
         let message =
-            format!("after {fault} {node}, the cluster has not recovered for {}", span(RECOVERY));
+            format!("after {fault} {node}, the cluster did not recover within {}", span(RECOVERY));
         Err(Failure::new(FailureKind::Unavailable, message).hint("see `dfs-cli status`"))
     }
 
@@ -425,7 +425,7 @@ impl<'a> Experiments<'a> {
             ));
         }
 
-        Err(Failure::new(FailureKind::Refused, format_args!("{node} gets no new chunks"))
+        Err(Failure::new(FailureKind::Refused, format_args!("{node} is not receiving new chunks"))
             .hint(format_args!("see `dfs-cli why {node}`")))
     }
 

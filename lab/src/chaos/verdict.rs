@@ -48,9 +48,9 @@ impl Verdict {
         let Some(name) = self.totals.lost.first() else { return Ok(()) };
         Err(Failure::new(
             FailureKind::Integrity,
-            format_args!("acknowledged data is lost or unreadable, such as {name}"),
+            format_args!("acknowledged data is lost or unreadable, for example {name}"),
         )
-        .hint("the files are kept; see `dfs-cli why` and `dfs-cli events`"))
+        .hint("the files were kept; see `dfs-cli why` and `dfs-cli events`"))
     }
 
     /// Formats the verdict as text.

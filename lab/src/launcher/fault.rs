@@ -94,5 +94,5 @@ fn flip_bit(directory: &Path, pattern: &[u8]) -> io::Result<()> {
         }
     }
 
-    Err(io::Error::other("the chunk is not there"))
+    Err(io::Error::other("the chunk was not found"))
 }

@@ -54,10 +54,10 @@ impl Launcher {
             if record.cluster.is_some() {
                 return Err(Failure::new(
                     FailureKind::NotFound,
-                    "the certificates of this cluster are gone",
+                    "this cluster's certificates are missing",
                 )
                 .hint(
-                    "put the directory `certs` back, or start over with `dfs-cli cluster down \
+                    "restore the `certs` directory, or start over with `dfs-cli cluster down \
                      --purge`",
                 ));
             }
@@ -176,7 +176,7 @@ impl Hosts<'_> {
         let cluster = self.record.cluster.ok_or_else(|| {
             Failure::new(
                 FailureKind::Refused,
-                "an earlier release has begun to create this cluster",
+                "this cluster was partly created by an earlier release",
             )
             .hint("start over with `dfs-cli cluster down --purge`")
         })?;
@@ -246,7 +246,7 @@ impl Hosts<'_> {
             if !self.has_joined(first) {
                 return Err(Failure::new(
                     FailureKind::Refused,
-                    format_args!("the cluster has given {first} another number"),
+                    format_args!("the cluster assigned {first} a different number"),
                 )
                 .hint("after a recovery, a local cluster cannot grow; create another one"));
             }

@@ -80,7 +80,7 @@ impl Launcher {
                 let port = result.map_err(|cause| {
                     Failure::new(
                         FailureKind::Other,
-                        format_args!("found no free port for {name}: {}", plain(&cause)),
+                        format_args!("cannot find a free port for {name}: {}", plain(&cause)),
                     )
                 })?;
 

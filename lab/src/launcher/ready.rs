@@ -55,11 +55,7 @@ impl Launcher {
             for name in names.extract_if(.., |name| self.running(*name).is_none()) {
                 on_failure(
                     name,
-                    node_failure(
-                        FailureKind::Other,
-                        name,
-                        "ended while it was starting".to_owned(),
-                    ),
+                    node_failure(FailureKind::Other, name, "exited during startup".to_owned()),
                 )?;
             }
 
@@ -107,7 +103,7 @@ impl Launcher {
         for name in gateways {
             let port = self.record_with(name)?.ports[&name];
             if !self.running(name).is_some_and(|process| process.listens_on(port)) {
-                late_nodes.push((name, "it does not listen on its port"));
+                late_nodes.push((name, "it is not listening on its port"));
             }
         }
         Ok(late_nodes)
@@ -151,7 +147,7 @@ fn not_ready(
 
         match is_ready {
             Some(true) => None,
-            Some(false) => Some("the leader receives no response from it"),
+            Some(false) => Some("the leader is getting no response from it"),
             None => Some("it has not registered"),
         }
     };
@@ -203,14 +199,14 @@ mod tests {
         assert_eq!(readiness(members(), node(2_500), Some(3_000)), "ready");
         assert_eq!(
             readiness(members(), node(2_500), Some(2_000)),
-            "storage-1: the leader receives no response from it"
+            "storage-1: the leader is getting no response from it"
         );
         assert_eq!(readiness(members(), Vec::new(), None), "storage-1: it has not registered");
 
         let dead = storage(Health::Dead, 99_999);
         assert_eq!(
             readiness(members(), dead, None),
-            "storage-1: the leader receives no response from it"
+            "storage-1: the leader is getting no response from it"
         );
 
         // A metadata node may be silent for at most 2,000 ms.
@@ -218,7 +214,7 @@ mod tests {
         quiet[2].silent_ms = Some(2_001);
         assert_eq!(
             readiness(quiet, node(1), None),
-            "metadata-3: the leader receives no response from it"
+            "metadata-3: the leader is getting no response from it"
         );
 
         let mut replaced = members();

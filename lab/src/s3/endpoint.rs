@@ -13,8 +13,7 @@ pub struct Endpoint {
 /// Error: a text is not the URL of a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the URL of a gateway looks like https://s3.example.org or http://127.0.0.1:9000, and has no \
-     path"
+    "a gateway URL looks like https://s3.example.org or http://127.0.0.1:9000, and has no path"
 )]
 pub struct InvalidEndpoint;
 

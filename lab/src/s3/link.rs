@@ -16,7 +16,7 @@ const VALIDITY: RangeInclusive<Duration> =
 /// The text has no key, or a name is not valid.
 pub fn object_path(text: &str) -> Result<String, String> {
     let path = text.strip_prefix("s3://").unwrap_or(text);
-    let (bucket, _) = path.split_once('/').ok_or("name an object as BUCKET/KEY")?;
+    let (bucket, _) = path.split_once('/').ok_or("specify an object as BUCKET/KEY")?;
     bucket.parse::<BucketName>().map_err(|error| error.to_string())?;
     FileName::new(path).map_err(|error| error.to_string())?;
     Ok(path.to_owned())
@@ -28,5 +28,9 @@ pub fn object_path(text: &str) -> Result<String, String> {
 /// The text is not a time from one second to seven days.
 pub fn validity(text: &str) -> Result<Duration, String> {
     let span = parse_span(text).map_err(|error| error.to_string())?;
-    if VALIDITY.contains(&span) { Ok(span) } else { Err("choose a time from 1s to 7d".to_owned()) }
+    if VALIDITY.contains(&span) {
+        Ok(span)
+    } else {
+        Err("choose a duration from 1s to 7d".to_owned())
+    }
 }

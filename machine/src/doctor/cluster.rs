@@ -47,7 +47,7 @@ pub async fn check_machine(
     };
 
     findings.push(match directory.service_lock().is_held() {
-        Ok(true) => Finding::ok("service", format_args!("it runs on {}", file.name)),
+        Ok(true) => Finding::ok("service", format_args!("it is running on {}", file.name)),
         Ok(false) => Finding::problem("service", "it is not running", "systemctl enable --now dfs"),
         Err(failure) => Finding::failure("service", failure),
     });
@@ -56,7 +56,7 @@ pub async fn check_machine(
     let has_address_changed = network::listen_address(world, file.listen) != file.listen;
     if has_address_changed {
         let text = format!(
-            "this machine no longer has {}, but {}",
+            "this machine no longer has the address {}; it now has {}",
             file.address,
             network::own_addresses()
         );
@@ -134,8 +134,8 @@ pub async fn check_client(
             findings.push(Finding::ok(
                 "cluster",
                 format_args!(
-                    "this user is in none; a machine needs UDP {PORT_DEFAULT} and one more port \
-                     for each disk"
+                    "this user has no cluster; a machine needs UDP {PORT_DEFAULT} and one more \
+                     port for each disk"
                 ),
             ))
         }
@@ -152,12 +152,12 @@ fn check_certificate(world: &World, identity: &Identity, fix: &str) -> Finding {
     match identity.expires().0.saturating_sub(world.wall_clock.now().0) {
         0 => Finding::problem(
             "certificate",
-            format_args!("that of {owner} expired at {expiry} UTC"),
+            format_args!("the certificate of {owner} expired at {expiry} UTC"),
             format_args!("check the clock; then {fix}"),
         ),
         remaining_ms if remaining_ms < whole_milliseconds(EXPIRY_WARNING) => Finding::warning(
             "certificate",
-            format_args!("that of {owner} expires at {expiry} UTC"),
+            format_args!("the certificate of {owner} expires at {expiry} UTC"),
             fix,
         ),
         _ => Finding::ok("certificate", format_args!("valid until {expiry} UTC")),
@@ -178,7 +178,7 @@ async fn check_connection(
         .unwrap_or_default();
     let address_advice = machine.map_or(
         "",
-        |_| "; if they have other addresses now, run `dfs-cli set-address --metadata ADDRESS`",
+        |_| "; if their addresses have changed, run `dfs-cli set-address --metadata ADDRESS`",
     );
 
     let leadership = match client.admin().who_leads().await {
@@ -195,7 +195,7 @@ async fn check_connection(
         }
         Err(error) => {
             let fix = format!(
-                "start the metadata nodes, and let UDP through to \
+                "start the metadata nodes, and allow UDP traffic to \
                  them{ports_advice}{address_advice}"
             );
             return findings.push(Finding::problem("cluster", Failure::from(error).message, fix));
@@ -208,13 +208,13 @@ async fn check_connection(
         findings.push(Finding::problem(
             "cluster",
             "it has no leader",
-            "start most of the metadata nodes; see `dfs-cli status`",
+            "start a majority of the metadata nodes; see `dfs-cli status`",
         ));
         return findings.push(check_outbound_ports(client, &nodes).await);
     };
     findings.push(Finding::ok(
         "cluster",
-        format_args!("{} leads at {}", NodeName::metadata(leader.node), leader.address),
+        format_args!("{} is the leader at {}", NodeName::metadata(leader.node), leader.address),
     ));
 
     // Check the nodes' health, and that the cluster knows this machine's nodes at their configured
@@ -266,13 +266,13 @@ async fn check_outbound_ports(client: &Client, nodes: &[(Role, NodeAddress)]) ->
     match addresses.first() {
         None => Finding::ok(
             "ports out",
-            format_args!("all {} nodes that were tried respond", nodes.len()),
+            format_args!("all {} nodes that were tried responded", nodes.len()),
         ),
         Some(first) => Finding::problem(
             "ports out",
             format_args!("no response from {}", names(&silent_nodes)),
             format_args!(
-                "start them if they are down; otherwise let UDP through to them, such as to \
+                "start them if they are down; otherwise allow UDP traffic to them, for example to \
                  {first}"
             ),
         ),
@@ -288,7 +288,7 @@ async fn check_inbound_ports(world: &World, client: &Client, file: &MachineFile)
     match network::closed_ports(world, client, file, &ports).await {
         Ok(closed_ports) if closed_ports.is_empty() => Finding::ok(
             "ports in",
-            format_args!("the leader reaches all UDP ports; keep {required_ports} open"),
+            format_args!("the leader can reach all UDP ports; keep {required_ports} open"),
         ),
         // Some ports are unreachable, and this machine sends from an address other than the one it
         // advertises. A wrong advertised address is then a likelier cause than the firewall.
@@ -318,11 +318,11 @@ async fn check_inbound_ports(world: &World, client: &Client, file: &MachineFile)
 /// Checks that packets as large as the route's MTU really reach the node at `address`.
 async fn check_mtu(world: &World, client: &Client, role: Role, address: SocketAddr) -> Finding {
     let unknown = |cause: String| {
-        let text = format!("that of the way to {address} is unknown: {cause}");
+        let text = format!("the MTU of the route to {address} is unknown: {cause}");
         Finding::warning("mtu", text, "check the route and the node there, and run this again")
     };
     let Some(route_mtu) = world.network.route_mtu(address) else {
-        return unknown("the kernel reports none".to_owned());
+        return unknown("the kernel does not report one".to_owned());
     };
 
     let headers = if address.is_ipv4() { IPV4_HEADERS_BYTES } else { IPV6_HEADERS_BYTES };
@@ -340,16 +340,18 @@ async fn check_mtu(world: &World, client: &Client, role: Role, address: SocketAd
         Err(error) => unknown(error.to_string()),
         Ok(measured_payload) if measured_payload >= expected_payload => Finding::ok(
             "mtu",
-            format_args!("the route to {peer} has an MTU of {route_mtu}, and large packets arrive"),
+            format_args!(
+                "the route to {peer} has an MTU of {route_mtu}, and large packets get through"
+            ),
         ),
         Ok(measured_payload) => Finding::warning(
             "mtu",
             format_args!(
-                "the route to {peer} has an MTU of {route_mtu}, but only packets of {} bytes were \
-                 seen to arrive",
+                "the route to {peer} has an MTU of {route_mtu}, but only packets of {} bytes got \
+                 through",
                 usize::from(measured_payload) + headers
             ),
-            "give all machines, switches and tunnels on the way the same MTU",
+            "give all machines, switches and tunnels on the path the same MTU",
         ),
     }
 }
@@ -369,10 +371,10 @@ async fn check_clock(world: &World, client: &Client) -> Finding {
     let behind_ms = leader_time.saturating_sub(world.wall_clock.now().0);
     let difference_ms = ahead_ms.max(behind_ms);
     let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
-    let text = format!("it is {} {direction} that of the leader", span_ms(difference_ms));
+    let text = format!("it is {} {direction} the leader's clock", span_ms(difference_ms));
 
     if difference_ms <= CLOCK_DIFFERENCE_MAX_MS {
-        Finding::ok("clock", "it agrees with that of the leader")
+        Finding::ok("clock", "it agrees with the leader's clock")
     } else if difference_ms <= JOIN_CLOCK_DIFFERENCE_MAX_MS {
         Finding::warning("clock", text, SET_CLOCK)
     } else {

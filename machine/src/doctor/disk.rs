@@ -31,8 +31,8 @@ pub async fn check(
     let path_text = path.display();
     let replace_advice = format!("mount a new one and run: dfs-cli disks replace {path_text}");
     let repair_advice = match label {
-        Some(_) => format!("look at `dmesg` and `df`; if the disk has failed, {replace_advice}"),
-        None => "mount the disk, look at `dmesg`, and run this as root".to_owned(),
+        Some(_) => format!("check `dmesg` and `df`; if the disk has failed, {replace_advice}"),
+        None => "mount the disk, check `dmesg`, and run this as root".to_owned(),
     };
 
     let (text, fix) = match probe::test(path, label, DISK_TIMEOUT).await {
@@ -59,11 +59,11 @@ pub async fn check(
             };
         }
         DiskCondition::Unlabelled => (
-            format!("{path_text} does not have the data of its node"),
+            format!("{path_text} does not contain its node's data"),
             format!("mount its disk; if that is lost, {replace_advice}"),
         ),
         DiskCondition::OfOtherNode(other) => {
-            (format!("{path_text} has the disk of {other}"), MOUNT_ADVICE.to_owned())
+            (format!("{path_text} holds the disk of {other}"), MOUNT_ADVICE.to_owned())
         }
         DiskCondition::Fails(cause) | DiskCondition::Refuses(cause) => {
             (format!("cannot use {path_text}: {cause}"), repair_advice)
@@ -72,8 +72,8 @@ pub async fn check(
             (format!("{path_text} has not responded for {}", span(DISK_TIMEOUT)), repair_advice)
         }
         DiskCondition::Unknown(cause) => (
-            format!("cannot run the test of {path_text}: {cause}"),
-            "check that the user of the service can run this program".to_owned(),
+            format!("cannot test {path_text}: {cause}"),
+            "check that the service user can run this program".to_owned(),
         ),
     };
     Finding::problem("disk", text, fix)

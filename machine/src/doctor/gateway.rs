@@ -52,7 +52,7 @@ pub async fn check(
         // accepted the connection.
         Ok(_) if !directory.node_lock(name).is_held()? => Finding::problem(
             "nodes",
-            format_args!("{name} does not serve {listen}, although a program listens there"),
+            format_args!("{name} is not serving {listen}, but another program is listening there"),
             format!("find it with `ss -ltnp sport {}`, and stop it", listen.port()),
         ),
         Ok(stream) => match with_timeout(ask_health(stream)).await {
@@ -61,7 +61,7 @@ pub async fn check(
             Ok(response) if response == HEALTHY || tls.is_some() => {
                 Finding::ok("nodes", format_args!("{name} responds at {listen}"))
             }
-            Ok(_) => problem("it reaches no metadata leader"),
+            Ok(_) => problem("it cannot reach the metadata leader"),
             Err(cause) => problem(&format!("no response: {}", plain(&cause))),
         },
     })

@@ -32,7 +32,7 @@ pub fn check(listing: Result<ClusterNodes, ClientError>, own_nodes: &[NodeName])
     if findings.is_empty() && !own_nodes.is_empty() {
         findings.push(Finding::ok(
             "nodes",
-            format_args!("the leader has contact with {}", names(own_nodes)),
+            format_args!("the leader is in contact with {}", names(own_nodes)),
         ));
     }
 

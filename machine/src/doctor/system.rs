@@ -42,7 +42,7 @@ fn buffers(socket: Option<&OwnedFd>) -> Finding {
     };
 
     let bytes = socket.and_then(request_buffers).unwrap_or(0);
-    let text = format!("a socket gets buffers of {}", ByteCount(bytes as u64));
+    let text = format!("socket buffers are {}", ByteCount(bytes as u64));
     if bytes >= SOCKET_BUFFER_BYTES {
         return Finding::ok("buffers", text);
     }
@@ -66,7 +66,7 @@ fn offload(socket: Option<&OwnedFd>) -> Finding {
     } else {
         Finding::warning(
             "offload",
-            "the kernel lacks GSO or GRO for UDP, so transfers need more CPU time",
+            "the kernel does not support GSO or GRO for UDP, so transfers need more CPU time",
             "use Linux 5.0 or later",
         )
     }
@@ -77,11 +77,13 @@ fn limits(open_files: Option<u64>) -> Finding {
     match open_files {
         Some(files) if files < OPEN_FILES_MIN => Finding::warning(
             "limits",
-            format_args!("a process of this shell may open only {files} files"),
-            format_args!("run nodes with the packaged unit, or after: ulimit -n {OPEN_FILES_MIN}"),
+            format_args!("a process started from this shell can open only {files} files"),
+            format_args!(
+                "run nodes with the packaged unit, or first run: ulimit -n {OPEN_FILES_MIN}"
+            ),
         ),
-        Some(files) => Finding::ok("limits", format_args!("a process may open {files} files")),
-        None => Finding::ok("limits", "a process may open any number of files"),
+        Some(files) => Finding::ok("limits", format_args!("a process can open {files} files")),
+        None => Finding::ok("limits", "a process can open any number of files"),
     }
 }
 
@@ -95,12 +97,12 @@ fn fuse() -> Finding {
         Err(cause) => Finding::warning(
             "fuse",
             format_args!("`dfs-cli mount` cannot open /dev/fuse: {}", plain(&cause)),
-            "run `modprobe fuse`; give a container the device",
+            "run `modprobe fuse`; in a container, pass the device through",
         ),
         Ok(_) if !has_helper && !geteuid().is_root() => Finding::warning(
             "fuse",
             "only root can mount, because fusermount3 is missing",
-            "install the package fuse3",
+            "install the fuse3 package",
         ),
         Ok(_) => Finding::ok("fuse", "`dfs-cli mount` can use FUSE"),
     }

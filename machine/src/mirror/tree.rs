@@ -134,7 +134,7 @@ impl MirrorState {
 
         Some(MirrorFailure {
             message: format!("the mirror was restarted: {}", failure.reason),
-            advice: format!("see the log of the service on {}", self.mirror.host),
+            advice: format!("see the service's log on {}", self.mirror.host),
         })
     }
 }

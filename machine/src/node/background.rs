@@ -42,7 +42,7 @@ pub(super) fn inject_faults_on_signal(
                 // The file holds the fault's number as a single byte.
                 let number = std::fs::read(&path).unwrap_or_default();
                 let fault = NodeFault::ALL.into_iter().find(|fault| number == [*fault as u8]);
-                tracing::warn!(?fault, "`dfs-cli chaos` has changed the fault of this node");
+                tracing::warn!(?fault, "`dfs-cli chaos` changed the injected fault on this node");
                 set_fault(fault);
             }
         }

@@ -53,7 +53,7 @@ impl ServiceDisk {
         lock.ok_or_else(|| {
             Failure::new(
                 FailureKind::Other,
-                "the node is being removed, or its last process has not ended",
+                "the node is being removed, or its previous process has not exited",
             )
         })
     }

@@ -55,7 +55,7 @@ async fn watch_with<T>(
     if let Err(error) = spawn_result {
         tracing::warn!(
             %error,
-            "cannot start the watchdog; this node will not end itself if it hangs"
+            "cannot start the watchdog; this node will not exit if it hangs"
         );
     }
 
@@ -126,10 +126,10 @@ fn wait_for_hang(
         // time is looping.
         blocked_rounds += u32::from(thread.is_blocked);
         if blocked_rounds > ROUNDS_MAX {
-            return Some("is blocked, by a deadlock or by a device that does not respond");
+            return Some("is blocked by a deadlock or by a device that is not responding");
         }
         if thread.cpu_time.saturating_sub(cpu_time_at_tick) > round * ROUNDS_MAX {
-            return Some("is in an endless loop");
+            return Some("is in an infinite loop");
         }
     }
 }
@@ -138,7 +138,7 @@ fn wait_for_hang(
 fn abort(cause: &str) {
     let seconds = (ROUND * ROUNDS_MAX).as_secs();
     let message = format!(
-        "this node has done nothing for {seconds} s, and ends itself: its main thread {cause}"
+        "this node has made no progress for {seconds} s and is exiting: its main thread {cause}"
     );
 
     // Log from another thread, because logging itself may be what hangs.

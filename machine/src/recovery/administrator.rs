@@ -98,7 +98,7 @@ impl Administrator {
                 path.display()
             );
             return Err(
-                Failure::new(FailureKind::Usage, message).hint("name another one with --admin")
+                Failure::new(FailureKind::Usage, message).hint("specify another one with --admin")
             );
         }
 

@@ -231,7 +231,7 @@ impl ChildProcess {
         let Some(status) = process.exit() else { return Ok(()) };
 
         *state = ProcessState::Down;
-        Err(Failure::new(FailureKind::Other, format_args!("{} has ended ({status})", self.name())))
+        Err(Failure::new(FailureKind::Other, format_args!("{} exited ({status})", self.name())))
     }
 
     /// Returns true for a node of a local test cluster. Only those have a home directory.
@@ -283,7 +283,10 @@ impl ChildProcess {
                 if process.exit().is_some() {
                     return true;
                 } else if since.elapsed() > limit + KILL_TIMEOUT {
-                    tracing::error!("{} cannot be killed; its disk probably hangs", self.name());
+                    tracing::error!(
+                        "{} cannot be killed; its disk is probably hanging",
+                        self.name()
+                    );
                     return true;
                 } else if since.elapsed() > limit {
                     process.kill();

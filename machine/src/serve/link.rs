@@ -142,7 +142,7 @@ async fn update_members(
             continue;
         }
 
-        tracing::info!("{name} has joined the metadata cluster");
+        tracing::info!("{name} joined the metadata cluster");
         directory.update(machine_file, |file| file.metadata.push(address.into())).await?;
     }
     outcome

@@ -125,7 +125,7 @@ impl Reporter {
             timeout(ANNOUNCE_TIMEOUT, client.joining().report_host(&report)).await,
             Ok(Ok(_))
         ) {
-            tracing::info!("no leader was reached to announce the shutdown");
+            tracing::info!("could not reach a leader to announce the shutdown");
         }
     }
 

@@ -116,7 +116,8 @@ impl System for Linux {
                 format!("the user {service_user} cannot enter {}", parent.display()),
             )
             .hint(
-                "choose another directory, or let that user pass those above it with chmod o+x",
+                "choose another directory, or let that user traverse its parent directories with \
+                 chmod o+x",
             ));
         }
 

@@ -52,7 +52,9 @@ impl Volume {
         };
 
         if timeout(MERGES_WAIT_MAX, wait_until_idle).await.is_err() {
-            tracing::info!("some files are not merged yet; their next writer continues");
+            tracing::info!(
+                "some files are not merged yet; merging resumes when they are next written"
+            );
         }
     }
 

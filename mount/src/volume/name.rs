@@ -83,7 +83,7 @@ impl Volume {
             tracing::warn!(
                 file = inode.describe(),
                 %error,
-                "could not give a file the copies of its directory"
+                "could not apply the directory's replication factor to a file"
             );
         }
         Ok(Arc::clone(inode))
@@ -236,7 +236,7 @@ impl Volume {
         self.handle_relinked(&inode);
         let reply = outcome.map_err(|error| match error {
             ClientError::Refused(reason @ (Refusal::CrossesMark | Refusal::Bucket(BucketRefusal::Sealed))) => {
-                tracing::info!(name = ?old_name, %reason, "a rename fails with EXDEV; `mv` copies instead");
+                tracing::info!(name = ?old_name, %reason, "a rename failed with EXDEV; `mv` copies instead");
                 Errno::XDEV
             }
             ClientError::NameExists { .. } if must_be_free => Errno::STALE,

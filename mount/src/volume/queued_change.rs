@@ -103,7 +103,7 @@ impl Volume {
     fn lose_change_of(&self, inode: &Inode, loss: &LostChange, error: Errno) {
         if !self.writes_back() && !inode.is_unreachable() {
             let cause = &loss.cause;
-            tracing::error!(file = inode.describe(), %cause, "the changes of a file are lost");
+            tracing::error!(file = inode.describe(), %cause, "changes to a file were lost");
         }
 
         self.record_failure(inode.pending_session());

@@ -72,7 +72,7 @@ impl Volume {
                 tracing::error!(
                     file = file.inode().describe(),
                     session = %session.id(),
-                    "the session has ended, and locks are lost"
+                    "the session ended and its locks were lost"
                 );
                 file.wake_waiters();
             }

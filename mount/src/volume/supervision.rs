@@ -108,7 +108,7 @@ impl Volume {
 
     /// Writes back as much as possible after a task has failed, and returns the mount's error.
     async fn stop_after(self: &Arc<Self>, failure: TaskFailure) -> MountError {
-        tracing::error!(reason = %failure, "the mount failed; it stores what it can, and exits");
+        tracing::error!(reason = %failure, "the mount failed; storing what it can before exiting");
 
         // Use a task, so that another panic cannot hide the first failure.
         let _ = self
@@ -154,7 +154,7 @@ impl Volume {
     /// Names the files whose pending changes end with the mount.
     fn log_unstored_files(&self) {
         for inode in self.unstored_files() {
-            tracing::error!(file = inode.describe(), "the changes of a file are lost");
+            tracing::error!(file = inode.describe(), "changes to a file were lost");
         }
     }
 

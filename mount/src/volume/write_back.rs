@@ -105,7 +105,7 @@ impl Volume {
             tracing::warn!(
                 file = inode.describe(),
                 %cause,
-                "could not store the changes of a file; retrying"
+                "could not store the changes to a file; retrying"
             );
         }
     }
@@ -128,7 +128,7 @@ impl Volume {
             tracing::error!(
                 file = inode.describe(),
                 cause = %std::io::Error::from(error),
-                "the changes of a file are lost"
+                "changes to a file were lost"
             );
         }
 

@@ -63,7 +63,7 @@ impl<S: Subscriber> Layer<S> for AuditLog {
         {
             let _ = writeln!(
                 std::io::stderr(),
-                "cannot write {}: {}; the audit log loses lines",
+                "cannot write {}: {}; the audit log is losing lines",
                 self.path.display(),
                 plain(cause)
             );

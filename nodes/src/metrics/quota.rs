@@ -27,7 +27,7 @@ const METRICS: [QuotaMetric; 6] = [
     },
     QuotaMetric {
         name: "dfs_quota_used_bytes",
-        help: "Stored bytes below the quota, without replication.",
+        help: "Stored bytes under the quota, without replication.",
         value: |info| Some(info.used.bytes),
     },
     QuotaMetric {
@@ -37,7 +37,7 @@ const METRICS: [QuotaMetric; 6] = [
     },
     QuotaMetric {
         name: "dfs_quota_trash_bytes",
-        help: "Stored bytes of deleted files. They do not count.",
+        help: "Stored bytes of deleted files. They do not count towards the quota.",
         value: |info| Some(info.trash.bytes),
     },
     QuotaMetric {
@@ -47,7 +47,7 @@ const METRICS: [QuotaMetric; 6] = [
     },
     QuotaMetric {
         name: "dfs_quota_used_files",
-        help: "Files and directories below the quota.",
+        help: "Files and directories under the quota.",
         value: |info| Some(info.used.files),
     },
 ];
@@ -73,7 +73,7 @@ pub async fn add(metrics: &mut MetricSet, namespace: &NamespaceServer) {
     metrics.gauge("dfs_quotas", "Directories with a quota.", quota_count);
     metrics.gauge(
         "dfs_quotas_nearly_full",
-        "Quotas of which at least 90 % are used or reserved.",
+        "Quotas that are at least 90 % used or reserved.",
         nearly_full_count,
     );
 

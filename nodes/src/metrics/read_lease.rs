@@ -10,7 +10,7 @@ pub(super) fn add(metrics: &mut MetricSet, raft: &RaftHandle) {
 
     metrics.gauge("dfs_lease_holders", "Mounts that may have read leases.", counts.holders);
     metrics.gauge("dfs_leases", "Read leases of all mounts.", counts.leases);
-    let help = "Recalls of read leases that are not acknowledged.";
+    let help = "Unacknowledged read lease recalls.";
     metrics.gauge("dfs_lease_recalls_pending", help, counts.pending_recalls);
     let help = "Mounts and users that get no read leases, because they kept others waiting.";
     metrics.gauge("dfs_lease_bans", help, counts.bans);
@@ -21,7 +21,11 @@ pub(super) fn add(metrics: &mut MetricSet, raft: &RaftHandle) {
         "Replies that waited for lease holders.",
         lease_waits.count,
     );
-    metrics.counter("dfs_lease_wait_seconds_total", "Total time of these waits.", lease_waits.time);
+    metrics.counter(
+        "dfs_lease_wait_seconds_total",
+        "Total time spent in these waits.",
+        lease_waits.time,
+    );
 
     metrics.gauge("dfs_delegations", "Mounts that have a delegation.", delegations.active);
     let help = "Mounts and users that get no delegations, because they kept others waiting.";
@@ -31,8 +35,8 @@ pub(super) fn add(metrics: &mut MetricSet, raft: &RaftHandle) {
     metrics.counter("dfs_delegation_recalls_total", help, delegations.recalls);
     let help = "Delegations that were not returned in time.";
     metrics.counter("dfs_delegation_revocations_total", help, delegations.revocations);
-    let help = "Waits of requests for delegations.";
+    let help = "Times that a request waited for a delegation.";
     metrics.counter("dfs_delegation_waits_total", help, delegation_waits.count);
-    let help = "Total time of these waits.";
+    let help = "Total time spent in these waits.";
     metrics.counter("dfs_delegation_wait_seconds_total", help, delegation_waits.time);
 }

@@ -14,10 +14,10 @@ pub fn add(metrics: &mut MetricSet, scans: &[ScanStatus]) {
     let help = "Items that the running pass has visited; absent between passes.";
     add_gauge("dfs_scan_items", help, |scan| Some(scan.running?.items));
 
-    let help = "Estimated number of items in a whole pass.";
+    let help = "Estimated number of items in a full pass.";
     add_gauge("dfs_scan_expected_items", help, |scan| scan.expected_items);
 
-    let help = "When the last whole pass ended, in seconds since 1970.";
+    let help = "When the last full pass finished, in seconds since 1970.";
     add_gauge("dfs_scan_finished_timestamp_seconds", help, |scan| {
         Some(scan.finished?.finished_at.0 / 1000)
     });

@@ -49,7 +49,7 @@ pub enum SettingsError {
         near: Option<&'static str>,
     },
     /// The setting exists only for nodes of another role.
-    #[error("{key:?} {origin} is not a setting of {role} nodes; remove it")]
+    #[error("{key:?} {origin} does not apply to {role} nodes; remove it")]
     OtherRole {
         /// The key of the setting, such as `snapshot_entries`.
         key: &'static str,
@@ -79,7 +79,7 @@ pub enum SettingsError {
         key: &'static str,
     },
     /// Node settings were requested for a client.
-    #[error("a node is a metadata node, a storage node or a gateway, not a client")]
+    #[error("a node must be a metadata node, a storage node or a gateway, not a client")]
     NotANode,
     /// The setting `listen` is a wildcard address such as `0.0.0.0`, and `advertise` is not set.
     #[error(

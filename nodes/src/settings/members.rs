@@ -60,7 +60,7 @@ impl Members {
             Some(address) if *address == own_address || own_address.port() == 0 => Ok(()),
             _ => Err(Failure::new(
                 FailureKind::Usage,
-                "--members lacks this node, or has another address for it",
+                "--members does not include this node, or lists a different address for it",
             )
             .hint(format_args!("add {}={own_address} to --members", settings.node))),
         }

@@ -122,7 +122,7 @@ fn storage_nodes_have_no_snapshot_entries() {
     let error = storage(&format!("{FILE}snapshot_entries = 500")).unwrap_err();
     assert_eq!(
         error,
-        "\"snapshot_entries\" in /etc/dfs/node.toml is not a setting of storage nodes; remove it"
+        "\"snapshot_entries\" in /etc/dfs/node.toml does not apply to storage nodes; remove it"
     );
 }
 
@@ -197,7 +197,7 @@ fn impossible_combinations_are_refused_with_the_fix() {
 
     // `FILE` sets `reserve_bytes`, which only storage nodes have.
     let error = load(Role::Metadata, FILE, &[], &[]).unwrap_err();
-    assert!(error.contains("is not a setting of metadata nodes; remove it"), "{error}");
+    assert!(error.contains("does not apply to metadata nodes; remove it"), "{error}");
 }
 
 #[test]

@@ -215,7 +215,9 @@ fn old_certificates_renew_themselves_and_the_recovery_key_replaces_expired_and_l
     };
     wait_until("the node has renewed and saved its certificate", || is_fresh(1));
     site.until_state("storage-2", "dead");
-    assert!(!is_fresh(2) && site.run(1, "doctor").stdout.contains("that of storage 2 expired"));
+    assert!(
+        !is_fresh(2) && site.run(1, "doctor").stdout.contains("certificate of storage 2 expired")
+    );
 
     // An expired certificate can be renewed only with the recovery key.
     site.run(1, "certs renew --recovery-key recovery.key").succeeds();

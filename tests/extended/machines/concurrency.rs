@@ -117,7 +117,7 @@ fn a_command_that_has_waited_leaves_a_newer_membership_alone() {
             site.run(1, "leave --yes --force").succeeds();
             site.join(1, &invitation, &format!("--data {disk}")).succeeds();
         };
-        assert_refused(run_delayed_by_lock(&site, line, join_again), "joined again meanwhile");
+        assert_refused(run_delayed_by_lock(&site, line, join_again), "rejoined in the meantime");
         assert!(site.path("m1/host.key").exists());
     }
 }

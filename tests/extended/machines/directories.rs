@@ -71,7 +71,7 @@ fn root_gives_the_service_only_a_directory_that_root_has_named() {
     fs::create_dir(site.path("storage-1")).unwrap();
     site.run(1, "disks replace storage-1 --force").fails(8, "belongs to the user root");
     edit(&site, "\"storage-1\"", "\"storage-2\"");
-    site.run(1, "disks replace storage-1 --force").fails(3, "is no disk of this machine");
+    site.run(1, "disks replace storage-1 --force").fails(3, "is not one of this machine's disks");
     assert_eq!(owner("storage-1"), Some(0));
 
     // The directory's owner becomes the service's user if the command line names the path.

@@ -23,7 +23,7 @@ fn a_disk_that_fails_hangs_or_is_not_mounted_costs_only_its_node() {
     // One node crashes, and another one hangs.
     let victim = process(&site, 1, 3);
     kill_process(victim, Signal::KILL).unwrap();
-    wait_until("the node was restarted", || site.log(1).contains("storage-3 has ended"));
+    wait_until("the node was restarted", || site.log(1).contains("storage-3 exited"));
     suspend(process(&site, 1, 4));
     site.until_state("storage-4", "dead");
     site.until_state("storage-3", "alive");
@@ -53,8 +53,8 @@ fn a_disk_that_fails_hangs_or_is_not_mounted_costs_only_its_node() {
     let doctor = site.run(1, "doctor").fails(1, "found 2 problems").stdout;
     assert!(doctor.contains("storage-4: dead"), "{doctor}");
     assert!(
-        doctor.contains("/d does not have the data of its node")
-            && doctor.contains("the leader reaches all UDP ports"),
+        doctor.contains("/d does not contain its node's data")
+            && doctor.contains("the leader can reach all UDP ports"),
         "{doctor}"
     );
 
@@ -79,14 +79,14 @@ fn swapped_disks_are_named_and_no_advice_gives_one_up() {
 
     swap();
     wait_until("both nodes have ended", || {
-        [1, 2].iter().all(|node| site.log(1).contains(&format!("storage-{node} has ended")))
+        [1, 2].iter().all(|node| site.log(1).contains(&format!("storage-{node} exited")))
     });
 
     let log = site.log(1);
     let doctor = site.run(1, "doctor").fails(1, "problems").stdout;
     assert!(
         log.contains("/a: this is the disk of storage-2")
-            && doctor.contains("/b has the disk of storage-1"),
+            && doctor.contains("/b holds the disk of storage-1"),
         "{doctor}"
     );
     assert!(
@@ -98,7 +98,7 @@ fn swapped_disks_are_named_and_no_advice_gives_one_up() {
 
     for option in ["--force", "--keep-data"] {
         site.run(1, &format!("disks replace a --same-disk {option}"))
-            .fails(4, "wipe and replace none");
+            .fails(4, "do not wipe or replace");
     }
 
     swap();
@@ -144,7 +144,7 @@ fn a_node_takes_its_earlier_disk_back_with_its_data() {
 
     // Replace the first disk with an empty one, and then take that out too.
     take_out("first");
-    site.run(1, "disks replace a --keep-data").fails(2, "has no chunks of storage-1");
+    site.run(1, "disks replace a --keep-data").fails(2, "contains no chunks of storage-1");
     site.run(1, "disks replace a --force").succeeds();
     site.start(1);
     take_out("second");
@@ -212,7 +212,7 @@ fn the_service_reports_to_its_manager_and_runs_once() {
 
     assert_eq!(receive(), "READY=1");
     assert_eq!([receive(), receive()], ["WATCHDOG=1\nSTATUS=running: metadata-1, storage-1"; 2]);
-    site.run(1, "serve").fails(4, "running already");
+    site.run(1, "serve").fails(4, "already running");
 
     kill_process(process_of(&site, 1, "storage", 1), Signal::KILL).unwrap();
     wait_until("the status shows the restart", || receive().contains("; restarts: storage-1 ("));
@@ -233,9 +233,9 @@ fn doctor_passes_only_a_gateway_that_works() {
     // Another program occupies the gateway's port.
     let other_listener = TcpListener::bind(&address).unwrap();
     site.start(2);
-    wait_until("the gateway has failed", || site.log(2).contains("gateway-1 has ended"));
+    wait_until("the gateway has failed", || site.log(2).contains("gateway-1 exited"));
     let doctor = site.run(2, "doctor").fails(1, "problem").stdout;
-    assert!(doctor.contains("gateway-1 does not serve"), "{doctor}");
+    assert!(doctor.contains("gateway-1 is not serving"), "{doctor}");
 
     drop(other_listener);
     wait_until("doctor finds the gateway", || {
@@ -267,7 +267,7 @@ fn doctor_passes_only_a_gateway_that_works() {
 
     // The cluster's only metadata node stops.
     site.stop(1);
-    until_doctor_reports("it reaches no metadata leader");
+    until_doctor_reports("it cannot reach the metadata leader");
     assert!(
         site.run(2, "leave --yes --force")
             .succeeds()
@@ -283,10 +283,10 @@ fn an_empty_mount_point_is_not_taken_for_a_new_disk() {
     let record = site.path("m1/storage-1.mount");
     wait_until("the node has recorded its mount point", || record.exists());
     assert!(disk.starts_with(fs::read_to_string(&record).unwrap()));
-    assert!(site.run(1, "doctor").stdout.contains("/a is on the disk of the system"));
+    assert!(site.run(1, "doctor").stdout.contains("/a is on the system disk"));
 
     let result = site.run(1, "disks add b --same-disk --no-port-check").succeeds();
-    assert!(!result.stderr.contains("disk of the system"), "{result:?}");
+    assert!(!result.stderr.contains("system disk"), "{result:?}");
 
     site.stop(1);
     // Simulate `umount` of disks that were mounted at both directories: only empty directories
@@ -310,7 +310,7 @@ fn an_empty_mount_point_is_not_taken_for_a_new_disk() {
         site.run(1, "disks replace b --force")
             .succeeds()
             .stderr
-            .contains("/b is on the disk of the system")
+            .contains("/b is on the system disk")
     );
     site.run(1, "disks replace a --force --same-disk").succeeds();
 }

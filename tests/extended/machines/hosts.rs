@@ -72,7 +72,7 @@ fn a_host_that_reboots_is_one_problem_and_nothing_is_copied() {
     });
     let message = site.problem("host_down")["message"].as_str().unwrap().to_owned();
     assert!(
-        message.starts_with("the host m3 is down, with 1 disk and metadata-3; repair waits"),
+        message.starts_with("the host m3 is down, with 1 disk and metadata-3; repair will wait"),
         "{message}"
     );
     assert!(
@@ -134,7 +134,7 @@ fn one_command_changes_the_address_of_a_machine() {
 
     let report = site.run(2, "doctor").stdout;
     assert!(
-        report.contains("no longer has 203.0.113.7")
+        report.contains("no longer has the address 203.0.113.7")
             && report.contains("set-address")
             && !report.contains("firewall"),
         "{report}"
@@ -187,7 +187,7 @@ fn a_first_start_that_was_killed_early_can_be_repeated() {
 
     // A cluster that has already run refuses to start without its certificates.
     fs::remove_file(cluster.path().join("certs/ca.pem")).unwrap();
-    cluster.launcher(&["up", "-d"]).fails(3, "the certificates of this cluster are gone");
+    cluster.launcher(&["up", "-d"]).fails(3, "this cluster's certificates are missing");
 
     // Remove everything that a first start creates in its later steps.
     for directory in ["hosts", "nodes"] {
@@ -217,7 +217,7 @@ fn join_says_if_the_invitation_has_an_address_that_cannot_be_right() {
     let site = Site::with_disks("a1");
     let invitation = site.invite("storage");
     site.stop(1);
-    site.join(2, &invitation, "--data a2").fails(5, "is an address of this machine itself");
+    site.join(2, &invitation, "--data a2").fails(5, "is one of this machine's own addresses");
 }
 
 /// Destroys the only machine with a metadata node, and recovers a backup on `machine`.
@@ -264,7 +264,8 @@ fn recover_elsewhere(machine: u8, options: impl Fn(&Site) -> String) {
         let line = format!("{line} {}", options(&site));
         site.run(machine, &line.replace("recovery.key", "other.key"))
             .fails(2, "the recovery key of another cluster");
-        site.run(machine, &format!("{line} --name m2")).fails(4, "the cluster has a host m2");
+        site.run(machine, &format!("{line} --name m2"))
+            .fails(4, "the cluster already has a host named m2");
 
         // The failed attempts leave only lock files behind.
         let file_names = fs::read_dir(site.path("m9"))
@@ -336,7 +337,7 @@ fn a_disk_is_not_removed_if_the_others_have_no_space() {
     let nodes = site.json("nodes");
     let fullest =
         (2..4).max_by_key(|index| nodes["storage"][index]["used_bytes"].as_u64()).unwrap() + 1;
-    site.run(3, &format!("disks remove storage-{fullest}")).fails(6, "the other disks lack about");
+    site.run(3, &format!("disks remove storage-{fullest}")).fails(6, "the other disks need about");
     assert!(!site.problems().contains(&"storage_nodes_draining".to_owned()));
 }
 
@@ -411,9 +412,7 @@ fn a_local_node_that_ends_while_it_starts_is_named_with_its_last_message() {
     // Break the node's settings, so that it exits during startup.
     fs::write(cluster.settings_file("storage-1"), "node = 1\n").unwrap();
 
-    cluster
-        .launcher(&["up", "-d"])
-        .fails(1, "storage-1 ended while it was starting; last log message: ");
+    cluster.launcher(&["up", "-d"]).fails(1, "storage-1 exited during startup; last log message: ");
     let status: Value =
         serde_json::from_str(&cluster.launcher(&["status", "--json"]).succeeds().stdout).unwrap();
     assert!(

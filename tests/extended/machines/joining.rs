@@ -34,14 +34,14 @@ fn a_join_that_cannot_succeed_says_why_and_uses_nothing_up() {
     };
 
     // The invitation is wrong.
-    assert_refused(&line[..line.len() - 9], "--data a2", 2, "cut off");
+    assert_refused(&line[..line.len() - 9], "--data a2", 2, "truncated");
     assert_refused(&line, "", 2, "--data");
     assert_refused(&site.invite("user alice"), "--data a2", 2, "this invitation is for user alice");
     assert_refused(
         &altered_invitation(&|invitation| invitation.created.0 += DAY_MS),
         "--data a2",
         6,
-        "the clock of this machine",
+        "this machine's clock",
     );
     assert_refused(
         &altered_invitation(&|invitation| invitation.expires.0 -= DAY_MS),
@@ -64,7 +64,7 @@ fn a_join_that_cannot_succeed_says_why_and_uses_nothing_up() {
         }),
         "--data a2",
         6,
-        "of another cluster",
+        "for a different cluster",
     );
 
     // The data directories are wrong.
@@ -103,8 +103,8 @@ fn a_join_that_cannot_succeed_says_why_and_uses_nothing_up() {
 
     site.join(3, &line, "--data a3").fails(11, "used up");
     assert!(!site.path("m3/host.key").exists());
-    site.join(2, &other_site.invite("storage"), "--data b2").fails(4, "another cluster");
-    site.run(1, "init --data c1").fails(4, "belongs to a cluster already");
+    site.join(2, &other_site.invite("storage"), "--data b2").fails(4, "a different cluster");
+    site.run(1, "init --data c1").fails(4, "already belongs to a cluster");
 }
 
 /// Tests guarantee 161.

@@ -69,13 +69,13 @@ fn a_disk_that_recovered_metadata_does_not_know_is_not_taken_for_empty() {
     for line in
         ["disks remove b", "disks remove c", "disks replace b new --same-disk", "leave --yes"]
     {
-        site.run(2, line).fails(6, "its disk may have chunks");
+        site.run(2, line).fails(6, "its disk may contain chunks");
     }
 
     fs::rename(site.path("c"), site.path("unmounted")).unwrap();
     // Simulate a broken disk with a symbolic link to itself, which fails every read.
     std::os::unix::fs::symlink("c", site.path("c")).unwrap();
-    site.run(2, "disks remove storage-3").fails(6, "its disk may have chunks");
+    site.run(2, "disks remove storage-3").fails(6, "its disk may contain chunks");
 
     // The node can be removed once its directory does not exist at all.
     fs::remove_file(site.path("c")).unwrap();

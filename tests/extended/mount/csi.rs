@@ -65,7 +65,7 @@ fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
     kubelet.fails(
         &kubelet.publish_request(&volume, "waiting"),
         Code::UNAVAILABLE,
-        "does not respond",
+        "is not responding",
     );
     kubelet.unpublish(&volume, "waiting");
     kill_process(mount_process, Signal::CONT).unwrap();
@@ -76,7 +76,7 @@ fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
     kubelet.fails(
         &kubelet.publish_request(&volume, "late"),
         Code::UNAVAILABLE,
-        "the mounter of the node oak is not running",
+        "the mounter on node oak is not running",
     );
     kubelet.unpublish(&volume, "reader");
     kubelet.end_pod(&volume, "writer");
@@ -285,7 +285,7 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     kubelet.fails(
         &kubelet.claim("w", None),
         Code::FAILED_PRECONDITION,
-        "the Secret of the driver is wrong",
+        "the driver's Secret is invalid",
     );
     kubelet.apply_secrets();
     kubelet.create("w", None);

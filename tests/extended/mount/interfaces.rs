@@ -222,7 +222,7 @@ fn status_names_the_files_whose_unused_bytes_fill_a_quota() {
     // Set the quota last. Otherwise the mount would rewrite the file to free its unused bytes.
     mounted.run(
         r#"mkdir d; head -c 900000 /dev/urandom | $DFS put - $PREFIX/d/cut; truncate -s 600000 d/cut; $DFS quota $PREFIX --bytes 150000
-        soon eval '[[ $($DFS status || true) == *"the worst: $PREFIX/d/cut"* ]]'"#,
+        soon eval '[[ $($DFS status || true) == *"most affected: $PREFIX/d/cut"* ]]'"#,
     );
 }
 

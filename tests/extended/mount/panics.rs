@@ -93,7 +93,7 @@ fn umount_fails_if_the_mount_fails_before_its_files_are_stored() {
     wait_for_exit(umount).succeeds();
 
     assert!(messages().contains("changes may be lost"), "{}", messages());
-    assert!(mount.log().contains("the changes of a file are lost"), "{}", mount.log());
+    assert!(mount.log().contains("changes to a file were lost"), "{}", mount.log());
     assert!(!mount.process.wait().unwrap().success());
     assert!(!writer.wait().unwrap().success());
 }

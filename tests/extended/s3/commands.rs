@@ -88,7 +88,7 @@ fn a_local_cluster_has_a_gateway_and_can_get_more() {
     let chaos = cluster.json(&["chaos", "kill", "gateway-2", "--for", "1ms"]);
     assert_eq!(chaos["faults"][0]["node"], "gateway-2");
     run(&cluster, "chaos wipe gateway-2").fails(2, "can only be killed");
-    run(&cluster, "nodes gateway-1").fails(3, "a gateway has no details");
+    run(&cluster, "nodes gateway-1").fails(3, "no details for gateways");
     // With the first gateway down, `s3 presign` uses the second.
     cluster.launcher(&["kill", "gateway-1"]).succeeds();
     assert_eq!(get(&cluster, "notes/a b+ä"), (200, "text".to_owned()));
@@ -101,7 +101,7 @@ fn a_local_cluster_has_a_gateway_and_can_get_more() {
     assert!(result.code == 10 && result.stderr.contains("gateway-1 did not start"), "{result:?}");
     // With no other node to wait for, the launcher probes the port before the gateway has failed.
     // It must not mistake the other program for the gateway.
-    cluster.launcher(&["restart", "gateway-1"]).fails(1, "gateway-1 ended while it was starting");
+    cluster.launcher(&["restart", "gateway-1"]).fails(1, "gateway-1 exited during startup");
     drop(other_listener);
 
     cluster.launcher(&["down", "--purge"]).succeeds();

@@ -145,12 +145,12 @@ fn older_versions_and_parts_follow_replication() {
     let lower_result = run("replication vault --copies 3");
     let is_named = lower_result
         .stderr
-        .contains("not applied to 1 older version: a locked version never gets fewer");
+        .contains("not applied to 1 older version: the number of copies of a locked version");
     assert!(lower_result.code == 6 && is_named, "{}", lower_result.stderr);
 
     let drain = run("drain storage-4");
     let refusal = drain.stderr;
-    assert!(drain.code == 6 && refusal.contains("cannot end"), "{refusal}");
+    assert!(drain.code == 6 && refusal.contains("cannot finish"), "{refusal}");
     assert!(
         refusal.contains(&format!("vault/locked (version {locked_version}) needs 4 copies")),
         "{refusal}"

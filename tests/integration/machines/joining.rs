@@ -8,7 +8,7 @@ use dfs_tests::site::Site;
 fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
     let site = Site::new();
     site.admin("status").fails(3, "dfs-cli init");
-    site.run(1, "serve").fails(3, "this machine is in no cluster");
+    site.run(1, "serve").fails(3, "this machine is not in a cluster");
     drop(site);
 
     let site = Site::with_disks("a1");
@@ -91,7 +91,7 @@ fn a_user_joins_with_one_line_and_can_be_locked_out() {
     alice(&join).succeeds();
     alice("mkdir home/alice/photos").succeeds();
     assert!(alice("ls home/alice").succeeds().stdout.contains("photos"));
-    alice("invite admin alice").fails(11, "role admin");
+    alice("invite admin alice").fails(11, "admin role");
 
     let doctor = alice("doctor").succeeds().stdout;
     assert!(

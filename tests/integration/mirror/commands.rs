@@ -57,7 +57,7 @@ fn prepare_follows_the_source(source: &Cluster, target: &Cluster) {
 
     let plan = run(target, "mirror prepare projects --yes").succeeds().stdout;
     assert!(plan.contains("list to group lab on projects") && !plan.contains("outsider"), "{plan}");
-    assert!(plan.contains("not copied: client files; the secrets of access keys"), "{plan}");
+    assert!(plan.contains("not copied: client files; access key secrets"), "{plan}");
     assert_eq!(status(target)["setup_differences"], 0);
 
     run(source, "users remove ann --yes").succeeds();
@@ -138,7 +138,7 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     run(&second, "rm projects/a").fails(6, "read-only");
     run(&second, "mirror verify projects --all").succeeds();
     run(&second, &format!("mirror add twin --from {invitation}"))
-        .fails(6, "projects is a mirror of that source already");
+        .fails(6, "projects is already a mirror of that source");
     run(&second, "stat twin").fails(3, "no such");
 
     prepare_follows_the_source(&first, &second);

@@ -32,7 +32,7 @@ pub fn open(directory: impl AsFd, path: &Path, expected_type: FileType) -> io::R
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let file = File::from(fs::openat(directory, path, flags, Mode::empty())?);
     if file_type(&file.metadata()?) != expected_type {
-        return Err(io::Error::other("a file of another type has its name"));
+        return Err(io::Error::other("a file of a different type has the same name"));
     }
     Ok(file)
 }
@@ -242,6 +242,6 @@ fn has_code(error: &io::Error, code: Errno) -> bool {
 
 /// Adds the attribute's name to an error.
 fn explain(attribute: &str, cause: &io::Error) -> io::Error {
-    let message = format!("its {} was refused: {}", attribute.escape_debug(), plain(cause));
+    let message = format!("its {} could not be set: {}", attribute.escape_debug(), plain(cause));
     io::Error::new(cause.kind(), message)
 }

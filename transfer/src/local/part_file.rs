@@ -97,7 +97,8 @@ impl Kept {
             return failure;
         }
 
-        let advice = format!("{} are kept; run the same command again to resume", ByteCount(bytes));
+        let advice =
+            format!("{} were kept; run the same command again to resume", ByteCount(bytes));
         let advice = match &failure.hint {
             Some(hint) => format!("{hint}; {advice}"),
             None => advice,
@@ -233,7 +234,7 @@ impl PartFile {
         self.keep = None;
         self.temporary = PathBuf::new();
         if !is_own {
-            return Err(io::Error::other("another program has replaced the unfinished file"));
+            return Err(io::Error::other("another program replaced the unfinished file"));
         }
         sync_directory(directory_of(&self.target))
     }
@@ -370,13 +371,13 @@ fn check_target(target: &Path) -> Result<HiddenNames<'_>, Failure> {
     let text = target.as_os_str().as_bytes();
     if text.ends_with(b"/") || text.ends_with(b"/.") {
         let message = format!("{} can only be a directory", target.display());
-        return Err(Failure::new(FailureKind::LocalFile, message).hint("name a file in it"));
+        return Err(Failure::new(FailureKind::LocalFile, message).hint("specify a file in it"));
     }
 
     if let Ok(metadata) = target.symlink_metadata() {
         if metadata.is_dir() || target.is_dir() {
             let message = format!("{} is a directory", target.display());
-            return Err(Failure::new(FailureKind::LocalFile, message).hint("name a file in it"));
+            return Err(Failure::new(FailureKind::LocalFile, message).hint("specify a file in it"));
         }
 
         // A symbolic link is replaced, unless it points to a special file such as a pipe or a

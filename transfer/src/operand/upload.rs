@@ -56,7 +56,7 @@ impl<'a> Operands<'a> {
         let target = match (last, name) {
             (Some(_), Some(_)) => {
                 return Err(Failure::new(FailureKind::Usage, "--name takes one source")
-                    .hint("leave out --name, and give a directory as the last argument"));
+                    .hint("omit --name and give a directory as the last argument"));
             }
             (Some(last), None) => RemotePath::from_argument(last.as_os_str())?,
             (None, name) => name.cloned().map(RemotePath::from).unwrap_or_default(),
@@ -141,7 +141,7 @@ pub fn is_piped(source: &Path) -> bool {
 
 /// Returns the last component of a local path. Fails if it is not a valid file name.
 pub fn base_name(path: &Path) -> Result<FileName, Failure> {
-    const HINT: &str = "give the whole name in the cluster as the last argument, or with --name";
+    const HINT: &str = "give the full name in the cluster as the last argument, or with --name";
     if is_piped(path) {
         return Err(Failure::new(FailureKind::Usage, "standard input has no name").hint(HINT));
     }

@@ -33,7 +33,7 @@ impl HeldLock {
             for outer in HELD.with_borrow(Vec::clone) {
                 if let Err(conflict) = add_nesting(outer, name, Location::caller()) {
                     panic!(
-                        "taking the lock of {name} under that of {outer} can deadlock; see \
+                        "taking the lock of {name} under the lock of {outer} can deadlock; see \
                          {conflict}"
                     );
                 }

@@ -178,7 +178,10 @@ impl Offer {
         packets: &LargePackets,
         to: &Destination,
     ) {
-        tracing::debug!(datagram_bytes = packets.datagrams.bytes(), "large packets for {to} begin");
+        tracing::debug!(
+            datagram_bytes = packets.datagrams.bytes(),
+            "started using large packets for {to}"
+        );
         *self.connection.lock() = Some(large.clone());
 
         tokio::select! {
@@ -196,7 +199,7 @@ impl Offer {
             sleep(SAMPLE_TIME).await;
         }
 
-        tracing::debug!("large packets for {to} end");
+        tracing::debug!("stopped using large packets for {to}");
         UnreachableReason::Lost.close(large.quic());
     }
 

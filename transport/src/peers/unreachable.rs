@@ -31,11 +31,11 @@ pub enum CertificateFault {
     #[error("its issuer was replaced, and it was not renewed; `dfs-cli certs renew` says why")]
     Superseded,
     /// The certificate belongs to a metadata node that was removed from the cluster.
-    #[error("its node was removed from the cluster; `dfs-cli meta add` takes it back")]
+    #[error("its node was removed from the cluster; `dfs-cli meta add` adds it back")]
     Removed,
     /// The role in the certificate does not allow this use: a client's certificate cannot be used
     /// by a server.
-    #[error("its role does not allow this use; a client's certificate cannot serve")]
+    #[error("its role does not allow this use; a client's certificate cannot be used by a server")]
     WrongUse,
     /// The certificate contains no valid name of a node or client.
     #[error("it has no valid name of the form dfs://<trust domain>/<role>/<name>")]
@@ -78,7 +78,7 @@ pub enum UnreachableReason {
     #[error("the connection was lost")]
     Lost,
     /// The peer has reached its limit of connections.
-    #[error("the peer accepts no more connections now")]
+    #[error("the peer is not accepting any more connections")]
     Busy,
     /// The peer closed the connection because the peer is shutting down.
     #[error("the peer is shutting down")]

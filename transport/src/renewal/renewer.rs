@@ -200,7 +200,9 @@ impl Renewer {
         if let Some(store) = identity.store() {
             let pem = identity.certificate_pem();
             if let Ok(Err(error)) = world.scope.blocking(move || store.save(&pem)).await {
-                tracing::warn!("the renewed certificate is lost when this process ends: {error}");
+                tracing::warn!(
+                    "the renewed certificate will be lost when this process exits: {error}"
+                );
             }
         }
         Ok(())

@@ -67,7 +67,7 @@ pub struct Stopwatch {
 
 /// The error of work that timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the time is over")]
+#[error("timed out")]
 pub struct Expired;
 
 impl Scope {

@@ -32,7 +32,7 @@ use tokio::task::{AbortHandle, JoinHandle};
 /// The error of a task or job that ended without a result: its node was killed, or the work
 /// panicked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the work was ended before it had a result")]
+#[error("the work was cancelled before it finished")]
 pub struct Killed;
 
 impl From<Killed> for io::Error {

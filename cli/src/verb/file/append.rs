@@ -127,7 +127,7 @@ impl AppendArgs {
 
         outcome.map_err(|error| match error {
             ClientError::Refused(Refusal::NameConflict) => {
-                let reason = "it is a directory, or it is below a file";
+                let reason = "it is a directory, or one of its parents is a file";
                 Failure::new(
                     FailureKind::AlreadyExists,
                     format_args!("cannot append to {}: {reason}", self.target()),

@@ -373,7 +373,7 @@ fn explain(error: ClientError, from: &FileName, to: &FileName) -> Failure {
         ClientError::Refused(Refusal::NameConflict) => {
             let message = format!(
                 "cannot copy {from} to {to}: the new name is a directory, below {from} itself or \
-                 below a file"
+                 parents is a file"
             );
             Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
         }
@@ -392,7 +392,7 @@ mod tests {
 
         for (error, expected_text) in [
             (ClientError::NameExists { name: to.clone() }, "b/c already exists"),
-            (ClientError::Refused(Refusal::NameConflict), "below a file"),
+            (ClientError::Refused(Refusal::NameConflict), "parents is a file"),
         ] {
             let failure = explain(error, &from, &to);
             assert_eq!(failure.kind, FailureKind::AlreadyExists);

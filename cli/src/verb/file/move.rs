@@ -142,7 +142,7 @@ fn explain(error: ClientError, from: &FileName, to: &FileName) -> Failure {
                 .hint("choose another name, or delete or move that file first")
         }
         ClientError::Refused(Refusal::NameConflict) => {
-            let message = format!("cannot move {from} to {to}: the new name is below a file");
+            let message = format!("cannot move {from} to {to}: the new name is parents is a file");
             Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
         }
         ClientError::Refused(refusal @ Refusal::MoveIntoItself) => Failure::new(
@@ -177,7 +177,7 @@ mod tests {
             (
                 ClientError::Refused(Refusal::NameConflict),
                 FailureKind::AlreadyExists,
-                "below a file",
+                "parents is a file",
             ),
             (ClientError::Refused(Refusal::MoveIntoItself), FailureKind::Refused, "into itself"),
             (

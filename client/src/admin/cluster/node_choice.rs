@@ -20,7 +20,7 @@ pub enum NodeChoice {
 
 /// The error for a text that names no node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("name a node, such as storage-2 or metadata-1, or a disk, such as h4:/mnt/disk1")]
+#[error("specify a node, such as storage-2 or metadata-1, or a disk, such as h4:/mnt/disk1")]
 pub struct InvalidNodeChoice;
 
 /// Why no node was found.

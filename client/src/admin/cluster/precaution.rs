@@ -33,7 +33,7 @@ pub enum PrecautionError {
         copies: LastCopies,
     },
     /// Some replicas of each chunk would share a zone.
-    #[error("{copies} copies cannot be in different zones: there are {zones}")]
+    #[error("{copies} copies cannot be placed in different zones: the cluster has only {zones}")]
     TooFewZones {
         /// The requested number of replicas.
         copies: u64,
@@ -47,7 +47,7 @@ pub enum PrecautionError {
     #[error("the coded data would not fit: {0}")]
     StripesDoNotFit(SpreadShortage),
     /// The remaining disks lack this much free space.
-    #[error("the other disks lack about {0} for the data, so nothing was changed")]
+    #[error("the other disks need about {0} more free space for the data, so nothing was changed")]
     TooLittleSpace(ByteCount),
 }
 
@@ -64,7 +64,7 @@ impl fmt::Display for LastCopies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the only copy of {}", count(self.chunks, "chunk", "chunks"))?;
         if let Some(file) = &self.example {
-            write!(f, ", such as of {file}")?;
+            write!(f, ", for example in {file}")?;
         }
         Ok(())
     }

@@ -44,7 +44,7 @@ impl Admin<'_> {
             }
 
             if page.next == request.from {
-                return Err(ClientError::InvalidReply("the check of usage does not advance"));
+                return Err(ClientError::InvalidReply("the usage check is making no progress"));
             }
             request.from = page.next;
         }

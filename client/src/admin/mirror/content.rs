@@ -253,7 +253,7 @@ impl Walk<'_> {
             match self.target.set_replication(FileTarget::Path(path.clone()), None).await {
                 Ok(_) => {}
                 Err(error @ ClientError::Refused(Refusal::TooLarge)) => {
-                    tracing::warn!(name = %path.name, %error, "the copy has fewer replicas than its directory");
+                    tracing::warn!(name = %path.name, %error, "the copy has fewer replicas than its directory requires");
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -406,7 +406,7 @@ impl Walk<'_> {
             tracing::warn!(
                 name = %outcome.file.name,
                 %error,
-                "the bytes are mirrored, but the file could not be merged"
+                "the data was mirrored, but the file could not be merged"
             );
         }
         Ok(outcome.file)

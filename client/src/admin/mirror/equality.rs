@@ -161,7 +161,7 @@ async fn list_chunks(
             }
 
             if blob_offset == page_start {
-                return Err(ClientError::InvalidReply("a page of locations lacks a chunk"));
+                return Err(ClientError::InvalidReply("a page of locations is missing a chunk"));
             }
         }
     }

@@ -447,7 +447,7 @@ impl Mirrors {
         if let Some(goal) = self.open_goal(source).await? {
             let request = TakeMirrorSnapshot { directory: FileTarget::Inode(goal.root) };
             source.tree().ask_once(request, Subject::Cluster).await.map_err(MirrorError::Source)?;
-            tracing::info!(snapshot = %goal.id, "the mirror abandons a snapshot");
+            tracing::info!(snapshot = %goal.id, "the mirror is abandoning a snapshot");
         }
         Ok(())
     }

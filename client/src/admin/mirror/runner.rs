@@ -139,7 +139,7 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
                     // Log a repeated error only once.
                     let warning = Some(error.to_string());
                     if warning != last_warning {
-                        tracing::warn!(%error, "the mirror waits for its own cluster");
+                        tracing::warn!(%error, "the mirror is waiting for its own cluster");
                         last_warning = warning;
                     }
                     self.wait_idle().await;

@@ -72,11 +72,11 @@ pub enum MirrorDifference {
     Missing,
     #[error("not at the source")]
     Surplus,
-    #[error("other attributes")]
+    #[error("different attributes")]
     Attributes,
-    #[error("other hard links")]
+    #[error("different hard links")]
     Links,
-    #[error("other bytes")]
+    #[error("different contents")]
     Bytes,
 }
 

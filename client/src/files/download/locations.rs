@@ -173,7 +173,7 @@ impl Locations {
         for (group, expected) in page.groups.into_iter().zip(request.first.0..) {
             if group.group != GroupIndex(expected) {
                 return Err(ClientError::InvalidReply(
-                    "a page of locations has other groups than requested",
+                    "a page of locations does not match the requested groups",
                 ));
             }
             self.groups.push(group);

@@ -123,7 +123,7 @@ impl LeaseHolder {
             let reply = leader.ask(&StartLeases { mount: state.mount }, Subject::Cluster).await;
 
             let Ok(Some(id)) = reply else {
-                tracing::debug!(?reply, "the leader grants no read leases");
+                tracing::debug!(?reply, "the leader is not granting read leases");
                 state.enter(HolderPhase::Declined);
                 failures += 1;
                 sleep(START_BACKOFF.after(failures, state.world.entropy.number())).await;

@@ -90,7 +90,7 @@ impl Objects<'_> {
 
 /// Returns the object or part that a commit has stored.
 pub(super) fn stored_object(committed: Committed) -> Result<StoredObject, ClientError> {
-    committed.object.ok_or(ClientError::InvalidReply("a commit has stored no object"))
+    committed.object.ok_or(ClientError::InvalidReply("a commit did not store an object"))
 }
 
 /// A body that the upload borrows until its owner takes it back.

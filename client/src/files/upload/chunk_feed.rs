@@ -114,7 +114,8 @@ impl<'a> StoredChecksums<'a> {
         }
 
         let group = self.page.front().filter(|group| group.placement.group == index);
-        group
-            .ok_or(ClientError::InvalidReply("a page of an upload has other groups than requested"))
+        group.ok_or(ClientError::InvalidReply(
+            "a page of an upload does not match the requested groups",
+        ))
     }
 }

@@ -211,7 +211,7 @@ pub(super) async fn locate(
         .all(|(group, index)| group.placement.group == GroupIndex(index));
     if page.groups.is_empty() || page.groups.len() > limit as usize || !in_order {
         return Err(ClientError::InvalidReply(
-            "a page of an upload has other groups than requested",
+            "a page of an upload does not match the requested groups",
         ));
     }
     Ok(page.groups)

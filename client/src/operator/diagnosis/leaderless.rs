@@ -15,7 +15,8 @@ pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> 
     };
 
     if let Some(leader) = leadership.confirmed_leader(members) {
-        let message = format!("{} leads, but did not answer in time", NodeName::metadata(leader));
+        let message =
+            format!("{} is the leader, but did not respond in time", NodeName::metadata(leader));
         let advice = "try again, or check its load, its disk and the network";
         return Problem { cause: health::Problem::Unreachable, ..problem(message, advice) };
     }
@@ -30,14 +31,15 @@ pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> 
     if 2 * voters > total {
         return problem(
             format!(
-                "{responding} of {total} metadata nodes respond and should soon elect a leader"
+                "{responding} of {total} metadata nodes are responding and should soon elect a \
+                 leader"
             ),
             "try again",
         );
     }
 
     let too_few_votes =
-        format!("{voters} of {total} metadata nodes can vote, and a majority is needed");
+        format!("{voters} of {total} metadata nodes can vote, but a majority is needed");
     if let Some((node, fault)) =
         members.iter().find_map(|member| Some((member.node, member.fault?)))
     {
@@ -48,8 +50,9 @@ pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> 
     // vote yet.
     let wiped_nodes = if leadership.cluster.is_some() { responding - voters } else { 0 };
     if wiped_nodes == 0 {
-        let message =
-            format!("{responding} of {total} metadata nodes respond, and a majority is needed");
+        let message = format!(
+            "{responding} of {total} metadata nodes are responding, but a majority is needed"
+        );
         return problem(message, "start the others");
     }
 

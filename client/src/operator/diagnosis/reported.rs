@@ -23,7 +23,7 @@ use dfs_core::wire::metadata::{
 const NAMED_NODES_MAX: usize = 4;
 /// The advice for a cluster in which no metadata node responds.
 pub(super) const START_MEMBERS: &str =
-    "start the metadata nodes; if they run, check their addresses and the network";
+    "start the metadata nodes; if they are running, check their addresses and the network";
 /// The `dfs-cli` arguments that show how to recover the metadata.
 const RECOVER: &str = "meta recover --help";
 /// The `dfs-cli` arguments that replace the cluster's signing key.
@@ -71,42 +71,43 @@ fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, R
     match (fault, failure) {
         (MirrorFault::Unconfirmed, _) => (
             format!(
-                "{name} is read-only since a recovery, because the sites of its mirror may have \
-                 switched after the backup"
+                "{name} has been read-only since a recovery, because its mirror sites may have \
+                 switched roles after the backup"
             ),
             run(
-                "look at `dfs-cli mirror status` at both sites; if its role is right, confirm it",
+                "check `dfs-cli mirror status` at both sites; if its role is correct, confirm it",
                 "confirm",
             ),
         ),
         (MirrorFault::Differs, _) => (
             format!("the mirror of {name} differs from its source"),
             run(
-                "`dfs-cli mirror verify` names the files; report this bug, and repair the copy",
+                "`dfs-cli mirror verify` lists the files; report this bug, and repair the copy",
                 "resync",
             ),
         ),
-        (MirrorFault::Fails, Some(failure)) => {
-            (format!("the mirror of {name} fails: {}", failure.message), advise(&failure.advice))
-        }
+        (MirrorFault::Fails, Some(failure)) => (
+            format!("the mirror of {name} is failing: {}", failure.message),
+            advise(&failure.advice),
+        ),
         (MirrorFault::Late, _) if status.is_some() && target.is_none() => (
             format!(
-                "the mirror of {name} is late: {}",
+                "the mirror of {name} is lagging: {}",
                 status.map(late_copies).unwrap_or_default()
             ),
-            run("look at the other site; if it is gone for good, remove its user here", "status"),
+            run("check the other site; if it is permanently lost, remove its user here", "status"),
         ),
         (MirrorFault::Fails | MirrorFault::Late, _) => {
             let remedy = if target.is_some_and(|target| target.is_paused) {
                 run("it is paused; resume it", "resume")
             } else if activity.is_none() {
                 run(
-                    "no machine runs it; start the service on one that `dfs-cli mirror add` has \
-                     given the keys",
+                    "no machine is running it; start the service on a machine that received the \
+                     keys from `dfs-cli mirror add`",
                     "status",
                 )
             } else {
-                run("check its limit and the link to the source; see its progress", "status")
+                run("check its rate limit and the link to the source; see its progress", "status")
             };
 
             let lag = status.and_then(MirrorStatus::lag).unwrap_or_default();
@@ -139,26 +140,23 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         ),
         Reported::HistoryRefused(nodes) => (
             format!(
-                "{} another recovery of the metadata that outranks this one",
+                "{} of another metadata recovery that supersedes this one",
                 count(*nodes, "storage node knows", "storage nodes know")
             ),
             advise(
-                "start the metadata of that recovery, or recover again while the storage nodes \
-                 are running",
+                "start the metadata nodes from that recovery, or recover again while the storage \
+                 nodes are running",
             )
             .run(RECOVER),
         ),
         Reported::UnknownChunks(bytes) => (
-            format!("storage nodes keep {bytes} of files that a recovery has lost"),
-            advise("if you miss files, recover a newer backup; otherwise free the space")
+            format!("storage nodes still hold {bytes} of files that were lost in a recovery"),
+            advise("if files are missing, recover from a newer backup; otherwise free the space")
                 .run("meta discard-unknown"),
         ),
         Reported::CopiesUnchecked => (
-            "the leader has not finished its search for missing and misplaced copies".to_owned(),
-            advise(
-                "wait: it searches after each election, the death of a node, and a change of the \
-                 hosts",
-            ),
+            "the leader has not finished scanning for missing and misplaced copies".to_owned(),
+            advise("wait: it scans after each election, node failure and change of hosts"),
         ),
         Reported::ChunksUnavailable(chunks) => (
             format!("{at_least}{} cannot be read", count(*chunks, "chunk", "chunks")),
@@ -178,10 +176,10 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         }
         Reported::NoSpaceForBackup(nodes) => (
             format!(
-                "a backup of the metadata does not fit on {}, and freeing space needs one",
+                "a metadata backup does not fit on {}, and freeing space requires one",
                 storage_names(nodes, summary)
             ),
-            advise("make room on these disks"),
+            advise("free up space on these disks"),
         ),
         Reported::MetadataNodesDegraded(nodes) => degraded_members(*nodes, summary),
         Reported::MetadataNodesDiverged(nodes) => (
@@ -192,7 +190,7 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             ),
             advise(
                 "it is usually rebuilt from the leader within a minute; otherwise its log says \
-                 what it waits for",
+                 what it is waiting for",
             ),
         ),
         Reported::MetadataNodeFaulty(node, fault) => {
@@ -205,20 +203,20 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         Reported::GatewayOverloaded(name, limit) => overloaded_gateway(name, *limit),
         Reported::UploadsRefused(reason @ Refusal::DisksFullOfTrash { .. }) => {
             let remedy = free_space(summary);
-            let advice = format!("they continue by themselves; otherwise, {}", remedy.advice);
-            (format!("writes wait: {reason}"), Remedy { advice, ..remedy })
+            let advice = format!("they resume automatically; if they do not, {}", remedy.advice);
+            (format!("writes are waiting: {reason}"), Remedy { advice, ..remedy })
         }
         Reported::UploadsRefused(reason) => {
             (format!("uploads cannot be acknowledged: {reason}"), refused_uploads(reason, summary))
         }
         Reported::FewHosts(1) => (
-            "all storage nodes are on one host: files do not survive its loss".to_owned(),
+            "all storage nodes are on one host: files would not survive its loss".to_owned(),
             advise("for production, add storage nodes on other hosts"),
         ),
         Reported::FewHosts(hosts) => (
             format!(
-                "the storage nodes are on only {hosts} hosts, so the copies of an acknowledgement \
-                 share hosts"
+                "the storage nodes are on only {hosts} hosts, so the copies of an acknowledged \
+                 write share hosts"
             ),
             advise("add storage nodes on other hosts"),
         ),
@@ -227,34 +225,35 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         }
         Reported::IssuerExposed(node) => (
             format!(
-                "the removed {} knows the key with which the cluster signs certificates",
+                "the removed {} knows the cluster's certificate signing key",
                 NodeName::metadata(*node)
             ),
             advise("replace that key").run(ROTATE),
         ),
         Reported::IssuerLost => (
-            "a recovery has lost the key with which the cluster signs, so nobody can join or renew"
+            "the cluster's signing key was lost in a recovery, so nobody can join or renew a \
+             certificate"
                 .to_owned(),
-            advise("give it a new one").run(ROTATE),
+            advise("create a new signing key").run(ROTATE),
         ),
         Reported::RevocationsAwaited(nodes) => (
             format!(
-                "after the recovery, clients wait for the revocation lists of {}",
+                "after the recovery, clients are waiting for the revocation lists of {}",
                 storage_names(nodes, summary)
             ),
-            advise("start these nodes; if they are lost, name them with --without")
+            advise("start these nodes; if they are lost, list them with --without")
                 .run("certs admit"),
         ),
         Reported::KeysWaiting(keys) => (
             format!(
-                "the cluster refuses {} that it has not known since its recovery",
+                "the cluster is refusing {} that it no longer recognises after its recovery",
                 count(*keys, "key", "keys")
             ),
-            advise("admit or revoke each").run("certs admit"),
+            advise("admit or revoke each key").run("certs admit"),
         ),
         Reported::KeysUnknown(nodes) => (
             format!(
-                "a recovery has lost the record of {}, whose certificates are no longer renewed",
+                "a recovery lost the record of {}, whose certificates are no longer renewed",
                 storage_names(nodes, summary)
             ),
             advise("use the recovery key on each of these machines")
@@ -262,27 +261,30 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         ),
         Reported::WriteDomainsLowered(domains) => (
             format!(
-                "write_domains_max is {domains}: the loss of {} can lose acknowledged files",
+                "write_domains_max is {domains}: acknowledged files may not survive the loss of {}",
                 count(*domains, "host", "hosts")
             ),
             advise("raise the setting when enough hosts are back")
                 .run(format!("settings set write_domains_max={}", write_quorum(REPLICATION_MAX))),
         ),
-        Reported::NoLeader => {
-            ("the metadata nodes have no leader".to_owned(), advise("start those that are down"))
+        Reported::NoLeader => (
+            "the metadata nodes have no leader".to_owned(),
+            advise("start the nodes that are down"),
+        ),
+        Reported::Unreachable => {
+            ("no metadata node is responding".to_owned(), advise(START_MEMBERS))
         }
-        Reported::Unreachable => ("no metadata node responds".to_owned(), advise(START_MEMBERS)),
         Reported::CertificateExpires(node, expires) => (
             format!("the certificate of {node} is valid only until {}", rfc3339(*expires)),
-            advise("renew the certificates; running nodes load them by themselves")
+            advise("renew the certificates; running nodes load them automatically")
                 .run("certs renew --help"),
         ),
         Reported::KeysExpire(keys) | Reported::IdleKeys(keys) => {
             (key_expiry_message(keys), advise(key_expiry_advice(keys)).run("certs list"))
         }
         Reported::AuthorityExpires(expires) => (
-            format!("the certificate of the authority is valid only until {}", rfc3339(*expires)),
-            advise("create a new authority, issue all certificates again and restart all nodes")
+            format!("the authority's certificate is valid only until {}", rfc3339(*expires)),
+            advise("create a new authority, reissue all certificates and restart all nodes")
                 .run("certs ca --help"),
         ),
         Reported::ChunksOnOneHost(chunks) => {
@@ -290,42 +292,46 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         }
         Reported::MajorityOnOneHost(host) => (
             format!(
-                "the cluster stops without the host {host}, because the metadata nodes elsewhere \
-                 are no majority"
+                "the cluster would stop without the host {host}, because the remaining metadata \
+                 nodes are not a majority"
             ),
-            advise("add a metadata node on another host, and then remove one of this host")
+            advise("add a metadata node on another host, and then remove one from this host")
                 .run("meta --help"),
         ),
         Reported::ChunksNeedOneDomain(exposure) => exposed_chunks(*exposure, summary),
         Reported::MajorityInOneDomain(kind, name) => (
             format!(
-                "the cluster stops without the {} \"{name}\", because the metadata nodes elsewhere \
-                 are no majority",
+                "the cluster would stop without the {} \"{name}\", because the remaining metadata \
+                 nodes are not a majority",
                 kind.word()
             ),
             advise("add a metadata node elsewhere, and then remove one there").run("meta --help"),
         ),
         Reported::StorageNodesUnchecked(nodes) => (
             format!("the copies on {} are not confirmed yet", storage_names(nodes, summary)),
-            advise("wait, and stop no other node: each node checks its disk after it starts"),
+            advise(
+                "wait, and do not stop any other node: each node checks its disk after it starts",
+            ),
         ),
         Reported::NoRecentBackup => no_recent_backup(summary),
         Reported::MetadataDisksFull(nodes) => (
             format!("the disk of {} is nearly full", metadata_names(nodes)),
             advise(
-                "make room there: uploads need a majority of metadata nodes with room, and a node \
-                 ends when its disk is full",
+                "free up space there: uploads need free space on a majority of metadata nodes, \
+                 and a node exits when its disk is full",
             ),
         ),
         Reported::MetadataDisksLow(nodes) => (
             format!("the metadata is outgrowing the disk of {}", metadata_names(nodes)),
-            advise("free space there, or enlarge the disk, before the metadata grows by a fifth"),
+            advise(
+                "free up space there, or enlarge the disk, before the metadata grows by a fifth",
+            ),
         ),
         Reported::StorageDisksFull(nodes) => {
             (format!("the disk of {} is full", storage_names(nodes, summary)), free_space(summary))
         }
         Reported::MetadataNodesBehind(nodes) => (
-            format!("the log of {} is far behind that of the leader", metadata_names(nodes)),
+            format!("the log of {} is far behind the leader's", metadata_names(nodes)),
             advise("check its disk and its network; see the progress").run("nodes"),
         ),
         Reported::DrainStuck(reason) => {
@@ -333,34 +339,37 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         }
         Reported::RepairIndexIncomplete(groups) => (
             format!(
-                "an index of the metadata lacks {}, so missing copies are found late",
+                "a metadata index is missing {}, so lost copies are detected late",
                 count(*groups, "group of chunks", "groups of chunks")
             ),
-            advise("this is a bug: keep the log of the metadata leader, and report it"),
+            advise("this is a bug: keep the metadata leader's log, and report it"),
         ),
         Reported::RevocationsFull => (
             "the revocation list is full, so no key can be revoked and no user removed".to_owned(),
-            advise("create a new authority, and issue all certificates again")
-                .run("certs ca --help"),
+            advise("create a new authority, and reissue all certificates").run("certs ca --help"),
         ),
         Reported::SessionsNearlyFull(sessions) => (
-            format!("{sessions} of {SESSIONS_MAX} sessions are in use, so mounts may get no locks"),
+            format!(
+                "{sessions} of {SESSIONS_MAX} sessions are in use, so mounts may be unable to \
+                 take locks"
+            ),
             advise("end the sessions that are not needed; list them").run("locks"),
         ),
         Reported::AccessSecretLost => (
-            "a recovery has lost the secret behind S3 access keys, so they are refused".to_owned(),
+            "the secret behind S3 access keys was lost in a recovery, so the keys are refused"
+                .to_owned(),
             advise("revoke the keys and create new ones, or import the exported secret")
                 .run("s3 secret import s3.secret"),
         ),
         Reported::FewMetadataNodes(nodes) => (
             format!(
-                "the cluster has only {}, and stops without any of them",
+                "the cluster has only {}, so a single failure stops it",
                 count(*nodes, "metadata node", "metadata nodes")
             ),
             advise(format!("for production, run {MACHINES_MIN} metadata nodes on different hosts")),
         ),
         Reported::SingleCopies => (
-            "files with a single copy are lost with its disk".to_owned(),
+            "files with a single copy are lost if that disk fails".to_owned(),
             advise("if that is not intended, give them more copies").run("replication --help"),
         ),
         Reported::SpaceLow => (
@@ -369,7 +378,8 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         ),
         Reported::NoSpaceForRepair(kind, shortfall) => (
             format!(
-                "if a {} fails, the others lack {shortfall} of space to repair all its data",
+                "if a {} fails, the others will be {shortfall} short of the space to repair all \
+                 its data",
                 kind.word()
             ),
             advise("add disks or a host; see how full the disks are").run("nodes"),
@@ -382,8 +392,8 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         Reported::SnapshotsLate(roots) => (
             format!("{} missed a snapshot", count(*roots, "schedule has", "schedules have")),
             advise(
-                "check the clock of the leader, and release held snapshots if there are too many; \
-                 list them",
+                "check the leader's clock, and release held snapshots if there are too many; list \
+                 them",
             )
             .run("snapshot list"),
         ),
@@ -394,11 +404,11 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         Reported::WastefulFiles(quotas, files) => {
             let names = files.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             let worst =
-                if names.is_empty() { String::new() } else { format!("; the worst: {names}") };
+                if names.is_empty() { String::new() } else { format!("; most affected: {names}") };
             let quotas = count(*quotas, "quota", "quotas");
             (
                 format!(
-                    "edited files keep so many unused bytes that writes below {quotas} may \
+                    "edited files hold so much unused data that writes under {quotas} may \
                      fail{worst}"
                 ),
                 advise(
@@ -410,7 +420,7 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         }
         Reported::StorageNodesDraining(nodes) => (
             format!(
-                "the drain of {} is in progress, or the removal after it is missing",
+                "the drain of {} is in progress, or has not been followed by a removal",
                 storage_names(nodes, summary)
             ),
             advise_on_first(
@@ -432,7 +442,7 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         ),
         Reported::StorageDiskErrors(nodes) => (
             format!(
-                "the disk of {} has returned errors or wrong bytes",
+                "the disk of {} has returned errors or corrupt data",
                 storage_names(nodes, summary)
             ),
             advise_on_first(
@@ -444,23 +454,23 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         ),
         Reported::ParityDisputed(nodes) => (
             format!(
-                "{} computed different bytes for the same stripe in the last day; none of them \
+                "{} computed different results for the same stripe in the last day; none of them \
                  were stored",
                 storage_names(nodes, summary)
             ),
-            advise("test the memory of these hosts; if one is named again and again, drain it")
+            advise("test the memory of these hosts; if one is reported repeatedly, drain it")
                 .run("drain --help"),
         ),
         Reported::CodingHeldBack(obstacle) => (
-            format!("erasure coding converts no data: {obstacle}"),
-            advise("see what waits").run("erasure status"),
+            format!("erasure coding is not converting any data: {obstacle}"),
+            advise("see what is pending").run("erasure status"),
         ),
         Reported::UpgradeNotFinalized(level) => (
             format!(
-                "the cluster has format level {}, and the build of its leader supports {level}",
+                "the cluster is at format level {}, but its leader's build supports {level}",
                 summary.level
             ),
-            advise("finalize the upgrade when all nodes have the new release; see which do")
+            advise("finalize the upgrade when all nodes run the new release; see which do")
                 .run("upgrade status"),
         ),
     }
@@ -505,9 +515,9 @@ fn overloaded_gateway(name: &str, limit: GatewayLimit) -> (String, Remedy) {
     let advice = match limit {
         GatewayLimit::Memory => "raise its `memory_bytes`, or add a gateway",
         GatewayLimit::Requests => "raise its `max_connections`, or add a gateway",
-        GatewayLimit::SignedChunks => "let them use HTTPS without signed chunks, or add a gateway",
-        GatewayLimit::Unsigned => "limit their rate in a proxy, or add a gateway",
-        GatewayLimit::Leader => "let them send fewer requests at once",
+        GatewayLimit::SignedChunks => "have them use HTTPS without signed chunks, or add a gateway",
+        GatewayLimit::Unsigned => "limit their request rate with a proxy, or add a gateway",
+        GatewayLimit::Leader => "have them send fewer concurrent requests",
     };
 
     (
@@ -520,19 +530,19 @@ fn overloaded_gateway(name: &str, limit: GatewayLimit) -> (String, Remedy) {
 fn no_recent_backup(summary: &ClusterSummary) -> (String, Remedy) {
     let message = match summary.backup_age_ms {
         Some(_) if summary.backups > 0 => {
-            "too few hosts or disks have a recent backup of the metadata, so no space is freed"
-                .to_owned()
+            "too few hosts or disks have a recent metadata backup, so no space is freed".to_owned()
         }
         Some(age_ms) => format!(
-            "the latest backup of the metadata is {} old, and freeing space needs a newer one",
+            "the latest metadata backup is {} old, and freeing space requires a newer one",
             rough_time(age_ms)
         ),
-        None => "no storage node reports a backup of the metadata, and freeing space needs one"
-            .to_owned(),
+        None => {
+            "no storage node reports a metadata backup, and freeing space requires one".to_owned()
+        }
     };
 
-    let advice = "if this lasts, read the logs of the storage nodes, and check `backups` in their \
-                  data directories; save one yourself";
+    let advice = "if this persists, read the storage nodes' logs, and check `backups` in their data \
+         directories; take a backup manually";
     (message, advise(advice).run("meta backup metadata.backup"))
 }
 
@@ -544,8 +554,8 @@ fn host_down(HostOutage { host, disks, members, repair_in }: &HostOutage) -> (St
         format!(" and {}", metadata_names(members))
     };
     let repair = match repair_in {
-        Some(delay) => format!("repair waits for it for another {}", span(*delay)),
-        None => "repair replaces its copies where there is room".to_owned(),
+        Some(delay) => format!("repair will wait for it for another {}", span(*delay)),
+        None => "repair replaces its copies where there is free space".to_owned(),
     };
 
     (
@@ -554,8 +564,8 @@ fn host_down(HostOutage { host, disks, members, repair_in }: &HostOutage) -> (St
             count(*disks, "disk", "disks")
         ),
         advise(
-            "start it or its service, and stop no other host; if it will not return, see how to \
-             remove it",
+            "start it or its service, and do not stop any other host; if it will not return, see \
+             how to remove it",
         )
         .run("nodes remove --help"),
     )
@@ -579,7 +589,7 @@ fn free_space(summary: &ClusterSummary) -> Remedy {
     // Mention deleted data whose space cannot be freed yet, and why.
     let pending = match (summary.pending_deletion_bytes, summary.freeing_waits) {
         (bytes @ 1.., Some(wait)) => {
-            format!("freeing {} waits for {wait}; for more, ", ByteCount(bytes))
+            format!("freeing {} is waiting for {wait}; for more space, ", ByteCount(bytes))
         }
         (0, _) | (_, None) => String::new(),
     };
@@ -587,12 +597,12 @@ fn free_space(summary: &ClusterSummary) -> Remedy {
     // Point to the snapshots or the trash, whichever uses more space.
     if *summary.snapshot_bytes > summary.restorable_bytes {
         let size = ByteCount(*summary.snapshot_bytes);
-        advise(format!("{pending}{add_disk}, or delete snapshots, which keep {size}; list them"))
+        advise(format!("{pending}{add_disk}, or delete snapshots, which hold {size}; list them"))
             .run("snapshot list")
     } else if summary.restorable_bytes > 0 {
         let size = ByteCount(summary.restorable_bytes);
         advise(format!(
-            "{pending}{add_disk}, or `dfs-cli purge` deleted files, which take {size}; list them"
+            "{pending}{add_disk}, or `dfs-cli purge` deleted files, which take up {size}; list them"
         ))
         .run("list --deleted")
     } else {
@@ -608,11 +618,12 @@ fn free_space(summary: &ClusterSummary) -> Remedy {
 fn refused_uploads(reason: &Refusal, summary: &ClusterSummary) -> Remedy {
     match reason {
         Refusal::MetadataFull => advise(
-            "make room on the disks of the metadata nodes, and start those that are down; reads \
-             and deletes still work",
+            "free up space on the metadata nodes' disks, and start any that are down; reads and \
+             deletes still work",
         ),
         Refusal::QuotaExceeded(_) => {
-            advise("raise the quota of the root, or delete files; list the quotas").run("quota")
+            advise("raise the root directory's quota, or delete files; list the quotas")
+                .run("quota")
         }
         Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. } => free_space(summary),
         _ => advise("start the storage nodes that are down, or add nodes; see their state")
@@ -668,9 +679,14 @@ fn incomplete(metadata_nodes: u64, storage_hosts: u64) -> (String, Remedy) {
     let (role, uses) =
         if missing_nodes > 0 { ("metadata", missing_nodes) } else { ("storage", missing_hosts) };
     (
-        format!("to work without any one machine, the cluster needs {}", needs.join(" and ")),
-        advise("run `dfs-cli join INVITATION --data DIR` on each new machine; make the invitation")
-            .run(format!("invite {role} --uses {uses}")),
+        format!(
+            "to survive the loss of any one machine, the cluster needs {}",
+            needs.join(" and ")
+        ),
+        advise(
+            "run `dfs-cli join INVITATION --data DIR` on each new machine; create the invitation",
+        )
+        .run(format!("invite {role} --uses {uses}")),
     )
 }
 
@@ -695,18 +711,19 @@ fn missing_copies(summary: &ClusterSummary) -> Remedy {
     if summary.has(ProblemKind::StorageDisksFull) && all_nodes_alive && needs_space {
         let remedy = free_space(summary);
         return Remedy {
-            advice: format!("disks are full, and repair needs room: {}", remedy.advice),
+            advice: format!("disks are full, and repair needs free space: {}", remedy.advice),
             ..remedy
         };
     }
 
     let advice = match reason {
-        None => "wait for repair, and stop no other node".to_owned(),
+        None => "wait for repair, and do not stop any other node".to_owned(),
         Some(WaitReason::Maintenance) => {
             "start the node that is in maintenance, or end its maintenance".to_owned()
         }
         Some(WaitReason::HostAway) => {
-            "repair waits for a host that is expected back; stop no other host".to_owned()
+            "repair is waiting for a host that is expected back; do not stop any other host"
+                .to_owned()
         }
         Some(reason @ WaitReason::NoSource) => format!("{reason}: start them"),
         Some(reason) => format!("{reason}: start the storage nodes that are down, or add one"),
@@ -726,11 +743,13 @@ fn degraded_members(nodes: u64, summary: &ClusterSummary) -> (String, Remedy) {
 
     let remedy = match summary.degraded_members().find(|node| !node.responds()) {
         Some(node) => advise(format!(
-            "start {}, and stop no other metadata node",
+            "start {}, and do not stop any other metadata node",
             NodeName::metadata(node.address.node)
         )),
-        None => advise("stop no other metadata node until all have caught up; see their progress")
-            .run("nodes"),
+        None => advise(
+            "do not stop any other metadata node until all have caught up; see their progress",
+        )
+        .run("nodes"),
     };
     (message, remedy)
 }
@@ -739,20 +758,22 @@ fn degraded_members(nodes: u64, summary: &ClusterSummary) -> (String, Remedy) {
 fn faulty_member(node: NodeName, fault: MemberFault) -> (String, Remedy) {
     match fault {
         MemberFault::DiskHangs => (
-            format!("{node} cannot store log entries: its disk hangs"),
-            advise("check or replace its disk, and stop no other metadata node"),
+            format!("{node} cannot store log entries: its disk is hanging"),
+            advise("check or replace its disk, and do not stop any other metadata node"),
         ),
-        MemberFault::Stalled => {
-            (format!("{node} responds, but stores no log entries"), advise("read its log"))
-        }
+        MemberFault::Stalled => (
+            format!("{node} is responding, but is not storing log entries"),
+            advise("read its log"),
+        ),
         MemberFault::HasLostEntries => (
             format!(
-                "{node} has committed changes that the leader lacks, and may have their only copy"
+                "{node} has committed changes that the leader does not have, and may hold the \
+                 only copy of them"
             ),
             advise("keep its data directory, and recover the metadata").run(RECOVER),
         ),
         MemberFault::RunsTwice(address) => (
-            format!("{node} runs twice"),
+            format!("{node} is running twice"),
             advise(format!("stop the process at {address}, which has no vote")),
         ),
     }
@@ -799,9 +820,9 @@ impl StorageFault {
             Health::Dead => ("is dead", "start it again, or remove it if it will not return"),
             Health::Suspect => ("is silent", "start it if it is down; otherwise check its network"),
             _ if node.unreachable.is_some() => {
-                ("is unreachable for other nodes", "check its network and firewall")
+                ("is unreachable from other nodes", "check its network and firewall")
             }
-            _ => ("is read-only", "its disk has failed or hangs: check or replace it"),
+            _ => ("is read-only", "its disk has failed or is hanging: check or replace it"),
         };
         StorageFault { state, advice }
     }
@@ -853,8 +874,7 @@ fn key_expiry_advice(keys: &ExpiringKeys) -> &'static str {
         }
         (false, true) => "invite its owner again, or revoke it if it is obsolete",
         (true, false) => {
-            "start or upgrade the machine that has this key of a mirror, or revoke it if it is \
-             obsolete"
+            "start or upgrade the machine that has this mirror key, or revoke it if it is obsolete"
         }
         (true, true) => "run `mirror allow` and `mirror add` again, or revoke it if it is obsolete",
     }

@@ -18,7 +18,7 @@ use dfs_transport::peers::UnreachableReason::{OwnCertificate, PeerCertificate};
 pub const NEW_INVITATION: &str = "ask an administrator for a new one: dfs-cli invite --help";
 /// The advice for clock skew between machines.
 pub const SET_CLOCK: &str =
-    "set the clock that is wrong, and keep it right: timedatectl set-ntp true";
+    "correct the clock that is wrong and keep it in sync: timedatectl set-ntp true";
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
@@ -46,8 +46,8 @@ impl From<ClientError> for Failure {
 /// Returns the advice for a name that does not exist.
 pub fn where_to_look(name: &[u8]) -> &'static str {
     if name.contains(&b'*') {
-        "names in the cluster take no wildcards; use a directory with -r, or --prefix for `ls` and \
-         `rm`"
+        "names in the cluster do not support wildcards; use a directory with -r, or --prefix for \
+         `ls` and `rm`"
     } else {
         "see `dfs-cli ls` for the names that exist"
     }
@@ -80,11 +80,11 @@ fn hint(error: &ClientError) -> Option<String> {
             "see `dfs-cli users list`, or add it with `dfs-cli users add`"
         }
         ClientError::Refused(Refusal::UserExists { .. }) => {
-            "`dfs-cli users issue` makes another client file for it"
+            "`dfs-cli users issue` creates another client file for that user"
         }
         ClientError::Refused(Refusal::UserRemoved { .. }) => "choose another name",
         ClientError::Refused(Refusal::TooManyGrants) => {
-            "put the users into a group, and grant the rights to that"
+            "add the users to a group and grant access to the group"
         }
         ClientError::ClusterFile(ClusterFileError::Missing { .. }) => {
             "start one with `dfs-cli cluster up` or `dfs-cli init`, use one with `dfs-cli join`, \
@@ -106,7 +106,7 @@ fn hint(error: &ClientError) -> Option<String> {
              certs admin`, and a user a new invitation; see `dfs-cli certs renew --help`"
         }
         ClientError::Unreachable { .. } => {
-            "check that the cluster is running and that the addresses are right"
+            "check that the cluster is running and that the addresses are correct"
         }
         ClientError::Unavailable { .. } => {
             "a majority of the metadata nodes must be running: see `dfs-cli status`"
@@ -126,26 +126,29 @@ fn hint(error: &ClientError) -> Option<String> {
             "rename that directory and try again, or restore to another name with --to"
         }
         ClientError::Replaced { .. } => {
-            "run the same command again to replace what the file has now"
+            "run the same command again to replace the file's current contents"
         }
-        ClientError::TooFewNodes { .. } => "see `dfs-cli nodes` and start those that are missing",
+        ClientError::TooFewNodes { .. } => {
+            "see `dfs-cli nodes` and start any nodes that are missing"
+        }
         ClientError::Refused(Refusal::DisksFull { .. }) => {
             "delete files and `dfs-cli purge` them, or add a storage node; `dfs-cli df` shows the \
              space"
         }
         ClientError::Refused(Refusal::DisksFullOfTrash { .. }) => {
-            "try again later, or add a disk; `dfs-cli status` shows what the space waits for"
+            "try again later, or add a disk; `dfs-cli status` shows why the space has not been \
+             freed yet"
         }
         ClientError::Refused(Refusal::DisksFullWithSnapshots { .. }) => {
             "add a disk, delete files and `dfs-cli purge` them, or delete snapshots; see `dfs-cli \
              snapshot list`"
         }
         ClientError::TooFewDomains(_) => {
-            "see `dfs-cli nodes` and start those that are missing, or accept the risk with the \
-             setting write_domains_max"
+            "see `dfs-cli nodes` and start any nodes that are missing, or accept the risk with \
+             the write_domains_max setting"
         }
         ClientError::Refused(Refusal::DomainNeeded(_)) => {
-            "add a storage node there first, or accept the risk with the setting write_domains_max"
+            "add a storage node there first, or accept the risk with the write_domains_max setting"
         }
         ClientError::UploadGone { .. } => "if no other run is active, run the same command again",
         ClientError::NodeIndispensable { risk: MaintenanceRisk::Unchecked(_), .. } => {
@@ -154,53 +157,55 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::NodeIndispensable { .. } => {
             "bring other nodes back first (see `dfs-cli nodes`), or accept the outage with --force"
         }
-        ClientError::InvalidReply(_) => "client and cluster may have incompatible versions",
+        ClientError::InvalidReply(_) => "the client and the cluster may have incompatible versions",
         ClientError::RangeBeyondEnd(_) => "see `dfs-cli stat` for the size of the file",
         ClientError::TooManyChunks => "choose a larger --chunk-size",
         ClientError::ChunkUnwritable { .. } | ClientError::ChunkUnreadable { .. } => {
             "see `dfs-cli nodes` for the state of the storage nodes"
         }
         ClientError::SourceChanged { .. } | ClientError::SourceSize { .. } => {
-            "upload it again when nothing writes to it"
+            "upload it again when nothing is writing to it"
         }
         ClientError::Refused(Refusal::UnknownNode) => "`dfs-cli nodes` lists all nodes",
         ClientError::Refused(Refusal::NodeNeeded { .. }) => {
-            "add a storage node first, or lower the setting replication"
+            "add a storage node first, or lower the replication setting"
         }
         ClientError::Refused(Refusal::NotPermitted) => {
-            "use a client certificate; changing settings, nodes and users needs one with the role \
-             admin"
+            "use a client certificate; changing settings, nodes and users needs one with the \
+             admin role"
         }
         ClientError::Refused(Refusal::RecoveryNeeded) => {
             "keep all data directories, and see `dfs-cli meta recover --help`"
         }
         ClientError::QuotaExceeded(excess) if excess.reserved > 0 => {
-            "`dfs-cli list --all` shows unfinished uploads, and `dfs-cli abort` gives them up; or \
+            "`dfs-cli list --all` shows unfinished uploads, and `dfs-cli abort` cancels them; or \
              delete files"
         }
         ClientError::QuotaExceeded(_) => {
-            "delete files (`dfs-cli du` shows where they are), or have it raised with `dfs-cli \
-             quota`"
+            "delete files (`dfs-cli du` shows where they are), or have the quota raised with \
+             `dfs-cli quota`"
         }
         ClientError::Refused(Refusal::TrashFull) => {
             "close deleted files in mounts, and try again in a few minutes"
         }
         ClientError::Refused(Refusal::TooManyUploads) => {
-            "`dfs-cli list --all` shows them, and `dfs-cli abort` gives them up"
+            "`dfs-cli list --all` shows them, and `dfs-cli abort` cancels them"
         }
         ClientError::Refused(Refusal::CrossesMark) => {
             "choose a name on the same side of that boundary, or make a copy with `dfs-cli cp`"
         }
         ClientError::Refused(Refusal::RevocationsAwaited { .. }) => {
-            "start them; if they are lost, the administrator of the recovery runs `dfs-cli certs \
-             admit --without NODE`"
+            "start them; if they are lost, the administrator who ran the recovery can run \
+             `dfs-cli certs admit --without NODE`"
         }
         ClientError::Refused(Refusal::Revoked) => "ask an admin for a new client file",
         ClientError::Refused(Refusal::TooManyRevocations) => {
-            "create a new authority, and issue all certificates again"
+            "create a new authority, and reissue all certificates"
         }
         ClientError::Refused(Refusal::Overloaded) => "try again later",
-        ClientError::Refused(Refusal::MetadataFull) => "free space on their disks, or delete files",
+        ClientError::Refused(Refusal::MetadataFull) => {
+            "free up space on their disks, or delete files"
+        }
         ClientError::Refused(Refusal::NodeSilent) => {
             "start it (without the service: with --join), and check its address and certificate"
         }
@@ -208,17 +213,17 @@ fn hint(error: &ClientError) -> Option<String> {
             "start the other metadata nodes first"
         }
         ClientError::Refused(Refusal::OutcomeUnknown) => {
-            "the command was suspended or idle for too long; look at the current state before you \
+            "the command was suspended or idle for too long; check the current state before you \
              run it again"
         }
         ClientError::Refused(Refusal::CopiesPending { .. }) => {
-            "`dfs-cli status` shows what repair waits for"
+            "`dfs-cli status` shows what repair is waiting for"
         }
         ClientError::Refused(Refusal::CopiesLost | Refusal::CopiesConfined) => {
             "run the same command again; only the lost chunks are sent again"
         }
         ClientError::Refused(refusal) if matches!(refusal.cause(), RefusalCause::Cluster(_)) => {
-            "if this lasts, `dfs-cli status` shows what is wrong with the cluster"
+            "if this persists, `dfs-cli status` shows what is wrong with the cluster"
         }
         _ => return None,
     };
@@ -230,7 +235,7 @@ fn hint(error: &ClientError) -> Option<String> {
 fn mirror_hint(refusal: &MirrorRefusal) -> Option<&'static str> {
     Some(match refusal {
         MirrorRefusal::ReadOnly => {
-            "write at the other site; an administrator sees which with `dfs-cli mirror status`"
+            "write to the other site; an administrator can look it up with `dfs-cli mirror status`"
         }
         MirrorRefusal::NotSource | MirrorRefusal::NotTarget | MirrorRefusal::IsTarget => {
             "see `dfs-cli mirror status`"
@@ -242,13 +247,13 @@ fn mirror_hint(refusal: &MirrorRefusal) -> Option<&'static str> {
         }
         MirrorRefusal::NeedsForce => "see `dfs-cli mirror promote --help`",
         MirrorRefusal::NotEmpty | MirrorRefusal::Diverged => {
-            "--keep NAME saves its present state as a held snapshot, and goes on"
+            "--keep NAME saves its current state as a held snapshot and continues"
         }
         MirrorRefusal::TooManyUsers => {
-            "remove the user of a site that is gone: dfs-cli users remove NAME"
+            "remove the user of a site that no longer exists: dfs-cli users remove NAME"
         }
         MirrorRefusal::TooManySnapshots => {
-            "release those that are held; see `dfs-cli snapshot list`"
+            "release the held snapshots; see `dfs-cli snapshot list`"
         }
         MirrorRefusal::NestedRoot => {
             "see `dfs-cli snapshot list`; existing snapshots can stay after `dfs-cli upgrade finalize`"
@@ -270,13 +275,13 @@ fn bucket_hint(refusal: &BucketRefusal) -> Option<String> {
         BucketRefusal::RemovedBucketsFull => "an administrator can run: dfs-cli purge -r BUCKET",
         BucketRefusal::NoSuchBucket => "see `dfs-cli s3 bucket list`",
         BucketRefusal::NameTaken => {
-            "choose another name; `dfs-cli s3 bucket adopt` makes a directory a bucket"
+            "choose another name; `dfs-cli s3 bucket adopt` turns a directory into a bucket"
         }
         BucketRefusal::NotEmpty => {
             "delete its objects and versions first, or keep its files with --keep-files"
         }
         BucketRefusal::IsBucket => {
-            "`dfs-cli s3 bucket remove --keep-files` makes it an ordinary directory"
+            "`dfs-cli s3 bucket remove --keep-files` turns it into an ordinary directory"
         }
         BucketRefusal::NoSuchAccessKey
         | BucketRefusal::AccessKeyExists
@@ -294,13 +299,15 @@ fn join_hint(refusal: &JoinRefusal) -> Option<&'static str> {
         | JoinRefusal::Expired
         | JoinRefusal::UsedUp
         | JoinRefusal::Revoked => NEW_INVITATION,
-        JoinRefusal::OtherRole => "disks need an invitation for storage or metadata",
+        JoinRefusal::OtherRole => "adding disks requires a storage or metadata invitation",
         JoinRefusal::ClockDiffers(_) => SET_CLOCK,
         JoinRefusal::NoIssuer => {
             "use `dfs-cli certs issue` and `dfs-cli users add`; `dfs-cli init` creates a cluster \
              with invitations"
         }
-        JoinRefusal::TooManyInvitations => "wait until some expire, and give one several --uses",
+        JoinRefusal::TooManyInvitations => {
+            "wait until some expire, and use --uses to share one invitation"
+        }
         JoinRefusal::UnknownHost => {
             "`dfs-cli certs list` shows the hosts; after a recovery, run `dfs-cli certs renew \
              --recovery-key FILE` on the machine"
@@ -329,7 +336,7 @@ pub fn of_directory(error: ClientError, name: &FileName) -> Failure {
         .hint("choose another name"),
         ClientError::Refused(refusal @ Refusal::DirectoryNotEmpty) => {
             Failure::new(FailureKind::Refused, format_args!("cannot remove {name}: {refusal}"))
-                .hint(format_args!("delete it with everything in it: delete -r {name}/"))
+                .hint(format_args!("delete it and everything in it: delete -r {name}/"))
         }
         other => other.into(),
     }
@@ -339,7 +346,8 @@ pub fn of_directory(error: ClientError, name: &FileName) -> Failure {
 pub fn of_upload(error: ClientError, name: &FileName) -> Failure {
     match error {
         ClientError::Refused(Refusal::NameConflict) => {
-            let message = format!("cannot create {name}: it is a directory, or it is below a file");
+            let message =
+                format!("cannot create {name}: it is a directory, or one of its parents is a file");
             Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
         }
         other => other.into(),

@@ -17,7 +17,7 @@ pub fn of_crossing(from: &FileName, boundary: &CrossedBoundary) -> Failure {
     };
     let property = match boundary.kind {
         BoundaryKind::Snapshots => "has snapshots",
-        BoundaryKind::Mirror => "has the snapshots of a mirror",
+        BoundaryKind::Mirror => "has a mirror's snapshots",
         BoundaryKind::Bucket => "is a bucket",
         BoundaryKind::Quota => "has a quota",
         BoundaryKind::Grants => "has grants",

@@ -54,11 +54,11 @@ impl From<MirrorError> for Failure {
             MirrorError::NoCommonSnapshot | MirrorError::Differs => refused(RESYNC),
             MirrorError::ReservedName => refused("rename it at the source"),
             MirrorError::OtherSource => refused(
-                "to follow a source that was made again, run `dfs-cli mirror resync DIRECTORY \
+                "to follow a source that was recreated, run `dfs-cli mirror resync DIRECTORY \
                  --from INVITATION`",
             ),
             MirrorError::NotDemoted => refused(
-                "run `dfs-cli mirror demote` there first; if it is lost for good, use --force",
+                "run `dfs-cli mirror demote` there first; if it is permanently lost, use --force",
             ),
             MirrorError::HasVersions => {
                 refused("use --current-only to copy only the current objects")
@@ -75,21 +75,20 @@ impl From<MirrorError> for Failure {
 fn source_hint(error: &ClientError) -> &'static str {
     match (error, error.kind()) {
         (ClientError::Refused(Refusal::Mirror(MirrorRefusal::Unconfirmed)), _) => {
-            "run `dfs-cli mirror confirm` at the source, if the sites have not switched"
+            "run `dfs-cli mirror confirm` at the source, if the sites have not switched roles"
         }
         (ClientError::Refused(Refusal::Mirror(MirrorRefusal::TooManySnapshots)), _) => {
-            "release the held snapshots of the mirror at the source; see `dfs-cli snapshot list` \
-             there"
+            "release the mirror's held snapshots at the source; see `dfs-cli snapshot list` there"
         }
         (ClientError::Refused(Refusal::Mirror(_)), _)
         | (_, ErrorKind::Denied | ErrorKind::NotFound | ErrorKind::Local) => NEW_KEY,
         (_, ErrorKind::Unavailable) => {
-            "check the source, and that UDP reaches all its nodes; if it is lost for good, see \
+            "check the source, and that UDP reaches all its nodes; if it is permanently lost, see \
              `dfs-cli mirror promote --help`"
         }
         (ClientError::ChunkUnreadable { .. }, _) => {
             "see `dfs-cli status` at the source; the mirror continues once the file is readable, \
-             replaced or gone there"
+             replaced or deleted there"
         }
         _ => "see `dfs-cli status` at the source",
     }
@@ -100,7 +99,7 @@ pub fn of_mirror(error: MirrorError) -> MirrorFailure {
     let Failure { message, hint, .. } = error.into();
     MirrorFailure {
         message,
-        advice: hint.unwrap_or_else(|| "the mirror tries again by itself".to_owned()),
+        advice: hint.unwrap_or_else(|| "the mirror retries automatically".to_owned()),
     }
 }
 

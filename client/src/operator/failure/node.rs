@@ -12,7 +12,7 @@ impl From<NodeLookupError> for Failure {
             NodeLookupError::Request(cause) => return cause.into(),
             NodeLookupError::NoSuchNode(_) => "`dfs-cli nodes` lists all nodes",
             NodeLookupError::NoSuchDisk { .. } => {
-                "`dfs-cli nodes` lists all disks; name a removed node by its number, as in \
+                "`dfs-cli nodes` lists all disks; refer to a removed node by its number, as in \
                  storage-3"
             }
             NodeLookupError::EmptyHost | NodeLookupError::EmptyZone => {
@@ -35,12 +35,12 @@ impl From<PrecautionError> for Failure {
                 refusal.hint(format_args!("run `dfs-cli drain {node}` first"))
             }
             PrecautionError::HasLastCopies { .. } => refusal.hint(
-                "start and drain it, or give up these files with --force; `dfs-cli fsck` lists \
-                 those with a name",
+                "start and drain it, or abandon these files with --force; `dfs-cli fsck` lists \
+                 the ones that have a name",
             ),
             PrecautionError::TooFewZones { .. } => refusal.hint(
-                "add a zone, or use --force; the failure of one zone then takes several copies of \
-                 a chunk",
+                "add a zone, or use --force; the failure of one zone would then destroy several \
+                 copies of a chunk",
             ),
             PrecautionError::UnknownKeys(nodes) => {
                 let message = format!(
@@ -58,7 +58,7 @@ impl From<PrecautionError> for Failure {
             ),
             PrecautionError::TooLittleSpace(_) => refusal.hint(
                 "add a disk with `dfs-cli disks add`, or delete and purge files; `dfs-cli drain` \
-                 begins without this check",
+                 skips this check",
             ),
         }
     }

@@ -16,8 +16,8 @@ impl From<SnapshotError> for Failure {
             SnapshotError::Request(cause) => cause.into(),
             // From format level 3 on, these limits do not refuse an undo snapshot.
             SnapshotError::NoUndo(SnapshotRefusal::TooMany | SnapshotRefusal::KeepTooMuch) => {
-                let message = "the snapshot that could undo this restore is over a limit, which \
-                               it may exceed only after `dfs-cli upgrade finalize`";
+                let message = "the undo snapshot for this restore is over a limit, which it may exceed only \
+                     after `dfs-cli upgrade finalize`";
                 Failure::new(FailureKind::Refused, message).hint(WITHOUT_UNDO)
             }
             SnapshotError::NoUndo(SnapshotRefusal::NotSnapshotter) => {
@@ -27,7 +27,7 @@ impl From<SnapshotError> for Failure {
                 Failure::new(FailureKind::Refused, error).hint(WITHOUT_UNDO)
             }
             SnapshotError::CrossingLinks(_) => Failure::new(FailureKind::Refused, error).hint(
-                "replace them by copies, or take the snapshot of a directory above all their names",
+                "replace them with copies, or snapshot a directory that contains all their names",
             ),
         }
     }
@@ -40,6 +40,7 @@ impl From<IncompleteRollback> for Failure {
         } else {
             FailureKind::Refused
         };
-        Failure::new(kind, error).hint("rename what is in the way, and run the same command again")
+        Failure::new(kind, error)
+            .hint("rename whatever is in the way, and run the same command again")
     }
 }

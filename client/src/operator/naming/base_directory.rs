@@ -42,7 +42,7 @@ impl BaseDirectory {
 
         base.map(|base| base.join("dfs")).ok_or_else(|| {
             Failure::new(FailureKind::Usage, format_args!("neither HOME nor {xdg_variable} is set"))
-                .hint("set one of them, or give the path of the cluster with --cluster")
+                .hint("set one of them, or specify the cluster's path with --cluster")
         })
     }
 }

@@ -24,8 +24,8 @@ pub struct ClusterName(String);
 pub enum InvalidClusterName {
     /// The name is empty, is too long, or has an invalid character.
     #[error(
-        "a name has up to {NAME_BYTES_MAX} letters, digits, '-' and '_', and begins with a letter \
-         or a digit"
+        "a name can contain up to {NAME_BYTES_MAX} letters, digits, '-' and '_', and must begin \
+         with a letter or a digit"
     )]
     Malformed,
     /// The name is [`CURRENT_CLUSTER`].
@@ -118,7 +118,7 @@ impl ClusterNames {
             Some(existing_path) if existing_path == path => Ok(()),
             Some(existing_path) => Err(Failure::new(
                 FailureKind::AlreadyExists,
-                format_args!("{name} is the name of {}", existing_path.display()),
+                format_args!("{name} is already the name of {}", existing_path.display()),
             )
             .hint(format_args!(
                 "choose another name, or run `dfs-cli cluster forget {name}` first"
@@ -137,7 +137,7 @@ impl ClusterNames {
         let result = if entry.is_symlink() {
             fs::remove_file(&entry)
         } else {
-            Err(io::Error::other("it is no link"))
+            Err(io::Error::other("it is not a link"))
         };
         result.map(|()| path).map_err(|cause| Failure::local_file("remove", &entry, &cause))
     }
@@ -146,14 +146,14 @@ impl ClusterNames {
     pub fn unknown(&self, name: &ClusterName) -> Failure {
         let known_names: Vec<String> = self.all().into_iter().map(|(name, _)| name.0).collect();
         let failure =
-            Failure::new(FailureKind::NotFound, format_args!("no cluster has the name {name}"));
+            Failure::new(FailureKind::NotFound, format_args!("no cluster is named {name}"));
 
         if known_names.is_empty() {
             return failure
-                .hint(format_args!("give it to one with `dfs-cli cluster add {name} DIR|FILE`"));
+                .hint(format_args!("assign the name with `dfs-cli cluster add {name} DIR|FILE`"));
         }
         failure.hint(format_args!(
-            "the names are {}; `dfs-cli cluster add` adds one",
+            "the known names are {}; `dfs-cli cluster add` adds one",
             known_names.join(", ")
         ))
     }

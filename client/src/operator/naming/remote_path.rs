@@ -109,7 +109,7 @@ impl RemotePath {
             );
             return Err(Failure::new(
                 FailureKind::NotFound,
-                format_args!("no cluster has the name {cluster}"),
+                format_args!("no cluster is named {cluster}"),
             )
             .hint(hint));
         }
@@ -132,9 +132,9 @@ impl RemotePath {
         self.name.as_ref().ok_or_else(|| {
             Failure::new(
                 FailureKind::Usage,
-                "this command does not take the root, or an empty name",
+                "this command does not accept the root directory or an empty name",
             )
-            .hint("name a file or directory; `dfs-cli ls` shows them")
+            .hint("specify a file or directory; `dfs-cli ls` shows them")
         })
     }
 

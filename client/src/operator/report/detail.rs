@@ -33,8 +33,10 @@ impl NodeDetail {
     ) -> Result<NodeDetail, Failure> {
         let unknown = || no_such_node(name);
         if name.role == Role::Gateway {
-            return Err(unknown()
-                .hint("a gateway has no details; `dfs-cli nodes` lists those that machines run"));
+            return Err(unknown().hint(
+                "there are no details for gateways; `dfs-cli nodes` lists the gateways that \
+                     run on joined machines",
+            ));
         }
 
         let (leader_view, address) = if name.role == Role::Metadata {
@@ -121,10 +123,8 @@ fn storage_values(
 
             if load.unknown_chunks > 0 {
                 let unknown = count(load.unknown_chunks, "chunk", "chunks");
-                values.push((
-                    "unknown",
-                    format!("{unknown} from before a recovery of the metadata; kept"),
-                ));
+                values
+                    .push(("unknown", format!("{unknown} from before a metadata recovery; kept")));
             }
 
             let pending = count(load.pending_copies, "copy", "copies");

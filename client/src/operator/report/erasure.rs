@@ -96,9 +96,10 @@ pub fn coding_forecast(nodes: &[StorageNodeInfo]) -> &'static str {
 #[must_use]
 pub fn coding_line(totals: CodingTotals) -> String {
     let mut conversions = String::new();
-    for (bytes, stage) in
-        [(totals.building_bytes, "getting parity"), (totals.leaving_bytes, "getting copies back")]
-    {
+    for (bytes, stage) in [
+        (totals.building_bytes, "being encoded"),
+        (totals.leaving_bytes, "being converted back to copies"),
+    ] {
         if bytes > 0 {
             conversions += &format!("; {} {stage}", ByteCount(bytes));
         }
@@ -167,7 +168,7 @@ impl ErasureReport {
         // finishes.
         let mut text = match self.eta_ms {
             Some(eta_ms) => format!("about {}", whole_seconds(eta_ms)),
-            None => "for ever".to_owned(),
+            None => "forever".to_owned(),
         };
         if !age_min.is_zero() {
             text += &format!(

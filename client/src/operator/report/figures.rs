@@ -121,7 +121,7 @@ fn deleted(summary: &ClusterSummary) -> String {
     if summary.restorable_bytes > 0 {
         let grace = SettingKey::DeleteGraceMs.setting().shown(summary.delete_grace_ms);
         parts.push(format!(
-            "{} can be restored, for up to {grace}",
+            "{} can be restored for up to {grace}",
             ByteCount(summary.restorable_bytes)
         ));
     }
@@ -270,7 +270,7 @@ pub fn repair(repair: &RepairSummary, pending_copies: u64, listen_ms: u64) -> St
 
     let scan = match repair.swept {
         Some(age) => format!("last scan {} ago", span(age)),
-        None => "the first scan is not finished".to_owned(),
+        None => "the first scan has not finished".to_owned(),
     };
     let time_left = match repair.eta {
         Some(eta) if !eta.is_zero() => format!(", about {} left", span(eta)),

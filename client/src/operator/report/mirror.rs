@@ -252,7 +252,8 @@ pub fn mirror_details(status: &MirrorStatus) -> Vec<(&'static str, String)> {
         });
 
         let no_host = || {
-            "no machine; start the service on one that `dfs-cli mirror add` has given the keys"
+            "no machine; start the service on a machine that received the keys from `dfs-cli \
+             mirror add`"
                 .to_owned()
         };
         lines.extend([

@@ -71,7 +71,7 @@ pub enum Moment {
 pub fn parse_moment(text: &str) -> Result<Moment, &'static str> {
     let moment = parse_utc(text).map(Moment::At).or_else(|| parse_span(text).ok().map(Moment::Ago));
     moment.ok_or(
-        "give a time in UTC, such as 2026-11-22 or \"2026-11-22 08:30\", or an age, such as 12h",
+        "specify a time in UTC, such as 2026-11-22 or \"2026-11-22 08:30\", or an age, such as 12h",
     )
 }
 
@@ -88,7 +88,7 @@ impl Moment {
                 FailureKind::Usage,
                 format_args!("{} UTC is in the future", utc(time)),
             )
-            .hint(format_args!("give {option} in UTC; it is {} there", utc(now)))),
+            .hint(format_args!("specify {option} in UTC, where the time is now {}", utc(now)))),
         }
     }
 }

@@ -62,8 +62,8 @@ pub struct RefusedChange {
 
 const NOT_COPIED: [&str; 5] = [
     "client files",
-    "the secrets of access keys",
-    "older versions, retentions and legal holds",
+    "access key secrets",
+    "older versions, retention periods and legal holds",
     "administrators, snapshotters and observers, and permissions for new buckets and object lock",
     "redundancy, snapshot schedules, and the quotas and buckets above the tree",
 ];
@@ -181,7 +181,7 @@ fn describe(item: &SetupItem, facts: &PreparationFacts) -> String {
         SetupItem::Quota { directory, quota } => format!("quota of {quota} on {}", path(directory)),
         SetupItem::Bucket { directory, owner } => {
             let owner = owner.as_deref().unwrap_or("an administrator");
-            format!("bucket {}, owned by {owner} with all rights", path(directory))
+            format!("bucket {}, owned by {owner} with full access", path(directory))
         }
         SetupItem::BucketSetting { directory, setting } => {
             format!(
@@ -234,15 +234,15 @@ fn describe_rule(rule: &LifecycleRule) -> String {
     let parts = [
         Some(format!("prefix {:?}", filter.prefix)),
         (!filter.tags.is_empty()).then(|| format!("tags {:?}", filter.tags)),
-        filter.larger_than.map(|bytes| format!("above {bytes} bytes")),
-        filter.smaller_than.map(|bytes| format!("below {bytes} bytes")),
+        filter.larger_than.map(|bytes| format!("larger than {bytes} bytes")),
+        filter.smaller_than.map(|bytes| format!("smaller than {bytes} bytes")),
         rule.expiry.map(|expiry| match expiry {
             ObjectExpiry::Days(days) => format!("delete objects after {days} days"),
             ObjectExpiry::Date(time) => format!("delete objects from {} UTC", utc(time)),
         }),
         rule.older_version_days.map(|days| format!("delete older versions after {days} days")),
         rule.older_versions_kept.map(|versions| format!("keep {versions} older versions")),
-        rule.removes_lone_markers.then(|| "remove lone delete markers".to_owned()),
+        rule.removes_lone_markers.then(|| "remove expired delete markers".to_owned()),
         rule.multipart_days.map(|days| format!("abort uploads after {days} days")),
         (!rule.is_enabled).then(|| "disabled".to_owned()),
     ];

@@ -150,14 +150,16 @@ impl RollbackReport {
             lines.push(format!("not restored: {subject}{error}"));
         }
         for MissingSettings { directory, settings } in &self.missing_settings {
-            lines.push(format!("{directory} is restored without its {}", settings.join(", ")));
+            lines.push(format!("{directory} was restored without its {}", settings.join(", ")));
         }
         for directory in &self.kept_directories {
-            lines.push(format!("{directory} is not in the snapshot, but stays for its settings"));
+            lines.push(format!(
+                "{directory} is not in the snapshot, but was kept because of its settings"
+            ));
         }
 
         lines.push(format!(
-            "restored {}, and moved {} to the trash",
+            "restored {} and moved {} to the trash",
             count(self.files, "file", "files"),
             count(self.removed, "name", "names")
         ));

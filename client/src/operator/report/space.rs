@@ -127,7 +127,7 @@ impl SpaceReport {
             details += &format!("; {size} of the free space still holds deleted data");
         }
         if self.snapshot_bytes > 0 {
-            details += &format!("; snapshots keep {}", ByteCount(self.snapshot_bytes));
+            details += &format!("; snapshots hold {}", ByteCount(self.snapshot_bytes));
         }
         if self.coded_bytes > 0 {
             details += &format!("; {} are erasure coded", ByteCount(self.coded_bytes));

@@ -34,7 +34,7 @@ pub fn next_for_chunk(explanation: &ChunkExplanation) -> &'static str {
             "a copy should move to another failure domain; see `dfs-cli rebalance`"
         }
         None if explanation.live > explanation.replication.into() => {
-            "surplus copies are deleted when all were read back"
+            "surplus copies are deleted once all copies have been read back"
         }
         None => "nothing to do",
     }
@@ -50,7 +50,7 @@ pub fn verdict_text(verdict: NodeVerdict) -> &'static str {
         NodeVerdict::Receives => "is getting a copy",
         NodeVerdict::Free => "could take a copy",
         NodeVerdict::SameDomain => "not chosen: it shares a failure domain with a copy",
-        NodeVerdict::Failed => "not chosen: it has failed with this chunk in the last minute",
+        NodeVerdict::Failed => "not chosen: it failed to handle this chunk in the last minute",
         NodeVerdict::NoSpace => "not chosen: its disk is full or has failed",
         NodeVerdict::Unusable => "not chosen in this state",
     }
@@ -64,21 +64,21 @@ pub fn repair_advice(reason: WaitReason) -> &'static str {
             "upload the file again; or repair the disk, and restart its node"
         }
         WaitReason::NoSource => "check the disks and the network of the nodes that have a copy",
-        WaitReason::NoTarget => "start or add a storage node, or make room on one",
+        WaitReason::NoTarget => "start or add a storage node, or free up space on one",
         WaitReason::HostAwaited | WaitReason::HostsTooFull => {
-            "start or add a host, or add a disk or make room on the one without a copy"
+            "start or add a host; or, on the host without a copy, add a disk or free up space"
         }
         WaitReason::HostAway => {
-            "start that host; repair begins by itself after host_repair_delay_ms"
+            "start that host; repair begins automatically after host_repair_delay_ms"
         }
         WaitReason::Maintenance => "start that node, or run `dfs-cli maintenance NODE --cancel`",
         WaitReason::SourcesBusy | WaitReason::TargetsBusy | WaitReason::ClusterBusy => {
-            "wait, or raise the setting repair_share"
+            "wait, or raise the repair_share setting"
         }
         WaitReason::Listening
         | WaitReason::UploadUnderWay
         | WaitReason::LeftToPrimary
-        | WaitReason::UnderWay => "wait; repair needs no help",
+        | WaitReason::UnderWay => "wait; repair runs automatically",
     }
 }
 

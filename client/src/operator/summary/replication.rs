@@ -8,15 +8,17 @@ impl KeptCopies {
     pub fn words(self) -> (&'static str, &'static str) {
         match self {
             KeptCopies::Locked => (
-                "a locked version never gets fewer copies",
-                "run this again when the locks have ended",
+                "the number of copies of a locked version cannot be reduced",
+                "run this again when the locks have expired",
             ),
-            KeptCopies::Denied => ("that needs the right manage", "ask a manager of the directory"),
+            KeptCopies::Denied => {
+                ("that requires the `manage` permission", "ask a manager of the directory")
+            }
             KeptCopies::InUse => {
                 ("they are in use", "run this again when the uploads have finished")
             }
             KeptCopies::InSnapshot => {
-                ("only an administrator changes those", "ask an administrator")
+                ("only an administrator can change them", "ask an administrator")
             }
         }
     }

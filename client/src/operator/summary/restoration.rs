@@ -62,7 +62,7 @@ impl Restoration {
         // Nothing was restored, so explain why.
         if blocked > 0 {
             return Err(Failure::new(FailureKind::AlreadyExists, text)
-                .hint("restore single files under other names with --to"));
+                .hint("restore individual files under other names with --to"));
         }
         if newer > 0 {
             return Err(Failure::new(FailureKind::NotFound, text)
@@ -72,7 +72,7 @@ impl Restoration {
         let subject = if earlier.is_empty() {
             "no deleted file"
         } else {
-            "no file that was deleted in this time"
+            "no file that was deleted in this period"
         };
         Err(Failure::new(
             FailureKind::NotFound,
@@ -110,7 +110,8 @@ mod tests {
             .summary(&"a/".into())
             .unwrap_err();
         assert!(
-            too_recent.kind == FailureKind::NotFound && too_recent.message.contains("in this time"),
+            too_recent.kind == FailureKind::NotFound
+                && too_recent.message.contains("in this period"),
             "{too_recent}"
         );
     }

@@ -23,8 +23,10 @@ impl VerificationReport {
         text += &format!("in {references} ({}) in {}\n", ByteCount(*bytes), span(duration));
 
         if self.denied > 0 {
-            text +=
-                &format!("skipped {} that you may not read\n", count(self.denied, "file", "files"));
+            text += &format!(
+                "skipped {} that you are not allowed to read\n",
+                count(self.denied, "file", "files")
+            );
         }
         if self.given_up_chunks > 0 {
             text += &format!(
@@ -38,7 +40,7 @@ impl VerificationReport {
         }
         if *gone > 0 {
             text +=
-                &format!("skipped {} that others have deleted\n", count(*gone, "file", "files"));
+                &format!("skipped {} that someone else deleted\n", count(*gone, "file", "files"));
         }
 
         text

@@ -10,12 +10,12 @@ use std::sync::Arc;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoNewestBackup {
     /// The directory contains no backup.
-    #[error("it contains no file *{EXTENSION}")]
+    #[error("it contains no *{EXTENSION} file")]
     Empty,
     /// There are several backups, and an operator named at least one.
     #[error(
         "the name {name} does not show which backup is the newest; compare them with --dry-run, \
-         and name one file"
+         and specify one file"
     )]
     Ambiguous {
         /// A file name without a log index.
@@ -23,7 +23,7 @@ pub enum NoNewestBackup {
     },
     /// The storage node wrote a newer backup, which was deleted or not copied.
     #[error(
-        "its newest backup, {name}, is missing; use another storage node's backup, or name an \
+        "its newest backup, {name}, is missing; use another storage node's backup, or specify an \
          older file"
     )]
     Missing {

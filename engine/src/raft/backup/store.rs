@@ -313,7 +313,7 @@ impl BackupStore {
                 tracing::warn!(
                     %error,
                     file = chain.path(),
-                    "the last backup of the metadata was deleted or damaged, and no longer counts"
+                    "the last metadata backup was deleted or damaged, and no longer counts"
                 );
                 self.record.damaged = Some(chain);
                 self.abandon_chain().map(|()| None)

@@ -79,7 +79,7 @@ impl QueuedWrite {
 impl Drop for QueuedWrite {
     fn drop(&mut self) {
         if let Some(done) = self.done.take() {
-            done.io_completed(Err(io::Error::other("a write of the Raft log was dropped")));
+            done.io_completed(Err(io::Error::other("a write to the Raft log was dropped")));
         }
     }
 }
@@ -110,7 +110,7 @@ impl Queue {
         let write = QueuedWrite { change, sequence: self.sequence, done: Some(done) };
 
         if self.failed {
-            write.complete(Err(io::Error::other("the Raft log failed before")));
+            write.complete(Err(io::Error::other("the Raft log failed earlier")));
         } else {
             self.writes.push_back(write);
         }
@@ -183,7 +183,7 @@ impl Queue {
     pub(super) fn fail(&mut self) {
         self.failed = true;
         for write in self.writes.drain(..) {
-            write.complete(Err(io::Error::other("the Raft log failed before")));
+            write.complete(Err(io::Error::other("the Raft log failed earlier")));
         }
     }
 }

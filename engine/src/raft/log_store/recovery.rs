@@ -426,7 +426,7 @@ fn repair_end(segment: &Segment, bytes: &[u8], last_group: Range<usize>) -> io::
     if !is_zero(&bytes[last_group.end..]) {
         tracing::warn!(
             segment = segment.number,
-            "the last write to the Raft log never finished and is discarded"
+            "the last write to the Raft log never finished and was discarded"
         );
         fill_with_zeros(&*segment.file, last_group.end as u64..segment.length)?;
     }

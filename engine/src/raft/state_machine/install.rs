@@ -159,7 +159,7 @@ impl StateMachine {
         self.0.retired.lock().push(old);
         self.remove_retired().map_err(io::Error::other)?;
 
-        tracing::info!(entry = applied, "installed a metadata snapshot of the leader");
+        tracing::info!(entry = applied, "installed a metadata snapshot from the leader");
         Ok(())
     }
 

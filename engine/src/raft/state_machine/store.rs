@@ -97,7 +97,7 @@ pub(super) fn open(
         Err(KeyValueError::Damaged(error)) => {
             tracing::error!(
                 %error,
-                "the metadata state is damaged; it is set aside and restored from the last \
+                "the metadata state is damaged; setting it aside and restoring it from the last \
                  snapshot"
             );
             stores.set_aside(&name).map_err(io::Error::other)?;
@@ -298,7 +298,7 @@ impl FailureRecorder {
             return;
         }
         *worst = Some(failure);
-        tracing::error!(%error, "the store of the metadata state failed");
+        tracing::error!(%error, "the metadata store failed");
 
         let create = true;
         let result = self
@@ -308,7 +308,7 @@ impl FailureRecorder {
         if let Err(error) = result {
             tracing::error!(
                 %error,
-                "cannot record the failure of the store; the next start may use the damaged store"
+                "cannot record the store's failure; the next start may use the damaged store"
             );
         }
     }
@@ -375,5 +375,5 @@ impl KeyValue for MonitoredStore<dyn KeyValue> {
 
 /// Returns the error for a store in which an earlier read found damage.
 fn unreadable() -> KeyValueError {
-    KeyValueError::Damaged("a part of it could not be read".into())
+    KeyValueError::Damaged("part of it could not be read".into())
 }

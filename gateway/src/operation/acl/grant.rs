@@ -47,7 +47,10 @@ impl<'a> AclHeaders<'a> {
     pub(in crate::operation) fn parse(self) -> S3Result<BucketAcl> {
         if let Some(canned) = self.canned {
             if self.has_grants() {
-                return Err(s3_error!(InvalidRequest, "a canned ACL excludes grant headers"));
+                return Err(s3_error!(
+                    InvalidRequest,
+                    "a canned ACL cannot be combined with grant headers"
+                ));
             }
             return parse_canned(canned);
         }
@@ -117,7 +120,7 @@ pub(super) fn parse_document(
             dto::Type::GROUP => ("uri", &grantee.uri),
             dto::Type::AMAZON_CUSTOMER_BY_EMAIL => ("emailAddress", &grantee.email_address),
             other => {
-                return Err(s3_error!(MalformedACLError, "there is no type of grantee {other:?}"));
+                return Err(s3_error!(MalformedACLError, "unknown grantee type {other:?}"));
             }
         };
         grants.push((
@@ -139,15 +142,16 @@ fn parse_grantee(kind: &str, value: &str) -> S3Result<Principal> {
         ("emailaddress", _) => {
             return Err(s3_error!(
                 UnresolvableGrantByEmailAddress,
-                "users have no addresses; give the name as the id"
+                "users do not have email addresses; use the user name as the id"
             ));
         }
         _ => None,
     };
 
     let principal = principal.filter(|principal| Principal::is_name(principal.name()));
-    principal
-        .ok_or_else(|| s3_error!(InvalidArgument, "the grantee {value:?} is no user and no group"))
+    principal.ok_or_else(|| {
+        s3_error!(InvalidArgument, "the grantee {value:?} is neither a user nor a group")
+    })
 }
 
 /// Builds a bucket ACL from pairs of grantee and S3 permission, merging each grantee's rights.
@@ -160,7 +164,7 @@ fn combine(grants: &[(Principal, &str)]) -> S3Result<BucketAcl> {
     {
         let entry = permissions().into_iter().find(|(name, _)| name == permission);
         let (_, new_rights) = entry
-            .ok_or_else(|| s3_error!(MalformedACLError, "there is no permission {permission:?}"))?;
+            .ok_or_else(|| s3_error!(MalformedACLError, "unknown permission {permission:?}"))?;
         let rights = acl.entry(principal.clone()).or_default();
         *rights = *rights | new_rights;
     }
@@ -172,10 +176,9 @@ fn combine(grants: &[(Principal, &str)]) -> S3Result<BucketAcl> {
         .iter()
         .find(|(principal, permission)| is_about_acl(permission) && !manages(principal))
     {
-        Some((_, permission)) => Err(s3_error!(
-            NotImplemented,
-            "{permission} is only supported as a part of FULL_CONTROL"
-        )),
+        Some((_, permission)) => {
+            Err(s3_error!(NotImplemented, "{permission} is only supported as part of FULL_CONTROL"))
+        }
         None => Ok(acl),
     }
 }

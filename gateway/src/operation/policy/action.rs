@@ -111,7 +111,8 @@ pub(super) fn rights(actions: &BTreeSet<Action>, has_versions: bool) -> S3Result
             let missing_name = missing_action.name;
             return Err(s3_error!(
                 NotImplemented,
-                "{name} cannot be allowed without {missing_name}: both are the right `{right}`"
+                "{name} cannot be allowed without {missing_name}: both map to the `{right}` \
+                 permission"
             ));
         }
         rights = rights | right.into();

@@ -94,13 +94,16 @@ type Allowances = BTreeMap<(Option<FileName>, Principal), Allowance>;
 /// `has_versions` is true if the bucket has or had versioning.
 pub(super) fn parse(text: &str, bucket: &str, has_versions: bool) -> S3Result<Vec<PolicyGrant>> {
     if text.len() > POLICY_BYTES_MAX {
-        return Err(s3_error!(MalformedPolicy, "a policy has at most {POLICY_BYTES_MAX} bytes"));
+        return Err(s3_error!(
+            MalformedPolicy,
+            "a policy must not exceed {POLICY_BYTES_MAX} bytes"
+        ));
     }
 
     let document: Document = serde_json::from_str(text)
         .map_err(|cause| s3_error!(MalformedPolicy, "the policy is invalid: {cause}"))?;
     if !matches!(document.version.as_deref(), None | Some("2008-10-17" | "2012-10-17")) {
-        return Err(s3_error!(MalformedPolicy, "the Version of a policy is 2012-10-17"));
+        return Err(s3_error!(MalformedPolicy, "a policy's Version must be 2012-10-17"));
     }
     if document.statement.items().is_empty() {
         return Err(s3_error!(MalformedPolicy, "the policy has no statement"));
@@ -163,10 +166,10 @@ fn check_elements(statement: &Statement) -> S3Result<()> {
             Err(s3_error!(NotImplemented, "{element} is not supported in a policy"))
         }
         ("Allow", Some(element)) => {
-            Err(s3_error!(MalformedPolicy, "a statement has no element {element:?}"))
+            Err(s3_error!(MalformedPolicy, "unknown element {element:?} in a statement"))
         }
         ("Deny", _) => Err(s3_error!(NotImplemented, "Deny is not supported in a policy")),
-        _ => Err(s3_error!(MalformedPolicy, "the Effect of a statement is Allow or Deny")),
+        _ => Err(s3_error!(MalformedPolicy, "a statement's Effect must be Allow or Deny")),
     }
 }
 
@@ -248,7 +251,7 @@ fn parse_actions(
         {
             return Err(s3_error!(
                 MalformedPolicy,
-                "the action {pattern:?} applies to no resource of its statement"
+                "the action {pattern:?} does not apply to any resource in its statement"
             ));
         }
         actions.extend(matches);
@@ -262,7 +265,7 @@ fn check_count(allowances: &Allowances) -> S3Result<()> {
     if allowances.len() > POLICY_GRANTS_MAX {
         return Err(s3_error!(
             MalformedPolicy,
-            "a policy stands for at most {POLICY_GRANTS_MAX} grants"
+            "a policy can expand to at most {POLICY_GRANTS_MAX} grants"
         ));
     }
     Ok(())
@@ -321,7 +324,7 @@ fn parse_principals(principals: &Principals) -> S3Result<BTreeSet<Principal>> {
             .collect(),
         _ => Err(s3_error!(
             MalformedPolicy,
-            "a Principal is \"*\", or an object with the element AWS"
+            "a Principal must be \"*\", or an object with the element AWS"
         )),
     }
 }

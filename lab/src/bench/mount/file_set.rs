@@ -143,5 +143,5 @@ pub fn shuffled(count: u32) -> Vec<u32> {
 
 /// The failure of a check that read other bytes than were written.
 pub fn wrong_contents(path: &Path) -> Failure {
-    Failure::new(FailureKind::Integrity, format_args!("{} has wrong contents", path.display()))
+    Failure::new(FailureKind::Integrity, format_args!("{} has the wrong contents", path.display()))
 }

@@ -50,12 +50,13 @@ impl Roots {
         // Keep other users out, because Python runs code from here.
         let create = |path: &Path| DirBuilder::new().mode(0o700).create(path);
 
-        runner.on_path("create", &self.local, create).await.map_err(|failure| {
-            failure.hint("set TMPDIR to a local directory in which you can write")
-        })?;
+        runner
+            .on_path("create", &self.local, create)
+            .await
+            .map_err(|failure| failure.hint("set TMPDIR to a writable local directory"))?;
         runner.on_path("create", &self.writer, create).await.map_err(|failure| {
             let _ = fs::remove_dir(&self.local);
-            failure.hint("name an existing directory in which you can write")
+            failure.hint("specify an existing, writable directory")
         })
     }
 

@@ -225,7 +225,7 @@ impl<'a> S3Bench<'a> {
                 Some([]) => Ok(size),
                 _ => Err(Failure::new(
                     FailureKind::Integrity,
-                    format_args!("the gateway has returned other bytes for {key}"),
+                    format_args!("the gateway returned different data for {key}"),
                 )),
             }
         })
@@ -268,7 +268,7 @@ impl<'a> S3Bench<'a> {
             let missing = || {
                 Failure::new(
                     FailureKind::Other,
-                    format_args!("the response of the gateway has no {name}"),
+                    format_args!("the gateway's response has no {name}"),
                 )
             };
             response.element(name).map(str::to_owned).ok_or_else(missing)

@@ -126,7 +126,7 @@ impl DiskRun<'_> {
             let file = self.world.entropy.number() % self.testbed.size.files;
             let content = self.testbed.client.get(&synthetic::file_name(file)).await?;
             if content != synthetic::content(file) {
-                return Err(failed("read wrong bytes"));
+                return Err(failed("read the wrong data"));
             }
             Ok(content.len() as u64)
         };

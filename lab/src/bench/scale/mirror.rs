@@ -256,7 +256,7 @@ impl MirrorRun {
     async fn check_copy(&self, file: &str, content: &[u8]) -> Result<(), Failure> {
         let name = format!("{MIRRORED_DIRECTORY}/.snapshots/latest/{file}");
         let copy = self.target.admin().get(&name).await?;
-        if copy == content { Ok(()) } else { Err(failed(format!("{name} has wrong bytes"))) }
+        if copy == content { Ok(()) } else { Err(failed(format!("{name} has the wrong contents"))) }
     }
 }
 

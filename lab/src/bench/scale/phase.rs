@@ -153,7 +153,11 @@ impl<'t> PhaseRunner<'t> {
 
         let file = self.testbed.size.files - 1;
         let content = self.testbed.client.get(&synthetic::file_name(file)).await?;
-        if content == synthetic::content(file) { Ok(()) } else { Err(failed("read wrong bytes")) }
+        if content == synthetic::content(file) {
+            Ok(())
+        } else {
+            Err(failed("read the wrong data"))
+        }
     }
 
     pub async fn run(&self, phase: Phase) -> Result<(), Failure> {

@@ -148,7 +148,7 @@ impl ScaleBenchReport {
     /// A measurement failed.
     pub fn verdict(&self) -> Result<(), Failure> {
         match self.sizes.iter().flat_map(|size| &size.failures).next() {
-            Some(line) => Err(failed(line).hint("the nodes' logs are in `logs` below --dir")),
+            Some(line) => Err(failed(line).hint("the nodes' logs are in `logs` under --dir")),
             None => Ok(()),
         }
     }

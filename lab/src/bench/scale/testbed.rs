@@ -230,7 +230,7 @@ impl Testbed {
 
         let election = self.wait_until(async || self.client.admin().settings().await.is_ok());
         let outcome = tokio::time::timeout(START_TIMEOUT, election).await;
-        outcome.map_err(|_| failed("the metadata nodes elected no leader"))?
+        outcome.map_err(|_| failed("the metadata nodes did not elect a leader"))?
     }
 
     /// Starts an ordinary node process. A storage node must be the only one of its host.

@@ -94,7 +94,7 @@ async fn too_few_nodes(stage: &Stage<'_>) {
     stage.wait(seconds(12)).await;
 
     let upload = stage.within(seconds(10)).upload("a", kib(300));
-    upload.refused("a durable write needs 2 storage nodes, and 1 can take work now").await;
+    upload.refused("a durable write needs 2 storage nodes, but only 1 can accept writes now").await;
     stage.expect_missing("a").await;
     stage.read_back("before").await;
 }

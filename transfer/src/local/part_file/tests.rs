@@ -88,7 +88,7 @@ async fn what_is_not_a_file_is_never_replaced() {
     assert!(refusal_of(directory.path()).message.contains("is a directory"));
     for name in ["new/", "new/."] {
         let refusal = refusal_of(&directory.path().join(name));
-        assert_eq!(refusal.hint.as_deref(), Some("name a file in it"), "{name}");
+        assert_eq!(refusal.hint.as_deref(), Some("specify a file in it"), "{name}");
     }
     assert!(names(directory.path()).is_empty());
     assert!(refusal_of(Path::new("/dev/null")).hint.unwrap().contains("--out -"));

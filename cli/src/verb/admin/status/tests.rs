@@ -63,8 +63,7 @@ fn what_the_leader_does_not_know_is_not_called_healthy() {
         "           and 7 more: see `dfs-cli nodes`\n",
         "space      1 MiB free of 3 MiB for files; disks: 1 GiB free of 2 GiB\n",
         "limited by storage-2; 512 MiB on other nodes cannot be used for 3 copies\n",
-        "deleted    3 MiB can be restored, for up to 24 h; 1 MiB to be freed by the storage \
-         nodes\n",
+        "deleted    3 MiB can be restored for up to 24 h; 1 MiB to be freed by the storage nodes\n",
         "copies     replication 3; 17 copies pending\n",
         "backups    latest 12 min 0 s ago; 3 storage nodes have a recent one\n",
     ] {
@@ -238,7 +237,7 @@ fn nothing_is_called_whole_that_was_not_looked_at() {
     let repair = |summary: &RepairSummary| {
         dfs_client::report::figures::repair(summary, pending_copies, listen_ms)
     };
-    assert_eq!(repair(&before_scan), "unknown: the first scan is not finished");
+    assert_eq!(repair(&before_scan), "unknown: the first scan has not finished");
 
     let after_scan = RepairSummary { swept: Some(Duration::from_secs(5)), ..before_scan };
     assert_eq!(repair(&after_scan), "nothing to do; last scan 5.0 s ago");

@@ -74,7 +74,7 @@ impl ClientContext {
 
         if let Some(result) = Box::pin(direct.send_in_batch(subject)).await? {
             let reply = <Once<R>>::reply_from(result);
-            return reply.ok_or(ClientError::InvalidReply("it answers another kind of change"));
+            return reply.ok_or(ClientError::InvalidReply("it answers a different kind of change"));
         }
 
         Box::pin(direct.wait_for_all()).await?;

@@ -140,7 +140,7 @@ fn page_data(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Ma
         // `render` handles node pages itself.
         Ok(PageData::Node(_)) => html! {},
         Err(error) => {
-            html! { div.card { (empty("Nothing to show", capitalised(&error.to_string()))) } }
+            html! { div.card { (empty("Nothing to show", error.to_string())) } }
         }
     };
 

@@ -32,7 +32,10 @@ pub fn advice(message: &str) -> Markup {
     }
 }
 
-/// Capitalises a text, unless it begins with a name such as `storage-1` or `repair_share`.
+/// Capitalises a text, unless it begins with an identifier such as `storage-1` or `repair_share`.
+///
+/// Do not pass errors or problem messages. They can begin with the name of a host, user or file,
+/// which looks like any other word.
 pub fn capitalised(text: &str) -> String {
     let is_name = text.split(' ').next().is_some_and(|word| word.contains(['-', '_']));
     match text.split_at_checked(1) {

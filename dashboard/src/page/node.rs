@@ -1,6 +1,6 @@
 //! The page of one node: the leader's view of it, its own report, and its events.
 
-use super::command::{actions, advice, capitalised};
+use super::command::{actions, advice};
 use super::element::{card, counted, empty, facts, rounded, with_commas};
 use super::nodes::{certificate, fill, lag, member_badge, storage_badge};
 use super::tone::Tone;
@@ -44,7 +44,7 @@ pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -
     let (process, tree) = match &report.description {
         Ok(description) => (process(context, description), supervision_tree(description)),
         Err(cause) => (
-            empty("The node does not respond", capitalised(cause)),
+            empty("The node does not respond", cause),
             empty("Unknown", "Only the node itself knows its actors."),
         ),
     };

@@ -49,7 +49,7 @@ fn verdict(diagnosis: &Diagnosis) -> Markup {
                         li {
                             (Tone::from(severity).badge(severity.word()))
                             div {
-                                b { (capitalised(&problem.message)) }
+                                b { (problem.message) }
                                 p.soft {
                                     (advice(&problem.advice))
                                     @if let Some(line) = &problem.command { ": " (command(line)) }

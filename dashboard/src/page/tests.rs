@@ -361,3 +361,17 @@ fn a_page_of_a_thousand_nodes_takes_at_most_200_ms() {
         assert_eq!(html.contains("storage-1000"), route == Route::Nodes);
     }
 }
+
+#[test]
+fn a_name_at_the_start_of_a_problem_keeps_its_case() {
+    let mut observation = observation(3, "oak");
+    for message in ["oak:/mnt/disk1 has failed", "photos is read-only"] {
+        observation.diagnosis.problems = vec![dfs_client::diagnosis::Problem {
+            cause: dfs_core::health::Problem::ChunksUnavailable(1),
+            message: message.to_owned(),
+            advice: String::new(),
+            command: None,
+        }];
+        assert!(html_of(&observation, &Route::Overview, None).contains(message), "{message}");
+    }
+}

@@ -71,3 +71,20 @@ fn files_inherit_the_copies_of_their_directory() {
     wait_for_output(&cluster, &["top", "--count", "1"], "dead, no response");
     cluster.run(&["why", "99:0"]).fails(3, "no chunk 99:0");
 }
+
+#[test]
+fn a_killed_node_is_not_called_alive_while_the_leader_still_waits_for_it() {
+    let cluster = start_cluster(1, 3);
+    cluster.put_replicated("a", b"content");
+    cluster.run(&["settings", "set", "suspect_after_ms=10min", "dead_after_ms=1h"]).succeeds();
+    cluster.launcher(&["kill", "storage-2"]).succeeds();
+
+    for command in [&["why", "a"][..], &["nodes"]] {
+        let output = cluster.run(command).succeeds().stdout;
+        let is_reported = |line: &str| line.contains("storage-2") && line.contains("no response");
+        assert!(output.lines().any(is_reported) && !output.contains("nothing to do"), "{output}");
+    }
+
+    let output = cluster.run(&["why", "storage-2"]).succeeds().stdout;
+    assert!(output.contains("is not responding"), "{output}");
+}

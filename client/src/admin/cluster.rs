@@ -6,6 +6,7 @@ mod metadata_check;
 mod node_choice;
 mod node_report;
 mod precaution;
+mod probe;
 mod reference;
 mod retirement;
 mod revocation;

@@ -19,6 +19,7 @@ use dfs_core::wire::metadata::{
     BlobReference, ChunkTotals, CountMethod, ExplainChunks, Health, KeptBlob, NodeMode,
     ReceiptFilter, ReferenceNames, StorageNodeInfo,
 };
+use std::collections::BTreeSet;
 
 /// Maximum length of each list in a report: replica changes, events, and other file versions.
 const HISTORY_MAX: usize = 8;
@@ -137,19 +138,21 @@ fn redundancy_text(explanation: &ChunkExplanation) -> String {
     }
 }
 
+/// Returns true if a node stores a replica of the chunk, or a shard of its stripe.
+fn is_holder(explanation: &ChunkExplanation, id: NodeId) -> bool {
+    let mut shards = explanation.stripe.iter().flat_map(|stripe| &stripe.shards);
+    explanation.nodes.contains(&(NodeVerdict::Verified, id))
+        || explanation.nodes.contains(&(NodeVerdict::Holds, id))
+        || shards.any(|(_, holders)| holders.contains(&id))
+}
+
 /// Says which failures a readable chunk survives.
 fn survival_line(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> Option<String> {
-    let is_holder = |id: NodeId| {
-        let mut shards = explanation.stripe.iter().flat_map(|stripe| &stripe.shards);
-        explanation.nodes.contains(&(NodeVerdict::Verified, id))
-            || explanation.nodes.contains(&(NodeVerdict::Holds, id))
-            || shards.any(|(_, holders)| holders.contains(&id))
-    };
-
     // The leader has already left out the dead nodes.
     let recorded = Survival::Tolerates((*explanation.tolerance)?);
-    let holders =
-        nodes.iter().filter(|node| node.health != Health::Dead && is_holder(node.address.node));
+    let holders = nodes
+        .iter()
+        .filter(|node| node.health != Health::Dead && is_holder(explanation, node.address.node));
     survival_text("it", NodeDoubts::of(holders).reduce(recorded))
 }
 
@@ -189,7 +192,13 @@ pub async fn chunk(
     explanation: &ChunkExplanation,
 ) -> Result<ChunkAnswer, Failure> {
     let blob = explanation.chunk.blob.number;
-    let storage_nodes = client.admin().nodes().await?.storage;
+    let mut storage_nodes = client.admin().nodes().await?.storage;
+    let unresponsive = probe_shown_nodes(client, explanation, &mut storage_nodes).await;
+    let silent_holders: Vec<NodeName> = unresponsive
+        .iter()
+        .filter(|id| is_holder(explanation, **id))
+        .map(|id| NodeName::storage(*id))
+        .collect();
 
     // A receipt is the cluster's record of one change to a chunk's replicas.
     let filter = ReceiptFilter::Chunk(blob, explanation.chunk.index);
@@ -203,6 +212,10 @@ pub async fn chunk(
     }
 
     let mut chunk_lines = vec![redundancy_text(explanation)];
+    if !silent_holders.is_empty() {
+        let names = words::names(&silent_holders);
+        chunk_lines.push(format!("this count still includes {names}, which did not respond"));
+    }
     chunk_lines.extend(survival_line(explanation, &storage_nodes));
     chunk_lines.extend(stripe_lines(client, explanation, &storage_nodes).await?);
     let references = client.admin().references_of(blob).await?;
@@ -213,6 +226,8 @@ pub async fn chunk(
         "keep the disks: repair tries to combine damaged shards; if it fails, upload the file again"
     } else if is_undecodable {
         "start a node that has any shard of the stripe; `dfs-cli stat --chunks` lists them"
+    } else if explanation.waits.is_none() && !silent_holders.is_empty() {
+        "check the nodes that do not respond; repair starts once the leader declares them dead"
     } else {
         words::next_for_chunk(explanation)
     };
@@ -222,9 +237,28 @@ pub async fn chunk(
         references: references.iter().map(BlobReference::to_string).collect(),
         waits: explanation.waits.iter().map(ToString::to_string).collect(),
         next: vec![next_step.to_owned()],
-        nodes: node_table(explanation, &storage_nodes),
+        nodes: node_table(explanation, &storage_nodes, &unresponsive),
         receipts,
     })
+}
+
+/// Probes the nodes that [`node_table`] shows, and returns the ones that do not respond.
+///
+/// Marks them as suspect in `nodes`, so that the report does not rely on their replicas.
+async fn probe_shown_nodes(
+    client: &Client,
+    explanation: &ChunkExplanation,
+    nodes: &mut [StorageNodeInfo],
+) -> BTreeSet<NodeId> {
+    let shown_ids: Vec<_> = explanation.nodes.iter().take(NODES_MAX).map(|(_, id)| *id).collect();
+    let shown_nodes: Vec<_> =
+        nodes.iter().filter(|node| shown_ids.contains(&node.address.node)).cloned().collect();
+
+    let unresponsive = client.admin().unresponsive_nodes(&shown_nodes).await;
+    for node in nodes.iter_mut().filter(|node| unresponsive.contains(&node.address.node)) {
+        node.health = Health::Suspect;
+    }
+    unresponsive
 }
 
 /// One row of [`node_table`].
@@ -236,7 +270,11 @@ struct NodeRow {
 }
 
 /// Returns aligned lines that say why each storage node has or lacks a replica of a chunk.
-fn node_table(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> Vec<String> {
+fn node_table(
+    explanation: &ChunkExplanation,
+    nodes: &[StorageNodeInfo],
+    unresponsive: &BTreeSet<NodeId>,
+) -> Vec<String> {
     let has_shard = |id: NodeId| {
         let mut shards = explanation.stripe.iter().flat_map(|stripe| &stripe.shards);
         shards.any(|(_, holders)| holders.contains(&id))
@@ -252,7 +290,7 @@ fn node_table(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> Vec<
         rows.push(NodeRow {
             name: NodeName::storage(id).to_string(),
             place: words::place(node),
-            state: words::storage_state(node),
+            state: words::probed_state(node, unresponsive),
             verdict: if has_other_shard {
                 "has another shard of the stripe"
             } else {
@@ -281,7 +319,9 @@ fn node_table(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> Vec<
 pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure> {
     let info = client.admin().storage_node(name).await?;
     let summary = client.admin().status().await?;
+    let responds = client.admin().unresponsive_nodes(std::slice::from_ref(&info)).await.is_empty();
     let state = match summary.storage_troubled.iter().find(|node| node.address.node == name.id) {
+        _ if !responds => format!("not responding; last heartbeat {}", words::ago(info.silent_ms)),
         Some(unhealthy_node) => figures::condition(unhealthy_node, summary.cluster_time),
         None => words::storage_state(&info),
     };
@@ -315,7 +355,7 @@ pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure>
             "{chunks} depend on it; without it, {up_to}{under_replicated} would be missing a copy \
              and {unavailable} would have none"
         )],
-        next: vec![next_for_node(&info, name, totals)],
+        next: vec![next_for_node(&info, name, totals, responds)],
         events: events[events.len().saturating_sub(HISTORY_MAX)..].to_vec(),
         receipts: receipts(client, ReceiptFilter::Node(name.id), is_shard).await?,
     })
@@ -340,7 +380,12 @@ fn disk_line(info: &StorageNodeInfo) -> Option<String> {
 /// Returns the recommended next step for a storage node.
 ///
 /// `totals` counts the chunks that would be under-replicated or unavailable without this node.
-fn next_for_node(info: &StorageNodeInfo, name: NodeName, totals: ChunkTotals) -> String {
+fn next_for_node(
+    info: &StorageNodeInfo,
+    name: NodeName,
+    totals: ChunkTotals,
+    responds: bool,
+) -> String {
     if let Some(HostDisk { host, disk }) = failed_disk(info) {
         if totals.unavailable > 0 {
             return "keep the disk, and try to mount it again: it has the only copies of some \
@@ -354,6 +399,7 @@ fn next_for_node(info: &StorageNodeInfo, name: NodeName, totals: ChunkTotals) ->
     }
 
     match (info.mode, info.health) {
+        _ if !responds => "check that it is running, and that this machine can reach it".to_owned(),
         (NodeMode::Active, Health::Dead) if info.disk.is_some() && totals.unavailable == 0 => {
             format!(
                 "start its host and its service, and see `dfs-cli doctor` there; if the host is \

@@ -12,10 +12,10 @@ use dfs_client::failure::Failure;
 use dfs_client::report::words::{ago, or_unknown};
 use dfs_client::report::{NodeDetail, NodesReport, words};
 use dfs_client::{ClusterNodes, Leaderless, MemberDescriptions};
-use dfs_core::id::NodeName;
+use dfs_core::id::{NodeId, NodeName};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{Health, MetadataNodeInfo, StorageLoad, StorageNodeInfo};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -86,19 +86,33 @@ impl NodesArgs {
                 }
 
                 let members = client.admin().describe_members(&nodes.metadata).await;
-                show(self.json, || NodesReport::new(&nodes, &members), || tables(&nodes, &members))
+                // The JSON contains only the leader's view.
+                let unresponsive = if self.json {
+                    BTreeSet::new()
+                } else {
+                    client.admin().unresponsive_nodes(&nodes.storage).await
+                };
+                show(
+                    self.json,
+                    || NodesReport::new(&nodes, &members),
+                    || tables(&nodes, &members, &unresponsive),
+                )
             },
         )
     }
 }
 
 /// Formats the overview of all nodes. The table of gateways is left out if there are none.
-fn tables(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
+fn tables(
+    nodes: &ClusterNodes,
+    members: &MemberDescriptions,
+    unresponsive: &BTreeSet<NodeId>,
+) -> String {
     let mut by_host: Vec<&StorageNodeInfo> = nodes.storage.iter().collect();
     by_host.sort_by(|one, other| one.location.names().cmp(&other.location.names()));
 
     let metadata = metadata_table(nodes);
-    let storage = storage_table(&by_host);
+    let storage = storage_table(&by_host, unresponsive);
     let gateways = if nodes.gateways.is_empty() {
         String::new()
     } else {
@@ -130,7 +144,7 @@ fn metadata_table(nodes: &ClusterNodes) -> Table<7> {
     table
 }
 
-fn storage_table(nodes: &[&StorageNodeInfo]) -> Table<8> {
+fn storage_table(nodes: &[&StorageNodeInfo], unresponsive: &BTreeSet<NodeId>) -> Table<8> {
     let mut table = Table::new([
         "STORAGE",
         "ADDRESS",
@@ -145,7 +159,7 @@ fn storage_table(nodes: &[&StorageNodeInfo]) -> Table<8> {
         table.row([
             &NodeName::storage(node.address.node),
             &node.address.address,
-            &words::storage_state(node),
+            &words::probed_state(node, unresponsive),
             &node.incarnation,
             &or_unknown(node.load.map(|load| ByteCount(load.chunk_bytes))),
             &or_unknown(node.load.map(|load| ByteCount(load.available_bytes))),
@@ -247,7 +261,7 @@ pub mod tests {
         };
 
         assert_eq!(
-            tables(&nodes, &MemberDescriptions::new()),
+            tables(&nodes, &MemberDescriptions::new(), &BTreeSet::new()),
             "METADATA    ADDRESS         ROLE      TERM  LOG INDEX  LAST CONTACT  HOST\n\
              metadata-1  127.0.0.1:7102  leader       1          ?  -             -\n\
              metadata-2  127.0.0.1:7102  follower     1          ?  1.2 s ago     -\n\n\

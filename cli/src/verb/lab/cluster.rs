@@ -251,7 +251,7 @@ impl ClusterVerb {
             }
             ClusterVerb::Kill(NodeArgs { node, directory }) => {
                 directory.launcher(world)?.kill(node).await?;
-                note(format_args!("killed {node}"));
+                note(format_args!("killed {node}; `dfs-cli status` takes a few seconds to notice"));
             }
             ClusterVerb::Stop(NodeArgs { node, directory }) => {
                 directory.launcher(world)?.stop(node).await?;

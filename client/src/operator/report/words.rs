@@ -3,7 +3,7 @@
 use super::moment::{span, span_ms};
 use crate::admin::cluster::NodeReport;
 use dfs_core::host::HostDisk;
-use dfs_core::id::{ChunkIndex, NodeName};
+use dfs_core::id::{ChunkIndex, NodeId, NodeName};
 use dfs_core::repair::{BalanceSummary, ChunkExplanation, NodeVerdict, RepairSummary, WaitReason};
 use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{
@@ -11,6 +11,7 @@ use dfs_core::wire::metadata::{
     StorageLoad, StorageNodeInfo,
 };
 use rustix::fs::{major, minor};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Returns the range of chunks that an extent covers in its blob.
@@ -167,6 +168,15 @@ pub fn storage_state(node: &StorageNodeInfo) -> String {
     let mode =
         if node.mode == NodeMode::Active { String::new() } else { format!(", {}", node.mode) };
     format!("{}{mode}{disk_state}{network_state}", node.health)
+}
+
+/// Like [`storage_state`], but never calls a node alive if it is among the `unresponsive` ones.
+pub fn probed_state(node: &StorageNodeInfo, unresponsive: &BTreeSet<NodeId>) -> String {
+    match node.mode {
+        _ if !unresponsive.contains(&node.address.node) => storage_state(node),
+        NodeMode::Active => "no response".to_owned(),
+        mode => format!("{mode}, no response"),
+    }
 }
 
 /// Returns the display name of a file type.

@@ -1,14 +1,16 @@
 //! A small S3 client for `s3 presign`, `bench s3` and the demo: Signature Version 4, and HTTP/1.1.
 //!
-//! Deliberately absent: TLS, virtual hosts and retries. Requests go only to gateways of local
-//! clusters; URLs can be signed for any gateway.
+//! Deliberately absent: TLS, virtual hosts and retries. Signed requests go only to gateways of
+//! local clusters; URLs can be signed for any gateway.
 
 mod connection;
+mod discovery;
 mod endpoint;
 mod link;
 mod signature;
 
 pub use connection::{Connection, Response};
+pub use discovery::discover;
 pub use endpoint::Endpoint;
 pub use link::{object_path, validity};
 pub use signature::{Request, presign};

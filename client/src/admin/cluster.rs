@@ -37,9 +37,10 @@ use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{
     AddMetadataNode, BackupPage, BackupPosition, ChangeSettings, ChunkTotals, ClusterStatus,
     ClusterSummary, CountCopies, DegradedFiles, DescribeNode, DiscardUnknown, Event, ExplainChunks,
-    FileAtRisk, FindReceipts, Health, Leadership, ListDegradedFiles, ListEvents, ListNodes,
-    MetadataNodeInfo, NodeDescription, NodeHealthHistory, NodeHistory, NodeMode, NodePage,
-    ReadBackup, ReceiptFilter, RemoveMetadataNode, SetNodeMode, ShowSettings, StorageNodeInfo,
+    FileAtRisk, FindReceipts, Health, Leadership, ListDegradedFiles, ListEvents, ListGateways,
+    ListNodes, MetadataNodeInfo, NodeDescription, NodeHealthHistory, NodeHistory, NodeMode,
+    NodePage, ReadBackup, ReceiptFilter, RemoveMetadataNode, SetNodeMode, ShowSettings,
+    StorageNodeInfo,
 };
 use dfs_core::wire::metadata::{CodingSurvey, SurveyCoding};
 use dfs_transport::exchange::CallError;
@@ -207,6 +208,11 @@ impl Admin<'_> {
             }
             after = last;
         }
+    }
+
+    /// Returns the addresses of the S3 gateways, with the running ones first. Any user can ask.
+    pub async fn gateways(self) -> Result<Vec<SocketAddr>, ClientError> {
+        self.0.leader.ask(&ListGateways {}, Subject::Cluster).await
     }
 
     /// Returns a summary of the cluster's state.

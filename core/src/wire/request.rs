@@ -18,6 +18,7 @@ use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -202,6 +203,7 @@ crate::requests! {
         171 show_recorded_setup ShowRecordedSetup    => RecordedPage      [Client, Metadata] Write;
         172 record_setup    Once<RecordSetup>        => ()                [Client, Metadata] Write;
         173 record_prepared Once<RecordPrepared>     => ()                [Admin, Metadata]  Admin;
+        174 list_gateways   ListGateways             => Vec<SocketAddr>   [Client, Metadata] User;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

@@ -7,7 +7,7 @@ calls! {
     ListDeleted, Once<DeleteFiles>, PrepareBlob, PrepareBlobs, Once<ReserveInodes>, Once<SetNodeMode>, CountCopies, OpenEntry,
     Once<SetReplication>, ShowReplication, ListEvents, FindReceipts, ExplainChunks, FindEntry, Once<SetAttributes>,
     DiscardUnknown, Once<Purge>, Once<ExchangeNames>, Once<OpenSession>, RenewSession, EndSession, SetClaim,
-    CacheClaim, DropUnusedClaims,
+    CacheClaim, DropUnusedClaims, ListGateways,
     Once<RecordOriginals>, ListMarkedCopies, ListDeletedSettings,
     FindConflict, FindUnlinked, ListSessions, ListClaims, Register, Heartbeat, ExtendedHeartbeat, CheckInventory, DropCopies,
     Once<SetQuota>, ShowUsage, ListUsage, ListQuotas, ShowSpace, AbortUpload, CheckUsage,

@@ -1,6 +1,7 @@
 //! The URL of an S3 gateway.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::str::FromStr;
 
 /// The scheme, host and port of a gateway.
@@ -21,6 +22,21 @@ impl Endpoint {
     /// Returns the URL of a gateway on this machine that serves plain HTTP.
     pub fn loopback(port: u16) -> Endpoint {
         Endpoint { scheme: "http", authority: format!("127.0.0.1:{port}") }
+    }
+
+    /// Returns the URL of a gateway that serves plain HTTP at `address`.
+    pub fn http(address: SocketAddr) -> Endpoint {
+        Endpoint { scheme: "http", authority: address.to_string().trim_end_matches(":80").into() }
+    }
+
+    /// Returns the URL of a gateway that serves HTTPS at `address`.
+    pub fn https(address: SocketAddr) -> Endpoint {
+        Endpoint { scheme: "https", authority: address.to_string().trim_end_matches(":443").into() }
+    }
+
+    /// Returns true if the scheme is `https`.
+    pub fn uses_tls(&self) -> bool {
+        self.scheme == "https"
     }
 
     /// Returns the value of the `Host` header, which signatures cover.

@@ -420,3 +420,22 @@ fn a_local_node_that_ends_while_it_starts_is_named_with_its_last_message() {
         "{status}"
     );
 }
+
+#[test]
+fn a_new_access_key_comes_with_the_url_of_a_gateway() {
+    let site = Site::with_disks("a");
+    assert_eq!(site.json("s3 key create").get("endpoint"), Some(&Value::Null));
+
+    let address = format!("{}:9000", site.address(2));
+    site.join(2, &site.invite("gateway"), &format!("--s3-listen {address}")).succeeds();
+    site.start(2);
+    wait_until("the gateway is running", || {
+        site.json("nodes")["gateways"][0]["state"] == "running"
+            && TcpStream::connect(&address).is_ok()
+    });
+
+    // Alice is not allowed to list the nodes.
+    site.admin(&format!("join {} --client-file alice.toml", site.invite("user alice"))).succeeds();
+    let key = site.json("s3 key create --cluster alice.toml");
+    assert_eq!(key["endpoint"], format!("http://{address}"));
+}

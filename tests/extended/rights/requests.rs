@@ -600,6 +600,7 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
         case(By::Nothing, DescribeNode {}),
         case(By::Nothing, ShowSettings {}),
         case(By::Nothing, ShowTime {}),
+        case(By::Nothing, ListGateways {}),
         case(By::Nothing, SurveyCoding { after: None }),
         case(By::Nothing, WhoAmI {}),
         case(By::Nothing, ListRoots { after: None }),

@@ -195,6 +195,7 @@ impl NamespaceServer {
             WhoLeads => ready(Ok(raft.leadership())),
             ListNodes => self.nodes(request, deadline),
             ClusterStatus => self.overview(deadline).map_ok(move |summary| summary.shown_to(client.is_privileged()).limited_to(level)),
+            ListGateways => self.gateway_addresses(),
             NodeHistory => self.history(request, deadline),
             ShowTime => raft.look_up(|view| meta::time(view)),
             ShowSettings => self.settings(),

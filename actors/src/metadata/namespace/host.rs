@@ -13,7 +13,7 @@ use dfs_core::wire::metadata::{GatewayInfo, Health, ReportHost};
 use dfs_engine::raft::StateView;
 use dfs_transport::lock::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -119,6 +119,17 @@ impl NamespaceServer {
     /// Returns the hosts whose service is running and has reported recently.
     pub(super) fn responding_hosts(&self) -> BTreeSet<String> {
         self.with_contacts(|contacts, _| contacts.hosts.keys().cloned().collect())
+    }
+
+    /// Returns the addresses of the S3 gateways, with the running ones first.
+    pub(super) async fn gateway_addresses(&self) -> Result<Vec<SocketAddr>, Refusal> {
+        // Confirm the leadership, because only the leader knows which gateways run.
+        self.raft.read_index().await?;
+
+        let registry = self.raft.storage_nodes();
+        let mut gateways = self.gateways(registry.described()).await?;
+        gateways.sort_by_key(|gateway| gateway.is_running != Some(true));
+        Ok(gateways.iter().map(|gateway| gateway.address.address).collect())
     }
 
     /// Returns the state of each S3 gateway in `described`, the nodes that the hosts have reported.

@@ -15,7 +15,7 @@ use dfs_client::{Client, ClientError, World};
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{AccessKey, AccessKeyId, AccessKeyInfo, AccessSecret};
-use dfs_lab::s3::{Credentials, Endpoint, REGION};
+use dfs_lab::s3::{Credentials, Endpoint, REGION, discover};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::path::Path;
@@ -102,7 +102,7 @@ struct CreateArgs {
     /// User to whom the key belongs; only an administrator can name another [default: you]
     #[arg(long, value_name = "NAME", value_parser = principal_name)]
     user: Option<String>,
-    /// URL of a gateway, for the printed settings [default: that of a local cluster]
+    /// URL of a gateway, for the printed settings [default: one of the cluster's gateways]
     #[arg(long, value_name = "URL")]
     endpoint: Option<Endpoint>,
     /// Print JSON (described in docs/reference/json.md)
@@ -133,7 +133,7 @@ pub struct NewAccessKeyReport {
     key: AccessKeyReport,
     /// The secret of the key. It is not shown again.
     secret_access_key: String,
-    /// The URL from `--endpoint`, or that of a local cluster's gateway; otherwise null.
+    /// The URL from `--endpoint`, or else a gateway's URL; null if the cluster knows no gateway.
     endpoint: Option<String>,
 }
 
@@ -191,19 +191,11 @@ impl CreateArgs {
             result => result?,
         };
 
-        // Without `--endpoint`, use the gateway of the local test cluster, if there is one.
-        let local_endpoint =
-            || Some(DirectoryArgs::of(&self.cluster).launcher(world).ok()?.s3().ok()?.endpoint());
-        let endpoint =
-            self.endpoint.clone().or_else(local_endpoint).map(|endpoint| endpoint.to_string());
-
         note(format_args!(
             "created access key {} for {}; its secret is shown only now",
             key.info.id, key.info.user
         ));
-        if endpoint.is_none() && !self.json {
-            note(format_args!("replace {UNKNOWN_ENDPOINT} by the URL of a gateway"));
-        }
+        let endpoint = self.find_endpoint(world, client).await.map(|url| url.to_string());
 
         let report = || NewAccessKeyReport {
             key: (&key.info).into(),
@@ -213,6 +205,45 @@ impl CreateArgs {
         show(self.json, report, || {
             settings(&key.clone().into(), endpoint.as_deref().unwrap_or(UNKNOWN_ENDPOINT))
         })
+    }
+
+    /// Returns the URL for the printed settings, and adds a note if it may need to be changed.
+    async fn find_endpoint(&self, world: &World, client: &Client) -> Option<Endpoint> {
+        let local_endpoint =
+            || Some(DirectoryArgs::of(&self.cluster).launcher(world).ok()?.s3().ok()?.endpoint());
+        if let Some(endpoint) = self.endpoint.clone().or_else(local_endpoint) {
+            return Some(endpoint);
+        }
+
+        let advise = |advice: String| {
+            if !self.json {
+                note(advice);
+            }
+        };
+
+        // Ignore errors: the key already exists, and this is the only chance to show its secret.
+        let gateways = client.admin().gateways().await.unwrap_or_default();
+        let Some(&first_gateway) = gateways.first() else {
+            advise(format!(
+                "no gateway was found; replace {UNKNOWN_ENDPOINT} with a gateway's URL, or add a \
+                 gateway with `dfs-cli invite gateway`"
+            ));
+            return None;
+        };
+
+        let Some(endpoint) = discover(&gateways).await else {
+            advise(format!(
+                "the gateway at {first_gateway} does not respond, so check the URL below; it may \
+                 be down, or listen only on loopback"
+            ));
+            return Some(Endpoint::https(first_gateway));
+        };
+        if endpoint.uses_tls() {
+            advise(format!(
+                "if the gateway's certificate is for a host name, use that name in {endpoint}"
+            ));
+        }
+        Some(endpoint)
     }
 }
 

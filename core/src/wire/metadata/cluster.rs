@@ -537,3 +537,7 @@ pub struct ShowTime {}
 /// Requests the settings of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowSettings {}
+
+/// Asks for the TCP addresses of the S3 gateways, with the running ones first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListGateways {}

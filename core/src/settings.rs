@@ -79,6 +79,8 @@ pub struct ClusterSettings {
     pub erasure_despite_old_clients: u64,
     /// 1 if mounts get [read leases](crate::read_lease), and 0 if they do not.
     pub read_leases: u64,
+    /// 1 if nodes without `metrics_listen` also serve metrics to other machines, otherwise 0.
+    pub remote_metrics: u64,
     /// A setting for tests only. It belongs to
     /// [`FormatLevel::TRIAL`](crate::format::FormatLevel::TRIAL).
     pub trial_note_max: u64,
@@ -157,6 +159,7 @@ impl Default for ClusterSettings {
             erasure_after_ms: 60 * 60 * 1000,
             erasure_despite_old_clients: 0,
             read_leases: 1,
+            remote_metrics: 0,
             trial_note_max: 1_000,
         }
     }
@@ -242,6 +245,12 @@ impl ClusterSettings {
     #[must_use]
     pub fn has_read_leases(&self) -> bool {
         self.read_leases == 1
+    }
+
+    /// Returns true if nodes serve metrics on their own addresses as well as on loopback.
+    #[must_use]
+    pub fn has_remote_metrics(&self) -> bool {
+        self.remote_metrics == 1
     }
 
     /// Returns the interval between the heartbeats of a storage node.

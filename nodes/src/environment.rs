@@ -40,6 +40,8 @@ pub struct Machine {
     /// The TCP socket on which Prometheus reads the node's metrics. Absent if metrics are turned
     /// off.
     pub metrics: Option<Arc<TcpListener>>,
+    /// The address on which the node also serves metrics while `remote_metrics` is on.
+    pub remote_metrics: Option<SocketAddr>,
 }
 
 /// Why an [`Environment`] cannot be created.
@@ -107,6 +109,16 @@ fn listen_for_metrics(
     }
 }
 
+/// Returns the address that the cluster setting `remote_metrics` opens, if it applies to this node.
+fn remote_metrics_address(settings: &NodeSettings) -> Option<SocketAddr> {
+    // A wildcard address would conflict with the socket on loopback, which has the same port.
+    let address =
+        if settings.listen.ip().is_unspecified() { settings.advertise? } else { settings.listen };
+
+    let is_localhost = address.ip() == Ipv4Addr::LOCALHOST || address.ip() == Ipv6Addr::LOCALHOST;
+    (settings.metrics_listen == MetricsListen::Loopback && !is_localhost).then_some(address)
+}
+
 impl Environment {
     /// Creates a real node's environment from this machine's files, sockets and threads.
     ///
@@ -137,7 +149,10 @@ impl Environment {
             disk: Arc::new(disk),
             stores: Arc::new(stores),
             build,
-            machine: Some(Machine { metrics: listen_for_metrics(settings)? }),
+            machine: Some(Machine {
+                metrics: listen_for_metrics(settings)?,
+                remote_metrics: remote_metrics_address(settings),
+            }),
         })
     }
 }

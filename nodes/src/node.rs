@@ -423,6 +423,7 @@ impl RoleOpener<'_> {
             address,
             seeds,
             ready: Arc::default(),
+            remote_metrics: Arc::default(),
             meter: Arc::default(),
             refused: Arc::default(),
         };

@@ -96,11 +96,23 @@ impl NodeParts {
                     + self.stores.syncs.distribution().count(),
                 log_index: raft.map(|raft| raft.log_progress().last.unwrap_or(0)),
             },
-            metrics: self
-                .machine
-                .as_ref()
-                .and_then(|machine| machine.metrics.as_ref()?.local_addr().ok()),
+            metrics: self.metrics_address(),
         }
+    }
+
+    /// Returns true if the cluster's settings let other machines read the nodes' metrics.
+    pub fn has_remote_metrics(&self) -> bool {
+        match &self.role {
+            RoleParts::Metadata(namespace) => namespace.raft.has_remote_metrics(),
+            RoleParts::Storage(heartbeat, _) => heartbeat.remote_metrics.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Returns the address of the node's metrics, preferring one that other machines can reach.
+    fn metrics_address(&self) -> Option<SocketAddr> {
+        let machine = self.machine.as_ref()?;
+        let remote_address = machine.remote_metrics.filter(|_| self.has_remote_metrics());
+        remote_address.or_else(|| machine.metrics.as_ref()?.local_addr().ok())
     }
 
     /// Returns the progress of the scans that this node runs.

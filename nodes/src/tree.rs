@@ -16,7 +16,7 @@ use dfs_actors::metadata::session_watcher::{SessionArguments, SessionWatcher};
 use dfs_actors::metadata::snapshot_scheduler::{ScheduleArguments, SnapshotScheduler};
 use dfs_actors::runtime::listener::{ListenerActor, ListenerArguments, ListenerMessage, Route};
 use dfs_actors::runtime::metrics_endpoint::{
-    MetricsActor, MetricsArguments, MetricsSlot, RenderMetrics,
+    MetricsActor, MetricsArguments, MetricsSlot, RemoteAccess, RenderMetrics,
 };
 use dfs_actors::runtime::renewal_actor::{RenewalActor, RenewalArguments};
 use dfs_actors::storage::backup_actor::{BackupActor, BackupArguments};
@@ -255,7 +255,15 @@ fn renewal(parts: &NodeParts) -> Option<Child> {
 /// Defines the actor that serves metrics, if the Prometheus endpoint is on.
 fn metrics(parts: &Arc<NodeParts>) -> Option<Child> {
     let parts = parts.clone();
-    let listener = parts.machine.as_ref()?.metrics.clone()?;
+    let machine = parts.machine.as_ref()?;
+    let listener = machine.metrics.clone();
+    let remote = machine.remote_metrics.map(|address| {
+        let parts = parts.clone();
+        RemoteAccess { address, is_allowed: Arc::new(move || parts.has_remote_metrics()) }
+    });
+    if listener.is_none() && remote.is_none() {
+        return None;
+    }
 
     let targets = match &parts.role {
         RoleParts::Metadata(namespace) => Some(crate::metrics::targets::of(namespace.clone())),
@@ -269,7 +277,13 @@ fn metrics(parts: &Arc<NodeParts>) -> Option<Child> {
     Some(child("MetricsActor", &MetricsSlot::new(), &listener, move |listener, scope| {
         (
             MetricsActor,
-            MetricsArguments { scope, listener, render: render.clone(), targets: targets.clone() },
+            MetricsArguments {
+                scope,
+                listener,
+                remote: remote.clone(),
+                render: render.clone(),
+                targets: targets.clone(),
+            },
         )
     }))
 }

@@ -7,6 +7,7 @@
 //!
 //! The endpoint supports only `GET /metrics` and `GET /targets` of HTTP/1.1 (RFC 9112). It has no
 //! TLS and no authentication. By default, only programs on the same machine can connect.
+//! The cluster setting `remote_metrics` opens a second socket, with the same limits (ADR 0109).
 
 use axum::Router;
 use axum::extract::State;
@@ -22,6 +23,8 @@ use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::convert::Infallible;
+use std::future::pending;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -37,14 +40,16 @@ const HEAD_BYTES_MAX: usize = 8 * 1024;
 const SERVE_WITHIN: Duration = Duration::from_secs(5);
 /// The pause after a failed `accept`, which usually means that file descriptors ran out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// How often the actor checks whether remote access is allowed.
+const SETTING_INTERVAL: Duration = Duration::from_secs(1);
 /// The media type of the metrics.
 const TEXT_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// A function that returns the node's current metrics in the Prometheus text format.
 pub type RenderMetrics = Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>;
 
-/// A function that returns the targets for Prometheus, or `None` if they are not known now.
-pub type RenderTargets = Arc<dyn Fn() -> Option<String> + Send + Sync>;
+/// A function that returns the targets for Prometheus, or the reason why there are none.
+pub type RenderTargets = Arc<dyn Fn() -> Result<String, &'static str> + Send + Sync>;
 
 /// The slot of the [`MetricsActor`], which receives no messages.
 pub type MetricsSlot = ActorSlot<()>;
@@ -52,13 +57,24 @@ pub type MetricsSlot = ActorSlot<()>;
 /// The actor that serves the node's metrics to Prometheus.
 pub struct MetricsActor;
 
+/// A socket for other machines, which is open only while the cluster allows it.
+#[derive(Clone)]
+pub struct RemoteAccess {
+    /// The TCP address to listen on.
+    pub address: SocketAddr,
+    /// Returns true while the socket should be open.
+    pub is_allowed: Arc<dyn Fn() -> bool + Send + Sync>,
+}
+
 /// The arguments for starting a [`MetricsActor`].
 #[derive(Clone)]
 pub struct MetricsArguments {
     /// Runs the background tasks of this actor.
     pub scope: Scope,
-    /// The socket that accepts connections from Prometheus.
-    pub listener: Arc<TcpListener>,
+    /// The socket that is always open. Absent if its default address was in use.
+    pub listener: Option<Arc<TcpListener>>,
+    /// Absent if the cluster setting `remote_metrics` does not apply to this node.
+    pub remote: Option<RemoteAccess>,
     /// Creates the page with the current metrics.
     pub render: RenderMetrics,
     /// Lists all nodes as JSON for Prometheus service discovery. Set only on metadata nodes.
@@ -76,26 +92,72 @@ impl Actor for MetricsActor {
         arguments: MetricsArguments,
     ) -> Result<OwnedTask<()>, ActorProcessingErr> {
         let scope = arguments.scope.clone();
-        Ok(scope.spawn_permanent(TaskName::MetricsListener, accept(arguments)))
+        Ok(scope.spawn_permanent(TaskName::MetricsListener, listen(arguments)))
+    }
+}
+
+/// Serves the permanent socket and the socket for remote access.
+async fn listen(arguments: MetricsArguments) -> Infallible {
+    let permanent = async {
+        let Some(listener) = &arguments.listener else { return pending().await };
+        accept(listener, &arguments).await
+    };
+
+    tokio::select! {
+        biased;
+        never = permanent => never,
+        never = listen_remotely(&arguments) => never,
+    }
+}
+
+/// Opens and closes the socket for remote access as the cluster setting changes.
+async fn listen_remotely(arguments: &MetricsArguments) -> Infallible {
+    let Some(RemoteAccess { address, is_allowed }) = &arguments.remote else {
+        return pending().await;
+    };
+
+    loop {
+        sleep(SETTING_INTERVAL).await;
+        if !is_allowed() {
+            continue;
+        }
+
+        let until_forbidden = async {
+            while is_allowed() {
+                sleep(SETTING_INTERVAL).await;
+            }
+        };
+        match TcpListener::bind(*address).await {
+            Ok(listener) => tokio::select! {
+                biased;
+                () = until_forbidden => {}
+                never = accept(&listener, arguments) => return never,
+            },
+            Err(error) => {
+                tracing::warn!(%address, %error, "cannot serve remote metrics; set metrics_listen");
+            }
+        }
     }
 }
 
 /// Accepts connections, and serves each one in its own task.
-async fn accept(arguments: MetricsArguments) -> Infallible {
+async fn accept(listener: &TcpListener, arguments: &MetricsArguments) -> Infallible {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let mut routes = routes(arguments.render);
-    if let Some(targets) = arguments.targets {
+    let mut routes = routes(arguments.render.clone());
+    if let Some(targets) = arguments.targets.clone() {
         // Return an error while the targets are unknown, so that Prometheus keeps its previous
         // list.
-        let reply =
-            |json: Option<String>| json.map(|json| ([(CONTENT_TYPE, "application/json")], json));
-        let list = move || async move { reply(targets()).ok_or(StatusCode::SERVICE_UNAVAILABLE) };
+        let list = move || async move {
+            targets()
+                .map(|json| ([(CONTENT_TYPE, "application/json")], json))
+                .map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, reason))
+        };
         routes = routes.route("/targets", get(list));
     }
 
     loop {
         let permit = permits.clone().acquire_owned().await.expect("the semaphore is never closed");
-        match arguments.listener.accept().await {
+        match listener.accept().await {
             Ok((connection, _)) => {
                 let routes = routes.clone();
                 arguments.scope.spawn_request(async move {
@@ -188,10 +250,14 @@ mod tests {
         let listener = Arc::new(TcpListener::bind("127.0.0.1:0").await.unwrap());
         let address = listener.local_addr().unwrap();
         let render: RenderMetrics = Arc::new(|| Box::pin(async { String::new() }));
-        let _accepting = scope
-            .clone()
-            .spawn_request(accept(MetricsArguments { targets: None, scope, listener, render }))
-            .owned();
+        let arguments = MetricsArguments {
+            scope: scope.clone(),
+            listener: Some(listener),
+            remote: None,
+            render,
+            targets: None,
+        };
+        let _accepting = scope.spawn_request(listen(arguments)).owned();
 
         // Open enough idle connections to fill all slots twice. Each batch times out in turn.
         let mut idle = Vec::new();

@@ -117,6 +117,8 @@ pub struct HeartbeatArguments {
     pub seeds: Vec<HostAddress>,
     /// Set to true once this node has registered with the cluster.
     pub ready: Arc<AtomicBool>,
+    /// The cluster setting `remote_metrics`, as of the last heartbeat.
+    pub remote_metrics: Arc<AtomicBool>,
     /// Counts successful and failed heartbeats.
     pub meter: Arc<HeartbeatMeter>,
     /// Why the cluster permanently refused this process. Empty unless that has happened.
@@ -543,6 +545,7 @@ impl HeartbeatArguments {
     ) {
         deletion.begin(reply.freed);
         self.scrub.change_settings(&reply.settings);
+        self.remote_metrics.store(reply.settings.has_remote_metrics(), Ordering::Relaxed);
         self.scrub.follow_discards(reply.discarded_before);
         self.scrub.delete_surplus(reply.surplus);
         self.node.replicator.change_settings(&reply.settings);

@@ -55,6 +55,8 @@ pub enum SettingKey {
     ErasureDespiteOldClients,
     /// Whether mounts get read leases: [`ClusterSettings::read_leases`].
     ReadLeases,
+    /// Whether other machines can read metrics: [`ClusterSettings::remote_metrics`].
+    RemoteMetrics,
     /// A setting that only upgrade tests use. This variant must remain the last.
     TrialNoteMax,
 }
@@ -322,6 +324,16 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         level: FormatLevel::THIRD,
     },
     ClusterSetting {
+        key: SettingKey::RemoteMetrics,
+        name: "remote_metrics",
+        unit: SettingUnit::Count,
+        min: 0,
+        max: 1,
+        relation: None,
+        about: "1 if other machines can read the nodes' Prometheus metrics, without authentication",
+        level: FormatLevel::THIRD,
+    },
+    ClusterSetting {
         key: SettingKey::TrialNoteMax,
         name: "trial_note_max",
         unit: SettingUnit::Count,
@@ -410,6 +422,7 @@ impl ClusterSettings {
             SettingKey::ErasureAfterMs => self.erasure_after_ms,
             SettingKey::ErasureDespiteOldClients => self.erasure_despite_old_clients,
             SettingKey::ReadLeases => self.read_leases,
+            SettingKey::RemoteMetrics => self.remote_metrics,
             SettingKey::TrialNoteMax => self.trial_note_max,
         }
     }
@@ -444,6 +457,7 @@ impl ClusterSettings {
             SettingKey::ErasureAfterMs => self.erasure_after_ms = value,
             SettingKey::ErasureDespiteOldClients => self.erasure_despite_old_clients = value,
             SettingKey::ReadLeases => self.read_leases = value,
+            SettingKey::RemoteMetrics => self.remote_metrics = value,
             SettingKey::TrialNoteMax => self.trial_note_max = value,
         }
         Ok(())

@@ -155,6 +155,13 @@ impl RaftHandle {
             && state.settings.as_ref().is_some_and(ClusterSettings::has_read_leases)
     }
 
+    /// Returns true if the cluster's settings let other machines read the nodes' metrics.
+    #[must_use]
+    pub fn has_remote_metrics(&self) -> bool {
+        let state = self.local.states.borrow();
+        state.settings.as_ref().is_some_and(ClusterSettings::has_remote_metrics)
+    }
+
     /// Waits until a lease table was opened, or got a holder, since the last call.
     ///
     /// Only one task may call this.

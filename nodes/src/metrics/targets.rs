@@ -4,26 +4,47 @@ use dfs_actors::metadata::namespace::NamespaceServer;
 use dfs_actors::runtime::metrics_endpoint::RenderTargets;
 use dfs_core::host::DescribedNodes;
 use dfs_core::id::Role;
+use dfs_core::model::HostedNode;
 use serde_json::{Value, json};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+const NO_REPORTS: &str = "no targets: no host has reported its nodes yet\n";
+const NO_REMOTE_METRICS: &str = "no targets: the nodes serve metrics only on loopback; run \
+                                 `dfs-cli settings set remote_metrics=1`\n";
+
 /// Returns a function that lists the scrape targets that this metadata node knows.
-///
-/// The function returns `None` until a host has reported its nodes.
 pub fn of(namespace: NamespaceServer) -> RenderTargets {
     Arc::new(move || {
         let storage_nodes = namespace.raft.storage_nodes();
-        let nodes = storage_nodes.described();
-        if nodes.0.is_empty() { None } else { Some(render_json(nodes)) }
+        render_json(storage_nodes.described(), namespace.raft.has_remote_metrics())
     })
 }
 
-/// Renders the nodes that serve metrics in the JSON format of Prometheus' service discovery.
-fn render_json(nodes: &DescribedNodes) -> String {
-    let mut targets = Vec::new();
+/// Returns the address from which Prometheus should read a node's metrics.
+fn scrape_address(node: &HostedNode, has_remote_metrics: bool) -> Option<SocketAddr> {
+    let default_address = SocketAddr::from((Ipv4Addr::LOCALHOST, node.address.port()));
+    let is_local_only = node.metrics.is_none_or(|address| address == default_address);
 
+    // A gateway serves S3 on its own address, so it always needs `metrics_listen`.
+    if has_remote_metrics && is_local_only && node.name.role != Role::Gateway {
+        Some(node.address)
+    } else {
+        node.metrics
+    }
+}
+
+/// Renders the targets in the JSON format of Prometheus' service discovery.
+///
+/// If there are none, returns an explanation for the operator.
+fn render_json(nodes: &DescribedNodes, has_remote_metrics: bool) -> Result<String, &'static str> {
+    if nodes.0.is_empty() {
+        return Err(NO_REPORTS);
+    }
+
+    let mut targets = Vec::new();
     for (name, description) in &nodes.0 {
-        let Some(address) = description.node.metrics else { continue };
+        let Some(address) = scrape_address(&description.node, has_remote_metrics) else { continue };
 
         // Name a storage node after its disk, if the disk is known.
         let instance = match nodes.disk(name.id) {
@@ -34,5 +55,28 @@ fn render_json(nodes: &DescribedNodes) -> String {
         targets.push(json!({ "targets": [address.to_string()], "labels": labels }));
     }
 
-    Value::Array(targets).to_string()
+    if targets.is_empty() { Err(NO_REMOTE_METRICS) } else { Ok(Value::Array(targets).to_string()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_core::model::HostDescription;
+
+    #[test]
+    fn nodes_with_default_settings_are_targets_only_with_remote_metrics() {
+        let node = |name: &str, address: &str| HostedNode {
+            name: name.parse().unwrap(),
+            address: address.parse().unwrap(),
+            metrics: None,
+            disk: None,
+        };
+        let nodes = vec![node("storage-1", "10.0.0.1:7002"), node("gateway-1", "10.0.0.1:9000")];
+        let host = HostDescription { nodes, is_stopping: false };
+        let nodes = DescribedNodes::new([("oak".to_owned(), host)]);
+
+        assert_eq!(render_json(&nodes, false), Err(NO_REMOTE_METRICS));
+        let json = render_json(&nodes, true).unwrap();
+        assert!(json.contains("10.0.0.1:7002") && !json.contains("gateway"), "{json}");
+    }
 }

@@ -1,6 +1,7 @@
 //! Tests how operators see hosts and disks: names, failures, reboots and addresses.
 
 use dfs_tests::cluster::{Cluster, pid, signal, suspend, wait_until};
+use dfs_tests::metrics::{http_request, metrics};
 use dfs_tests::site::Site;
 use rustix::process::{Signal, kill_process};
 use serde_json::Value;
@@ -438,4 +439,28 @@ fn a_new_access_key_comes_with_the_url_of_a_gateway() {
     site.admin(&format!("join {} --client-file alice.toml", site.invite("user alice"))).succeeds();
     let key = site.json("s3 key create --cluster alice.toml");
     assert_eq!(key["endpoint"], format!("http://{address}"));
+}
+
+#[test]
+fn one_setting_opens_and_closes_the_metrics_of_all_nodes() {
+    let site = Site::new();
+    site.run(1, &format!("init --data a --same-disk {}", site.host(1))).succeeds();
+    site.start_unchanged(1);
+    site.until_state("storage-1", "alive");
+
+    let nodes = site.json("nodes");
+    let addresses = ["metadata", "storage"].map(|role| nodes[role][0]["address"].as_str().unwrap());
+    let is_open = |address: &&str| TcpStream::connect(address).is_ok();
+    assert!(!addresses.iter().any(is_open));
+
+    site.admin("settings set remote_metrics=1").succeeds();
+    wait_until("the ports are open", || addresses.iter().all(is_open));
+    wait_until("both nodes are targets", || {
+        let targets = http_request(addresses[0], "GET /targets HTTP/1.1\r\nHost: node\r\n\r\n");
+        addresses.iter().all(|address| targets.contains(address))
+    });
+    assert!(metrics(addresses[1]).contains("role=\"storage\""));
+
+    site.admin("settings set remote_metrics=0").succeeds();
+    wait_until("the ports are closed", || !addresses.iter().any(is_open));
 }

@@ -38,8 +38,8 @@ const CONDITIONS: [&str; 10] = [
     "x-amz-if-match-last-modified-time",
     "x-amz-if-match-initiated-time",
 ];
-const WRONG_SIGNATURE: &str = "the signature does not match; check the secret key, and that no proxy changes the host or \
-     the path";
+const WRONG_SIGNATURE: &str = "the signature does not match; check the secret key, and that no \
+                               proxy changes the host or the path";
 
 /// The settings of s3s, the library that parses S3 requests and verifies their signatures.
 pub(crate) struct LibrarySettings {

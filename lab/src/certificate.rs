@@ -30,8 +30,8 @@ pub const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Certificates that expire within this time are renewed by [`CertificateDirectory::complete`].
 const RENEW_BEFORE: Duration = DAY;
 /// The advice for an authority that has expired or expires soon.
-const NEW_AUTHORITY: &str = "create a new authority with `dfs-cli certs ca`, reissue all certificates and restart all \
-     nodes";
+const NEW_AUTHORITY: &str = "create a new authority with `dfs-cli certs ca`, reissue all \
+                             certificates and restart all nodes";
 /// The subdirectory that archives issued certificates.
 const ISSUED: &str = "issued";
 /// Client name in the client certificate of a local cluster.

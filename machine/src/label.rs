@@ -20,8 +20,8 @@ const SETTLED: &str = "NODE";
 const SEPARATOR: &str = " of the cluster ";
 
 /// What to do about a directory that has the label of another node.
-pub const MOUNT_ADVICE: &str = "mount each disk at the directory that `dfs-cli disks list` shows for its node; do not wipe \
-     or replace any of them";
+pub const MOUNT_ADVICE: &str = "mount each disk at the directory that `dfs-cli disks list` shows \
+                                for its node; do not wipe or replace any of them";
 
 /// Identifies the node that owns a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -59,8 +59,8 @@ impl NodeParts {
             }
             RoleParts::Storage(heartbeat, _) => {
                 add_store_metrics(&mut metrics, &heartbeat.node);
-                let help = "Chunks that predate a metadata recovery and are unknown to the recovered \
-                     metadata.";
+                let help = "Chunks that predate a metadata recovery and are unknown to the \
+                            recovered metadata.";
                 metrics.gauge("dfs_unknown_chunks", help, heartbeat.scrub.unknown_chunks().chunks);
                 add_transfer_metrics(&mut metrics, *heartbeat.node.traffic.lock());
                 add_heartbeat_metrics(&mut metrics, &heartbeat.meter);
@@ -625,8 +625,8 @@ fn add_repair_metrics(metrics: &mut MetricSet, repair: &RepairSummary) {
         metrics.optional(kind, name, help, repair.listened.then_some(value));
     };
 
-    let help = "1 if more groups are waiting than the backlog can hold; the other numbers are then too \
-         low.";
+    let help = "1 if more groups are waiting than the backlog can hold; the other numbers are \
+                then too low.";
     add(Gauge, "dfs_repair_backlog_full", help, u64::from(repair.more));
 
     add(

@@ -88,7 +88,8 @@ pub const SETTINGS: &[Setting] = &[
         about: "certificate of the authority that all nodes and clients of the cluster share" },
     Setting { key: "certificate", roles: ALL, default: REQUIRED, bounds: "path of a PEM file",
         about: "certificate of this node" },
-    Setting { key: "key", roles: ALL, default: REQUIRED, bounds: "path of a PEM file with mode 0600",
+    Setting { key: "key", roles: ALL, default: REQUIRED,
+        bounds: "path of a PEM file with mode 0600",
         about: "private key of this node's certificate" },
     Setting { key: "metadata", roles: ALL, default: "none; must be set for storage nodes and gateways",
         bounds: "one or more IP addresses or host names with ports; a list in the file, separated by commas elsewhere",
@@ -97,8 +98,8 @@ pub const SETTINGS: &[Setting] = &[
         bounds: "size such as 512MiB or 20GiB; 0 keeps nothing free",
         about: "free space to keep for the index and for deletes; below it, new chunks are refused" },
     Setting { key: "disk_kind", roles: &[Role::Storage], default: "auto", bounds: "auto, hdd or ssd",
-        about: "an HDD is given a few long reads at a time; auto treats virtual disks, ZFS and Btrfs \
-             as SSDs" },
+        about: "an HDD is given a few long reads at a time; auto treats virtual disks, ZFS and \
+                Btrfs as SSDs" },
     Setting { key: "zone", roles: &[Role::Storage], default: "none", bounds: DOMAIN,
         about: "zone of this node, such as a room or a site; copies are spread over zones first" },
     Setting { key: "rack", roles: &[Role::Storage], default: "none", bounds: DOMAIN,
@@ -109,8 +110,8 @@ pub const SETTINGS: &[Setting] = &[
         about: "minimum number of log entries between Raft snapshots; the log must also be over half as large as the last one" },
     Setting { key: "cache_bytes", roles: NODES, default: "1/8 of the memory for metadata nodes, 1/256 for storage nodes",
         bounds: "size such as 256MiB, at least 1MiB",
-        about: "memory for recently read parts of the node's database (file metadata, or the chunk \
-             index)" },
+        about: "memory for recently read parts of the node's database (file metadata, or the \
+                chunk index)" },
     Setting { key: "max_udp_payload_bytes", roles: ALL, default: "16000", bounds: "1200 to 65000",
         about: "largest UDP payload to try; lower path limits are detected automatically" },
     Setting { key: "large_packets", roles: &[Role::Storage, Role::Gateway], default: "true", bounds: "true or false",
@@ -129,11 +130,12 @@ pub const SETTINGS: &[Setting] = &[
     Setting { key: "tls_key", roles: GATEWAYS, default: "none", bounds: "path of a PEM file",
         about: "private key of tls_certificate" },
     Setting { key: "allow_http", roles: GATEWAYS, default: "false", bounds: "true or false",
-        about: "serve HTTP without TLS on an address other than loopback, for example behind a proxy" },
+        about: "serve HTTP without TLS on an address other than loopback, for example behind a \
+                proxy" },
     Setting { key: "domains", roles: GATEWAYS, default: "localhost",
         bounds: "host names without ports; a list in the file, separated by commas elsewhere",
         about: "domains under which each bucket has a host name, as in photos.s3.example.com; if \
-             set, other host names are refused" },
+                set, other host names are refused" },
     Setting { key: "region", roles: GATEWAYS, default: "us-east-1", bounds: "up to 63 lower-case letters, digits and hyphens",
         about: "region that the gateway reports; signatures may use any region" },
     Setting { key: "threads", roles: GATEWAYS, default: "the number of cores, at most 4", bounds: "1 to 64",

@@ -27,7 +27,7 @@ fn a_copy_moves_to_a_new_zone_and_the_cluster_says_why() {
     wait_for_output(&cluster, &["fsck"], "1 misplaced");
     wait_for_output(&cluster, &["status"], "2 zones");
     wait_for_output(&cluster, &["why", "a"], "should move");
-    cluster.run(&["replication", "-n", "a", "--copies", "4"]).fails(6, "there are 2");
+    cluster.run(&["replication", "-n", "a", "--copies", "4"]).fails(6, "the cluster has only 2");
     cluster.run(&["rebalance"]).fails(6, "rebalancing is off");
 
     cluster.run(&["settings", "set", "rebalance_mib_per_s=1"]).succeeds();

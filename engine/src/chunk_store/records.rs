@@ -283,7 +283,10 @@ impl StoredRecords {
             if let Some(stop) = clean_stop
                 && let Err(error) = self.save_clean_stop(stop)
             {
-                tracing::warn!(%error, "cannot record the shutdown; the next start will check the disk");
+                tracing::warn!(
+                    %error,
+                    "cannot record the shutdown; the next start will check the disk"
+                );
             }
         }
         self.lock.lock().take();

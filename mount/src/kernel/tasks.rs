@@ -14,9 +14,10 @@ use fuser::{ReplyEmpty, Request};
 use rustix::io::Errno;
 use std::sync::{Arc, Once};
 
-const UNKNOWN_PROCESS: &str = "a program outside this PID namespace is taking locks; if it loses one, only the descriptor \
-     with that lock fails, and its other changes continue; run the mount in the host's namespace \
-     to fence whole processes";
+const UNKNOWN_PROCESS: &str = "a program outside this PID namespace is taking locks; if it loses \
+                               one, only the descriptor with that lock fails, and its other \
+                               changes continue; run the mount in the host's namespace to fence \
+                               whole processes";
 
 /// Returns the thread, user and group that made a request. A missing id matches no owner.
 pub(super) fn caller_of(request: &Request) -> Caller {

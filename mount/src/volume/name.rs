@@ -235,8 +235,14 @@ impl Volume {
         };
         self.handle_relinked(&inode);
         let reply = outcome.map_err(|error| match error {
-            ClientError::Refused(reason @ (Refusal::CrossesMark | Refusal::Bucket(BucketRefusal::Sealed))) => {
-                tracing::info!(name = ?old_name, %reason, "a rename failed with EXDEV; `mv` copies instead");
+            ClientError::Refused(
+                reason @ (Refusal::CrossesMark | Refusal::Bucket(BucketRefusal::Sealed)),
+            ) => {
+                tracing::info!(
+                    name = ?old_name,
+                    %reason,
+                    "a rename failed with EXDEV; `mv` copies instead"
+                );
                 Errno::XDEV
             }
             ClientError::NameExists { .. } if must_be_free => Errno::STALE,

@@ -164,8 +164,8 @@ impl Volume {
             // Drop the unfinished version. Otherwise it would be published without these bytes.
             self.drop_changes_as_lost(inode, lock, WriteBackError::Final(error));
         } else {
-            let advice = "if the program truncated the file first, `dfs-cli undelete --overwrite` restores \
-                 its old content";
+            let advice = "if the program truncated the file first, `dfs-cli undelete --overwrite` \
+                          restores its old content";
             tracing::warn!(file = inode.describe(), "a write failed; {advice}");
         }
     }

@@ -105,7 +105,7 @@ fn one_command_changes_the_address_of_a_machine() {
     site.start(2);
     site.until_nodes_healthy(1, 2);
     site.put_test_file(1);
-    site.run(2, "set-address 203.0.113.7").fails(2, "and not 203.0.113.7");
+    site.run(2, "set-address 203.0.113.7").fails(2, ", not 203.0.113.7");
 
     site.run(2, &format!("set-address {}", site.address(12))).succeeds();
     wait_until("the storage node has moved", || {

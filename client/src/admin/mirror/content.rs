@@ -253,7 +253,11 @@ impl Walk<'_> {
             match self.target.set_replication(FileTarget::Path(path.clone()), None).await {
                 Ok(_) => {}
                 Err(error @ ClientError::Refused(Refusal::TooLarge)) => {
-                    tracing::warn!(name = %path.name, %error, "the copy has fewer replicas than its directory requires");
+                    tracing::warn!(
+                        name = %path.name,
+                        %error,
+                        "the copy has fewer replicas than its directory requires"
+                    );
                 }
                 Err(error) => return Err(error.into()),
             }

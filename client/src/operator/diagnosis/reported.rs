@@ -541,8 +541,8 @@ fn no_recent_backup(summary: &ClusterSummary) -> (String, Remedy) {
         }
     };
 
-    let advice = "if this persists, read the storage nodes' logs, and check `backups` in their data \
-         directories; take a backup manually";
+    let advice = "if this persists, read the storage nodes' logs, and check `backups` in their \
+                  data directories; take a backup manually";
     (message, advise(advice).run("meta backup metadata.backup"))
 }
 

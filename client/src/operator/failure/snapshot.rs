@@ -16,8 +16,8 @@ impl From<SnapshotError> for Failure {
             SnapshotError::Request(cause) => cause.into(),
             // From format level 3 on, these limits do not refuse an undo snapshot.
             SnapshotError::NoUndo(SnapshotRefusal::TooMany | SnapshotRefusal::KeepTooMuch) => {
-                let message = "the undo snapshot for this restore is over a limit, which it may exceed only \
-                     after `dfs-cli upgrade finalize`";
+                let message = "the undo snapshot for this restore is over a limit, which it may \
+                               exceed only after `dfs-cli upgrade finalize`";
                 Failure::new(FailureKind::Refused, message).hint(WITHOUT_UNDO)
             }
             SnapshotError::NoUndo(SnapshotRefusal::NotSnapshotter) => {

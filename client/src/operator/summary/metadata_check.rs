@@ -22,8 +22,8 @@ impl MetadataCheck {
 
         if totals.unavailable > 0 {
             let message = format!("{} no live copy", chunks_have(totals.unavailable));
-            let hint = "`dfs-cli why NAME` shows where the copies were; `dfs-cli give-up` clears the \
-                 alarm if they are lost";
+            let hint = "`dfs-cli why NAME` shows where the copies were; `dfs-cli give-up` clears \
+                        the alarm if they are lost";
             return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
         }
 
@@ -33,8 +33,8 @@ impl MetadataCheck {
             let directories = count(inodes.len() as u64, "directory", "directories");
             let message =
                 format!("the usage of {directories} is wrong, starting with inode {first}");
-            let hint = "this is a bug, so please report it; files are not affected, but `du` and quotas \
-                 are";
+            let hint = "this is a bug, so please report it; files are not affected, but `du` and \
+                        quotas are";
             return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
         }
 

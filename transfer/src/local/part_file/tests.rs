@@ -152,7 +152,7 @@ async fn what_was_cut_off_stays_for_the_same_revision_and_target_only() {
     interrupt(part);
 
     let failure = kept.explain(Failure::interrupted());
-    assert!(failure.hint.unwrap().contains("97.6 KiB are kept"));
+    assert!(failure.hint.unwrap().contains("97.6 KiB were kept"));
     assert_eq!(names(directory.path()).len(), 1);
 
     // The second attempt finds those bytes, and continues after the first complete chunk.

@@ -427,9 +427,11 @@ impl fmt::Display for CodingObstacle {
             CodingObstacle::Disks => {
                 "the cluster has too few disks, hosts, racks or zones for a stripe"
             }
-            CodingObstacle::Space => "too few disks are in service and have room for a stripe",
+            CodingObstacle::Space => {
+                "too few disks are in service with enough free space for a stripe"
+            }
             CodingObstacle::OldClients => {
-                "clients of 0.1.0 were seen in the last week, and the upgrade is not finalized"
+                "0.1.0 clients were seen in the last week, and the upgrade is not finalized"
             }
             CodingObstacle::NoBudget => "the setting rebalance_mib_per_s is 0",
         })
@@ -440,9 +442,9 @@ impl fmt::Display for Unsuitable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Unsuitable::Small => "written in pieces of at most 1 MiB",
-            Unsuitable::Copies => "asks for one copy, or for more than three",
-            Unsuitable::LargeChunks => "has chunks of more than 16 MiB",
-            Unsuitable::LittleSaving => "has too few chunks to save a fifth",
+            Unsuitable::Copies => "is set to one copy, or to more than three",
+            Unsuitable::LargeChunks => "has chunks larger than 16 MiB",
+            Unsuitable::LittleSaving => "has too few chunks to save 20% of its space",
         })
     }
 }

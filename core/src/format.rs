@@ -114,7 +114,7 @@ impl fmt::Display for LevelRange {
 
 /// Error: a cluster, a data directory or a backup has a level that a build does not support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("it has format level {level}, and this build supports {supported}; {}", self.fix())]
+#[error("it has format level {level}, but this build supports {supported}; {}", self.fix())]
 pub struct UnsupportedLevel {
     /// The level that is needed.
     pub level: FormatLevel,
@@ -156,7 +156,7 @@ mod tests {
         let text = range.check(FormatLevel(4)).unwrap_err().to_string();
         assert_eq!(
             text,
-            "it has format level 4, and this build supports levels 2 to 3; install a newer release"
+            "it has format level 4, but this build supports levels 2 to 3; install a newer release"
         );
     }
 }

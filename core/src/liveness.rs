@@ -118,7 +118,7 @@ impl fmt::Display for HealthCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             HealthCause::Heartbeat { incarnation } => {
-                write!(f, "heartbeat of incarnation {incarnation}")
+                write!(f, "heartbeat from incarnation {incarnation}")
             }
             HealthCause::Silence { silent_ms } => write!(f, "no heartbeat for {silent_ms} ms"),
             HealthCause::NeverHeard { listened_ms } => {

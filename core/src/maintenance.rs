@@ -180,7 +180,7 @@ impl fmt::Display for MaintenanceRisk {
                 let needed = count(needed as u64, "metadata node", "metadata nodes");
                 write!(
                     f,
-                    "the cluster would stop: a majority needs {needed}, and {left} would be \
+                    "the cluster would stop: a majority needs {needed}, but {left} would be \
                      working and not in maintenance"
                 )
             }
@@ -188,14 +188,14 @@ impl fmt::Display for MaintenanceRisk {
                 write!(
                     f,
                     "uploads would be refused: they need {needed} metadata nodes with free space, \
-                     and {left} would be left"
+                     but {left} would be left"
                 )
             }
             MaintenanceRisk::Writes { needed, left } => {
                 let needed = count(needed.into(), "storage node", "storage nodes");
                 write!(
                     f,
-                    "a write needs {needed}, and only {left} would be alive, active and writable"
+                    "a write needs {needed}, but only {left} would be alive, active and writable"
                 )
             }
         }

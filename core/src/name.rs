@@ -37,7 +37,7 @@ pub enum InvalidName {
     #[error("a name must not have '.' or '..' as a component")]
     DotComponent,
     /// The name has a NUL.
-    #[error("a name must not have a NUL character")]
+    #[error("a name must not contain a NUL character")]
     Nul,
     /// The name has more than [`DEPTH_MAX`] components.
     #[error("a name must not have more than {DEPTH_MAX} components")]
@@ -47,7 +47,7 @@ pub enum InvalidName {
     TooLong,
     /// A component of the name (the part between two slashes) is longer than
     /// [`COMPONENT_BYTES_MAX`] bytes.
-    #[error("a component of a name must not be longer than {COMPONENT_BYTES_MAX} bytes")]
+    #[error("a name component must not be longer than {COMPONENT_BYTES_MAX} bytes")]
     ComponentTooLong,
 }
 

@@ -186,7 +186,7 @@ impl fmt::Display for DomainShortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let DomainShortage { kind, needed, found } = self;
         let needed = count((*needed).into(), kind.word(), &format!("{}s", kind.word()));
-        write!(f, "a durable write needs {needed}, and only {found} can take a copy")
+        write!(f, "a durable write needs {needed}, but only {found} can take a copy")
     }
 }
 
@@ -244,7 +244,7 @@ mod tests {
         assert!(quorum.is_met(&on_hosts(&[1, 2])) && !quorum.is_met(&on_hosts(&[1, 1, 1])));
 
         let text = quorum.shortage(&on_hosts(&[1, 1])).unwrap().to_string();
-        assert_eq!(text, "a durable write needs 2 hosts, and only 1 can take a copy");
+        assert_eq!(text, "a durable write needs 2 hosts, but only 1 can take a copy");
         assert!(!WriteQuorum::anywhere(2).is_met(&on_hosts(&[1])));
     }
 

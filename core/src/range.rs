@@ -33,14 +33,14 @@ pub enum ByteRange {
 /// The error for a string that is not a byte range such as `0-1023`, `512-` or `-100`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is not a range of bytes; write FIRST-LAST (both inclusive, from 0), FIRST- or -COUNT, \
+    "{0:?} is not a byte range; use FIRST-LAST (inclusive, counting from 0), FIRST- or -COUNT, \
      such as 0-1023"
 )]
 pub struct InvalidByteRange(String);
 
 /// The error for a range that selects no byte of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the range {range} is beyond the end: the file has {size} bytes")]
+#[error("the range {range} is beyond the end of the file, which is {size} bytes long")]
 pub struct BeyondEnd {
     /// The range that the user requested.
     pub range: ByteRange,

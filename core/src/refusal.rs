@@ -91,7 +91,7 @@ pub enum Refusal {
     TooFewDomains(DomainShortage),
     /// Too few storage nodes can take a durable write, and some of the others are full.
     #[error(
-        "the disks are full: {full} of {nodes} storage nodes have no room, and the others are too \
+        "the disks are full: {full} of {nodes} storage nodes have no free space, which leaves too \
          few for a durable write"
     )]
     DisksFull {
@@ -132,7 +132,7 @@ pub enum Refusal {
     ///
     /// This attempt was not executed.
     #[error(
-        "outcome unknown: an earlier try may have taken effect, so the request was not executed"
+        "outcome unknown: an earlier attempt may have taken effect, so the request was not executed"
     )]
     OutcomeUnknown,
     /// The storage node does not have this chunk.
@@ -145,7 +145,7 @@ pub enum Refusal {
     #[error("the bytes do not match their checksums")]
     ChecksumMismatch,
     /// The storage node already has different data for this chunk and placement epoch.
-    #[error("the node has other bytes for this chunk and epoch")]
+    #[error("the node holds different data for this chunk and epoch")]
     ConflictingContent,
     /// Another client is writing this chunk in the same epoch (assignment of storage nodes).
     #[error("another client is writing this chunk")]
@@ -195,10 +195,10 @@ pub enum Refusal {
     #[error("another client has changed or replaced this file")]
     Replaced,
     /// The move would make the name of a file in the moved directory too long.
-    #[error("a name below the directory would exceed {NAME_BYTES_MAX} bytes")]
+    #[error("a name under the directory would exceed {NAME_BYTES_MAX} bytes")]
     NameTooLong,
     /// The request would nest a file or directory too deeply.
-    #[error("a name below the directory would have more than {DEPTH_MAX} components")]
+    #[error("a name under the directory would have more than {DEPTH_MAX} components")]
     TooDeep,
     /// The storage node cannot read its replica now. The replica itself may be intact.
     #[error("the node's disk cannot read its copy of this chunk")]
@@ -215,13 +215,13 @@ pub enum Refusal {
         chunks: u64,
     },
     /// The metadata disks have no free space for new files.
-    #[error("the disks of the metadata nodes are nearly full")]
+    #[error("the metadata nodes' disks are nearly full")]
     MetadataFull,
     /// The metadata node to be added does not respond at the given address.
-    #[error("the metadata node does not respond at this address")]
+    #[error("the metadata node is not responding at this address")]
     NodeSilent,
     /// Removing this metadata node would leave the others without a majority.
-    #[error("only {responding} of the other metadata nodes respond, and {needed} are needed")]
+    #[error("only {responding} of the other metadata nodes responded, but {needed} are needed")]
     MajorityNeeded {
         /// Number of other metadata nodes that have a vote and respond.
         responding: u32,
@@ -229,17 +229,14 @@ pub enum Refusal {
         needed: u32,
     },
     /// The sender's metadata predates a recovery, so the sender must no longer be used.
-    #[error(
-        "the cluster's metadata was recovered, and the metadata from before is no longer valid"
-    )]
+    #[error("the cluster's metadata was recovered, so the earlier metadata is no longer valid")]
     OldHistory,
     /// The receiver's metadata predates a recovery. Ask other nodes.
     #[error("this metadata node has metadata from before a recovery of the cluster")]
     Outdated,
     /// The metadata is an old copy: a storage node has seen committed changes that it lacks.
     #[error(
-        "the metadata is an old copy that lacks committed changes; `dfs-cli meta recover` is \
-         needed"
+        "the metadata is an old copy that is missing committed changes; run `dfs-cli meta recover`"
     )]
     RecoveryNeeded,
     /// The leader no longer has the rest of this backup of the metadata.
@@ -269,7 +266,7 @@ pub enum Refusal {
     #[error("this certificate was revoked, or its user was removed")]
     Revoked,
     /// Administrators cannot revoke their own name or key, so at least one always remains.
-    #[error("you cannot lock yourself out; use the certificate of another admin")]
+    #[error("you cannot lock yourself out; use another admin's certificate")]
     OwnAccess,
     /// The revocation list has [`REVOCATIONS_MAX`](crate::limit::REVOCATIONS_MAX) entries.
     #[error("the revocation list is full")]
@@ -279,12 +276,12 @@ pub enum Refusal {
     UnknownNode,
     /// An operator removed this node. Its id is refused, whatever data its disk holds.
     #[error(
-        "this node was removed from the cluster; `dfs-cli nodes activate` takes a storage node \
-         back"
+        "this node was removed from the cluster; to bring a storage node back, run `dfs-cli nodes \
+         activate`"
     )]
     NodeRemoved,
     /// Without this storage node, too few would remain for the default replication factor.
-    #[error("{replication} copies need {replication} storage nodes, and only {left} would be left")]
+    #[error("{replication} copies need {replication} storage nodes, but only {left} would be left")]
     NodeNeeded {
         /// The default replication factor.
         replication: u8,
@@ -295,7 +292,7 @@ pub enum Refusal {
     #[error("without this node, {0}")]
     DomainNeeded(DomainShortage),
     /// Another live process has this storage node's id.
-    #[error("the process at {address} has the same node number, and sends heartbeats")]
+    #[error("the process at {address} has the same node number and is sending heartbeats")]
     NodeInUse {
         /// The address of that process.
         address: SocketAddr,
@@ -304,8 +301,8 @@ pub enum Refusal {
     },
     /// The storage node previously registered with a different data directory.
     #[error(
-        "the node had another disk before; mount that one, or if it is lost, run `dfs-cli disks \
-         replace NODE --keep-data` (without the service: --join)"
+        "the node used a different disk before; mount that one, or if it is lost, run `dfs-cli \
+         disks replace NODE --keep-data` (without the service: --join)"
     )]
     OtherStore,
     /// The directory in which the path of a request starts was removed, or never existed.
@@ -315,19 +312,19 @@ pub enum Refusal {
     #[error("the inode number is not reserved for this client, or was used before")]
     InodeNotReserved,
     /// The fields of a commit contradict each other.
-    #[error("the parts of the commit do not fit together")]
+    #[error("the parts of the commit are inconsistent")]
     InconsistentCommit,
     /// Only the bytes of a regular file can be changed.
     #[error("this is not a regular file")]
     NotRegularFile,
     /// A directory cannot have hard links.
-    #[error("a directory cannot have a second name")]
+    #[error("a directory cannot be hard-linked")]
     LinkToDirectory,
     /// The new name of a directory is below that directory.
     #[error("a directory cannot be moved into itself")]
     MoveIntoItself,
     /// The file has [`LINKS_MAX`](crate::limit::LINKS_MAX) names.
-    #[error("the file has too many names")]
+    #[error("the file has too many hard links")]
     TooManyLinks,
     /// The session has expired, or an administrator or a recovery has ended it. Its locks are lost.
     #[error("the session has ended")]
@@ -342,7 +339,8 @@ pub enum Refusal {
     ///
     /// Uploads can continue after [`PURGE_DELAY_MS`](crate::limit::PURGE_DELAY_MS).
     #[error(
-        "deleted and overwritten files take too much space for the quota, and it is not freed yet"
+        "deleted and overwritten files take up too much space for the quota and have not been \
+         freed yet"
     )]
     TrashFull,
     /// The user's unfinished uploads have too many bytes allocated but not reported or committed.
@@ -361,7 +359,7 @@ pub enum Refusal {
     #[error("this is not a directory")]
     NotDirectory,
     /// The caller lacks a right. This does not say whether the name exists.
-    #[error("access denied: {user} lacks the right `{right}` on {}", name.or_root())]
+    #[error("access denied: {user} does not have `{right}` permission on {}", name.or_root())]
     AccessDenied {
         /// The name of the caller.
         user: Box<str>,
@@ -372,8 +370,8 @@ pub enum Refusal {
     },
     /// The request would show the cluster's state, and the caller is not an observer.
     #[error(
-        "access denied: {user} is not in the group `observers`, which may see the state of the \
-         cluster"
+        "access denied: {user} is not in the group `observers`, which is allowed to see the \
+         cluster's state"
     )]
     NotObserver {
         /// The name of the caller.
@@ -412,14 +410,14 @@ pub enum Refusal {
     /// The session's locks on a file ended because its user lost the necessary rights.
     ///
     /// This is returned until the session releases the file.
-    #[error("the lock on this file has ended with the right that it needed")]
+    #[error("the lock on this file was released because its holder lost the required access")]
     LockLost,
     /// A rule of buckets, objects or access keys forbids the request.
     #[error(transparent)]
     Bucket(#[from] BucketRefusal),
     /// A node's build does not support the cluster's current or requested format level.
     #[error(
-        "the build of {node} supports format {}, but not {}; {}",
+        "the build on {node} supports format {}, but not {}; {}",
         unsupported.supported,
         unsupported.level,
         unsupported.fix()
@@ -432,7 +430,7 @@ pub enum Refusal {
     },
     /// The request belongs to a release whose upgrade is not finalized.
     #[error(
-        "this needs format level {needed}, and the cluster has level {level}; see `dfs-cli \
+        "this needs format level {needed}, but the cluster is at level {level}; see `dfs-cli \
          upgrade status`"
     )]
     LevelTooLow {
@@ -455,7 +453,7 @@ pub enum Refusal {
     /// The change was not executed, because the gateway's S3 client may have timed out by now.
     ///
     /// If the client is still waiting, the gateway sends the change again.
-    #[error("the client of the gateway may have given up")]
+    #[error("the gateway's client may have timed out")]
     Late {
         /// The leader's current time, which the next attempt must carry.
         now: LeaderTime,
@@ -465,8 +463,8 @@ pub enum Refusal {
     HomeShared(Box<SharedHome>),
     /// The recovered metadata does not know the sender's key.
     #[error(
-        "the cluster has not known this key since its recovery; an administrator can run `dfs-cli \
-         certs admit {key}`"
+        "the cluster no longer recognises this key after its recovery; an administrator can run \
+         `dfs-cli certs admit {key}`"
     )]
     KeyNotAdmitted {
         /// The key.
@@ -487,8 +485,8 @@ pub enum Refusal {
     },
     /// The removal of a host would revoke the key of the administrator who asks for it.
     #[error(
-        "your own key was made on this host, and would end with it; use another administrator, \
-         which `dfs-cli certs admin` makes"
+        "your own key was made on this host and would be revoked with it; use another \
+         administrator, which you can create with `dfs-cli certs admin`"
     )]
     OwnKeyOnHost,
     /// The key to be admitted was revoked, or its user was removed.
@@ -505,7 +503,7 @@ pub enum Refusal {
     },
     /// The trash items were removed less than `purge_after_ms` ago.
     #[error(
-        "only an administrator can purge what was deleted within the last {}; see the setting \
+        "only an administrator can purge files deleted within the last {}; see the setting \
          purge_after_ms",
         crate::unit::Milliseconds(*after_ms)
     )]
@@ -518,7 +516,8 @@ pub enum Refusal {
     Snapshot(#[from] crate::model::SnapshotRefusal),
     /// Too many disks are full for a durable write, and deleting snapshots would free space.
     #[error(
-        "the disks are full: {full} of {nodes} storage nodes have no room, and snapshots keep {}",
+        "the disks are full: {full} of {nodes} storage nodes have no free space, and snapshots \
+         keep {}",
         crate::unit::ByteCount(*bytes)
     )]
     DisksFullWithSnapshots {
@@ -530,14 +529,16 @@ pub enum Refusal {
         bytes: u64,
     },
     /// A small blob was prepared with a different replication factor than its target needs.
-    #[error("the bytes were uploaded with another number of copies than their target needs")]
+    #[error(
+        "the data was uploaded with a different number of copies than its destination requires"
+    )]
     PreparedForOtherTarget,
     /// A rule of mirrors forbids the request.
     #[error(transparent)]
     Mirror(#[from] crate::model::MirrorRefusal),
     /// The disks are full, but will take writes again once deleted files are freed.
     #[error(
-        "{full} of {nodes} storage nodes are full until deleted files are freed, which are kept \
+        "{full} of {nodes} storage nodes are full until deleted files are freed; these are kept \
          for at least {}",
         crate::unit::Milliseconds(crate::limit::DELETE_GRACE_MIN_MS)
     )]
@@ -553,7 +554,7 @@ pub enum Refusal {
     #[error("another mount has not stored its changes in this directory yet")]
     Delegated(Vec<crate::model::DelegationConflict>),
     /// The change relies on a delegation that its mount no longer has.
-    #[error("the mount did not store this change in time, and lost the directory to other clients")]
+    #[error("the mount did not store this change in time and lost the directory to other clients")]
     DelegationLost,
 }
 

@@ -123,11 +123,11 @@ impl InvalidSettings {
     pub fn fix(&self) -> String {
         match self {
             InvalidSettings::OutOfBounds { key, .. } => {
-                format!("choose {key} from {}", key.setting().bounds())
+                format!("set {key} to a value from {}", key.setting().bounds())
             }
             InvalidSettings::TooShort { key, least, other, .. } => {
                 format!(
-                    "set {key} to {} or more, or lower {other} with it",
+                    "set {key} to {} or more, or lower {other} as well",
                     key.setting().shown(*least)
                 )
             }

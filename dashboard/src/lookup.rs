@@ -125,7 +125,7 @@ impl Lookups {
             return Some(NodeReport {
                 name,
                 address,
-                description: Err("it sends no heartbeats".to_owned()),
+                description: Err("it is not sending heartbeats".to_owned()),
             });
         }
         Some(self.client.admin().node_report(name, address).await)

@@ -52,11 +52,11 @@ impl Context<'_> {
     /// Renders a banner that reports the missing leader and the age of the page's data.
     fn age_notice(self, received_at: Option<WallTime>) -> Markup {
         let text = html! {
-            b { "No metadata leader responds. " }
+            b { "No metadata leader is responding. " }
             @if let Some(at) = received_at {
                 "Grey figures are " (rounded(age(at, self.now))) " old, from " (time_of_day(at)) " UTC."
             } @else {
-                "Only a leader knows the files and the storage nodes."
+                "Files and storage nodes cannot be shown without a leader."
             }
         };
         banner(Tone::Warning, text)
@@ -117,7 +117,7 @@ pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> M
 /// Renders the notice for users who may not see the cluster's state.
 fn not_observer() -> Markup {
     let text = html! {
-        "Only members of the group " code { "observers" } " see nodes and events. "
+        "Only members of the group " code { "observers" } " can see nodes and events. "
         a href=(Route::ROOT) { "Browse your files" } "."
     };
     html! { div.card { (empty("You can see your files here", text)) } }
@@ -168,8 +168,8 @@ fn frame(context: Context<'_>, title: &str, tab: &Route, content: Markup) -> Mar
         if observation.is_observer { format!("{title} · {verdict}") } else { title.to_owned() };
     // This banner is hidden until `live.js` fails to refresh the page.
     let disconnected = html! {
-        b { "The dashboard does not respond." }
-        " This page is not updated any more. Is " code { "dfs-cli dashboard" } " still running?"
+        b { "The dashboard is not responding." }
+        " This page is no longer updating. Is " code { "dfs-cli dashboard" } " still running?"
     };
 
     html! {
@@ -180,7 +180,7 @@ fn frame(context: Context<'_>, title: &str, tab: &Route, content: Markup) -> Mar
                 script src="/assets/live.js" defer {}
             }
             body {
-                a.skip href="#content" { "Skip to the content" }
+                a.skip href="#content" { "Skip to content" }
                 header.top {
                     div {
                         a.brand href=(Route::Overview) {
@@ -204,7 +204,7 @@ fn frame(context: Context<'_>, title: &str, tab: &Route, content: Markup) -> Mar
                 }
                 footer {
                     @if let Some(report) = &observation.report { "Cluster " (report.summary.cluster) ". " }
-                    "The dashboard only reads. Run its commands with the same "
+                    "The dashboard is read-only. Run the commands it suggests with the same "
                     code { "--cluster" } " or " code { "DFS_CLUSTER" } "."
                 }
             }

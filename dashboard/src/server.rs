@@ -105,7 +105,7 @@ async fn respond(
         },
         Err(Denial::Method) => (StatusCode::METHOD_NOT_ALLOWED, [(ALLOW, "GET")]).into_response(),
         Err(Denial::ForeignHost) => {
-            (StatusCode::FORBIDDEN, "Open the dashboard as 127.0.0.1 or localhost.\n")
+            (StatusCode::FORBIDDEN, "Open the dashboard at 127.0.0.1 or localhost.\n")
                 .into_response()
         }
         Err(Denial::Unauthenticated) => html(StatusCode::FORBIDDEN, notice::unauthenticated()),

@@ -40,5 +40,5 @@ fn an_open_page_shows_the_death_and_the_return_of_a_node() {
         .wait_for("document.querySelector('.entry')?.innerText == '<img src=x onerror=alert(1)>'");
 
     drop(dashboard);
-    browser.wait_for("document.body.innerText.includes('The dashboard does not respond')");
+    browser.wait_for("document.body.innerText.includes('The dashboard is not responding')");
 }

@@ -332,5 +332,5 @@ fn a_storage_node_logs_that_it_has_lost_and_found_the_metadata() {
     wait_until("the node warns", || has_logged("cannot reach the metadata leader"));
 
     cluster.launcher(&["restart", "metadata-1"]).succeeds();
-    wait_until("the node reports the end", || has_logged("answers heartbeats again"));
+    wait_until("the node reports the end", || has_logged("answering heartbeats again"));
 }

@@ -47,8 +47,8 @@ fn the_event_of_a_change_survives_the_leader_that_has_made_it() {
     cluster.run(&["mkdir", "d"]).succeeds();
 
     for (line, event) in [
-        ("grant d --group team --allow read", "local has changed the rights of group team on d"),
-        ("quota d --files 7", "local has changed the quota of d"),
+        ("grant d --group team --allow read", "local changed the access for group team on d"),
+        ("quota d --files 7", "local changed the quota on d"),
     ] {
         let leader = cluster.leader();
         let process = cluster.process(&leader);

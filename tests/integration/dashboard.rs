@@ -101,7 +101,7 @@ fn the_pages_follow_a_cluster_into_trouble() {
         &["leader 0 entries", "storage-2 alive", "until 20", env!("CARGO_PKG_VERSION")],
     );
     wait_for("node?name=storage-2", &["ChunkStoreActor running 0 restarts"]);
-    wait_for("node?name=storage-9", &["This node is not known"]);
+    wait_for("node?name=storage-9", &["Unknown node"]);
     wait_for("files", &["a b 1 entry", "big 5 MiB"]);
     wait_for("file?name=nothing", &["Nothing to show"]);
 
@@ -146,9 +146,9 @@ fn the_pages_follow_a_cluster_into_trouble() {
     );
     wait_for(
         "node?name=storage-2",
-        &["The node does not respond", "nodes remove storage-2", "storage-2 is dead:"],
+        &["The node is not responding", "nodes remove storage-2", "storage-2 was marked dead:"],
     );
-    wait_for("events", &["storage-2 is dead:"]);
+    wait_for("events", &["storage-2 was marked dead:"]);
 
     // Without a quorum, the pages show the last known figures.
     for node in ["metadata-1", "metadata-2"] {

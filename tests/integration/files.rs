@@ -369,5 +369,5 @@ fn a_range_read_returns_exactly_its_bytes() {
     get(&format!("{size}-")).fails(6, &format!("{size} bytes"));
     assert!(std::fs::read(&out).unwrap() == content[size - 9..], "the local file has not changed");
     let result = get("9-1");
-    assert!(result.code == 2 && result.stderr.contains("not a range"), "{result:?}");
+    assert!(result.code == 2 && result.stderr.contains("not a byte range"), "{result:?}");
 }

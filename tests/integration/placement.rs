@@ -66,7 +66,7 @@ fn files_inherit_the_copies_of_their_directory() {
     wait_for_output(
         &cluster,
         &["events", "--node", "storage-3"],
-        "storage-3 is dead: no heartbeat",
+        "storage-3 was marked dead: no heartbeat",
     );
     wait_for_output(&cluster, &["top", "--count", "1"], "dead, no response");
     cluster.run(&["why", "99:0"]).fails(3, "no chunk 99:0");

@@ -73,7 +73,7 @@ fn du_shows_the_sums_and_a_quota_refuses_what_would_exceed_it() {
     let has_event = || {
         run(&cluster, "events")
             .stdout
-            .contains("the quota of limited/x from none to 100 KiB and 2 files")
+            .contains("the quota on limited/x from none to 100 KiB and 2 files")
     };
     wait_until("an event names the change", has_event);
     assert!(run(&cluster, "quota").succeeds().stdout.contains("limited/x/"));

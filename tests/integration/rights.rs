@@ -69,7 +69,7 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
         ["bob/"]
     );
     let refusal = run(bob, "cat home/alice/pay")
-        .fails(DENIED, "bob lacks the right `read` on home/alice/pay");
+        .fails(DENIED, "bob does not have `read` permission on home/alice/pay");
     assert!(
         refusal.stderr.contains("dfs-cli grant DIRECTORY --user bob --allow read"),
         "{}",
@@ -122,13 +122,13 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
         events(admin).contains("added bob to the group observers")
     });
     for text in [
-        "alice has changed the rights of group team on home/alice/team from none to list,read",
-        "alice has set home/alice/log to 1 copy",
+        "alice changed the access for group team on home/alice/team from none to list,read",
+        "alice set home/alice/log to 1 copy",
     ] {
         assert!(events(admin).contains(text), "{}", events(admin));
     }
     assert!(
-        !events(bob).contains("home/alice") && events(bob).contains("alice has set #"),
+        !events(bob).contains("home/alice") && events(bob).contains("alice set #"),
         "{}",
         events(bob)
     );

@@ -135,6 +135,6 @@ fn an_admin_revokes_one_key_and_only_an_admin_gets_a_backup() {
     assert!(refusal.code != 0 && refusal.stderr.contains("was revoked"), "{}", refusal.stderr);
     assert!(cluster.run(&["certs", "revoked"]).succeeds().stdout.contains("of client robbed"));
     wait_until("there is an event", || {
-        cluster.run(&["events"]).stdout.contains("local has revoked key")
+        cluster.run(&["events"]).stdout.contains("local revoked key")
     });
 }

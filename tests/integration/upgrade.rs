@@ -107,6 +107,6 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
             .args(["node", node.trim_end_matches("-1"), "--config"])
             .arg(cluster.settings_file(node));
         CommandResult::run(command)
-            .fails(1, "it has format level 4, and this build supports levels 2 to 3");
+            .fails(1, "it has format level 4, but this build supports levels 2 to 3");
     }
 }

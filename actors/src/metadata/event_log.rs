@@ -61,7 +61,7 @@ impl EventLog {
 
             for page in events.chunks(EVENTS_PAGE_MAX) {
                 if let Err(refusal) = raft.write(RecordEvents { events: page.to_vec() }).await {
-                    tracing::debug!(%refusal, "events were not recorded");
+                    tracing::debug!(%refusal, "failed to record events");
                 }
             }
         }

@@ -151,7 +151,7 @@ async fn end_delegations(raft: &RaftHandle, leases: &TermLeases) -> Result<Infal
         if let Some(id) = leases.with_delegations(|table, _, now| table.next_to_forget(now))?
             && let Err(refusal) = raft.write(ForgetDelegations { ids: vec![id] }).await
         {
-            tracing::debug!(%refusal, "a revoked delegation was not removed");
+            tracing::debug!(%refusal, "failed to remove a revoked delegation");
         }
     }
 }
@@ -168,7 +168,9 @@ async fn sweep_until_idle(raft: &RaftHandle, leases: &TermLeases) -> Result<(), 
         if departures != swept_departures {
             match sweep(raft, leases).await {
                 Ok(()) => swept_departures = departures,
-                Err(refusal) => tracing::debug!(%refusal, "ended lease holders were not removed"),
+                Err(refusal) => {
+                    tracing::debug!(%refusal, "failed to remove obsolete lease holders")
+                }
             }
             sleep(SWEEP_PAUSE).await;
         } else if is_idle {

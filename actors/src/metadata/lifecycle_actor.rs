@@ -75,7 +75,7 @@ async fn expire_regularly(arguments: LifecycleArguments) -> Infallible {
         if arguments.raft.is_leader()
             && let Err(refusal) = expire_during_term(&arguments, started).await
         {
-            tracing::debug!(%refusal, "the lifecycle scan was not resumed");
+            tracing::debug!(%refusal, "failed to resume the lifecycle scan");
         }
     }
 }

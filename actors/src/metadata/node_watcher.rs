@@ -375,7 +375,7 @@ impl Actor for NodeWatcher {
         if let Some(gap) = tracker.as_mut().and_then(|tracker| tracker.advance(now)) {
             tracing::warn!(
                 ?gap,
-                "this process was paused; the gap is not counted as silence of storage nodes"
+                "this process was paused; the gap does not count as missed heartbeats"
             );
         }
 
@@ -516,7 +516,7 @@ async fn follow_leadership(raft: RaftHandle, me: ActorRef<WatcherMessage>) -> &'
             // This node still leads in the same term.
             Some((known_term, sent_settings)) if *known_term == term => {
                 if let Some(settings) = settings.filter(|settings| settings != sent_settings) {
-                    tracing::info!(?settings, "the settings of the cluster have changed");
+                    tracing::info!(?settings, "the cluster settings changed");
                     sent_settings.clone_from(&settings);
                     let _ = me.send_message(WatcherMessage::SettingsChanged(settings));
                 }

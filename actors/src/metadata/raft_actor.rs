@@ -151,7 +151,7 @@ async fn tick(raft: RaftHandle) -> Infallible {
         if let Ok(true) = raft.read_local(move |view| meta::needs_ticks(view, now)).await
             && let Err(refusal) = raft.write(Tick).await
         {
-            tracing::debug!(%refusal, "cluster time was not written");
+            tracing::debug!(%refusal, "failed to write the cluster time");
         }
     }
 }

@@ -516,7 +516,7 @@ impl RepairState {
             if let Err(refusal) = raft.write(command).await {
                 tracing::debug!(
                     %refusal,
-                    "steps of erasure coding were not recorded, and are planned again"
+                    "failed to record erasure coding steps; they will be planned again"
                 );
             }
             let _ = me.send_message(RepairMessage::Advanced(groups));
@@ -647,7 +647,7 @@ impl RepairState {
                 tracing::error!(
                     %node,
                     chunk = %receipt.chunk,
-                    "a node has computed other bytes for a member of a stripe; check its memory"
+                    "a node computed different bytes for a shard; check its memory"
                 );
             }
             // Check the group again at once, because it may need further repair.

@@ -94,7 +94,7 @@ impl ScanStore {
         let scan = command.kind.as_str();
         let outcome = self.raft.write(command).await;
         if let Err(refusal) = &outcome {
-            tracing::debug!(%refusal, scan, "the position of a scan was not stored");
+            tracing::debug!(%refusal, scan, "failed to save the scan position");
         }
         outcome.is_ok()
     }

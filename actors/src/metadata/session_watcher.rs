@@ -275,7 +275,7 @@ async fn check_regularly(arguments: SessionArguments) -> Infallible {
             // Every `CHECKS_PER_SWEEP` rounds, also delete abandoned sessions.
             && let Err(refusal) = check(&arguments, &mut rights, round == 0).await
         {
-            tracing::debug!(%refusal, "the sessions were not checked");
+            tracing::debug!(%refusal, "failed to check the sessions");
         }
         round = (round + 1) % CHECKS_PER_SWEEP;
     }
@@ -313,7 +313,7 @@ async fn check(
 
     // Remove the claims of users who no longer have rights to the file.
     for claims in rights.advance(raft).await?.chunks(CLAIMS_CHECKED_AT_ONCE) {
-        tracing::info!(claims = claims.len(), "taking locks from users who have lost their rights");
+        tracing::info!(claims = claims.len(), "releasing locks held by users who lost access");
         raft.write(TakeClaims { claims: claims.to_vec() }).await?;
         handle.wake(None);
     }

@@ -62,7 +62,7 @@ async fn run_regularly(arguments: ScheduleArguments) -> Infallible {
             && let Err(refusal) = run_due(&arguments).await
         {
             // A debug line is enough, because `status` reports schedules that fall behind.
-            tracing::debug!(%refusal, "the schedules of snapshots were not run");
+            tracing::debug!(%refusal, "failed to run the snapshot schedules");
         }
     }
 }

@@ -512,7 +512,7 @@ impl Actor for ListenerActor {
         let serving = endpoint.serve(Arc::new(router));
         let accepting = scope.spawn_permanent(TaskName::Listener, async {
             serving.await;
-            "the endpoint accepts no more connections"
+            "the endpoint no longer accepts connections"
         });
 
         Ok(ListenerState { scope, describe, accepting })

@@ -31,7 +31,7 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The actor's error after a disk failure. The failure lasts until the process exits.
-const DISK_FAILED: &str = "the disk failed; the store takes no more work";
+const DISK_FAILED: &str = "the disk failed; the store no longer accepts requests";
 /// The listener admits this many times more client requests than can run at once. The rest queue.
 const CLIENT_ADMISSION_FACTOR: usize = 4;
 /// The listener admits this many times more replica writes than can run at once. The rest queue.

@@ -244,7 +244,7 @@ impl HeartbeatArguments {
             if let Err(error) = result {
                 return error;
             }
-            tracing::warn!("the cluster's metadata was recovered; this node registers again");
+            tracing::warn!("the cluster's metadata was recovered; registering again");
         }
     }
 
@@ -304,7 +304,7 @@ impl HeartbeatArguments {
                     if std::mem::take(&mut is_cut_off) {
                         tracing::info!(
                             after = ?last_reply_at.elapsed(),
-                            "the metadata leader answers heartbeats again"
+                            "the metadata leader is answering heartbeats again"
                         );
                     }
 
@@ -352,7 +352,7 @@ impl HeartbeatArguments {
                         is_cut_off = true;
                         tracing::warn!(
                             %error,
-                            "cannot reach the metadata leader, or it refuses; this node keeps \
+                            "cannot reach the metadata leader, or it refused the request; still \
                              trying"
                         );
                     }
@@ -408,7 +408,7 @@ impl HeartbeatArguments {
                     previous_cluster.id == registration.cluster.id
                 }) =>
             {
-                tracing::warn!(%error, "cannot save that the cluster's metadata was recovered");
+                tracing::warn!(%error, "cannot record that the cluster's metadata was recovered");
             }
             result => result?,
         }
@@ -455,7 +455,7 @@ impl HeartbeatArguments {
         if level > self.level.get() {
             let directory = self.level.clone();
             if let Ok(Err(error)) = self.node.scope.blocking(move || directory.raise(level)).await {
-                tracing::warn!(%error, "cannot store the format level of the cluster");
+                tracing::warn!(%error, "cannot store the cluster's format level");
             }
         }
     }
@@ -563,7 +563,7 @@ impl HeartbeatArguments {
                 tracing::warn!(
                     mark = ?order.mark,
                     newest = ?newest_order,
-                    "ignored an order of a former leader"
+                    "ignored an order from a former leader"
                 );
                 continue;
             }

@@ -237,7 +237,7 @@ impl ReplicatorState {
                     %epoch,
                     ?target,
                     %error,
-                    "a copy failed and is tried again later"
+                    "a copy failed and will be retried"
                 );
                 let pause = |failures| TARGET_BACKOFF.after(failures, self.node.entropy.number());
                 let abandoned_copies = self.queue.retry(copy, Instant::now(), pause);
@@ -246,7 +246,7 @@ impl ReplicatorState {
                     tracing::warn!(
                         chunk = %copy.chunk,
                         ?target,
-                        "a target does not take an ordered copy"
+                        "the target did not accept a requested copy"
                     );
                     self.report(&copy, Err(CopyError::Target(CallError::TimedOut)));
                 }
@@ -267,7 +267,7 @@ impl ReplicatorState {
                         )
                     }
                     Err(error) => {
-                        tracing::warn!(%chunk, %epoch, ?target, %error, "a copy is given up")
+                        tracing::warn!(%chunk, %epoch, ?target, %error, "abandoned a copy")
                     }
                 }
 

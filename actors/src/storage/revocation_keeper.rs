@@ -108,7 +108,7 @@ impl RevocationKeeper {
             .unwrap_or_else(|error| {
                 tracing::warn!(
                     %error,
-                    "cannot read the saved revocation list; it is fetched from the metadata leader"
+                    "cannot read the saved revocation list; fetching it from the metadata leader"
                 );
                 Vec::new()
             });
@@ -168,7 +168,7 @@ impl RevocationKeeper {
                 outcome = self.report(leader, incarnation, &mut last_report).await;
             }
             if let Err(error) = outcome {
-                tracing::debug!(%error, "the revocation list was not updated; trying again");
+                tracing::debug!(%error, "failed to update the revocation list; trying again");
             }
         }
     }
@@ -283,7 +283,7 @@ impl RevocationKeeper {
                     let entries: Vec<String> =
                         page.entries.iter().map(ToString::to_string).collect();
                     tracing::warn!(
-                        "a recovery has lost revocations whose signer is no longer valid; revoke \
+                        "a recovery lost revocations whose signer is no longer valid; revoke \
                          these again: {}",
                         entries.join(", ")
                     );

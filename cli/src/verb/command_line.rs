@@ -276,7 +276,7 @@ mod tests {
             ("dfs-cli upload -f a -r b", "cannot be used with"),
             ("dfs-cli upload -n a", "required arguments"),
             ("dfs-cli download -n a//b", "empty components"),
-            ("dfs-cli download -n a --range 5-4", "not a range"),
+            ("dfs-cli download -n a --range 5-4", "not a byte range"),
             ("dfs-cli download", "required arguments"),
             ("dfs-cli download -n a -r b", "cannot be used with"),
             ("dfs-cli download -r a --range 1-2", "cannot be used with"),

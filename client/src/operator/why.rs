@@ -5,7 +5,7 @@ use crate::files::error::ClientError;
 use crate::operator::failure::Failure;
 use crate::operator::report::moment::span;
 use crate::operator::report::{
-    ChunkAnswer, WhyReport, coding_shortage, event_line, figures, survival_text, words,
+    ChunkAnswer, DiskLabels, WhyReport, coding_shortage, event_line, figures, survival_text, words,
 };
 use dfs_core::host::HostDisk;
 use dfs_core::id::{ChunkIndex, NodeId, NodeName};
@@ -340,10 +340,11 @@ pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure>
 
     // Fetch the event log from its start, and keep the events about this node.
     let all_events = client.admin().events(0).await?;
+    let labels = DiskLabels::new([&info], &all_events);
     let node_events =
         all_events.iter().filter(|(_, event)| event.decision.storage_node() == Some(name.id));
     let events: Vec<String> =
-        node_events.map(|(number, event)| event_line(*number, event)).collect();
+        node_events.map(|(number, event)| event_line(*number, event, &labels)).collect();
 
     // Receipts are records of replica changes. A node's receipts cover many chunks, so none is
     // known to be a shard.

@@ -302,15 +302,15 @@ impl fmt::Display for SpreadShortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             SpreadShortage::Disks(disks) => {
-                write!(f, "a stripe needs {SHARDS} disks on 3 hosts, and the cluster has {disks}")
+                write!(f, "a stripe needs {SHARDS} disks on 3 hosts, but the cluster has {disks}")
             }
             SpreadShortage::Domains { kind, count, shards } => {
                 let domains =
                     crate::unit::count(count as u64, kind.word(), &format!("{}s", kind.word()));
                 write!(
                     f,
-                    "a stripe needs {SHARDS} disks, at most {PARITY_SHARDS} in each {}, and \
-                     {domains} can give only {shards}",
+                    "a stripe needs {SHARDS} disks, at most {PARITY_SHARDS} in each {}, but \
+                     {domains} can provide only {shards}",
                     kind.word()
                 )
             }

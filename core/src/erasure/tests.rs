@@ -258,10 +258,10 @@ fn a_shortage_names_what_is_missing() {
     assert!(shortage(&[(0, 1), (0, 2), (0, 3), (0, 4), (0, 5)]).ends_with("has 5"));
     assert!(
         shortage(&[(0, 1), (0, 1), (0, 1), (0, 2), (0, 2), (0, 3)])
-            .ends_with("3 hosts can give only 5")
+            .ends_with("3 hosts can provide only 5")
     );
     assert!(
-        shortage(&[(0, 1), (0, 1), (0, 2), (0, 2), (1, 3), (1, 3)]).ends_with("can give only 4")
+        shortage(&[(0, 1), (0, 1), (0, 2), (0, 2), (1, 3), (1, 3)]).ends_with("can provide only 4")
     );
     assert_eq!(shortage(&[(0, 1), (0, 1), (0, 2), (0, 2), (0, 3), (0, 3)]), "");
     assert_eq!(shortage(&[(1, 1), (1, 1), (2, 2), (2, 2), (3, 3), (3, 3)]), "");

@@ -28,11 +28,11 @@ impl GatewayLimit {
     #[must_use]
     pub fn reason(self) -> &'static str {
         match self {
-            Self::Memory => "too little memory is free for uploads",
+            Self::Memory => "there is not enough free memory for uploads",
             Self::Requests => "too many requests are running",
             Self::SignedChunks => "too many uploads have large signed chunks",
             Self::Unsigned => "too many requests have no valid access key",
-            Self::Leader => "too many requests wait for the metadata leader",
+            Self::Leader => "too many requests are waiting for the metadata leader",
         }
     }
 }

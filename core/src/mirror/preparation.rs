@@ -123,7 +123,7 @@ pub enum SetupAction {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum SetupConflict {
-    #[error("here the {0} is privileged, runs a mirror or was removed")]
+    #[error("at this site, the {0} is privileged, runs a mirror or was removed")]
     Reserved(Principal),
     #[error(
         "{0} is somebody else's name here; if it is the same user, give it the same uid and a grant in this tree"
@@ -134,12 +134,13 @@ pub enum SetupConflict {
     #[error("the uid or gid is reserved for the operating system")]
     SystemId,
     #[error(
-        "the group {0} has other members here; if it is the same group, give it a grant in this tree"
+        "the group {0} has different members here; if it is the same group, give it a grant in \
+         this tree"
     )]
     GroupTaken(String),
-    #[error("the {0} also has rights outside this tree; make the change yourself if you want it")]
+    #[error("the {0} also has access outside this tree; make the change yourself if you want it")]
     RightsElsewhere(Principal),
-    #[error("the source has not described the user {0}")]
+    #[error("the source sent no details about the user {0}")]
     UnknownUser(String),
     #[error("only a top-level directory with a valid bucket name can be a bucket")]
     NotBucket,

@@ -134,7 +134,7 @@ impl fmt::Debug for Rights {
 
 /// The error for a string that is not a list of rights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected all, or some of list, read, write and manage, with commas between them")]
+#[error("expected all, or any of list, read, write and manage, separated by commas")]
 pub struct InvalidRights;
 
 impl FromStr for Rights {
@@ -211,7 +211,7 @@ pub struct AddUser {
 
 /// An existing grant that would give others access to a new user's home directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("the {principal} has a grant on {directory}, and would have rights on this home")]
+#[error("the {principal} has a grant on {directory} and would have access to this home directory")]
 pub struct SharedHome {
     /// The home, or a directory above it.
     pub directory: NameBytes,

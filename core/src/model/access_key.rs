@@ -20,10 +20,12 @@ pub struct AccessSecret(String);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidAccessKey {
     /// The id is invalid.
-    #[error("the id of an access key has 3 to 128 letters, digits, dots, hyphens and underscores")]
+    #[error(
+        "an access key id must consist of 3 to 128 letters, digits, dots, hyphens and underscores"
+    )]
     Id,
     /// The secret is invalid.
-    #[error("the secret of an access key has 8 to 128 printable ASCII characters, without spaces")]
+    #[error("a secret key must consist of 8 to 128 printable ASCII characters, without spaces")]
     Secret,
 }
 

@@ -21,8 +21,8 @@ pub struct BucketName(String);
 /// The error for a string that is not a valid bucket name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a bucket name has 3 to 63 lower-case letters, digits, hyphens and dots, and each part begins \
-     and ends with a letter or digit"
+    "a bucket name must consist of 3 to 63 lower-case letters, digits, hyphens and dots, and each \
+     part must begin and end with a letter or digit"
 )]
 pub struct InvalidBucketName;
 
@@ -358,7 +358,7 @@ pub enum BucketRefusal {
     #[error("this bucket already exists")]
     AlreadyOwned,
     /// The user has reached the bucket limit.
-    #[error("{user} may own {limit} buckets; an admin can raise this limit")]
+    #[error("{user} is limited to {limit} buckets; an admin can raise this limit")]
     TooManyBuckets {
         /// The name of the user.
         user: String,
@@ -381,10 +381,10 @@ pub enum BucketRefusal {
     #[error("object lock needs versioning, and neither can be turned off")]
     WrongState,
     /// The bucket has no object lock.
-    #[error("the bucket has no object lock")]
+    #[error("object lock is not enabled on the bucket")]
     NoLocking,
     /// A retention or a legal hold protects the version.
-    #[error("the object is locked by a retention or a legal hold")]
+    #[error("the object is locked by a retention period or a legal hold")]
     Locked,
     /// The key has no version with this id.
     #[error("there is no such version")]
@@ -393,13 +393,13 @@ pub enum BucketRefusal {
     #[error("this version is a delete marker")]
     IsMarker,
     /// The object does not satisfy the request's condition.
-    #[error("the object does not meet the condition of the request")]
+    #[error("the object does not meet the request's precondition")]
     ConditionFailed,
     /// The multipart upload was completed or aborted, or never existed.
     #[error("there is no such multipart upload")]
     NoSuchUpload,
     /// A listed part does not exist, has a different ETag, or has an out-of-range number.
-    #[error("part {0} does not exist, or has another ETag")]
+    #[error("part {0} does not exist or has a different ETag")]
     InvalidPart(u16),
     /// The parts are not listed in ascending order.
     #[error("the parts are not in ascending order")]
@@ -410,7 +410,7 @@ pub enum BucketRefusal {
     PartTooSmall(u16),
     /// The settings are too large, or have more than [`LIFECYCLE_RULES_MAX`] lifecycle rules.
     #[error(
-        "the settings of the bucket are too large; it can have {LIFECYCLE_RULES_MAX} lifecycle \
+        "the bucket's settings are too large; it can have at most {LIFECYCLE_RULES_MAX} lifecycle \
          rules"
     )]
     SettingsTooLarge,
@@ -435,18 +435,18 @@ pub enum BucketRefusal {
     #[error("the key {0} conflicts with a file or directory on its path")]
     Conflict(NameBytes),
     /// The delete marker for one key of a batch would exceed the quota.
-    #[error("the quota has no room for a delete marker")]
+    #[error("a delete marker would exceed the quota")]
     NoSpace,
     /// The name is reserved: it is [`HOMES`](super::HOMES), or another owner used it before.
     #[error(
-        "this name is reserved, because others have used it or will; choose another, or ask an \
-         admin to create the bucket"
+        "this name is reserved for past or future use by others; choose another, or ask an admin \
+         to create the bucket"
     )]
     NameReserved,
     /// The user may not enable object lock, or the bucket allows no retention of this length.
     #[error("{}; an admin can change that with `dfs-cli users set --object-lock`", match days {
-        0 => "object lock needs a permission that the user lacks".to_owned(),
-        days => format!("a retention in this bucket can last {days} days at most"),
+        0 => "the user does not have permission to use object lock".to_owned(),
+        days => format!("retention in this bucket can last {days} days at most"),
     })]
     LockNotAllowed {
         /// The longest retention that is allowed.
@@ -455,6 +455,6 @@ pub enum BucketRefusal {
     /// The trash of the user's removed buckets exceeds the user's quota.
     ///
     /// That lasts until the items expire or are purged.
-    #[error("the removed buckets of this user have more in the trash than its quota allows")]
+    #[error("this user's deleted buckets hold more data in the trash than the quota allows")]
     RemovedBucketsFull,
 }

@@ -198,38 +198,38 @@ pub enum JoinRefusal {
     #[error("the invitation was revoked")]
     Revoked,
     /// The role of the invitation or host does not allow the requested nodes.
-    #[error("the invitation is for another role")]
+    #[error("the invitation is for a different role")]
     OtherRole,
     /// The cluster already has [`INVITATIONS_MAX`] invitations.
-    #[error("there are {INVITATIONS_MAX} invitations that have not expired")]
+    #[error("there are already {INVITATIONS_MAX} unexpired invitations")]
     TooManyInvitations,
     /// The host has reached its lifetime limit of [`HOST_NODES_MAX`] nodes.
     #[error("a host cannot have more than {HOST_NODES_MAX} nodes")]
     TooManyNodes,
     /// A key in the request belongs to somebody else.
-    #[error("this key is in use for another node or user")]
+    #[error("this key is in use by another node or user")]
     KeyInUse,
     /// The sender's clock differs from the leader's by this much.
     #[error(
-        "the clocks of this machine and of the cluster differ by {} minutes",
+        "this machine's clock and the cluster's differ by {} minutes",
         .0.as_secs() / 60
     )]
     ClockDiffers(Duration),
     /// An external authority issues the cluster's certificates.
-    #[error("this cluster signs no certificates: they come from an authority outside")]
+    #[error("this cluster does not sign certificates: they come from an external authority")]
     NoIssuer,
     /// The metadata was recovered from a backup, which lacks the key of the issuer.
-    #[error("the cluster has lost its signing key in a recovery; run `dfs-cli certs rotate`")]
+    #[error("the cluster lost its signing key in a recovery; run `dfs-cli certs rotate`")]
     IssuerLost,
     /// The issuer is revoked, or was not signed by this cluster's root key.
-    #[error("this is not the recovery key of this cluster")]
+    #[error("this is not the recovery key for this cluster")]
     ForeignIssuer,
     /// The current issuer cannot be revoked.
-    #[error("the cluster signs with this key; `dfs-cli certs rotate` replaces it")]
+    #[error("the cluster signs with this key; run `dfs-cli certs rotate` to replace it")]
     IssuerInUse,
     /// The cluster never certified this key, or its record was lost in a metadata recovery.
     #[error(
-        "the cluster does not know this key; a user needs a new invitation, and a machine \
+        "the cluster does not know this key; a user needs a new invitation, and a machine needs \
          `dfs-cli certs renew --recovery-key FILE`"
     )]
     UnknownKey,
@@ -237,7 +237,7 @@ pub enum JoinRefusal {
     #[error("the cluster does not know this host")]
     UnknownHost,
     /// This node must be removed before its host.
-    #[error("{0} of this host is still in the cluster")]
+    #[error("{0} on this host is still in the cluster")]
     HostHasNode(NodeName),
     /// The host's record was lost in a recovery, and another host has taken its name.
     #[error(

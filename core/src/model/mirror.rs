@@ -335,7 +335,7 @@ pub enum MirrorRefusal {
     NotTarget,
     #[error("the directory is the target of a mirror; promote it first")]
     IsTarget,
-    #[error("this user does not run the mirror of the directory")]
+    #[error("this user does not run the directory's mirror")]
     OtherUser,
     #[error("a directory can be the source for at most {MIRROR_USERS_MAX} users")]
     TooManyUsers,
@@ -344,13 +344,13 @@ pub enum MirrorRefusal {
     #[error("the mirror is paused")]
     Paused,
     #[error(
-        "the directory is read-only until an administrator confirms its role in its mirror after \
-         the recovery"
+        "the directory is read-only until an administrator confirms its mirror role after the \
+         recovery"
     )]
     Unconfirmed,
     #[error("another run of the mirror, or an administrator, has taken over")]
     Superseded,
-    #[error("a round of the mirror is not complete")]
+    #[error("a mirror round is still incomplete")]
     RoundOpen,
     #[error("the mirror has not completed a round yet")]
     NoCheckpoint,
@@ -359,13 +359,11 @@ pub enum MirrorRefusal {
          promotion is possible"
     )]
     NeedsForce,
-    #[error("the directory is not empty, and has no snapshot in common with the source")]
+    #[error("the directory is not empty and has no snapshot in common with the source")]
     NotEmpty,
-    #[error(
-        "the directory was changed since the last snapshot that it has in common with the source"
-    )]
+    #[error("the directory has changed since the last snapshot that it shares with the source")]
     Diverged,
-    #[error("a directory below the target of a mirror cannot get snapshots or a mirror of its own")]
+    #[error("a directory under a mirror's target cannot have snapshots or a mirror of its own")]
     NestedRoot,
     #[error("the target of a mirror cannot have versioning until the upgrade is finalized")]
     Versioning,
@@ -526,21 +524,19 @@ impl MirrorGoal {
 }
 
 impl fmt::Display for MirrorChange {
-    /// Writes the action for a sentence of the form "USER has ACTION of DIRECTORY".
+    /// Writes the action for a sentence of the form "USER ACTION for DIRECTORY".
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            MirrorChange::Allow(user) => write!(f, "allowed {user} a mirror"),
-            MirrorChange::Add(_) => f.write_str("added the mirror"),
+            MirrorChange::Allow(user) => write!(f, "allowed {user} to run a mirror"),
+            MirrorChange::Add(_) => f.write_str("added a mirror"),
             MirrorChange::Pause => f.write_str("paused the mirror"),
             MirrorChange::Resume => f.write_str("resumed the mirror"),
-            MirrorChange::SetPace(_) => f.write_str("changed the pace of the mirror"),
-            MirrorChange::Resync(_) => f.write_str("begun a resync"),
+            MirrorChange::SetPace(_) => f.write_str("changed the mirroring pace"),
+            MirrorChange::Resync(_) => f.write_str("started a resync"),
             MirrorChange::Demote => f.write_str("demoted this site"),
             MirrorChange::Promote { is_forced: false } => f.write_str("promoted this site"),
-            MirrorChange::Promote { is_forced: true } => {
-                f.write_str("forced the promotion of this site")
-            }
-            MirrorChange::Confirm => f.write_str("confirmed the role"),
+            MirrorChange::Promote { is_forced: true } => f.write_str("force-promoted this site"),
+            MirrorChange::Confirm => f.write_str("confirmed the mirror role"),
             MirrorChange::Remove => f.write_str("removed the mirror"),
         }
     }

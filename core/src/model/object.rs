@@ -150,7 +150,7 @@ pub struct Etag {
 
 /// The error for a string that is not a valid ETag, version id or upload id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this is not an id that the cluster has given out")]
+#[error("the cluster did not issue this id")]
 pub struct InvalidObjectId;
 
 impl Etag {

@@ -75,9 +75,9 @@ pub enum Privilege {
 impl fmt::Display for Privilege {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Privilege::Login(user) => write!(f, "login of {user}"),
+            Privilege::Login(user) => write!(f, "{user}'s login"),
             Privilege::Membership(membership) => membership.fmt(f),
-            Privilege::Buckets(user) => write!(f, "buckets of {user}"),
+            Privilege::Buckets(user) => write!(f, "{user}'s buckets"),
             Privilege::ObjectLock(user) => write!(f, "days of object lock for {user}"),
             Privilege::BucketOwner(bucket, user) => write!(f, "{user} as owner of #{bucket}"),
             Privilege::Policy(bucket) => write!(f, "policy of #{bucket}"),

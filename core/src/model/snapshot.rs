@@ -205,20 +205,20 @@ pub enum SnapshotRefusal {
     #[error("the directory already has a snapshot with this name")]
     NameTaken,
     #[error(
-        "the name of a snapshot has 1 to {SNAPSHOT_NAME_BYTES_MAX} letters, digits and . _ - :, \
-         and begins with a letter or a digit; names like 2026-12-29_07.00.00 are for schedules, \
-         and those like mirror-17 for mirrors"
+        "a snapshot name must consist of 1 to {SNAPSHOT_NAME_BYTES_MAX} letters, digits and . _ - \
+         :, and begin with a letter or digit; names like 2026-12-29_07.00.00 and mirror-17 are \
+         reserved for schedules and mirrors"
     )]
     InvalidName,
     #[error("the snapshot is held; an administrator can release it")]
     Held,
     #[error("only administrators and members of the group {SNAPSHOTTERS} can take snapshots")]
     NotSnapshotter,
-    #[error("only an administrator can delete a snapshot that somebody else has taken")]
+    #[error("only an administrator can delete a snapshot taken by somebody else")]
     NotOwn,
     #[error(
-        "the directory has too many snapshots: {USER_SNAPSHOTS_MAX} for a user, {} for users \
-         together, {} beside those of its schedule; delete some",
+        "the directory has too many snapshots: the limit is {USER_SNAPSHOTS_MAX} per user, {} for \
+         all users and {} in total, excluding scheduled ones; delete some",
         SNAPSHOTS_MAX / 4,
         SNAPSHOTS_MAX / 2
     )]
@@ -226,23 +226,23 @@ pub enum SnapshotRefusal {
     #[error("a schedule can keep at most {SCHEDULED_SNAPSHOTS_MAX} snapshots")]
     ScheduleTooLong,
     #[error(
-        "too many directories have snapshots: {SNAPSHOT_ROOTS_MAX} in all, half of them for \
-         users, {USER_SNAPSHOT_ROOTS_MAX} for one user"
+        "too many directories have snapshots: the limit is {SNAPSHOT_ROOTS_MAX} in total, half of \
+         that for all users, and {USER_SNAPSHOT_ROOTS_MAX} per user"
     )]
     TooManyRoots,
     #[error(
-        "directories with snapshots nest at most {SNAPSHOT_NESTING_MAX} deep, and one level is \
-         left to administrators"
+        "directories with snapshots can nest at most {SNAPSHOT_NESTING_MAX} deep, and one level \
+         is reserved for administrators"
     )]
     TooDeep,
     #[error(
-        "the snapshots of this directory, or of all of yours together, keep more than \
+        "the snapshots of this directory, or of all your directories combined, hold more than \
          {SNAPSHOT_QUOTAS_MAX} times the quota; delete some"
     )]
     KeepTooMuch,
     #[error("the hard links in the directory have not been checked yet")]
     LinksUnchecked,
-    #[error("the directory has an entry with the name {SNAPSHOTS_DIRECTORY}; rename that first")]
+    #[error("the directory contains an entry named {SNAPSHOTS_DIRECTORY}; rename that first")]
     NameInUse,
     #[error("snapshots are read-only")]
     ReadOnly,
@@ -252,9 +252,9 @@ pub enum SnapshotRefusal {
     DeletedMeanwhile,
     #[error("name the earlier snapshot first")]
     WrongOrder,
-    #[error("a snapshot has no quotas and no stored totals; `du` adds up its files")]
+    #[error("a snapshot has no quotas and no stored totals; use `du` to add up its files")]
     NoUsage,
-    #[error("an earlier undo snapshot ({UNDO_PREFIX}...) already exceeds the limits of snapshots")]
+    #[error("an earlier undo snapshot ({UNDO_PREFIX}...) already exceeds the snapshot limits")]
     UndoExceedsLimits,
 }
 
@@ -426,10 +426,21 @@ impl fmt::Display for SnapshotSchedule {
     }
 }
 
+impl SnapshotEvent {
+    /// Returns the word that joins this action to its directory in a sentence.
+    #[must_use]
+    pub fn preposition(&self) -> &'static str {
+        match self {
+            SnapshotEvent::Created(_) | SnapshotEvent::Changed(..) => "of",
+            SnapshotEvent::Scheduled(_) | SnapshotEvent::Mirror(_) => "for",
+        }
+    }
+}
+
 impl fmt::Display for SnapshotEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SnapshotEvent::Created(name) => write!(f, "taken the snapshot {name}"),
+            SnapshotEvent::Created(name) => write!(f, "took the snapshot {name}"),
             SnapshotEvent::Changed(name, SnapshotAction::Delete) => {
                 write!(f, "deleted the snapshot {name}")
             }
@@ -440,7 +451,7 @@ impl fmt::Display for SnapshotEvent {
                 write!(f, "released the snapshot {name}")
             }
             SnapshotEvent::Scheduled(schedule) => {
-                write!(f, "set the schedule ({schedule}) for the snapshots")
+                write!(f, "set the snapshot schedule ({schedule})")
             }
             SnapshotEvent::Mirror(change) => change.fmt(f),
         }

@@ -131,7 +131,7 @@ impl fmt::Display for WaitReason {
             WaitReason::LeftToPrimary => "the primary may still be making the copy",
             WaitReason::NoCopyLeft => "no live copy is left",
             WaitReason::LastCopyBad => "the last copy is damaged or missing",
-            WaitReason::NoSource => "the nodes with a live copy do not respond",
+            WaitReason::NoSource => "the nodes with a live copy are not responding",
             WaitReason::NoTarget => "no other node can take a copy",
             WaitReason::SourcesBusy => "the nodes with a live copy are at their limit",
             WaitReason::TargetsBusy => "the nodes that could take a copy are at their limit",
@@ -140,7 +140,7 @@ impl fmt::Display for WaitReason {
             WaitReason::Maintenance => "a node with a copy is in maintenance",
             WaitReason::HostAway => "a host with a copy is expected back",
             WaitReason::HostAwaited => {
-                "no other host can take a copy, and a second copy on one host is made only later"
+                "no other host can take a copy, and a second copy on the same host is deferred"
             }
             WaitReason::HostsTooFull => {
                 "no other host can take a copy, and the others are too full for second copies"

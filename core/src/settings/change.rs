@@ -20,14 +20,14 @@ pub enum InvalidSettingChange {
     #[error("{0:?} is not KEY=VALUE, such as dead_after_ms=5min")]
     NoValue(String),
     /// No cluster setting has this name.
-    #[error("there is no setting {key:?}; there are {}", names())]
+    #[error("there is no setting {key:?}; the settings are {}", names())]
     Unknown {
         /// The name that the user wrote.
         key: String,
     },
     /// The value is not valid for this setting.
     #[error(
-        "{key} cannot be {value:?}; write {}, from {}",
+        "{key} cannot be {value:?}; use {}, from {}",
         value_syntax(.key),
         .key.setting().bounds()
     )]

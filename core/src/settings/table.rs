@@ -106,7 +106,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         unit: SettingUnit::Count,
         min: 1,
         max: REPLICATION_MAX as u64,
-        relation: Some("not more than storage nodes"),
+        relation: Some("at most the number of storage nodes"),
         about: "default number of copies of each chunk; existing files keep theirs",
         level: FormatLevel::FIRST,
     },
@@ -117,7 +117,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 50,
         max: 60_000,
         relation: None,
-        about: "interval between heartbeats of a storage node",
+        about: "interval between a storage node's heartbeats",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
@@ -161,7 +161,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 1_000,
         max: 30 * 24 * HOUR_MS,
         relation: None,
-        about: "interval between backups of the metadata on storage nodes",
+        about: "interval between metadata backups to storage nodes",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
@@ -173,8 +173,8 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: HOUR_MS / 4,
         max: 30 * 24 * HOUR_MS,
         relation: None,
-        about: "time for which a client can write to storage nodes without asking the metadata \
-                leader again",
+        about: "how long a client can write to storage nodes without asking the metadata leader \
+                again",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
@@ -185,7 +185,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: HOUR_MS / 4,
         max: 365 * 24 * HOUR_MS,
         relation: None,
-        about: "time for which deleted and replaced files can be restored",
+        about: "how long deleted and replaced files can be restored",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
@@ -195,7 +195,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: HOUR_MS / 4,
         max: 365 * 24 * HOUR_MS,
         relation: None,
-        about: "time in which each storage node reads all its chunks once to find damage",
+        about: "how often each storage node reads all its chunks to check for damage",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
@@ -217,7 +217,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         max: 1 << 20,
         relation: None,
         about: "MiB per second that each disk sends or receives to balance nodes and failure \
-                domains; 0 moves nothing",
+                domains; 0 turns this off",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
@@ -237,7 +237,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 0,
         max: 1 << 30,
         relation: None,
-        about: "damaged chunks and read errors within a day after which a storage node is \
+        about: "number of damaged chunks and read errors in a day at which a storage node is \
                 drained; 0 for never",
         level: FormatLevel::FIRST,
     },
@@ -248,8 +248,8 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 1,
         max: REPLICATION_MAX as u64,
         relation: None,
-        about: "an acknowledgement needs at most this many hosts, racks or zones; with 1, the \
-                loss of one host can lose files",
+        about: "upper limit on the hosts, racks or zones that a write must reach to be \
+                acknowledged; with 1, losing one host can lose files",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
@@ -259,7 +259,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 5000,
         max: HOUR_MS,
         relation: None,
-        about: "silence after which a mount loses its locks",
+        about: "time without contact after which a mount loses its locks",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
@@ -269,7 +269,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 0,
         max: 24 * HOUR_MS,
         relation: None,
-        about: "time for which repair waits for a host that seems to reboot; absences within an \
+        about: "how long repair waits for a host that appears to be rebooting; outages within an \
                 hour add up",
         level: FormatLevel::SECOND,
     },
@@ -280,7 +280,8 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 0,
         max: 365 * 24 * HOUR_MS,
         relation: None,
-        about: "time for which only administrators can purge a deleted file; `init` sets a day",
+        about: "how long after deletion only administrators can purge a file; `init` sets it to \
+                one day",
         level: FormatLevel::SECOND,
     },
     ClusterSetting {
@@ -290,7 +291,8 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 0,
         max: 1,
         relation: None,
-        about: "1 if large files are erasure coded; `dfs-cli erasure on` and `off` check first",
+        about: "1 if large files are erasure coded; prefer `dfs-cli erasure on` and `off`, which \
+                run checks first",
         level: FormatLevel::SECOND,
     },
     ClusterSetting {
@@ -300,7 +302,7 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 0,
         max: 30 * 24 * HOUR_MS,
         relation: None,
-        about: "age from which data is erasure coded",
+        about: "age at which data is erasure coded",
         level: FormatLevel::SECOND,
     },
     ClusterSetting {

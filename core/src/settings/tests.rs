@@ -55,22 +55,22 @@ fn contradicting_settings_are_refused_with_the_keys_and_the_fix() {
         (
             ClusterSettings { suspect_after_ms: 3_000, ..defaults.clone() },
             "suspect_after_ms = 3 s is too short for heartbeat_interval_ms = 3 s",
-            "set suspect_after_ms to 6 s or more, or lower heartbeat_interval_ms with it",
+            "set suspect_after_ms to 6 s or more, or lower heartbeat_interval_ms as well",
         ),
         (
             ClusterSettings { dead_after_ms: 12_999, ..defaults.clone() },
             "dead_after_ms = 12999 ms is too short for suspect_after_ms = 10 s",
-            "set dead_after_ms to 13 s or more, or lower suspect_after_ms with it",
+            "set dead_after_ms to 13 s or more, or lower suspect_after_ms as well",
         ),
         (
             ClusterSettings { replication: 0, ..defaults.clone() },
             "replication = 0 is not valid",
-            "choose replication from 1 to 8; not more than storage nodes",
+            "set replication to a value from 1 to 8; at most the number of storage nodes",
         ),
         (
             ClusterSettings { upload_expiry_ms: u64::MAX, ..defaults.clone() },
             "upload_expiry_ms = 18446744073709551615 ms is not valid",
-            "choose upload_expiry_ms from 15 min to 720 h",
+            "set upload_expiry_ms to a value from 15 min to 720 h",
         ),
     ] {
         let error = settings.check().unwrap_err();
@@ -130,7 +130,7 @@ fn changes_are_parsed_as_users_type_them() {
     let error_of = |text: &str| text.parse::<SettingChange>().unwrap_err().to_string();
     assert!(error_of("replication").contains("KEY=VALUE"));
     assert!(
-        error_of("replicas=3").contains("there are replication, heartbeat_interval_ms"),
+        error_of("replicas=3").contains("the settings are replication, heartbeat_interval_ms"),
         "{}",
         error_of("replicas=3")
     );

@@ -4,7 +4,7 @@ use super::Context;
 use super::element::{card, empty, pager, time};
 use super::tone::Tone;
 use crate::route::Route;
-use dfs_client::report::EventReport;
+use dfs_client::report::{DiskLabels, EventReport};
 use dfs_core::wire::metadata::{Decision, Event, Health};
 use maud::{Markup, html};
 
@@ -22,25 +22,35 @@ pub fn page(context: Context<'_>, before: Option<u64>) -> Markup {
     let next_page =
         older_events.next().map(|(number, _)| Route::Events { before: Some(number + 1) });
 
-    let body = html! { (list(page_events)) (pager([("Newest", before.map(|_| Route::EVENTS)), ("Older", next_page)])) };
+    let body = html! {
+        (list(context, page_events))
+        (pager([("Newest", before.map(|_| Route::EVENTS)), ("Older", next_page)]))
+    };
     html! {
-        div.title { h1 { "Events" } p { "What the cluster and its operators have decided, and why." } }
+        div.title { h1 { "Events" } p { "What the cluster and its operators decided, and why." } }
         (context.outage_notice())
         (context.grey_if_stale(card("Newest first", "Times are in UTC", body)))
     }
 }
 
 /// Renders numbered events in the given order.
-pub fn list<'a>(events: impl IntoIterator<Item = &'a (u64, Event)>) -> Markup {
+pub fn list<'a>(
+    context: Context<'_>,
+    events: impl IntoIterator<Item = &'a (u64, Event)>,
+) -> Markup {
     let mut events = events.into_iter().peekable();
     if events.peek().is_none() {
         return empty("No events", "");
     }
 
+    let observation = context.observation;
+    let nodes = observation.report.iter().flat_map(|report| &report.nodes.storage);
+    let labels = DiskLabels::new(nodes, observation.events.iter());
+
     html! {
         ol.events {
             @for (number, event) in events {
-                @let report = EventReport::new(*number, event);
+                @let report = EventReport::new(*number, event, &labels);
                 li { (time(event.at)) (tone(&event.decision).badge(report.kind)) span { (report.text) } }
             }
         }

@@ -29,7 +29,7 @@ const CELL_FILL: f64 = 0.86;
 pub fn page(context: Context<'_>, map: &ChunkMap) -> Markup {
     let name = option("name", map.file.name.as_bytes());
     let commands = actions([
-        ("Explain it, with past repairs", format!("dfs-cli why {name}")),
+        ("Explain its state and past repairs", format!("dfs-cli why {name}")),
         ("Check every copy", format!("dfs-cli verify {name}")),
         ("List its chunks", format!("dfs-cli stat {name}")),
         ("Download it", format!("dfs-cli download {name}")),
@@ -106,7 +106,9 @@ fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
         return card(
             "Chunks",
             "",
-            html! { (empty("No chunks", "Empty files and holes need no storage node.")) (pager) },
+            html! {
+                (empty("No chunks", "Empty files and holes take up no space on storage nodes.")) (pager)
+            },
         );
     }
 
@@ -154,7 +156,8 @@ fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
                     (node_link(NodeName::storage(node)))
                     @if let Some(info) = context.observation.storage_node(node) { (storage_badge(info)) }
                 }
-                svg role="img" aria-label={ "Has " (held_chunks) " of these " (chunks.len()) " chunks" } {
+                svg role="img"
+                    aria-label={ "Stores " (held_chunks) " of these " (chunks.len()) " chunks" } {
                     @for (column, chunk) in chunks.iter().enumerate() {
                         @if chunk.damaged.contains(&node) { (cell(column, "replica damaged", 100)) }
                         @else if chunk.holders.contains(&node) {

@@ -80,7 +80,7 @@ pub fn heading(context: Context<'_>, route: &Route) -> Markup {
                 }
                 h1 { (name(title(route))) }
             }
-            nav.switch aria-label="Lists of files" {
+            nav.switch aria-label="File lists" {
                 @for (text, link) in lists.into_iter().filter(|(_, link)| is_shown(link)) {
                     a href=(link) aria-current=[(link == current_list).then_some("true")] { (text) }
                 }
@@ -142,7 +142,7 @@ pub fn directory(route: &Route, page: &EntryPage) -> Markup {
             @else if *route == Route::ROOT {
                 (empty("No files yet", html! { "Upload one with " (command("dfs-cli upload --file FILE")) }))
             }
-            @else { (empty("No entries", "The directory is empty, or does not exist.")) }
+            @else { (empty("No entries", "The directory is empty or does not exist.")) }
             (pager([("First entries", first_page), ("Next entries", next_page)]))
         }
     }
@@ -187,15 +187,17 @@ pub fn at_risk(context: Context<'_>) -> Markup {
     let headings = [
         ("Name", ""),
         ("Live copies", ""),
-        ("Chunks that lack copies", "number optional"),
+        ("Chunks missing copies", "number optional"),
         ("Unreadable chunks", "number optional"),
     ];
 
     let body = html! {
         (table("Files at risk", &headings, rows))
-        @if degraded.more { p { "More files lack copies. To list all: " (command("dfs-cli fsck")) } }
+        @if degraded.more {
+            p { "More files are missing copies. To list them all: " (command("dfs-cli fsck")) }
+        }
     };
-    context.grey_if_stale(card("Files that lack copies", "Those with the fewest come first", body))
+    context.grey_if_stale(card("Files with missing copies", "Fewest copies first", body))
 }
 
 /// Renders one page of the trash, with the command that restores each item.
@@ -219,7 +221,7 @@ pub fn trash(context: Context<'_>, route: &Route, page: &DeletedPage) -> Markup 
         ("Name", ""),
         ("Size", "number optional"),
         ("Removed", "optional"),
-        ("Kept for another", "minor"),
+        ("Expires in", "minor"),
         ("To restore it", ""),
     ];
 

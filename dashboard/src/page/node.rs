@@ -22,7 +22,7 @@ const EVENTS_MAX: usize = 30;
 /// Renders a node's page. `report` is `None` if the cluster has no such node.
 pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -> Markup {
     let Some(report) = report else {
-        let unknown = empty("This node is not known", "It may have been removed.");
+        let unknown = empty("Unknown node", "It may have been removed.");
         return html! { div.title { h1 { (name) } } (context.outage_notice()) div.card { (unknown) } };
     };
 
@@ -44,8 +44,8 @@ pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -
     let (process, tree) = match &report.description {
         Ok(description) => (process(context, description), supervision_tree(description)),
         Err(cause) => (
-            empty("The node does not respond", cause),
-            empty("Unknown", "Only the node itself knows its actors."),
+            empty("The node is not responding", cause),
+            empty("Unknown", "Only the node itself can report its actors."),
         ),
     };
 
@@ -60,12 +60,16 @@ pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -
         }
         (context.outage_notice())
         div.grid {
-            (context.grey_if_stale(card("State", "As the leader knows it", state.unwrap_or_else(|| empty("Unknown", "")))))
-            (card("Process", "As the node reports it", process))
-            (card("Supervision tree", "A failed actor is restarted", tree))
+            (context.grey_if_stale(card(
+                "State",
+                "As seen by the leader",
+                state.unwrap_or_else(|| empty("Unknown", "")),
+            )))
+            (card("Process", "As reported by the node", process))
+            (card("Supervision tree", "Failed actors are restarted", tree))
             (card("Commands", "", commands(name, storage)))
         }
-        (card("History", "Times are in UTC", events::list(history)))
+        (card("History", "Times are in UTC", events::list(context, history)))
     }
 }
 
@@ -183,7 +187,7 @@ fn commands(name: NodeName, storage: Option<&StorageNodeInfo>) -> Markup {
             commands.extend([("Follow the drain", format!("dfs-cli drain {name}")), remove])
         }
         (NodeMode::Maintenance { .. } | NodeMode::Removed, _) => {
-            commands.push(("Use it again", format!("dfs-cli nodes activate {name}")));
+            commands.push(("Return it to service", format!("dfs-cli nodes activate {name}")));
         }
     }
     actions(commands)

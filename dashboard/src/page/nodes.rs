@@ -81,7 +81,7 @@ pub fn members(context: Context<'_>) -> Markup {
         Some(report) if observation.has_leader => {
             format!("Raft members in term {}", report.summary.term)
         }
-        _ => "What each Raft member says".to_owned(),
+        _ => "As reported by each Raft member".to_owned(),
     };
     card("Metadata nodes", aside, table("Metadata nodes", &headings, rows))
 }
@@ -139,7 +139,8 @@ fn storage_nodes(nodes: &[StorageNodeInfo], now: WallTime) -> Markup {
             @let name = &zone[0].location.zone;
             tr.group {
                 th scope="rowgroup" colspan="8" {
-                    @if name.is_empty() { "Without a zone" } @else { "Zone " (name) } small { (alive(zone)) }
+                    @if name.is_empty() { "No zone" } @else { "Zone " (name) }
+                    small { (alive(zone)) }
                 }
             }
             @for node in zone { (storage_row(node, now)) }

@@ -40,12 +40,13 @@ pub fn entry(home: &str) -> Markup {
 /// Renders the page for a browser that has neither a valid token nor a session.
 pub fn unauthenticated() -> Markup {
     let body = html! {
-        div { "Each link to the dashboard works once. The terminal in which it runs shows a new one. To start it:" }
+        div { "Each dashboard link works only once. You can find a new one in the terminal where \
+               the dashboard is running. To start the dashboard:" }
         (command("dfs-cli dashboard"))
     };
     notice("You need a new link", None, body)
 }
 
 pub fn not_found() -> Markup {
-    notice("There is no such page", None, html! { a href="./" { "Go to the overview" } })
+    notice("Page not found", None, html! { a href="./" { "Go to the overview" } })
 }

@@ -33,10 +33,10 @@ pub fn page(context: Context<'_>) -> Markup {
 fn verdict(diagnosis: &Diagnosis) -> Markup {
     let tone = Tone::from(diagnosis.verdict);
     let meaning = match diagnosis.verdict {
-        Verdict::Healthy => "The leader has checked everything, and nothing needs you.",
+        Verdict::Healthy => "The leader has checked everything, and nothing needs your attention.",
         Verdict::Degraded => "The cluster works, but something needs your attention.",
-        Verdict::DataAtRisk => "Some data cannot be read, or one more failure can lose it.",
-        Verdict::Unavailable => "The cluster serves no requests, or accepts no uploads.",
+        Verdict::DataAtRisk => "Some data cannot be read, or could be lost after one more failure.",
+        Verdict::Unavailable => "The cluster is not serving requests, or is not accepting uploads.",
     };
 
     html! {
@@ -70,7 +70,11 @@ fn figures(context: Context<'_>, report: &LeaderReport) -> Markup {
         div.tiles { (tiles(&report.summary, context.observation.growth.forecast(report.summary.usable.free_bytes))) }
         div.grid { (repair::copies(&report.summary)) (repair::progress(report)) (charts(context)) }
         @if !report.summary.mirrors.is_empty() { (mirrors(&report.summary)) }
-        (card("Latest events", html! { a href=(Route::EVENTS) { "All events" } }, events::list(latest_events)))
+        (card(
+            "Latest events",
+            html! { a href=(Route::EVENTS) { "All events" } },
+            events::list(context, latest_events),
+        ))
     }
 }
 

@@ -75,20 +75,20 @@ fn state_badge(report: &LeaderReport) -> Markup {
     match (repair.chunks_below, repair.eta) {
         (0, _) if repair.swept.is_none() => Tone::Muted.badge("Searching for missing copies"),
         (0, _) if repair.copies_under_way + summary.pending_copies > 0 => {
-            Tone::Notice.badge("Copies are being made")
+            Tone::Notice.badge("Creating copies")
         }
         (0, _) => Tone::Good.badge("Nothing to repair"),
         (_, Some(time_left)) => {
             let time_left = time_left.max(std::time::Duration::from_secs(1));
             let end = WallTime(report.at.0.saturating_add(whole_milliseconds(time_left)));
             Tone::Notice.badge(format_args!(
-                "Ends in about {}, at {} UTC",
+                "Finishes in about {}, at {} UTC",
                 rounded(time_left),
                 time_of_day(end)
             ))
         }
         (_, None) if repair.copies_under_way > 0 => {
-            Tone::Notice.badge("Running; the end is not known yet")
+            Tone::Notice.badge("Running; no time estimate yet")
         }
         (_, None) => Tone::Warning.badge("Waiting"),
     }

@@ -41,7 +41,9 @@ pub fn roots(context: Context<'_>, roots: &[RootInfo]) -> Markup {
     let headings = [("Name", ""), ("Schedule", "optional"), ("Only in snapshots", "number")];
     let body = html! {
         (table("Directories with snapshots", &headings, rows))
-        @if roots.len() > ROOTS_MAX { p { "To list all: " (command("dfs-cli snapshot list")) } }
+        @if roots.len() > ROOTS_MAX {
+            p { "To list them all: " (command("dfs-cli snapshot list")) }
+        }
     };
     let total =
         context.observation.report.as_ref().map(|report| ByteCount(*report.summary.snapshot_bytes));
@@ -92,7 +94,7 @@ pub fn list(directory: Option<&FileName>, snapshots: &[SnapshotInfo]) -> Markup 
 
     let arguments = format!("{} {}", quoted(&[b"dfs:/", &prefix[..]].concat()), newest.name);
     let commands = actions([
-        ("Show what has changed since the newest", format!("dfs-cli snapshot diff {arguments}")),
+        ("Show changes since the latest snapshot", format!("dfs-cli snapshot diff {arguments}")),
         (
             "Show what restoring it would undo",
             format!("dfs-cli snapshot restore {arguments} --dry-run"),

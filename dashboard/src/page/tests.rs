@@ -303,8 +303,14 @@ fn without_a_leader_every_page_shows_its_last_data_with_their_age() {
 
         // If no leader has ever reported, there are no old figures to show.
         let html = html_of(&Observation { report: None, ..outage.clone() }, &route, None);
-        assert!(html.contains("Only a leader knows"), "{html}");
+        assert!(html.contains("cannot be shown without a leader"), "{html}");
     }
+}
+
+#[test]
+fn events_name_disks_by_host_and_directory() {
+    let html = html_of(&observation(3, "a"), &Route::EVENTS, None);
+    assert!(html.contains("a:/mnt/a1 (storage-1) joined"), "{html}");
 }
 
 /// A user without the right to observe the cluster sees files, but nothing about nodes.

@@ -60,7 +60,10 @@ pub fn page(map: &UsageMap) -> Markup {
         @if let Some(total) = &map.total { (directories(total, &map.largest)) }
         (quotas(&map.quotas))
         @if map.is_partial {
-            p.soft { "There are too many directories to compare all. See " (command("dfs-cli du --depth 1")) }
+            p.soft {
+                "There are too many directories to compare them all. See "
+                (command("dfs-cli du --depth 1"))
+            }
         }
     }
 }
@@ -101,7 +104,10 @@ fn directories(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
         @else { (empty("Nothing is stored here", "Deleted files and unfinished uploads are not shown.")) }
         @if !largest.is_empty() { (table("Largest directories", &headings, rows)) }
     };
-    let sums = html! { (ByteCount(total.stored_bytes)) " in " (counted(total.files, "file", "files")) ", without replicas" };
+    let sums = html! {
+        (ByteCount(total.stored_bytes)) " in " (counted(total.files, "file", "files"))
+        ", not counting replicas"
+    };
     card("Stored bytes by directory", sums, body)
 }
 
@@ -192,10 +198,10 @@ fn quotas(quotas: &[QuotaInfo]) -> Markup {
     let body = html! {
         @if !quotas.is_empty() {
             (table("Quotas", &headings, rows))
-            p { "To list all: " (command("dfs-cli quota")) }
+            p { "To list them all: " (command("dfs-cli quota")) }
         } @else {
             (empty("No quotas here", html! { "Set one with " (command("dfs-cli quota DIRECTORY --bytes 100GiB")) }))
         }
     };
-    card("Quotas", "The fullest come first", body)
+    card("Quotas", "Fullest first", body)
 }

@@ -152,7 +152,7 @@ fn a_node_takes_its_earlier_disk_back_with_its_data() {
     // Put the first disk back. The node accepts it only after `--keep-data`.
     fs::rename(site.path("first"), site.path("a")).unwrap();
     site.start(1);
-    wait_until("the disk is refused", || site.log(1).contains("had another disk before"));
+    wait_until("the disk is refused", || site.log(1).contains("used a different disk before"));
     site.run(1, "disks replace storage-1 --keep-data --force").succeeds();
     site.until_nodes_healthy(1, 1);
     // Check only the disk's usage. Its replicas count again after the next inventory, which takes

@@ -43,6 +43,12 @@ fn a_failed_disk_is_named_with_its_host_and_replaced_by_that_name() {
     );
     assert!(!why.contains("nodes remove"), "{why}");
 
+    for line in ["events", "why storage-2"] {
+        wait_until("an event names the disk", || {
+            site.admin(line).stdout.contains(&format!("{disk} was marked dead"))
+        });
+    }
+
     site.run(2, &format!("disks replace {disk} --same-disk")).succeeds();
     site.until_healthy();
     site.check_test_file(1);

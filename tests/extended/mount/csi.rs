@@ -258,7 +258,7 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
             ..claim.clone()
         },
         Code::PERMISSION_DENIED,
-        "lacks the right",
+        "permission on",
     );
     kubelet.fails(
         &CreateVolume { parameters: [("copy".into(), "2".into())].into(), ..claim.clone() },

@@ -112,7 +112,7 @@ fn a_mount_that_is_paused_or_killed_loses_its_locks() {
         holder=$!; soon test -e $LOCAL/locked; cd $OTHER; kill -STOP {process}
         flock l sh -c 'echo new >data'; kill -CONT {process}
         flock $ROOT/l tee $ROOT/other <<<other; echo >$LOCAL/go; wait $holder
-        is $'new\nother' cat data other; soon eval '"$DFS" events | grep "session 1 .* has expired"'
+        is $'new\nother' cat data other; soon eval '"$DFS" events | grep "session 1 .* expired"'
         exec 8>$ROOT/l; flock 8; id=$("$DFS" locks | awk '/exclusive/ {{ print $1 }}'); "$DFS" locks --end $id --yes
         flock -n l true 8>&-; fails Input/output touch $ROOT/late; exec 8>&-
         exec 8>$ROOT/l; flock 8; kill -KILL {process}; trap - EXIT; flock l true 8>&-"#

@@ -105,7 +105,7 @@ fn lost_versions_parts_and_trash_are_named_and_can_be_given_up() {
 
     assert!(run("fsck").succeeds().stdout.contains(&format!("{}, given up", names[0])));
     assert!(run("verify --all").succeeds().stdout.contains("2 lost chunks are given up"));
-    assert!(run("events").succeeds().stdout.contains(&format!("has given up {}", names[0])));
+    assert!(run("events").succeeds().stdout.contains(&format!("gave up {}", names[0])));
     wait_until("the alarm ends", || run("status --check").code == 0);
 
     s3.delete(&format!("/vault/db?versionId={version}")).send().fails(403, "AccessDenied");

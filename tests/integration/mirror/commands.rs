@@ -180,7 +180,7 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     run(&first, "mirror promote projects --force").succeeds();
     second.put("projects/only-second", b"2");
     let refusal = run(&second, &format!("mirror add projects --from {}", allow(&first, "site-b")))
-        .fails(6, "was changed");
+        .fails(6, "changed since");
     assert!(refusal.stdout.contains("+\tonly-second"), "{}", refusal.stdout);
 
     let invitation = allow(&first, "site-b");

@@ -317,9 +317,7 @@ impl FreedSpace {
         let is_short = are_most_low || (is_awaited && bytes_per_node < LOW_SPACE_BYTES);
 
         if is_short && !progress.needs_backups {
-            tracing::warn!(
-                "storage nodes have little free space; deleted files are freed before their time"
-            );
+            tracing::warn!("storage nodes are low on space; freeing deleted files early");
         }
 
         // Keep the backups frequent until the data that was freed early is deleted.
@@ -371,7 +369,7 @@ impl FreedSpace {
                 last_upload_check = Some(Instant::now());
                 let is_low_on_space = self.progress.lock().is_short;
                 if let Err(refusal) = close_expired_uploads(&raft, is_low_on_space).await {
-                    tracing::debug!(%refusal, "expired uploads were not closed");
+                    tracing::debug!(%refusal, "failed to close expired uploads");
                 }
             }
 
@@ -379,13 +377,13 @@ impl FreedSpace {
             // report it.
             let has_space_reports = elected_at.elapsed() >= SILENCE_MAX;
             if let Err(refusal) = self.limit_overdrafts(&raft, has_space_reports).await {
-                tracing::debug!(%refusal, "the limit for overdrafts was not updated");
+                tracing::debug!(%refusal, "failed to update the overdraft limit");
             }
 
             let started_at = Instant::now();
             had_work = self.reclaim_once(&raft, has_space_reports, had_work).await.unwrap_or_else(
                 |refusal| {
-                    tracing::debug!(%refusal, "the space of deleted files was not freed");
+                    tracing::debug!(%refusal, "failed to free the space used by deleted files");
                     false
                 },
             );

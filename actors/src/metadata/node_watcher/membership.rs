@@ -257,7 +257,7 @@ impl WatcherArguments {
             Some(incarnation) => incarnation,
             None => self.register_new_process(node, request, inbound).await?,
         };
-        tracing::info!(%node, %incarnation, %store, %address, "a storage node has registered");
+        tracing::info!(%node, %incarnation, %store, %address, "a storage node registered");
 
         // The registration counts as the node's first heartbeat.
         let heartbeat = ReceivedHeartbeat {
@@ -343,7 +343,7 @@ impl WatcherArguments {
                     %node,
                     %first,
                     %second,
-                    "a second process wants the number of a live storage node"
+                    "a second process tried to register with a live storage node's number"
                 );
                 Err(Refusal::NodeInUse {
                     address: first,

@@ -63,7 +63,7 @@ async fn resume(arguments: &RepairArguments) -> Result<Infallible, Refusal> {
                     groups = page.unindexed.len(),
                     %blob,
                     %group,
-                    "an index of the metadata lacks groups of chunks; please report this bug"
+                    "chunk groups are missing from a metadata index; please report this bug"
                 );
             }
             let _ = handle.slot.cast(RepairMessage::Audited(page));

@@ -183,9 +183,11 @@ impl BackupHolder {
             Ok(()) => {}
             Err(
                 BackupError::Gone | BackupError::Call(CallError::Refused(Refusal::NotPermitted)),
-            ) => tracing::debug!("the metadata leader or its choice has changed during a backup"),
+            ) => tracing::debug!(
+                "the metadata leader or its choice of backup nodes changed during a backup"
+            ),
             Err(error) => {
-                tracing::warn!(%error, "cannot store a backup of the metadata; trying again")
+                tracing::warn!(%error, "cannot store a metadata backup; trying again")
             }
         }
     }

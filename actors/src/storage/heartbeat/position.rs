@@ -47,7 +47,7 @@ async fn save(store: ChunkStore, mut changes: watch::Receiver<Option<SignedPosit
     while changes.changed().await.is_ok() {
         let Some(position) = *changes.borrow_and_update() else { continue };
         if let Err(error) = store.save_log_position(position).await {
-            tracing::debug!(%error, "the position of the metadata was not saved");
+            tracing::debug!(%error, "failed to save the metadata position");
         }
     }
 }

@@ -66,7 +66,7 @@ impl ScrubArguments {
             match self.check_page(&leader, &log, &mut scan).await {
                 Ok(()) => retry_pause = RETRY_PAUSE_MIN,
                 Err(error) => {
-                    tracing::debug!(%error, "the disk check was interrupted, and will resume");
+                    tracing::debug!(%error, "the disk check was interrupted and will resume");
                     sleep(self.node.entropy.jitter(retry_pause)).await;
                     retry_pause = RETRY_PAUSE_MAX.min(2 * retry_pause);
                 }

@@ -103,14 +103,14 @@ impl ScrubArguments {
             }
 
             if let Err(error) = self.delete_listed_surplus(&leader).await {
-                tracing::debug!(%error, "surplus copies were not deleted");
+                tracing::debug!(%error, "failed to delete surplus copies");
                 schedule.handle_failed_deletion(log.now());
             }
 
             if schedule.due_at() <= log.now()
                 && let Err(error) = self.take_page(&leader, &log, &mut schedule).await
             {
-                tracing::debug!(%error, "the inventory was interrupted, and will resume");
+                tracing::debug!(%error, "the inventory was interrupted and will resume");
                 schedule.handle_failure(log.now());
             }
         }
@@ -137,7 +137,7 @@ impl ScrubArguments {
             self.handle.unrecorded.store(0, Ordering::Relaxed);
 
             if let chunks @ 1.. = unknown.chunks {
-                tracing::warn!(chunks, "kept chunks of an earlier history of the metadata");
+                tracing::warn!(chunks, "kept chunks from before a metadata recovery");
             }
         }
         Ok(())
@@ -198,7 +198,7 @@ impl Inventory<'_> {
             self.drop_copies(surplus.iter().map(|chunk| chunk.key).collect()).await?;
         }
         if self.deleted > 0 {
-            tracing::info!(chunks = self.deleted, "deleted chunks that were left over");
+            tracing::info!(chunks = self.deleted, "deleted leftover chunks");
         }
 
         // Reading back has its own pauses, so it does not count towards the duration.
@@ -246,7 +246,7 @@ impl Inventory<'_> {
         if self.missing > 0 {
             tracing::warn!(
                 chunks = self.missing,
-                "the metadata counts chunks that are not on the disk; repair replaces them"
+                "the metadata lists chunks that are not on the disk; repair will replace them"
             );
         }
 

@@ -29,7 +29,7 @@ impl ScrubArguments {
 
             for page in round.due.chunks(INVENTORY_PAGE_MAX) {
                 if let Err(error) = self.check_writes(&leader, page).await {
-                    tracing::debug!(%error, "the recent writes were not checked");
+                    tracing::debug!(%error, "failed to check the recent writes");
                     break;
                 }
             }
@@ -59,7 +59,7 @@ impl ScrubArguments {
             && let DeletionCounts { chunks: chunks @ 1.., bytes } =
                 self.node.store.delete_records(left_over).await?
         {
-            tracing::info!(chunks, bytes, "deleted chunks that uploads have left over");
+            tracing::info!(chunks, bytes, "deleted chunks left behind by uploads");
         }
 
         // Stop tracking each write that is not in the leader's `undecided` list.

@@ -91,7 +91,7 @@ fn report_missing(node: &StorageNode, key: RecordKey) {
     // Report only while the queue is short. A client could ask about chunks that never existed, and
     // crowd out other reports.
     if node.reports.len() < REPORTS_PER_HEARTBEAT_MAX {
-        tracing::warn!(%chunk, %epoch, "this node does not have a copy that it should have");
+        tracing::warn!(%chunk, %epoch, "this node is missing a copy that it should have");
         node.reports.add(Receipt::of_missing(chunk, epoch).into());
     }
 }

@@ -50,13 +50,13 @@ pub enum CopyError {
     #[error("the source cannot read the chunk: {0}")]
     Source(Refusal),
     /// The target node refused the chunk, or the connection failed.
-    #[error("the target did not take the chunk: {0}")]
+    #[error("the target did not accept the chunk: {0}")]
     Target(#[from] CallError),
     /// The target node has different data for the same chunk.
-    #[error("the target holds other bytes for this chunk and epoch")]
+    #[error("the target holds different data for this chunk and epoch")]
     Conflict,
     /// The chunk that this node rebuilt from its stripe does not have the expected checksum.
-    #[error("the chunk that was computed from its stripe has another checksum")]
+    #[error("the chunk rebuilt from its stripe has the wrong checksum")]
     Disagrees,
 }
 
@@ -103,7 +103,7 @@ async fn copy_once(
             %epoch,
             %checksum,
             expected = ?expected_checksum,
-            "a stored copy has a wrong checksum"
+            "a stored copy has the wrong checksum"
         );
         return Err(CopyError::Source(Refusal::ChunkDamaged));
     }
@@ -218,7 +218,7 @@ async fn send_chunk(
 
     if hasher.is_some_and(|hasher| hasher.finish() != sums) {
         reader.found_damaged().await;
-        tracing::error!(%chunk, %epoch, "a stored copy is damaged and is not sent");
+        tracing::error!(%chunk, %epoch, "a stored copy is damaged and was not sent");
         return Err(CopyError::Source(Refusal::ChunkDamaged));
     }
 

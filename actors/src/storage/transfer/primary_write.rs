@@ -512,7 +512,7 @@ impl<'a> Replication<'a> {
                     chunk = %self.request.chunk,
                     replica = %node,
                     %error,
-                    "a replica does not take the chunk"
+                    "a replica did not accept the chunk"
                 );
                 self.forwards[index] = None;
             }

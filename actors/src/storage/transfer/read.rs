@@ -70,7 +70,7 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
                 tracing::error!(
                     chunk = %request.chunk,
                     epoch = %request.epoch,
-                    "a stored copy is damaged and is not served"
+                    "a stored copy is damaged and was not served"
                 );
             }
 
@@ -158,7 +158,7 @@ async fn read(
                 chunk = %request.chunk,
                 epoch = %request.epoch,
                 %error,
-                "a stored copy is damaged and is not sent whole"
+                "a stored copy is damaged and was not sent in full"
             );
             // The reply has begun, so it is too late for a refusal. Break the stream instead.
             TransferError::Lost(CallError::Broken)

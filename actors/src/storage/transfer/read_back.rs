@@ -63,7 +63,7 @@ fn require_checksum(chunk: ChunkId, actual: Digest, expected: Digest) -> Result<
         return Ok(expected);
     }
 
-    tracing::error!(%chunk, %expected, found = %actual, "a stored copy has a wrong checksum");
+    tracing::error!(%chunk, %expected, found = %actual, "a stored copy has the wrong checksum");
     Err(Refusal::ChunkDamaged)
 }
 
@@ -133,7 +133,7 @@ pub async fn read_from_disk(
         outcome => return outcome,
     }
 
-    tracing::warn!(chunk = %key, "the disk cannot read a chunk, which counts as damaged now");
+    tracing::warn!(chunk = %key, "the disk cannot read a chunk; marking it as damaged");
     let _ = node.store.mark_unreadable(key).await;
     Err(Refusal::ChunkDamaged)
 }
@@ -149,7 +149,7 @@ async fn repair_header(node: &StorageNode, key: RecordKey, reader: &ChunkReader)
         Err(error) => tracing::warn!(
             chunk = %key,
             %error,
-            "cannot rewrite a chunk whose header is damaged; the next scrub tries again"
+            "cannot rewrite a chunk whose header is damaged; the next scrub will try again"
         ),
     }
 }

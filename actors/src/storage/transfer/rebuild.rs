@@ -253,7 +253,7 @@ impl StripeReader<'_> {
         };
         let blocks = self.node.scope.blocking(verify).await.map_err(|_| ReadFault::Replica)?;
         blocks.ok_or_else(|| {
-            tracing::error!(%chunk, %holder, "a shard has a wrong checksum");
+            tracing::error!(%chunk, %holder, "a shard has the wrong checksum");
             ReadFault::Block
         })
     }

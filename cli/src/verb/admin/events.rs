@@ -6,9 +6,10 @@ use crate::command::runtime::run_with_client;
 use crate::view::json;
 use crate::view::output::print;
 use clap::Args;
-use dfs_client::ErrorKind;
 use dfs_client::failure::Failure;
-use dfs_client::report::EventReport;
+use dfs_client::report::{DiskLabels, EventReport};
+use dfs_client::{Client, ClientError, ErrorKind};
+use dfs_core::wire::metadata::Event;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -54,12 +55,12 @@ impl EventsArgs {
                 let mut next_number = 0;
                 let mut limit = self.last;
                 loop {
-                    let mut events = match client.admin().events(next_number).await {
+                    let (mut events, labels) = match fetch_events(client, next_number).await {
                         // Once events have arrived, `--follow` keeps polling through an outage.
                         Err(error) if next_number > 0 && error.kind() == ErrorKind::Unavailable => {
-                            Vec::new()
+                            (Vec::new(), DiskLabels::default())
                         }
-                        events => events?,
+                        result => result?,
                     };
                     next_number = events.last().map_or(next_number, |(last, _)| last + 1);
 
@@ -68,9 +69,9 @@ impl EventsArgs {
                     });
                     for (number, event) in &events[events.len().saturating_sub(limit)..] {
                         let line = if self.json {
-                            json::line(&EventReport::new(*number, event))
+                            json::line(&EventReport::new(*number, event, &labels))
                         } else {
-                            dfs_client::report::event_line(*number, event)
+                            dfs_client::report::event_line(*number, event, &labels)
                         };
                         print(line + "\n")?;
                     }
@@ -85,6 +86,20 @@ impl EventsArgs {
             },
         )
     }
+}
+
+/// Fetches the events from number `first` onwards, and the labels for their disks.
+async fn fetch_events(
+    client: &Client,
+    first: u64,
+) -> Result<(Vec<(u64, Event)>, DiskLabels), ClientError> {
+    let events = client.admin().events(first).await?;
+    if events.is_empty() {
+        return Ok((events, DiskLabels::default()));
+    }
+
+    let labels = DiskLabels::new(&client.admin().nodes().await?.storage, &events);
+    Ok((events, labels))
 }
 
 #[cfg(test)]

@@ -486,7 +486,7 @@ impl fmt::Display for Command {
                 None => write!(f, "release inode {inode} for session {session} ({number})"),
             },
             Command::TakeClaims(TakeClaims { claims }) => {
-                write!(f, "take up to {} claims away", claims.len())
+                write!(f, "revoke up to {} claims", claims.len())
             }
             Command::PrepareSnapshots(request) => {
                 write!(f, "prepare {} for snapshots", request.directory)
@@ -648,7 +648,7 @@ impl fmt::Display for Command {
                 write!(f, "stop waiting for the revocation lists of {} nodes", nodes.len())
             }
             Command::SetKeyHost(SetKeyHost { host }) => {
-                write!(f, "record that the own key was made on {host:?}")
+                write!(f, "record that the caller's key was created on {host:?}")
             }
             Command::RemoveHost(RemoveHost { name }) => write!(f, "remove the host {name:?}"),
             Command::SetNote(SetNote { user, note }) => {

@@ -21,7 +21,7 @@ pub enum StateError {
     #[error(transparent)]
     Damaged(#[from] DamagedRecord),
     /// The storage engine of the metadata state failed.
-    #[error("the store of the metadata state failed: {0}")]
+    #[error("the metadata store failed: {0}")]
     Store(Box<dyn std::error::Error + Send + Sync>),
 }
 
@@ -29,8 +29,8 @@ pub enum StateError {
 /// records.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the record at key {key:02x?} in the table {table} of the metadata state is damaged or was \
-     written by a newer build"
+    "the record at key {key:02x?} in the metadata table {table} is damaged or was written by a \
+     newer build"
 )]
 pub struct DamagedRecord {
     /// The name of the table.

@@ -7,17 +7,17 @@ use crate::model::{ANONYMOUS, BucketChange, EVERYONE, Locking, Principal, SetupI
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum SetupWarning {
-    #[error("this gives rights to anybody who can reach a gateway, without a key")]
+    #[error("this gives access to anybody who can reach a gateway, without a key")]
     Anonymous,
-    #[error("this gives rights to all users of this site")]
+    #[error("this gives access to all users of this site")]
     Everyone,
     #[error("these rules can delete objects and older versions once the bucket is writable")]
     Lifecycle,
-    #[error("object lock cannot be turned off, and retained versions keep their space")]
+    #[error("object lock cannot be turned off, and retained versions continue to use space")]
     Locking,
     #[error("new versions get a shorter or different retention than before, or none")]
     WeakerRetention,
-    #[error("versioning cannot be turned off, and forbids edits and moves")]
+    #[error("versioning cannot be turned off, and it prevents edits and moves")]
     Versioning,
     #[error("the bucket stops keeping a version of each replaced or deleted object")]
     Suspension,

@@ -179,14 +179,18 @@ impl MemberFault {
 impl fmt::Display for MemberFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            MemberFault::DiskHangs => f.write_str("cannot store log entries: its disk hangs"),
-            MemberFault::Stalled => f.write_str("responds, but stores no log entries; see its log"),
+            MemberFault::DiskHangs => {
+                f.write_str("cannot store log entries because its disk is hanging")
+            }
+            MemberFault::Stalled => {
+                f.write_str("responds but is not storing log entries; see its log")
+            }
             MemberFault::HasLostEntries => f.write_str(
-                "has committed changes that the leader lacks, and may have their only copy; keep \
-                 its data directory, and see `dfs-cli meta recover --help`",
+                "has committed changes that the leader is missing, and may hold the only copy; \
+                 keep its data directory and see `dfs-cli meta recover --help`",
             ),
             MemberFault::RunsTwice(address) => {
-                write!(f, "runs twice; the process at {address} has no vote: stop it")
+                write!(f, "is running twice; stop the process at {address}, which has no vote")
             }
         }
     }
@@ -488,8 +492,8 @@ pub enum FreeingWait {
 impl fmt::Display for FreeingWait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            FreeingWait::Backup => f.write_str("the next backup of the metadata"),
-            FreeingWait::RepairCopies => f.write_str("the end of running repair copies"),
+            FreeingWait::Backup => f.write_str("the next metadata backup"),
+            FreeingWait::RepairCopies => f.write_str("running repairs to finish"),
             FreeingWait::Node(node) => write!(f, "{}", NodeName::storage(*node)),
         }
     }

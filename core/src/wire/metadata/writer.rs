@@ -56,9 +56,11 @@ impl fmt::Display for SourceWriter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             SourceWriter::Mount { user, label } => {
-                write!(f, "the mount {} of {user} is writing files", label.escape_debug())
+                write!(f, "{user}'s mount {} is writing files", label.escape_debug())
             }
-            SourceWriter::Queue(user) => write!(f, "a mount of {user} may have queued changes"),
+            SourceWriter::Queue(user) => {
+                write!(f, "one of {user}'s mounts may have queued changes")
+            }
             SourceWriter::Upload(name) => write!(f, "the upload of {name} is not finished"),
         }
     }

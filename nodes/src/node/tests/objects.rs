@@ -416,11 +416,10 @@ async fn events_name_the_user_of_an_access_key() {
 
     let texts = async || {
         let events = tenant.admin.admin().events(0).await.unwrap();
-        Vec::from_iter(
-            events
-                .iter()
-                .map(|(number, event)| dfs_client::report::EventReport::new(*number, event).text),
-        )
+        let labels = dfs_client::report::DiskLabels::default();
+        Vec::from_iter(events.iter().map(|(number, event)| {
+            dfs_client::report::EventReport::new(*number, event, &labels).text
+        }))
     };
     until("the events are written", async || {
         texts().await.iter().any(|text| text.contains("revoked"))
@@ -430,13 +429,13 @@ async fn events_name_the_user_of_an_access_key() {
     let texts = texts().await.join("\n");
     let id = &tenant.key.info.id;
     for expected in [
-        "root has allowed alice to own 2 buckets",
-        &format!("root has created the access key {id} for alice"),
-        "alice has created the bucket first for alice",
-        "alice has changed the rights of ",
-        "alice has removed the bucket first",
-        "root has exported the secret",
-        &format!("root has revoked the access key {id} of alice"),
+        "root allowed alice to own 2 buckets",
+        &format!("root created the access key {id} for alice"),
+        "alice created the bucket first for alice",
+        "alice changed the access for ",
+        "alice removed the bucket first",
+        "root exported the secret",
+        &format!("root revoked alice's access key {id}"),
     ] {
         assert!(texts.contains(expected), "{expected}: {texts}");
     }

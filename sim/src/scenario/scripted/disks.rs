@@ -205,7 +205,7 @@ async fn failed_sync(stage: &Stage<'_>) {
 
     // Upload enough files that one reaches the failing node: each uses only three of the four.
     stage.upload_many("many", 12, 100).await;
-    stage.expect_exit(node, "the disk failed; the store takes no more work").await;
+    stage.expect_exit(node, "the disk failed; the store no longer accepts requests").await;
     stage.read_back("a").await;
 
     stage.recover(node).await;
@@ -219,7 +219,7 @@ async fn failed_sync_forgotten(stage: &Stage<'_>) {
 
     stage.inject(FailingSync, Storage(2)).await;
     stage.upload("a", kib(500)).await;
-    stage.expect_exit(Storage(2), "the disk failed; the store takes no more work").await;
+    stage.expect_exit(Storage(2), "the disk failed; the store no longer accepts requests").await;
 
     // A crash keeps the page cache, so the data whose fsync failed may still look intact.
     stage.inject(Crash, Storage(2)).await;

@@ -179,7 +179,7 @@ async fn panic_in_a_drain(stage: &Stage<'_>) {
 
     // Cause another error, because the restarted actor, like a new leader, counts only new errors.
     cause_error().await;
-    stage.expect_events(&["is draining: its disk had"]).await;
+    stage.expect_events(&["started draining after"]).await;
 }
 
 /// A wiped metadata node survives a panic in the task that waits for the cluster's id.

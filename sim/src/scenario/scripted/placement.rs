@@ -146,7 +146,7 @@ async fn failing_disk(stage: &Stage<'_>) {
     }
     stage.expect_damaged("a", 3).await;
 
-    stage.expect_events(&["is draining: its disk had 3 errors"]).await;
+    stage.expect_events(&["started draining after 3 disk errors"]).await;
     stage.until_drained(node).await;
 
     stage.set_mode(node, Active).await;
@@ -169,12 +169,12 @@ async fn events(stage: &Stage<'_>) {
     stage.inject(PowerCut, Leader).await;
     stage
         .expect_events(&[
-            "has joined",
-            "is suspect",
-            "is dead: no heartbeat",
-            "missing copies: 5",
-            "5 made",
-            "is the leader",
+            "joined",
+            "was marked suspect",
+            "was marked dead: no heartbeat",
+            "found 5 missing copies",
+            "creating 5 copies",
+            "became the leader",
         ])
         .await;
 }

@@ -92,7 +92,7 @@ async fn commit_gets_copies(stage: &Stage<'_>) {
     set_modes(stage, &LAST_THREE, Active).await;
     stage.set_mode(Storage(1), Removed).await;
     stage.recover(Storage(2)).await;
-    stage.expect_events(&["storage-2 has started with another data directory"]).await;
+    stage.expect_events(&["storage-2 started with a different data directory"]).await;
 
     stage.finish_upload(fully_sent).await;
     stage.finish_upload(partly_sent).await;

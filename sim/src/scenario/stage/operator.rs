@@ -3,7 +3,7 @@
 use super::{Nodes, Stage, eventually, require};
 use crate::cluster::operator;
 use bytes::Bytes;
-use dfs_client::report::EventReport;
+use dfs_client::report::{DiskLabels, EventReport};
 use dfs_client::{ClientSettings, Deletion, FileName, Replace, UploadRequest};
 use dfs_core::id::NodeName;
 use dfs_core::meta::CopyChange;
@@ -160,7 +160,9 @@ impl Stage<'_> {
     pub async fn expect_events(&self, texts: &[&str]) {
         let are_listed = async || {
             let events = self.observer().admin().events(0).await.ok()?;
-            let mut events = events.iter().map(|(number, event)| EventReport::new(*number, event));
+            let labels = DiskLabels::default();
+            let mut events =
+                events.iter().map(|(number, event)| EventReport::new(*number, event, &labels));
 
             // All searches share one iterator, so each text must come after the previous one.
             texts.iter().all(|text| events.any(|event| event.text.contains(text))).then_some(())

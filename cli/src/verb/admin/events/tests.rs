@@ -1,12 +1,13 @@
 use super::*;
 use crate::view::json::tests::value;
-use dfs_client::sample::address;
+use dfs_client::sample::{address, storage_node};
+use dfs_core::host::HostDisk;
 use dfs_core::id::{History, NodeId};
 use dfs_core::liveness::{HealthCause, HealthChange};
 use dfs_core::location::Location;
+use dfs_core::model::DiskDescription;
 use dfs_core::repair::{BalanceState, BalanceSummary, WaitReason};
 use dfs_core::time::{ClusterTime, WallTime};
-use dfs_core::wire::metadata::Event;
 use dfs_core::wire::metadata::{Decision, Health, NodeMode, StartKind};
 
 fn event(decision: Decision) -> Event {
@@ -30,12 +31,15 @@ fn decisions() -> Vec<(Decision, &'static str)> {
     let balance = BalanceSummary { state: BalanceState::Balanced, moves: 2, bytes: 2048 };
 
     vec![
-        (Decision::LeaderElected { leader: node, term: 3 }, "metadata-2 is the leader in term 3"),
+        (
+            Decision::LeaderElected { leader: node, term: 3 },
+            "metadata-2 became the leader in term 3",
+        ),
         (
             Decision::MetadataNodeAdded { by: by(), member: address(2) },
-            "alice has added metadata-2 at 127.0.0.1:7102",
+            "alice added metadata-2 at 127.0.0.1:7102",
         ),
-        (Decision::MetadataNodeRemoved { by: by(), member: node }, "alice has removed metadata-2"),
+        (Decision::MetadataNodeRemoved { by: by(), member: node }, "alice removed metadata-2"),
         (
             Decision::StorageNodeStarted {
                 node,
@@ -43,42 +47,45 @@ fn decisions() -> Vec<(Decision, &'static str)> {
                 address: address(2).address,
                 location,
             },
-            "storage-2 has joined at 127.0.0.1:7102, in east/a",
+            "storage-2 joined at 127.0.0.1:7102, in east/a",
         ),
-        (death(), "storage-2 is dead: no heartbeat for 30100 ms"),
+        (death(), "storage-2 was marked dead: no heartbeat for 30100 ms"),
         (
             Decision::ModeSet { by: by(), node, mode: NodeMode::Draining },
-            "alice has set storage-2 to draining",
+            "alice set storage-2 to draining",
         ),
         (
             Decision::DiskFailing { node, errors: 3 },
-            "storage-2 is draining: its disk had 3 errors within a day",
+            "storage-2 started draining after 3 disk errors within a day",
         ),
         (
             Decision::SettingsChanged { by: by(), changes },
-            "alice has set replication=2 dead_after_ms=90 s",
+            "alice set replication=2 dead_after_ms=90 s",
         ),
-        (Decision::RepairBegan { replicas: 5, bytes: 2048 }, "missing copies: 5 (2 KiB)"),
+        (
+            Decision::RepairBegan { replicas: 5, bytes: 2048 },
+            "repair found 5 missing copies (2 KiB)",
+        ),
         (
             Decision::RepairStuck { reason: WaitReason::NoTarget, chunks: 3 },
-            "no other node can take a copy; waiting chunks: 3",
+            "repair stalled on 3 chunks: no other node can take a copy",
         ),
         (
             Decision::RepairEnded { replicas: 5, took: Duration::from_millis(2500) },
-            "no copy is missing any more; 5 made in 2 s",
+            "repair finished after creating 5 copies in 2 s",
         ),
         (
             Decision::RebalanceBegan,
-            "copies begin to move to emptier nodes or other failure domains",
+            "rebalancing started moving copies to emptier nodes or other failure domains",
         ),
-        (Decision::RebalanceEnded { balance }, "balanced after 2 moves (2 KiB)"),
+        (Decision::RebalanceEnded { balance }, "rebalancing finished after 2 moves (2 KiB)"),
         (
             Decision::MetadataRecovered { files: 1, history: History(7 << 24) },
-            "the metadata was recovered with 1 file, as history 7; later changes are lost",
+            "the metadata was recovered with 1 file, as history 7; later changes were lost",
         ),
         (
             Decision::UnknownChunksDiscarded { by: by() },
-            "alice has given up the chunks of files that recoveries have lost",
+            "alice discarded the chunks of files lost in metadata recoveries",
         ),
         (
             Decision::SessionEnded {
@@ -86,7 +93,7 @@ fn decisions() -> Vec<(Decision, &'static str)> {
                 label: "web:/mnt".to_owned(),
                 by: None,
             },
-            r#"session 7 of "web:/mnt" has expired, and lost its locks"#,
+            r#"session 7 ("web:/mnt") expired and lost its locks"#,
         ),
     ]
 }
@@ -94,19 +101,50 @@ fn decisions() -> Vec<(Decision, &'static str)> {
 #[test]
 fn every_type_of_event_has_a_sentence() {
     for (decision, sentence) in decisions() {
-        assert_eq!(EventReport::new(0, &event(decision)).text, sentence);
+        assert_eq!(EventReport::new(0, &event(decision), &DiskLabels::default()).text, sentence);
     }
 
-    let line = dfs_client::report::event_line(0, &event(death()));
+    let line = dfs_client::report::event_line(0, &event(death()), &DiskLabels::default());
     assert_eq!(
         line,
-        "1970-01-01 00:00:00  health     storage-2 is dead: no heartbeat for 30100 ms"
+        "1970-01-01 00:00:00  health     storage-2 was marked dead: no heartbeat for 30100 ms"
     );
 }
 
 #[test]
+fn events_name_a_disk_unless_it_was_removed_or_replaced_later() {
+    let mut node = storage_node(2);
+    let disk =
+        DiskDescription { directory: "/mnt/new".to_owned(), device: String::new(), fault: None };
+    node.disk = Some(HostDisk { host: "h4".to_owned(), disk }).into();
+
+    let replacement = Decision::StorageNodeStarted {
+        node: NodeId(2),
+        start: StartKind::NewStore,
+        address: node.address.address,
+        location: node.location.clone(),
+    };
+    let removal =
+        Decision::ModeSet { by: "alice".to_owned(), node: NodeId(3), mode: NodeMode::Removed };
+    let events: Vec<_> = (0..).zip([death(), replacement, death(), removal].map(event)).collect();
+    let labels = DiskLabels::new([&node], &events);
+
+    let prefixes = [
+        "storage-2 was marked dead",
+        "h4:/mnt/new (storage-2) started",
+        "h4:/mnt/new was marked dead",
+        "alice set storage-3 to",
+    ];
+    for ((number, event), prefix) in events.iter().zip(prefixes) {
+        let report = EventReport::new(*number, event, &labels);
+        assert!(report.text.starts_with(prefix), "{}", report.text);
+        assert!(report.node.unwrap().starts_with("storage-"), "JSON keeps the node name");
+    }
+}
+
+#[test]
 fn the_json_has_the_node_and_the_evidence() {
-    let json = value(&EventReport::new(0, &event(death())));
+    let json = value(&EventReport::new(0, &event(death()), &DiskLabels::default()));
     assert!(
         json["node"] == "storage-2" && json["to"] == "dead" && json["silent_ms"] == 30_100,
         "{json}"
@@ -118,7 +156,7 @@ fn the_json_has_the_node_and_the_evidence() {
 fn the_manual_names_the_kind_of_every_type() {
     let page = include_str!("../../../../../docs/reference/json.md");
     for (decision, _) in decisions() {
-        let report = EventReport::new(0, &event(decision));
+        let report = EventReport::new(0, &event(decision), &DiskLabels::default());
         let title = format!("**If `type` is `{}`:**", value(&report)["type"].as_str().unwrap());
         let kind = format!("The kind is `{}`.", report.kind);
         assert!(

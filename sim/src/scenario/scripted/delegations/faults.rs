@@ -393,7 +393,7 @@ async fn stops(stage: &Stage<'_>) {
     until_revoked(stage, WriteBack).execute(&mut peer, [write("/d1/other", "peer")]).await;
     stage.recover(HOLDER).await;
     stage
-        .expect_events(&["did not return its delegation", "could not store changes of uid 0"])
+        .expect_events(&["did not return its delegation", "could not store changes made by uid 0"])
         .await;
 
     // Only the user whose changes were lost gets the error, and only once.
